@@ -282,3 +282,37 @@ async fn a_primary_that_went_on_alone_is_rewound(follow: &str) {
     assert!(settings.contains(&fetch), "it has its archive again: {settings}");
     assert!(settings.contains("keepalives_idle=''7''"), "it has lost an option of its connection: {settings}");
 }
+
+/// A primary's disk was full. After the failover it was reported as following, received nothing, and ended with a PANIC
+/// a minute later.
+#[tokio::test]
+async fn a_server_whose_log_ends_with_half_a_record_follows_as_it_is() {
+    let pair = Pair::new().await;
+    let agent = pair.agent();
+    let client = pair.a.client().await.expect("it answers");
+    let last = client.query_one("SELECT pg_walfile_name(pg_current_wal_insert_lsn() + 1)", &[]).await;
+    let last: String = last.expect("a row").get(0);
+    // It is longer than a segment. No commit follows, so no file of either server depends on it.
+    pair.a.run("SELECT pg_logical_emit_message(false, 'test', repeat('x', 17000000))").await.expect("a record");
+    pair.a.run("SELECT pg_switch_wal()").await.expect("it is on the disk");
+    pair.a.is_followed_by(1).await.expect("both have it");
+    for server in pair.both() {
+        server.cut().expect("it ends");
+        for file in fs::read_dir(server.data().join("pg_wal")).expect("its log").flatten() {
+            let name = file.file_name().into_string().expect("a name");
+            if name.len() == last.len() && name > last {
+                fs::remove_file(file.path()).expect("removed");
+            }
+        }
+    }
+    pair.b.boot().expect("it starts");
+    agent.prepare("pg.force_promote", &json!({ "server": pair.b.place(), "accept_data_loss": true })).await;
+
+    agent.next_run();
+    let upstream = json!({ "host": pair.b.address, "port": pair.b.port, "user": "postgres" });
+    let wish = json!({ "server": pair.a.place(), "name": "a", "upstream": upstream });
+    let followed = agent.perform("1", "pg.follow", &wish).await;
+    assert_eq!(followed.data["how"], "as it is", "{followed:?}");
+    pair.b.run("INSERT INTO t VALUES (0)").await.expect("it takes writes");
+    pair.b.is_followed_by(1).await.expect("the old primary has that write");
+}

@@ -38,9 +38,12 @@ components:
     on: database
     every: 2s
     timeout: 4s
-    probe: { command: { argv: [/usr/lib/postgresql/15/bin/pg_isready, -q, -t, "3", -h, "${host.address}", "--port=${vars.port}"] } }
+    # Without a role and a database that exist, each question would leave a line in the server's log.
+    probe:
+      command:
+        argv: [/usr/lib/postgresql/15/bin/pg_isready, -q, -t, "3", -h, "${host.address}", "--port=${vars.port}", -U, "${vars.replicator}", -d, postgres]
 samples:
-  # How "baton status" knows that somebody else has promoted a standby.
+  # How "baton status" knows that somebody else has promoted a standby, and the runbook force what would be lost.
   replication:
     on: database
     action: { pg.state: { server: "${vars.server}" } }

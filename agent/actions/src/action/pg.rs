@@ -27,6 +27,7 @@ mod slots;
 mod standby_end;
 mod state;
 mod synchronous;
+mod torn_record;
 mod upstream;
 
 use proof::Proof;

@@ -27,7 +27,7 @@ mod lsn;
 mod settings;
 
 pub use control::{Control, State};
-pub use history::left_at;
+pub use history::{is_segment, left_at};
 pub use lsn::Lsn;
 pub use settings::Setting;
 
@@ -142,8 +142,9 @@ impl Look {
         own.is_some_and(|own| self.processes.iter().all(|seen| seen.pid == own))
     }
 
+    /// A postmaster writes its pid first, and its status once it has its memory and its sockets.
     pub fn is_starting(&self) -> bool {
-        self.postmaster().is_some() && self.lock.status == "starting"
+        self.postmaster().is_some() && matches!(self.lock.status.as_str(), "" | "starting")
     }
 
     /// Whether it was told to take writes. Only its end can prevent that now.
@@ -251,6 +252,14 @@ impl Server {
             let message = format!("this agent may not see what runs of {}, which belongs to {}", self.name, self.owner);
             return Err(Fault::new("BTN-0831", message, "Run the agent as root, or as that user."));
         }
+        let look = self.glance(patience).await?;
+        // A standby that was started between the reading of its files and that of its processes seems to have no
+        // postmaster, and would be killed for it.
+        let may_be_new = look.is_marked && look.mode() == Mode::Writes && look.postmaster().is_none();
+        if may_be_new { self.glance(patience).await } else { Ok(look) }
+    }
+
+    async fn glance(&self, patience: Duration) -> Result<Look, Fault> {
         let data = self.data.clone();
         let read = blocking::ask(patience, move |call: &Call| {
             call.enter(&data)?;

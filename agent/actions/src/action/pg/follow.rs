@@ -26,6 +26,7 @@ use super::{
     session,
     slots::drop_unneeded,
     state::{Following, following},
+    torn_record,
     upstream::{Identity, fork, identity, run},
 };
 use crate::{
@@ -76,7 +77,9 @@ impl Way<'_> {
         }
         tokio::time::sleep(STANDS).await;
         let second = following(session).await?;
-        Ok(second.upstream == first.upstream && second.receiver == first.receiver)
+        // A receiver that has asked for log which does not exist yet reports "streaming" too.
+        let has_log = self.server.timeline(&self.server.control(self.context.patience()).await?) >= timeline;
+        Ok(has_log && second.upstream == first.upstream && second.receiver == first.receiver)
     }
 
     /// Starts it as a standby and waits until it streams. The inner error says why it cannot.
@@ -85,6 +88,10 @@ impl Way<'_> {
         let look = server.look(context.patience()).await?;
         let own = server.timeline(&look.control);
         let fork = fork(server, &self.login, theirs, own, context).await?;
+        let look = match fork {
+            Some(fork) => torn_record::clear(server, look, own, fork, context).await?,
+            None => look,
+        };
         let conninfo = self.login.setting(&self.wish.name);
         let mut settings = vec![
             ("primary_conninfo", conninfo.as_str()),
@@ -244,7 +251,7 @@ fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-fn failed(path: &Path, error: &io::Error) -> Fault {
+pub(super) fn failed(path: &Path, error: &io::Error) -> Fault {
     let message = format!("{} cannot be made, moved or removed: {error}", path.display());
     Fault::new("BTN-0842", message, "Put that right on the host, then retry the step.")
 }

@@ -146,14 +146,17 @@ impl Perform for Synchronous {
         }
         // Checked first, because commits hang if they wait for a standby that is not there.
         let known = fed(&session).await?;
-        let absent: Vec<&String> = self
+        let absent: Vec<&str> = self
             .standbys
             .iter()
-            .filter(|name| !known.iter().any(|one| one.name == **name && one.state == "streaming"))
+            .map(String::as_str)
+            .filter(|name| !known.iter().any(|one| one.name == *name && one.state == "streaming"))
             .collect();
         if !absent.is_empty() {
-            let known: Vec<String> = known.iter().map(|one| format!("{} at {}", one.name, one.address)).collect();
-            let message = format!("{absent:?} do not follow {}; there are: {}", server.name, known.join(", "));
+            let told = |one: &Fed| format!("{} at {} ({})", one.name, one.address, one.state);
+            let known: Vec<String> = known.iter().map(told).collect();
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            let message = format!("{} streams nothing to {}; its standbys: {known}", server.name, absent.join(", "));
             let remedy = "Commits would hang. Let them follow by these names with pg.follow, then retry the step.";
             return Err(Fault::new("BTN-0841", message, remedy).into());
         }

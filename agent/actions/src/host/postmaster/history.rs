@@ -18,10 +18,15 @@ pub fn left_at(history: &str, timeline: u32) -> Option<Lsn> {
     })
 }
 
+/// Whether this file of the log's folder is a segment.
+pub fn is_segment(name: &str) -> bool {
+    name.len() == SEGMENT
+}
+
 /// The newest timeline that a server is on, by the files of its log. A history file alone proves nothing: a standby
 /// gets it from its upstream, which may then refuse the standby because their logs have diverged.
 pub fn newest(files: &[String]) -> Option<u32> {
-    let segments = files.iter().filter(|name| name.len() == SEGMENT);
+    let segments = files.iter().filter(|name| is_segment(name));
     let has_log: BTreeSet<u32> =
         segments.filter_map(|name| u32::from_str_radix(name.get(..TIMELINE)?, 16).ok()).collect();
     told(files).filter(|timeline| has_log.contains(timeline)).max()

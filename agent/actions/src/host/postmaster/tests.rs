@@ -23,7 +23,7 @@ pub(crate) fn promoted(look: Look) -> Look {
 
 #[test]
 fn a_server_takes_writes_until_its_files_say_otherwise() {
-    let cases: [(State, &[i32], &str, bool, Mode); 11] = [
+    let cases: [(State, &[i32], &str, bool, Mode); 13] = [
         (State::InProduction, &[], "ready", false, Mode::Down),
         (State::InProduction, &[10, 11], "ready", false, Mode::Writes),
         // The standby mark was put there while it runs, and counts only from the next start.
@@ -32,6 +32,9 @@ fn a_server_takes_writes_until_its_files_say_otherwise() {
         // It crashed as a primary and is started as a standby.
         (State::InProduction, &[10], "starting", true, Mode::Follows),
         (State::InProduction, &[10], "starting", false, Mode::Writes),
+        // It has not written its status yet. The guard once raised an alert for such a standby.
+        (State::InProduction, &[10], "", true, Mode::Follows),
+        (State::StoppedInRecovery, &[10], "", false, Mode::Writes),
         (State::Stopped, &[10], "starting", false, Mode::Writes),
         (State::StoppedInRecovery, &[10], "starting", false, Mode::Writes),
         (State::StoppedInRecovery, &[10], "stopping", true, Mode::Follows),
