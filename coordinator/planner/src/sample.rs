@@ -17,8 +17,8 @@ use serde_json::Value;
 
 use crate::{Situation, bind::with_expectation, scope};
 
-/// The action from whose answers a bill is made.
-const BILLED: &str = "mssql.ag.sample";
+/// The actions from whose answers a bill is made.
+const BILLED: [&str; 2] = ["mssql.ag.sample", "pg.state"];
 
 /// One question to one host. Every value is filled in, except for secrets.
 #[derive(Debug, Clone, PartialEq)]
@@ -174,7 +174,7 @@ pub fn parties(group: &Group, plan: &Plan) -> Parties {
 pub fn sides(group: &Group, old: &MemberName, new: Option<&MemberName>) -> Parties {
     let hosts_of = |member| group.members.get(member).into_iter().flat_map(|member| member.hosts.values());
     // Only samples of a database's log matter for the bill. A group may have others.
-    let told = |sample: &Sample| sample.question().is_some_and(|(action, _)| action == BILLED);
+    let told = |sample: &Sample| sample.question().is_some_and(|(action, _)| BILLED.contains(&action));
     let asked = group.samples.iter().filter(|(_, sample)| told(sample));
     let hosts = |sample: &Sample| group.hosts_with_role(&sample.on).into_iter().cloned().collect();
     Parties {

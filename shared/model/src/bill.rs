@@ -7,6 +7,7 @@
 //! primary's last commit less the target's, both by the primary's clock; the target's hardened log against the end of the
 //! primary's tells an idle primary from a lagging target; `is_failover_ready` means no loss only if the target was up when the
 //! primary failed; and the worst database governs, because a forced failover moves them all.
+//! `bill/server.rs` has PostgreSQL's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,7 @@ use crate::{
 
 mod account;
 mod reading;
+mod server;
 mod words;
 
 use account::Account;
@@ -197,6 +199,11 @@ pub struct Side {
     pub log: Figure<Lsn>,
     /// By the old primary's clock on both sides.
     pub last_commit: Figure<String>,
+}
+
+impl Side {
+    const NEVER_SEEN: Side =
+        Side { replica: None, host: None, seen: None, log: Figure::Unknown, last_commit: Figure::Unknown };
 }
 
 /// Whether the target's copy can be taken at all.

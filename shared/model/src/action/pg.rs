@@ -155,7 +155,7 @@ fn yes() -> bool {
 }
 
 /// The fields that `pg.state` registers, and that its `expect` can read.
-pub const REGISTERED: [&str; 11] = [
+pub const REGISTERED: [&str; 13] = [
     "role",
     "system",
     "version",
@@ -167,6 +167,8 @@ pub const REGISTERED: [&str; 11] = [
     "synchronous",
     "standbys",
     "slots",
+    "taken_ms",
+    "last_commit_ms",
 ];
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     Bill, DatabaseBill, Figure, Fitness, Kept, Loss, Lsn, Parties, Sampled, Side,
     reading::{self, Reading, Row},
+    server::{self, Report},
     words::length,
 };
 use crate::{
@@ -34,6 +35,10 @@ impl Account<'_> {
         if targets.is_empty() {
             bill.cautions.push(format!("sample {} asks no host that would take over", self.name));
         }
+        if let Some(line) = self.whole_server() {
+            bill.databases.push(line);
+            return;
+        }
         let primary = self.primary(&others, bill);
         let copies: Vec<Reading> = targets.iter().filter_map(|host| self.latest(host, bill)).collect();
         for copy in copies.iter().filter(|copy| copy.role.as_deref() == Some("PRIMARY")) {
@@ -48,6 +53,18 @@ impl Account<'_> {
             let worst = copies.iter().map(|copy| of(Some(copy))).min_by_key(DatabaseBill::badness);
             bill.databases.push(worst.unwrap_or_else(|| of(None)));
         }
+    }
+
+    /// The one line of a sample that asks PostgreSQL. `None` if no host has answered as PostgreSQL does.
+    fn whole_server(&self) -> Option<DatabaseBill> {
+        let reports = |side: &BTreeSet<HostName>| -> Vec<Report> {
+            let hosts = self.hosts.iter().filter(|host| side.contains(*host));
+            hosts.filter_map(|host| Report::of(host, &self.kept.get(host)?.latest)).collect()
+        };
+        let old = reports(&self.parties.old).into_iter().max_by_key(|report| report.seen);
+        let line = |target: Option<&Report>| server::line(self.name, old.as_ref(), target, self.now);
+        let worst = reports(&self.parties.target).iter().map(Some).map(line).min_by_key(DatabaseBill::badness);
+        worst.or_else(|| old.is_some().then(|| line(None)))
     }
 
     /// The newest report of a host that was primary; if there is none, of the old member's hosts.
@@ -235,9 +252,7 @@ fn commit(row: Option<&Row>, seen: Moment) -> Figure<String> {
 }
 
 fn side(reading: Option<&Reading>, figures: impl FnOnce(&Reading) -> (Figure<Lsn>, Figure<String>)) -> Side {
-    let Some(reading) = reading else {
-        return Side { replica: None, host: None, seen: None, log: Figure::Unknown, last_commit: Figure::Unknown };
-    };
+    let Some(reading) = reading else { return Side::NEVER_SEEN };
     let (log, last_commit) = figures(reading);
     Side {
         replica: reading.replica.clone(),

@@ -114,6 +114,11 @@ impl Writer {
         self.known().iter().filter(|one| one.server == server).map(|one| one.number).collect()
     }
 
+    /// When the first of these writes was acknowledged.
+    pub fn first_of(&self, numbers: &BTreeSet<i64>) -> Option<Instant> {
+        self.known().iter().filter(|one| numbers.contains(&one.number)).map(|one| one.at).min()
+    }
+
     /// Writes that were acknowledged and are missing.
     pub async fn lost(&self, primary: usize) -> Result<Vec<i64>> {
         let rows = self.servers[primary].client().await?.query("SELECT number FROM writes", &[]).await?;

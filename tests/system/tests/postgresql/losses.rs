@@ -1,13 +1,13 @@
 //! Failovers while commits do not wait for the standby, and the primary's last writes were never sent.
 //!
 //! If its host lives, they are fetched and nothing is lost. If the host is lost, no standby is promoted until a person
-//! accepts the loss. Then only those writes are lost that the standby had not received, and no more of the log than the
-//! plan had shown. That is so, too, if commits had waited for the standby until both hosts lost power.
+//! accepts the loss. Then only those writes are lost that the standby had not received, and no more than the plan's
+//! bill had shown. That is so, too, if commits had waited for the standby until both hosts lost power.
 
 use std::{
     collections::BTreeSet,
     fs,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -16,6 +16,7 @@ use baton_lab::{
     postgresql::{HOSTS, MEMBERS, NAME, Server, Writer},
     story::command,
 };
+use baton_model::bill::Bill;
 
 use crate::{
     failovers::GRACE,
@@ -26,7 +27,8 @@ use crate::{
 enum Accident {
     /// The server is killed, and its host lives.
     Killed,
-    HostLost,
+    /// `was_sampled`: the primary has answered once more, with the writes that it had not sent.
+    HostLost { was_sampled: bool },
 }
 
 /// How long clients write while the standby receives nothing.
@@ -56,30 +58,33 @@ fn bytes(position: &str) -> Result<u64> {
     Ok((u64::from_str_radix(upper, 16)? << 32) + u64::from_str_radix(lower, 16)?)
 }
 
-/// How far the standby is, as the plan shows it to the person who accepts the loss. All log behind that may be lost. The
-/// bill itself has no figure for PostgreSQL.
-fn shown(pair: &Pair, standby: usize) -> Result<u64> {
-    let view = pair.lab.cluster.json(&["plan", NAME, "force"])?;
-    let seen = view["observations"].as_array().into_iter().flatten().filter(|seen| seen["host"] == HOSTS[standby]);
-    let mut notes = seen.filter_map(|seen| seen["observation"]["note"].as_str());
-    let replayed = notes.find_map(|note| Some(note.split_once(", replayed ")?.1.split_once(',')?.0));
-    bytes(replayed.with_context(|| format!("the plan does not say how far {} is: {view}", HOSTS[standby]))?)
-}
-
-/// Loses the old primary's host, and accepts the loss that the plan shows. Fails if more of the log is lost.
-async fn lose_host(pair: &mut Pair, Round { old, new, .. }: Round) -> Result<()> {
+/// Loses the old primary's host, and accepts the bill that the plan shows. Fails if more of the log is lost. Returns the
+/// moment from which on the bill says that commits may be lost.
+async fn lose_host(pair: &mut Pair, Round { old, new, .. }: Round, was_sampled: bool) -> Result<Instant> {
+    if was_sampled {
+        // Each plan asks the hosts.
+        pair.lab.cluster.json(&["plan", NAME, "force"])?;
+    }
     let received = bytes(&ask(&pair.servers()[new], REPLAYED).await?)?;
     pair.lab.crash(old)?;
-    let shown = shown(pair, new)?;
-    ensure!(shown >= received, "{} has the log up to {received}, and the plan shows {shown}", HOSTS[new]);
+    let view = pair.lab.cluster.json(&["plan", NAME, "force"])?;
+    let bill: Bill = serde_json::from_value(view["bill"].clone()).context("the plan has no bill")?;
+    let at_most = bill.at_most().with_context(|| format!("the bill has no figure: {}", bill.verdict()))?;
+    let made = SystemTime::UNIX_EPOCH + Duration::from_millis(bill.made.0);
+    let safe_until = Instant::now() - made.elapsed()? - at_most.to_std();
+    println!("  {}", bill.verdict());
+    let line = &bill.databases[0];
+    ensure!(!was_sampled || line.unsent_kb.value().is_some_and(|kb| *kb > 0), "nothing was unsent: {line:?}");
+    let shown = u64::try_from(line.target.log.value().context("the bill has no log of the target")?.0)?;
+    ensure!(shown >= received, "{} has the log up to {received}, and the bill shows {shown}", HOSTS[new]);
     let accepted = format!("--accept-data-loss={NAME}");
     let force = ["run", NAME, "force", "--yes", &accepted, "--reason", "the host is lost"];
     pair.until_moved(new, Some(&force))?;
     let history = ask(&pair.servers()[new], HISTORY).await?;
     let end = history.lines().rev().find_map(|line| line.split_whitespace().nth(1));
     let kept = bytes(end.context("the new timeline has no beginning")?)?;
-    ensure!(kept >= shown, "the log is lost from {kept} on, and the plan had shown {shown}");
-    Ok(())
+    ensure!(kept >= shown, "the log is lost from {kept} on, and the bill had shown {shown}");
+    Ok(safe_until)
 }
 
 async fn go(pair: &mut Pair, accident: Accident) -> Result<String> {
@@ -90,20 +95,25 @@ async fn go(pair: &mut Pair, accident: Accident) -> Result<String> {
     let Round { old, new, .. } = round;
     tokio::time::sleep(GRACE).await;
     let sent = write_unsent(pair, &writer, round).await?;
-    match accident {
+    let safe_until = match accident {
         Accident::Killed => {
             pair.servers()[old].kill()?;
             pair.until_moved(new, None)?;
+            None
         }
-        Accident::HostLost => lose_host(pair, round).await?,
-    }
+        Accident::HostLost { was_sampled } => Some(lose_host(pair, round, was_sampled).await?),
+    };
     writer.served_by(new, round.begun, GRACE * 10).await?;
     let lost: BTreeSet<i64> = writer.lost(new).await?.into_iter().collect();
     let beyond: Vec<&i64> = lost.intersection(&sent).collect();
     ensure!(beyond.is_empty(), "{} writes are lost that the standby had: {beyond:?}", beyond.len());
-    ensure!(accident == Accident::HostLost || lost.is_empty(), "{} writes of a host that lives are lost", lost.len());
-    if accident == Accident::HostLost {
-        pair.lab.boot(old)?;
+    match safe_until {
+        None => ensure!(lost.is_empty(), "{} writes of a host that lives are lost", lost.len()),
+        Some(safe_until) => {
+            let first = writer.first_of(&lost).context("nothing is lost, although writes were held back")?;
+            ensure!(first >= safe_until, "writes are lost from {:?} before the bill's time on", safe_until - first);
+            pair.lab.boot(old)?;
+        }
     }
     pair.rejoin(old)?;
     pair.until_followed(old).await?;
@@ -114,8 +124,9 @@ async fn go(pair: &mut Pair, accident: Accident) -> Result<String> {
 #[test]
 fn what_no_standby_had_is_lost_with_its_host_alone_and_nothing_else() {
     tell(async |pair: &mut Pair| {
-        let count = times("BATON_FAILOVERS").div_ceil(4).max(2);
-        let rounds = pair.plan([Accident::Killed, Accident::HostLost], count);
+        let all =
+            [Accident::Killed, Accident::HostLost { was_sampled: true }, Accident::HostLost { was_sampled: false }];
+        let rounds = pair.plan(all, times("BATON_FAILOVERS").div_ceil(4).max(all.len()));
         for (turn, accident) in rounds.into_iter().enumerate() {
             let told = go(pair, accident).await.with_context(|| format!("failover {}: {accident:?}", turn + 1))?;
             println!("failover {}: {accident:?}: {told}", turn + 1);

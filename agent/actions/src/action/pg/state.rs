@@ -106,6 +106,10 @@ pub(super) async fn flushed(session: &Session) -> Result<Lsn, Fault> {
     Ok(row.get::<_, String>(0).parse().unwrap_or_default())
 }
 
+/// The time of a replayed commit is by the clock of the primary that made it.
+const ROLE: &str = "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'),
+    floor(extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000)::int8";
+
 const KEPT: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
     slot_type = 'physical' AND NOT active
     FROM pg_replication_slots ORDER BY 1";
@@ -116,19 +120,20 @@ async fn tell(server: &Server, look: &Look, context: &Context) -> Result<(Value,
         "role": look.role(), "system": look.control.system.to_string(),
         "version": server.version, "timeline": server.timeline(&look.control), "wal": null, "replayed": null,
         "upstream": null, "streaming": false, "synchronous": "", "standbys": [], "slots": [],
+        "taken_ms": jiff::Timestamp::now().as_millisecond(), "last_commit_ms": null,
     });
     if look.mode() == Mode::Down {
         return Ok((data, format!("{}: {}", server.name, look.told()), String::new()));
     }
     let session = session(server, look, context).await?;
-    let row = session.row("SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names')", &[]).await;
-    let row = row.map_err(|error| refused(&error))?;
+    let row = session.row(ROLE, &[]).await.map_err(|error| refused(&error))?;
     data["synchronous"] = json!(row.get::<_, String>(1));
     let (end, told) = if row.get(0) {
         let now = following(&session).await?;
         let end = now.received.max(now.replayed);
         let upstream = now.upstream.as_deref().unwrap_or("nobody");
         data["role"] = json!("standby");
+        data["last_commit_ms"] = json!(row.get::<_, Option<i64>>(2));
         data["replayed"] = json!(now.replayed.0);
         data["streaming"] = json!(now.upstream.is_some());
         data["upstream"] = json!(now.upstream);
