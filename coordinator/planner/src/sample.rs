@@ -18,7 +18,8 @@ use serde_json::Value;
 use crate::{Situation, bind::with_expectation, scope};
 
 /// The actions from whose answers a bill is made.
-const BILLED: [&str; 2] = ["mssql.ag.sample", "pg.state"];
+const BILLED: [&str; 2] = ["mssql.ag.sample", OF_POSTGRESQL];
+const OF_POSTGRESQL: &str = "pg.state";
 
 /// One question to one host. Every value is filled in, except for secrets.
 #[derive(Debug, Clone, PartialEq)]
@@ -160,7 +161,11 @@ pub(crate) fn resolve(group: &Group, params: &Value, scope: &Scope) -> Result<Va
 /// The two sides of a plan that can lose data: who would lose it, and who takes over.
 pub fn parties(group: &Group, plan: &Plan) -> Parties {
     let losing = plan.losing_hosts();
-    let parties = sides(group, &plan.old, plan.new.as_ref());
+    let mut parties = sides(group, &plan.old, plan.new.as_ref());
+    // PostgreSQL is forced on its own host. Elsewhere it only stands beside the database that loses.
+    let is_postgresql =
+        |name: &SampleName| group.samples[name].question().is_some_and(|(action, _)| action == OF_POSTGRESQL);
+    parties.asked.retain(|name, hosts| !is_postgresql(name) || hosts.iter().any(|host| losing.contains(host)));
     // If a sample asks any of the hosts on which the action is forced, these are the target. The
     // action may run on an agent for another machine.
     let mut asked = group.samples.values().flat_map(|sample| group.hosts_with_role(&sample.on));

@@ -38,7 +38,7 @@ components:
     on: database
     every: 2s
     timeout: 4s
-    # Without a role and a database that exist, each question would leave a line in the server's log.
+    # Each question leaves a line in the server's log unless pg_hba.conf knows this role, database and address.
     probe:
       command:
         argv: [/usr/lib/postgresql/15/bin/pg_isready, -q, -t, "3", -h, "${host.address}", "--port=${vars.port}", -U, "${vars.replicator}", -d, postgres]

@@ -79,6 +79,18 @@ fn the_bill_is_between_the_old_members_hosts_and_those_that_are_forced() {
     assert_eq!(names(&sample::parties(&elsewhere, &plan).target), "pomdb2");
 }
 
+/// Its line would say "unknown", and so be the worst of the bill.
+#[test]
+fn a_postgresql_that_is_not_forced_is_not_in_the_bill() {
+    let asked = |on: &str| {
+        let text = GROUP.replace("database: pomdb3", "database: pomdb3, reports: pomdb3")
+            + &format!("  other: {{ on: {on}, action: {{ pg.state: {{ server: 15/main }} }} }}\n");
+        let group = parse_group("pom.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
+        sample::parties(&group, &planned("true", true)).asked.len()
+    };
+    assert_eq!((asked("reports"), asked("database")), (1, 2));
+}
+
 #[test]
 fn hosts_that_should_be_alike_are_asked_the_same_with_their_own_values() {
     let alike = "alike: { logins: { on: database, every: 6h, action: \

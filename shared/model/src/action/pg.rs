@@ -154,8 +154,9 @@ fn yes() -> bool {
     true
 }
 
-/// The fields that `pg.state` registers, and that its `expect` can read.
-pub const REGISTERED: [&str; 13] = [
+/// The fields of `pg.state` that its `expect` can read. It registers three more for the bill, which older coordinators
+/// would refuse in a group's file.
+pub const REGISTERED: [&str; 11] = [
     "role",
     "system",
     "version",
@@ -167,8 +168,6 @@ pub const REGISTERED: [&str; 13] = [
     "synchronous",
     "standbys",
     "slots",
-    "taken_ms",
-    "last_commit_ms",
 ];
 
 #[cfg(test)]

@@ -16,13 +16,16 @@ use crate::{
 /// What stands in the place of a database's name.
 const NAME: &str = "all databases";
 
-/// The part of an answer that a bill needs. Older agents do not send the two times.
+/// The part of an answer that a bill needs. Older agents do not send the last three fields.
 #[derive(Deserialize)]
 struct Said {
     role: String,
     system: String,
     timeline: u32,
     wal: Option<u64>,
+    replayed: Option<u64>,
+    #[serde(default)]
+    paused: bool,
     taken_ms: Option<i64>,
     last_commit_ms: Option<i64>,
 }
@@ -42,7 +45,9 @@ impl<'a> Report<'a> {
 
     /// The end of its log, if it had this role. In any other role that says nothing about this side of a failover.
     fn log_as(&self, role: &str) -> Option<u64> {
-        self.said.wal.filter(|_| self.said.role == role)
+        // A standby that has paused at a recovery target drops the rest of its log when it is promoted.
+        let end = if self.said.paused { self.said.replayed } else { self.said.wal };
+        end.filter(|_| self.said.role == role)
     }
 
     fn side(&self, role: &str) -> Side {
@@ -97,13 +102,13 @@ fn compared<'a>(
     let old = old.ok_or("the primary was never seen")?;
     let target = target.ok_or("the target was never seen")?;
     let (theirs, ours) = (&old.said, &target.said);
-    // The primary has not answered since its own promotion, and the target has followed that.
-    let has_followed = theirs.role == "standby" && ours.timeline > theirs.timeline;
     if ours.system != theirs.system {
         Err(format!("{} is no copy of {}", target.host, old.host))
     } else if ours.role == "primary" {
         Err(format!("{} says that it is primary itself", target.host))
-    } else if ours.timeline != theirs.timeline && !has_followed {
+    } else if theirs.role != "primary" {
+        Err(format!("{} took no writes when it answered last, and did not say where its log ends", old.host))
+    } else if ours.timeline != theirs.timeline {
         Err(format!("{} is on timeline {}, and {} was on {}", target.host, ours.timeline, old.host, theirs.timeline))
     } else {
         Ok((old, target))
@@ -171,10 +176,10 @@ mod tests {
         let cases = [
             (json!({}), json!({ "wal": 9000, "last_commit_ms": null }), "no commit that was seen"),
             (json!({ "taken_ms": null }), json!({ "wal": 9001 }), "no commit that was seen"),
-            (json!({ "role": "dead", "wal": null }), json!({ "wal": 9000 }), "at most 3 s of commits"),
+            (json!({ "role": "dead", "wal": null }), json!({ "wal": 9000 }), "unknown: pg1 took no writes"),
             // It replays its own log, and is not at the end of it yet.
-            (json!({ "role": "standby", "wal": 100 }), json!({}), "at most 3 s of commits"),
-            (json!({ "role": "standby", "timeline": 1 }), json!({ "last_commit_ms": 60_000 }), "in the 14 s since"),
+            (json!({ "role": "standby", "wal": 100 }), json!({}), "unknown: pg1 took no writes"),
+            (json!({}), json!({ "wal": 9000, "replayed": 4000, "paused": true }), "at most 3 s of commits"),
             (json!({}), json!({ "wal": 9000, "timeline": 1 }), "unknown: pg2 is on timeline 1, and pg1 was on 2"),
             (json!({}), json!({ "wal": 9000, "timeline": 3 }), "unknown: pg2 is on timeline 3"),
             (json!({}), json!({ "wal": 9000, "system": "8" }), "unknown: pg2 is no copy of pg1"),

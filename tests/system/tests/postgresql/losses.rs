@@ -58,12 +58,16 @@ fn bytes(position: &str) -> Result<u64> {
     Ok((u64::from_str_radix(upper, 16)? << 32) + u64::from_str_radix(lower, 16)?)
 }
 
+/// Lets the coordinators ask the hosts for their samples, as each plan with a bill does.
+fn sample(pair: &Pair) -> Result<()> {
+    pair.lab.cluster.json(&["plan", NAME, "force"]).map(drop)
+}
+
 /// Loses the old primary's host, and accepts the bill that the plan shows. Fails if more of the log is lost. Returns the
 /// moment from which on the bill says that commits may be lost.
 async fn lose_host(pair: &mut Pair, Round { old, new, .. }: Round, was_sampled: bool) -> Result<Instant> {
     if was_sampled {
-        // Each plan asks the hosts.
-        pair.lab.cluster.json(&["plan", NAME, "force"])?;
+        sample(pair)?;
     }
     let received = bytes(&ask(&pair.servers()[new], REPLAYED).await?)?;
     pair.lab.crash(old)?;
@@ -94,6 +98,8 @@ async fn go(pair: &mut Pair, accident: Accident) -> Result<String> {
     let (round, writer) = pair.begin().await?;
     let Round { old, new, .. } = round;
     tokio::time::sleep(GRACE).await;
+    // The primary's last answer may be from before its promotion, and the loss is unknown then.
+    sample(pair)?;
     let sent = write_unsent(pair, &writer, round).await?;
     let safe_until = match accident {
         Accident::Killed => {

@@ -25,8 +25,9 @@ use super::{
     run::{halt, start},
     session,
     slots::drop_unneeded,
+    standby_end::standby_end,
     state::{Following, following},
-    torn_record,
+    torn_record::Record,
     upstream::{Identity, fork, identity, run},
 };
 use crate::{
@@ -89,7 +90,7 @@ impl Way<'_> {
         let own = server.timeline(&look.control);
         let fork = fork(server, &self.login, theirs, own, context).await?;
         let look = match fork {
-            Some(fork) => torn_record::clear(server, look, own, fork, context).await?,
+            Some(fork) => self.clear_half_record(look, own, fork).await?,
             None => look,
         };
         let conninfo = self.login.setting(&self.wish.name);
@@ -165,17 +166,7 @@ impl Way<'_> {
         let (server, context) = (self.server, self.context);
         context.progress(format!("rewinding {} to where {} went another way", server.name, self.address()), None);
         let look = halt(server, context).await?;
-        let Some(kept) = own_files(context) else {
-            return Err(failed(&server.data, &io::Error::other("its own files have no place meanwhile")).into());
-        };
-        // Only the first attempt can save the server's own files: afterwards the directory has the upstream's.
-        if !kept.exists() {
-            let new = kept.with_extension("new");
-            fs::create_dir_all(&new).map_err(|error| failed(&new, &error))?;
-            server.keep_own_files(&server.data, &new)?;
-            // The rename makes them appear all at once.
-            fs::rename(&new, &kept).map_err(|error| failed(&kept, &error))?;
-        }
+        let kept = self.save_own_files()?;
         if !matches!(look.control.state, State::Stopped | State::StoppedInRecovery) {
             self.replay_alone(&look, &kept).await?;
         }
@@ -208,13 +199,49 @@ impl Way<'_> {
     /// Lets a server that has crashed replay its log, and stops it in order. `pg_rewind` does that itself, but fails if
     /// there is a signal file, or no configuration with the data. The server has not done it as a standby of the upstream
     /// if its archive knows the new timeline: with a checkpoint behind the fork it refuses to start.
-    async fn replay_alone(&self, look: &Look, kept: &Path) -> Result<(), Failure> {
+    ///
+    /// Returns where its log ends, if that is certain.
+    async fn replay_alone(&self, look: &Look, kept: &Path) -> Result<Option<Lsn>, Failure> {
         let (server, context) = (self.server, self.context);
         server.set(look, &ALONE)?;
-        let started = start(server, Role::Standby, context).await;
+        let end = match start(server, Role::Standby, context).await {
+            Ok(look) => standby_end(server, &look, context).await.map_err(Failure::from),
+            Err(failure) => Err(failure),
+        };
         let stopped = halt(server, context).await;
         server.keep_own_files(kept, &server.data)?;
-        started.and(stopped).map(drop)
+        end.and_then(|end| stopped.map(|_| end))
+    }
+
+    /// Clears [half a record](super::torn_record) at `fork`, where the upstream has left this timeline. The server is left
+    /// alone unless a record that begins there goes on in the next segment. Returns its state afterwards.
+    async fn clear_half_record(&self, look: Look, timeline: u32, fork: Lsn) -> Result<Look, Failure> {
+        let (server, context) = (self.server, self.context);
+        let unusable = |error: io::Error| failed(&server.data.join("pg_wal"), &error);
+        let Some(record) = Record::crossing(server, timeline, fork).map_err(unusable)? else { return Ok(look) };
+        // The server replays a record that is complete, and only a rewind may throw that away.
+        let look = halt(server, context).await?;
+        if self.replay_alone(&look, &self.save_own_files()?).await? == Some(fork) {
+            record.blank().map_err(unusable)?;
+            context.output().line(format!("the log of {} ended with half a record at {fork}", server.name));
+        }
+        Ok(server.look(context.patience()).await?)
+    }
+
+    /// Returns the folder with the server's own files. Only the first attempt can save them: afterwards the directory may
+    /// have others.
+    fn save_own_files(&self) -> Result<PathBuf, Fault> {
+        let server = self.server;
+        let nowhere = || failed(&server.data, &io::Error::other("its own files have no place meanwhile"));
+        let kept = own_files(self.context).ok_or_else(nowhere)?;
+        if !kept.exists() {
+            let new = kept.with_extension("new");
+            fs::create_dir_all(&new).map_err(|error| failed(&new, &error))?;
+            server.keep_own_files(&server.data, &new)?;
+            // The rename makes them appear all at once.
+            fs::rename(&new, &kept).map_err(|error| failed(&kept, &error))?;
+        }
+        Ok(kept)
     }
 }
 
@@ -251,7 +278,7 @@ fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-pub(super) fn failed(path: &Path, error: &io::Error) -> Fault {
+fn failed(path: &Path, error: &io::Error) -> Fault {
     let message = format!("{} cannot be made, moved or removed: {error}", path.display());
     Fault::new("BTN-0842", message, "Put that right on the host, then retry the step.")
 }

@@ -120,7 +120,7 @@ async fn tell(server: &Server, look: &Look, context: &Context) -> Result<(Value,
         "role": look.role(), "system": look.control.system.to_string(),
         "version": server.version, "timeline": server.timeline(&look.control), "wal": null, "replayed": null,
         "upstream": null, "streaming": false, "synchronous": "", "standbys": [], "slots": [],
-        "taken_ms": jiff::Timestamp::now().as_millisecond(), "last_commit_ms": null,
+        "taken_ms": jiff::Timestamp::now().as_millisecond(), "last_commit_ms": null, "paused": false,
     });
     if look.mode() == Mode::Down {
         return Ok((data, format!("{}: {}", server.name, look.told()), String::new()));
@@ -134,6 +134,7 @@ async fn tell(server: &Server, look: &Look, context: &Context) -> Result<(Value,
         let upstream = now.upstream.as_deref().unwrap_or("nobody");
         data["role"] = json!("standby");
         data["last_commit_ms"] = json!(row.get::<_, Option<i64>>(2));
+        data["paused"] = json!(now.is_paused);
         data["replayed"] = json!(now.replayed.0);
         data["streaming"] = json!(now.upstream.is_some());
         data["upstream"] = json!(now.upstream);
