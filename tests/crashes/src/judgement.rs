@@ -56,7 +56,8 @@ pub fn wrong(party: Party, way: &Way, wanted: &Undisturbed) -> Vec<String> {
     if party.touches_no_host() && !missing.is_empty() {
         wrong.push(format!("steps {missing:?} did not begin, undisturbed they did"));
     }
-    let (ordered, undisturbed) = (nowhere(&way.ordered), nowhere(&wanted.ordered));
+    // A leader that is killed loses the last lines of its log. A task that has begun was ordered all the same.
+    let (ordered, undisturbed) = (nowhere(&(&way.ordered | &way.begun)), nowhere(&wanted.ordered));
     // A runbook may go on without the answer of a dead database, and leave out the steps that need it.
     let is_right = if party == Party::Database { ordered.is_subset(&undisturbed) } else { ordered == undisturbed };
     if !is_right {
@@ -150,6 +151,14 @@ mod tests {
             // A killed agent may have done what it never said that it began.
             assert_eq!(wrong(Party::Agent, &other), usize::from(number > 0), "{number}");
         }
+    }
+
+    #[test]
+    fn an_order_counts_if_only_its_agent_has_logged_it() {
+        let unlogged = Way { ordered: steps_of(&["1"]), ..way() };
+        assert_eq!(wrong(Party::Leader, &unlogged, &undisturbed()), Vec::<String>::new());
+        let left_out = Way { begun: steps_of(&["1"]), ..unlogged };
+        assert_eq!(wrong(Party::Agent, &left_out, &undisturbed()).len(), 1);
     }
 
     #[test]
