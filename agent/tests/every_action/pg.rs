@@ -7,10 +7,14 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::Command,
+    time::Duration,
 };
 
 use async_trait::async_trait;
-use baton_lab::postgresql::{Server, Setting, servers};
+use baton_lab::{
+    cluster::until,
+    postgresql::{Server, Setting, servers},
+};
 use baton_model::{
     outcome::{Outcome, Report},
     time::Span,
@@ -281,6 +285,43 @@ async fn a_primary_that_went_on_alone_is_rewound(follow: &str) {
     let settings = fs::read_to_string(pair.a.data().join("postgresql.auto.conf")).expect("read");
     assert!(settings.contains(&fetch), "it has its archive again: {settings}");
     assert!(settings.contains("keepalives_idle=''7''"), "it has lost an option of its connection: {settings}");
+}
+
+/// Such a standby reports "streaming" for a moment of each attempt. The precheck of a switchover held at such a moment,
+/// and the primary was stopped for a standby that could not get the rest of its log.
+#[tokio::test]
+async fn a_standby_that_its_upstream_refuses_never_counts_as_streaming() {
+    let pair = Pair::new().await;
+    let agent = pair.agent();
+    for sql in [
+        "ALTER SYSTEM SET primary_slot_name = 'lost'",
+        "ALTER SYSTEM SET wal_retrieve_retry_interval = '1ms'",
+        "SELECT pg_reload_conf()",
+    ] {
+        pair.b.run(sql).await.expect("it asks for a slot that is not there");
+    }
+    let log = pair.a.home.join("log");
+    until(Duration::from_secs(60), "refusal of the standby", || {
+        anyhow::ensure!(fs::read_to_string(&log)?.contains("replication slot \"lost\" does not exist"), "it streams");
+        Ok(())
+    })
+    .expect("it is refused");
+    let standby = json!({ "server": pair.b.place() });
+    for _ in 0..20 {
+        agent.next_run();
+        let ready = agent.perform("1", "pg.ready", &standby).await;
+        assert!(ready.fault.as_ref().is_some_and(|fault| fault.message.contains("streams from nobody")), "{ready:?}");
+        let state = agent.perform("2", "pg.state", &standby).await;
+        assert_eq!(state.data["streaming"], false, "{state:?}");
+    }
+
+    agent.next_run();
+    let upstream = json!({ "host": pair.a.address, "port": pair.a.port, "user": "postgres" });
+    let wish = json!({ "server": pair.b.place(), "name": "b", "upstream": upstream });
+    let followed = agent.perform("1", "pg.follow", &wish).await;
+    assert_eq!(followed.data["how"], "as it is", "{followed:?}");
+    let ready = agent.perform("2", "pg.ready", &standby).await;
+    assert!(ready.fault.is_none(), "{ready:?}");
 }
 
 /// A primary's disk was full. After the failover it was reported as following, received nothing, and ended with a PANIC

@@ -26,7 +26,7 @@ use super::{
     session,
     slots::drop_unneeded,
     standby_end::standby_end,
-    state::{Following, following},
+    state::{Following, following, following_for_sure},
     torn_record::Record,
     upstream::{Identity, fork, identity, run},
 };
@@ -71,7 +71,7 @@ impl Way<'_> {
 
     /// Whether it streams from the upstream on this timeline, with the same process for a moment.
     async fn streams(&self, session: &Session, timeline: u32) -> Result<bool, Fault> {
-        let first = following(session).await?;
+        let first = following_for_sure(session).await?;
         let is_there = first.timeline.and_then(|own| u32::try_from(own).ok()).is_some_and(|own| own >= timeline);
         if !is_there || first.upstream.as_ref() != Some(&self.address()) {
             return Ok(false);
@@ -100,8 +100,10 @@ impl Way<'_> {
             ("wal_retrieve_retry_interval", RETRY),
         ];
         let is_there = look.mode() == Mode::Follows && look.is_open();
-        let now =
-            if is_there { following(&session(server, &look, context).await?).await? } else { Following::default() };
+        let now = match is_there {
+            true => following_for_sure(&session(server, &look, context).await?).await?,
+            false => Following::default(),
+        };
         // Another upstream has no slot of this name, so the setting is cleared. With the same upstream it stays: an
         // unused slot would keep that server's log until its disk is full.
         if now.upstream.as_ref() != Some(&self.address()) {

@@ -14,7 +14,7 @@ use super::{
     login::name_in,
     proof::Standby,
     refused, session, slots,
-    state::{Following, following},
+    state::{Following, following, following_for_sure},
 };
 use crate::{
     action::{Context, Effect, Failure, Pauses, Perform},
@@ -61,7 +61,11 @@ async fn look(ready: &Ready, context: &Context) -> Result<Found, Fault> {
         return Ok(Found { now: Following::default(), against, is_coming: false, session: None });
     }
     let session = session(&server, &look, context).await?;
-    let now = following(&session).await?;
+    // With a proof it need not stream, and clients are waiting.
+    let now = match ready.proof {
+        Some(_) => following(&session).await?,
+        None => following_for_sure(&session).await?,
+    };
     let row = session.row("SELECT current_setting('wal_level'), current_setting('max_wal_senders')::int4", &[]).await;
     let row = row.map_err(|error| refused(&error))?;
     let (level, senders): (String, i32) = (row.get(0), row.get(1));
@@ -97,7 +101,12 @@ async fn look(ready: &Ready, context: &Context) -> Result<Found, Fault> {
         }
         None if now.upstream.is_none() => against.push("it streams from nobody".to_owned()),
         None => {
-            let behind = now.heard.0.saturating_sub(now.replayed.0);
+            let end = now.heard.unwrap_or(now.replayed);
+            if end < now.replayed {
+                against
+                    .push(format!("it has its own log up to {}, and that of its upstream ends at {end}", now.replayed));
+            }
+            let behind = end.0.saturating_sub(now.replayed.0);
             if behind > ready.lag.0 {
                 against.push(format!("it is {} behind, and may be {}", Size(behind).rough(), ready.lag.rough()));
             }
@@ -124,23 +133,28 @@ impl Perform for Ready {
         };
         Ok(match found.against.is_empty() {
             true => Observation::InPlace { note: format!("it could take over at {}{slots}", found.now.replayed) },
-            false => Observation::Differs { change: found.against.join("; ") },
+            false => {
+                Observation::Differs { change: format!("a standby that can take over: {}", found.against.join("; ")) }
+            }
         })
     }
 
     async fn act(&self, context: &Context) -> Result<Effect, Failure> {
         let mut pauses = Pauses::up_to(LOOK_EVERY);
-        loop {
-            let found = look(self, context).await?;
-            if found.against.is_empty() {
-                let summary = format!("it could take over at {}", found.now.replayed);
-                return Ok(Effect { summary, data: json!({ "wal": found.now.replayed.0 }), changed: Some(false) });
-            }
-            if !found.is_coming || !pauses.pause(context).await {
-                let message = format!("{} cannot take over: {}", self.server.name(), found.against.join("; "));
-                return Err(Fault::new("BTN-0835", message, "Put that right, then retry the step.").into());
-            }
+        let mut found = look(self, context).await?;
+        while found.is_coming && pauses.pause(context).await {
+            found = match look(self, context).await {
+                // The time has run out in the middle of a look. What it lacks says more than that.
+                Err(_) if context.is_overdue() => break,
+                next => next?,
+            };
         }
+        if !found.against.is_empty() {
+            let message = format!("{} cannot take over: {}", self.server.name(), found.against.join("; "));
+            return Err(Fault::new("BTN-0835", message, "Put that right, then retry the step.").into());
+        }
+        let summary = format!("it could take over at {}", found.now.replayed);
+        Ok(Effect { summary, data: json!({ "wal": found.now.replayed.0 }), changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {

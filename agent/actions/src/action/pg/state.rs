@@ -1,15 +1,18 @@
 //! `pg.state`: the role of a server, and the positions of its log and its standbys.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use baton_model::{
     action::pg::{REGISTERED, State},
     outcome::{Fault, Observation},
 };
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
-use super::{refused, session, slots::told as slot_told};
+use super::{LOOK_EVERY, refused, session, slots::told as slot_told};
 use crate::{
-    action::{Context, Effect, Failure, Perform, sql::holds_over},
+    action::{Context, Effect, Failure, Pauses, Perform, sql::holds_over},
     host::{
         postgres::Session,
         postmaster::{Look, Lsn, Mode, Server},
@@ -29,33 +32,56 @@ pub(super) struct Following {
     /// The timeline on which it receives. A standby that has diverged repeatedly receives on its own old timeline, up
     /// to the fork.
     pub timeline: Option<i32>,
-    /// The end of the upstream's log, as last reported to this standby.
-    pub heard: Lsn,
+    /// The end of the upstream's log, as last reported to the present receiver. `None` until its first message.
+    pub heard: Option<Lsn>,
     pub is_paused: bool,
     /// The configured delay of its replay, in milliseconds.
     pub delay_ms: i64,
 }
 
-const FOLLOWING: &str =
-    "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text, coalesce(pg_last_wal_replay_lsn(), '0/0')::text,
-    pg_is_wal_replay_paused(), (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay'),
-    (SELECT sender_host || ':' || sender_port FROM pg_stat_wal_receiver WHERE status = 'streaming'),
-    coalesce((SELECT latest_end_lsn FROM pg_stat_wal_receiver), '0/0')::text, (SELECT pid FROM pg_stat_wal_receiver),
-    (SELECT received_tli FROM pg_stat_wal_receiver)";
+/// An upstream that refuses a standby does so within this time after the login: three round trips on a slow line.
+const TO_BE_REFUSED: Duration = Duration::from_millis(500);
 
+/// The receiver is read once, because it may end between two readings. A new one sets both times of its last message to
+/// that of its own start, and inherits the end of the upstream's log from the one before.
+const FOLLOWING: &str =
+    "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text, replayed::text, pg_is_wal_replay_paused(),
+    (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay'),
+    CASE WHEN status = 'streaming' THEN sender_host || ':' || sender_port END,
+    CASE WHEN last_msg_receipt_time <> last_msg_send_time THEN latest_end_lsn::text END, pid, received_tli
+    FROM coalesce(pg_last_wal_replay_lsn(), '0/0') AS replayed LEFT JOIN pg_stat_wal_receiver ON true";
+
+/// The state at this moment. Whoever decides by its `upstream` needs [`following_for_sure`].
 pub(super) async fn following(session: &Session) -> Result<Following, Fault> {
     let row = session.row(FOLLOWING, &[]).await.map_err(|error| refused(&error))?;
-    let place = |column: usize| row.get::<_, String>(column).parse::<Lsn>().unwrap_or_default();
+    let place = |text: String| text.parse::<Lsn>().unwrap_or_default();
     Ok(Following {
-        received: place(0),
-        replayed: place(1),
+        received: place(row.get(0)),
+        replayed: place(row.get(1)),
         is_paused: row.get(2),
         delay_ms: row.get(3),
         upstream: row.get(4),
-        heard: place(5),
+        heard: row.get::<_, Option<String>>(5).map(place),
         receiver: row.get(6),
         timeline: row.get(7),
     })
+}
+
+/// The state, with an `upstream` only if that has accepted the standby. One that is refused, for a slot or a part of the
+/// log that is gone, reports "streaming" for a moment of each attempt. So does one that has diverged, while it gets the
+/// log up to the fork. An upstream with nothing to send looks the same at first, and so this waits for what comes of it.
+pub(super) async fn following_for_sure(session: &Session) -> Result<Following, Fault> {
+    let mut now = following(session).await?;
+    let (receiver, begun, mut pauses) = (now.receiver, Instant::now(), Pauses::up_to(LOOK_EVERY));
+    let is_in_doubt = |now: &Following| now.upstream.is_some() && now.heard.is_none_or(|end| end < now.replayed);
+    while is_in_doubt(&now) && begun.elapsed() < TO_BE_REFUSED {
+        tokio::time::sleep(pauses.longer()).await;
+        now = following(session).await?;
+        if now.receiver != receiver {
+            now.upstream = None;
+        }
+    }
+    Ok(now)
 }
 
 /// How far a standby has replayed its log, and nothing else. Clients wait for a promotion meanwhile, and a new session
@@ -129,7 +155,7 @@ async fn tell(server: &Server, look: &Look, context: &Context) -> Result<(Value,
     let row = session.row(ROLE, &[]).await.map_err(|error| refused(&error))?;
     data["synchronous"] = json!(row.get::<_, String>(1));
     let (end, told) = if row.get(0) {
-        let now = following(&session).await?;
+        let now = following_for_sure(&session).await?;
         let end = now.received.max(now.replayed);
         let upstream = now.upstream.as_deref().unwrap_or("nobody");
         data["role"] = json!("standby");
