@@ -13,10 +13,13 @@ use std::{
 
 /// The sizes of the writes that fill the disk. The last free bytes are fewer than a page.
 const PIECES: [usize; 4] = [1 << 20, 1 << 16, 1 << 12, 1];
+/// More mebibytes than others write while the disk shrinks. It cannot become smaller than its files.
+const MEANWHILE: u32 = 64;
 
 /// See the module. When this is dropped, the disk is removed with everything on it.
 pub struct SmallDisk {
     place: PathBuf,
+    mebibytes: u32,
 }
 
 /// Whether this thread may mount. If so, its mounts are invisible to others from now on. This must be called before
@@ -47,7 +50,7 @@ impl SmallDisk {
         }
         let size = CString::new(format!("size={mebibytes}m,mode=700")).expect("no zero in it");
         mount(Some(c"tmpfs"), place, Some(c"tmpfs"), 0, Some(&size)).expect("mounted");
-        let disk = Self { place: place.to_owned() };
+        let disk = Self { place: place.to_owned(), mebibytes };
         for path in &names {
             let name = path.file_name().expect("a name");
             fs::copy(kept.path().join(name), place.join(name)).expect("copied");
@@ -55,8 +58,11 @@ impl SmallDisk {
         disk
     }
 
-    /// Fills the disk to the last byte.
+    /// Fills the disk to the last byte. A large one shrinks first, because a gibibyte takes seconds to write.
     pub fn fill(&self) {
+        let room = rustix::fs::statvfs(&self.place).expect("it is mounted");
+        let used = ((room.f_blocks - room.f_bfree) * room.f_frsize) >> 20;
+        self.resize(self.mebibytes.min(u32::try_from(used).expect("it is small") + MEANWHILE));
         let mut file = fs::File::create(self.filler()).expect("room for a name");
         for piece in PIECES {
             let bytes = vec![b'x'; piece];
@@ -67,6 +73,12 @@ impl SmallDisk {
     /// Frees the space again.
     pub fn free(&self) {
         fs::remove_file(self.filler()).expect("removed");
+        self.resize(self.mebibytes);
+    }
+
+    fn resize(&self, mebibytes: u32) {
+        let size = CString::new(format!("size={mebibytes}m")).expect("no zero in it");
+        mount(None, &self.place, None, libc::MS_REMOUNT, Some(&size)).expect("another size");
     }
 
     fn filler(&self) -> PathBuf {

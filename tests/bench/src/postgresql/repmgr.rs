@@ -15,7 +15,6 @@ use anyhow::Result;
 use baton_lab::{
     packages::Programs,
     postgresql::{Server, World},
-    processes::registry,
 };
 
 use super::{
@@ -148,7 +147,6 @@ impl Contender for Repmgr {
     fn restore(&mut self, _event: Event, old: usize, new: usize) -> Result<()> {
         let servers = &self.world.servers;
         self.daemons[old].kill();
-        registry::forget_dead_server(&servers[old].data());
         servers[old].copy_from(&servers[new], true)?;
         self.call(old, &["standby", "register", "--force"])?;
         self.daemons[old].start(&self.world.registry)

@@ -225,8 +225,10 @@ impl Server {
         Ok(said.into_owned())
     }
 
-    /// Replaces its data with a fresh copy of `upstream`, and follows that under its own name.
+    /// Replaces its data with a fresh copy of `upstream`, and follows that under its own name. It must not run.
     pub fn copy_from(&self, upstream: &Server, fsync: bool) -> Result<()> {
+        // The lock file of its socket is outside of its data.
+        registry::forget_dead_server(&self.data());
         match fs::remove_dir_all(self.data()) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 return Err(error).with_context(|| format!("remove {}", self.data().display()));

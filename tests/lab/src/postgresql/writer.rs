@@ -141,12 +141,14 @@ async fn write(place: usize, server: Server, next: Arc<AtomicI64>, known: Arc<Mu
     loop {
         tokio::time::sleep(EVERY).await;
         let Ok(Ok(client)) = tokio::time::timeout(PATIENCE, server.client()).await else { continue };
+        let preparing = client.prepare("INSERT INTO writes VALUES ($1, $2)");
+        let Ok(Ok(insert)) = tokio::time::timeout(PATIENCE, preparing).await else { continue };
         while !client.is_closed() {
             let number = next.fetch_add(1, Ordering::Relaxed);
             let of = place as i32;
             let values: [&(dyn ToSql + Sync); 2] = [&number, &of];
             let begun = Instant::now();
-            let writing = client.execute("INSERT INTO writes VALUES ($1, $2)", &values);
+            let writing = client.execute(&insert, &values);
             match tokio::time::timeout(PATIENCE, writing).await {
                 Ok(Ok(_)) => {
                     let acknowledged = Acknowledged { begun, at: Instant::now(), server: place, number };

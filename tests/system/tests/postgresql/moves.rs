@@ -68,8 +68,9 @@ async fn go(pair: &mut Pair, obstacle: Obstacle) -> Result<String> {
         // The move may be refused, may halt, or may succeed all the same.
         first = pair.say(&words)?.1;
         obstacle.lift(pair, new).await?;
-        // If the move was refused, the standby may need help to follow. A halted run is only retried.
-        if pair.is_at_rest()? && pair.servers()[old].writes().await.unwrap_or(false) {
+        pair.until_at_rest()?;
+        // If the move was refused or aborted, the standby may need help to follow.
+        if pair.servers()[old].writes().await.unwrap_or(false) {
             pair.until_followed(new).await?;
         }
     }

@@ -33,7 +33,7 @@ const MEBIBYTES: u32 = 1_536;
 /// How long clients write before anything happens.
 const WARM_UP: Duration = Duration::from_millis(300);
 /// A standby that does not follow within this time needs help.
-const TO_FOLLOW: Duration = Duration::from_secs(15);
+const TO_FOLLOW: Duration = Duration::from_secs(5);
 /// How often a halted run is retried before it is aborted.
 const RETRIES: u32 = 3;
 /// How many lines of a command's output a message contains.
@@ -154,8 +154,8 @@ impl Pair {
         bail!("{run} is {}: {} {said}", open["phase"], open["why"])
     }
 
-    pub fn is_at_rest(&self) -> Result<bool> {
-        Ok(command::group(&self.lab.cluster, NAME)?["open_run"].is_null())
+    pub fn until_at_rest(&self) -> Result<()> {
+        until(PATIENCE, "end of the open run", || self.at_rest().map(drop))
     }
 
     /// Asks a server until the answer is true.
