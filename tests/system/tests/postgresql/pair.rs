@@ -230,6 +230,9 @@ impl Pair {
         self.promised.extend(taken.iter().flatten().filter(|number| !given_up.contains(*number)));
         self.keeps_promises_from(new, first).await?;
         self.tidy_up()?;
+        // Each promotion copies the present segment of the log, and all copies stay while that segment is kept. These clients
+        // write too little to leave it before the disk is full.
+        self.servers()[new].run("SELECT pg_switch_wal()").await?;
         Ok(outage.lasted)
     }
 
