@@ -25,6 +25,8 @@ use super::{
 
 const MONITOR_INTERVAL_SECS: u32 = 1;
 const RECONNECT_ATTEMPTS: u32 = 1;
+/// Waits until the standby has its own record. A daemon that starts earlier reads the old one, and ends.
+const ON_THE_STANDBY: &str = "--wait-sync=60";
 /// Runs its command like `ssh`, but on this machine.
 const SSH: &str = "#!/bin/sh
 while :; do
@@ -85,7 +87,7 @@ impl Repmgr {
 
     fn register(&mut self) -> Result<()> {
         self.call(0, &["primary", "register"])?;
-        self.call(1, &["standby", "register"])?;
+        self.call(1, &["standby", "register", ON_THE_STANDBY])?;
         self.daemons.iter_mut().try_for_each(|daemon| daemon.start(&self.world.registry))
     }
 
@@ -148,7 +150,7 @@ impl Contender for Repmgr {
         let servers = &self.world.servers;
         self.daemons[old].kill();
         servers[old].copy_from(&servers[new], true)?;
-        self.call(old, &["standby", "register", "--force"])?;
+        self.call(old, &["standby", "register", "--force", ON_THE_STANDBY])?;
         self.daemons[old].start(&self.world.registry)
     }
 
