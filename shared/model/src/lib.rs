@@ -27,6 +27,7 @@ pub mod passwords;
 pub mod plan;
 pub mod quarter;
 pub mod readiness;
+pub mod replication;
 pub mod runbook;
 pub mod schema;
 pub mod size;
