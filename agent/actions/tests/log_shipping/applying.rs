@@ -288,3 +288,32 @@ async fn a_task_that_is_ended_in_the_middle_restores_nothing_after_it() {
     world.changes(&*world.apply()).await;
     assert_eq!(restored(&world).await, [1; 5]);
 }
+
+#[tokio::test]
+async fn copy_recovered_by_hand_is_refused() {
+    let world = copied().await;
+    world.changes(&*world.apply()).await;
+    world.sql(SECONDARY, &[&format!("RESTORE DATABASE [{DATABASE}] WITH RECOVERY")]).await;
+    // Finding it online must not count as having recovered it.
+    world.unchanged(&*world.recover()).await;
+    fs::rename(world.path("share"), world.path("gone")).expect("renamed");
+    for action in [world.apply(), world.copy(json!({ "source_may_be_down": true }))] {
+        assert_eq!(world.observe(&*action).await.expect_err("it is open").code, "BTN-0689");
+        world.refused(&*action, "BTN-0689").await;
+    }
+}
+
+#[tokio::test]
+async fn half_written_log_backup_is_left_out() {
+    let world = World::shipped().await;
+    let [.., last] = world.five().await;
+    for directory in ["share", "own"] {
+        let whole = fs::read(world.path("share").join(last)).expect("a backup");
+        fs::write(world.path(directory).join(last), &whole[..whole.len() / 2]).expect("written");
+    }
+    for action in [world.copy(json!({})), world.apply()] {
+        let effect = world.changes(&*action).await;
+        assert!(effect.summary.contains("left out: a.trn (its header (\"*** INCOMPLETE ***\")"), "{}", effect.summary);
+    }
+    assert_eq!(restored(&world).await, [1; 4]);
+}

@@ -84,7 +84,8 @@ async fn a_backup_that_was_cut_short_is_made_anew_and_one_that_was_not_is_kept()
     let action = backup(&world, "mine.bak", json!({}));
     world.mishap(PRIMARY, "BACKUP DATABASE [mgc] TO DISK", Some(1), What::Refuse { number: 3202, text: None });
     world.refused(&*action, "BTN-0610").await;
-    fs::write(world.path("mine.bak"), "half").expect("written");
+    let whole = fs::read(world.path("full.bak")).expect("a backup");
+    fs::write(world.path("mine.bak"), &whole[..whole.len() / 2]).expect("written");
     world.changes(&*action).await;
 }
 

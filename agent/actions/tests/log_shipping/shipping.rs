@@ -3,7 +3,11 @@
 use std::{fs, time::Duration};
 
 use baton_agent_actions::action::{Failure, Perform};
-use baton_model::{outcome::Observation, parse::parse_group};
+use baton_model::{
+    outcome::Observation,
+    replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY},
+    time::Span,
+};
 use baton_sqlserver::world::fault::What;
 use serde_json::json;
 
@@ -67,23 +71,33 @@ async fn log_shipping_is_set_up_once_and_read() {
     world.refused(&*world.action("mssql.log_shipping.secondary", SECONDARY, other), "BTN-0679").await;
 }
 
-/// The shipped group checks this every minute, so that a gap is known before a failover needs the
-/// copy.
 #[tokio::test]
-async fn a_copy_that_stands_still_is_seen_by_the_shipped_group() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/runbooks/persistent-chat/group.yaml");
-    let group = parse_group("group.yaml", &fs::read_to_string(path).expect("the sample")).expect("a group");
-    let components = serde_json::to_value(&group.components).expect("JSON");
-    let asked = components["log-shipping"]["probe"]["sql"]["sql"].as_str().expect("a query");
+async fn state_reports_role_mode_and_job_failures() {
     let world = set_up().await;
-    let late =
-        async || [world.rows(PRIMARY, "master", asked).await.len(), world.rows(SECONDARY, "master", asked).await.len()];
-    assert_eq!(late().await, [0, 0]);
-    world.change(|truth| {
-        let server = truth.servers.get_mut(SECONDARY).expect("an instance");
-        server.msdb.shipped_to[0].databases[0].last_restored = Some(0);
-    });
-    assert_eq!(late().await, [0, 1]);
+    let status = async |instance| {
+        let state = world.action("mssql.log_shipping.state", instance, json!({}));
+        let data = world.act(&*state).await.expect("read").data;
+        serde_json::from_value::<ReplicationStatus>(data[STATUS_KEY].clone()).expect("a status")
+    };
+    assert_eq!(status(PRIMARY).await, ReplicationStatus { role: ReplicationRole::Primary, ..Default::default() });
+    let healthy = status(SECONDARY).await;
+    assert_eq!((healthy.role, healthy.state), (ReplicationRole::Standby, ReplicationState::Replicating));
+    assert_eq!((healthy.mode, healthy.max_lag), (Some(ReplicationMode::Asynchronous), Some(Span::from_secs(45 * 60))));
+
+    let delay = "EXEC master.dbo.sp_change_log_shipping_secondary_database N'mgc', @restore_delay = 10";
+    world.sql(SECONDARY, &[delay]).await;
+    assert_eq!(status(SECONDARY).await.mode, Some(ReplicationMode::Delayed));
+
+    fs::rename(world.path("share"), world.path("gone")).expect("renamed");
+    world.sql(SECONDARY, &["EXEC msdb.dbo.sp_start_job N'LSCopy_SQLA_mgc'"]).await;
+    assert_eq!(status(SECONDARY).await.state, ReplicationState::Disconnected);
+    world.sql(PRIMARY, &["EXEC msdb.dbo.sp_start_job N'LSBackup_mgc'"]).await;
+    assert!(status(PRIMARY).await.not_replicated.concat().contains("the backup job failed"));
+
+    world.changes(&*remove(&world)).await;
+    assert_eq!(status(SECONDARY).await.state, ReplicationState::Broken);
+    world.changes(&*world.recover()).await;
+    assert_eq!(status(SECONDARY).await.role, ReplicationRole::Primary);
 }
 
 #[tokio::test]
@@ -173,4 +187,27 @@ async fn a_login_without_rights_is_named_with_the_remedy() {
     for part in [SECONDARY, "login weak"] {
         assert!(fault.message.contains(part), "{part:?} in {fault}");
     }
+}
+
+#[tokio::test]
+async fn new_secondary_renames_diverged_log_backups() {
+    let world = World::shipped().await;
+    // The primary goes on in its old fork, and is then replaced by an earlier backup.
+    for id in 1..=9 {
+        world.insert(id).await;
+    }
+    world.log_backup(10, "share", "mgc_1.trn").await;
+    let (old, new) = (world.text("full.bak"), world.text("new.bak"));
+    let restore = format!("RESTORE DATABASE [{DATABASE}] FROM DISK = N'{old}' WITH REPLACE, RECOVERY");
+    world.sql(PRIMARY, &[&restore, &format!("BACKUP DATABASE [{DATABASE}] TO DISK = N'{new}'")]).await;
+    let seed = format!("RESTORE DATABASE [{DATABASE}] FROM DISK = N'{new}' WITH REPLACE, NORECOVERY");
+    world.sql(SECONDARY, &[&seed]).await;
+    world.log_backup(11, "share", "mgc_2.trn").await;
+
+    assert_eq!(world.changes(&*secondary(&world)).await.data["diverged"]["count"], 1);
+    assert_eq!(world.files("share"), ["mgc_1.trn.diverged", "mgc_2.trn"]);
+    for action in [world.copy(json!({})), world.apply(), world.recover()] {
+        world.changes(&*action).await;
+    }
+    assert_eq!(world.ids(SECONDARY).await, [0, 11]);
 }

@@ -114,3 +114,12 @@ pub async fn restored_from(instance: &mut Instance<'_>, database: &str) -> Resul
     let rows = instance.rows(SQL, &[database.into()]).await?;
     Ok(rows.first().and_then(|row| identity(row, "backup_set_uuid")))
 }
+
+/// When the last restored backup was finished, by the clock of the server that made it.
+pub async fn restored_backup_finished(instance: &mut Instance<'_>, database: &str) -> Result<Option<String>, Fault> {
+    const SQL: &str = "SELECT TOP (1) b.backup_finish_date \
+                       FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
+                       WHERE r.destination_database_name = @P1 ORDER BY r.restore_history_id DESC";
+    let rows = instance.rows(SQL, &[database.into()]).await?;
+    Ok(rows.first().and_then(|row| row.text("backup_finish_date")))
+}

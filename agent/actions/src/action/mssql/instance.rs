@@ -111,7 +111,7 @@ impl<'a> Instance<'a> {
         match sets {
             Ok(sets) => {
                 let rows = sets.into_iter().next().unwrap_or_default();
-                Ok(Some(Seen::Sets(rows.iter().map(|row| header(file, row)).collect::<Result<_, _>>()?)))
+                Ok(Some(read_sets(file, &rows)))
             }
             Err(error) => match (&error, error.number()) {
                 (_, Some(3201)) => Ok(None),
@@ -164,16 +164,24 @@ async fn watch(target: &Target, session: i64, what: &str, part: Part, context: &
     }
 }
 
-/// Reads columns by name, because their number differs between versions.
-fn header(file: &str, row: &Row) -> Result<Header, Fault> {
+/// The restorable backup sets among the rows of RESTORE HEADERONLY. A set that was not written to its end, or by a
+/// newer version, is a row named `*** INCOMPLETE ***` without LSNs. The sets before it in the file are still usable.
+fn read_sets(file: &str, rows: &[Row]) -> Seen {
+    let sets: Vec<Header> = rows.iter().filter_map(|row| header(file, row)).collect();
+    match rows.first() {
+        Some(row) if sets.is_empty() => {
+            let name = row.text("BackupName").unwrap_or_default();
+            let why = format!("its header ({name:?}) has no LSNs: it is half written, or from a newer SQL Server");
+            Seen::Unreadable { file: file.to_owned(), why }
+        }
+        _ => Seen::Sets(sets),
+    }
+}
+
+/// Reads columns by name, because their number differs between versions. `None` if the row has no LSNs.
+fn header(file: &str, row: &Row) -> Option<Header> {
     let lsn = |name: &str| row.lsn(name).map(Lsn);
-    let needed = |name: &str, found: Option<Lsn>| {
-        found.ok_or_else(|| {
-            let message = format!("RESTORE HEADERONLY of {file} gives no {name}");
-            Fault::new("BTN-0660", message, "Look at the file with RESTORE HEADERONLY by hand.")
-        })
-    };
-    Ok(Header {
+    Some(Header {
         file: file.to_owned(),
         position: row.int("Position").unwrap_or(1),
         kind: SetKind::of(row.int("BackupType").unwrap_or_default()),
@@ -183,8 +191,8 @@ fn header(file: &str, row: &Row) -> Result<Header, Fault> {
         first_fork: identity(row, "FirstRecoveryForkID"),
         fork: identity(row, "RecoveryForkID"),
         set: identity(row, "BackupSetGUID"),
-        first: needed("FirstLSN", lsn("FirstLSN"))?,
-        last: needed("LastLSN", lsn("LastLSN"))?,
+        first: lsn("FirstLSN")?,
+        last: lsn("LastLSN")?,
         database_backup: lsn("DatabaseBackupLSN"),
         damaged: row.flag("IsDamaged").unwrap_or(false),
         copy_only: row.flag("IsCopyOnly").unwrap_or(false),
@@ -226,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_read_by_its_columns_names_and_misses_no_lsn() {
+    fn header_is_read_by_column_name_and_needs_both_lsns() {
         let mut row = Row(vec![
             ("BackupType".into(), Cell::Int(2)),
             ("Position".into(), Cell::Int(3)),
@@ -242,6 +250,14 @@ mod tests {
         assert_eq!(seen.first.to_string(), "1234567890123456789012345");
         assert_eq!((seen.family.as_deref(), seen.fork), (Some("ab000000-0000-0000-0000-000000000000"), None));
         row.0.retain(|(name, _)| name != "FirstLSN");
-        assert_eq!(header("f.trn", &row).expect_err("no LSN").code, "BTN-0660");
+        assert_eq!(header("f.trn", &row), None);
+    }
+
+    #[test]
+    fn incomplete_set_does_not_hide_complete_sets() {
+        let incomplete = Row(vec![("BackupName".into(), Cell::Text("*** INCOMPLETE ***".into()))]);
+        let complete = Row(["FirstLSN", "LastLSN"].map(|name| (name.into(), Cell::Number("7".into()))).to_vec());
+        assert!(matches!(read_sets("f.trn", std::slice::from_ref(&incomplete)), Seen::Unreadable { .. }));
+        assert!(matches!(read_sets("f.trn", &[complete, incomplete]), Seen::Sets(sets) if sets.len() == 1));
     }
 }

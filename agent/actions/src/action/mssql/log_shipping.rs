@@ -4,10 +4,13 @@
 pub mod apply;
 pub mod copy;
 pub mod directory;
+pub mod diverged;
+pub mod health;
 pub mod job;
 pub mod primary;
 pub mod record;
 pub mod recover;
+pub mod recovery_marker;
 pub mod remove;
 pub mod secondary;
 pub mod state;

@@ -75,6 +75,20 @@ pub fn header_rows(media: &Media) -> Rows {
     rows
 }
 
+/// The header of a half-written backup: a placeholder name, the position and the device type, and NULL elsewhere.
+pub fn incomplete_header_rows() -> Rows {
+    let mut rows = header_rows(&Media::default());
+    let row = rows.columns.iter().map(|column| match column.name.as_str() {
+        "BackupName" => text("*** INCOMPLETE ***"),
+        "Position" => Value::SmallInt(1),
+        "DeviceType" => Value::TinyInt(2),
+        _ => Value::Null,
+    });
+    let row = row.collect();
+    rows.push(row);
+    rows
+}
+
 fn header(set: &Set) -> Vec<Value> {
     let header = &set.header;
     let log = header.kind == 'L';

@@ -77,6 +77,12 @@ impl Media {
         postcard::from_bytes(body).map_err(|_| formed())
     }
 
+    /// Whether the file begins as a backup and does not end as one.
+    pub fn is_incomplete(device: &str) -> bool {
+        std::fs::read(disk::place(device)).is_ok_and(|bytes| bytes.starts_with(MAGIC.as_bytes()))
+            && Media::read(device).is_err()
+    }
+
     pub fn write(&self, device: &str) -> Result<(), SqlError> {
         let body = postcard::to_stdvec(self).map_err(|error| SqlError::new(3202, &[device, &error.to_string()]))?;
         let mut whole = format!("{MAGIC} {:016x}\n", checksum(&body)).into_bytes();

@@ -1,6 +1,6 @@
 //! RESTORE: which set applies to which database, and what it leaves.
 
-use super::headers::{file_rows, header_rows, label_rows};
+use super::headers::{file_rows, header_rows, incomplete_header_rows, label_rows};
 use super::media::{Media, Set};
 use super::{RECORDS_PER_MS, command, device_of, name_of, not_in_transaction, standby_file};
 use crate::answer::Answer;
@@ -106,6 +106,9 @@ fn finds_room(batch: &Batch, host: &Host<'_>, restore: &Restore, name: &str, set
 }
 
 fn about_file(restore: &Restore, device: &str) -> Result<Vec<Answer>, SqlError> {
+    if restore.what == RestoreWhat::HeaderOnly && Media::is_incomplete(device) {
+        return Ok(result_set(incomplete_header_rows()));
+    }
     let media = Media::read(device)?;
     let set = media.set(restore.file, device)?;
     Ok(match restore.what {

@@ -19,6 +19,7 @@ use super::{
         sessions::{Ended, end_once},
     },
     directory, left_out_data, left_out_words, listed,
+    recovery_marker::refuse_foreign_recovery,
 };
 use crate::action::{Context, Effect, Failure, Perform};
 
@@ -57,6 +58,7 @@ impl Apply {
         let LogShippingApply { database, directory, .. } = &self.parameters;
         let copy = existing(instance, database).await?;
         let restored = proven(instance, database).await?;
+        refuse_foreign_recovery(instance, &copy, &restored)?;
         let directory_path = context.allowed_path(directory).await?.to_string_lossy().into_owned();
         let entries = directory::list(&directory_path, context).await.map_err(|why| {
             let message = format!("the directory {directory} cannot be read: {why}");

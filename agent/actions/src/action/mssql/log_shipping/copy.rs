@@ -22,6 +22,7 @@ use super::{
     directory::{self, Entry, OURS, unfinished},
     left_out_data, left_out_words, listed,
     record::{self, Record},
+    recovery_marker::refuse_foreign_recovery,
 };
 use crate::action::{Context, Effect, Failure, Perform};
 
@@ -141,8 +142,10 @@ impl<'a> Copying<'a> {
 
     async fn sides(&mut self) -> Result<Sides, Fault> {
         let database = &self.parameters.database;
-        existing(&mut self.instance, database).await?;
+        let copy = existing(&mut self.instance, database).await?;
         let restored = proven(&mut self.instance, database).await?;
+        // A failover copies before it removes log shipping, so this refusal leaves the configuration intact.
+        refuse_foreign_recovery(&self.instance, &copy, &restored)?;
         let here = self.paths.destination.to_string_lossy().into_owned();
         let entries = directory::list(&here, self.context).await.map_err(|why| {
             let message = format!("the directory {} cannot be read: {why}", self.parameters.destination);

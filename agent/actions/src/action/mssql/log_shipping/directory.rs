@@ -18,6 +18,8 @@ use crate::{
 const BEING_COPIED: &str = ".wrk";
 /// The ending of Baton's own incomplete copies.
 pub const OURS: &str = ".baton-copy";
+/// The ending of log backups from an abandoned recovery fork: see [`super::diverged`].
+pub const DIVERGED: &str = ".diverged";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
@@ -56,6 +58,7 @@ pub fn unfinished(name: &str) -> Option<&'static str> {
     match () {
         () if ends(BEING_COPIED) => Some("log shipping is still copying it, or was cut short (.wrk)"),
         () if ends(OURS) => Some("a copy of Baton's that was cut short"),
+        () if ends(DIVERGED) => Some("a log backup from an abandoned recovery fork"),
         () => None,
     }
 }

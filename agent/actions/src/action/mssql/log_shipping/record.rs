@@ -4,7 +4,7 @@
 use std::{
     fs,
     io::{ErrorKind, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use baton_model::outcome::Fault;
@@ -95,21 +95,25 @@ pub fn kept(context: &Context, instance: &Instance<'_>, database: &str) -> Resul
 pub fn keep(context: &Context, instance: &Instance<'_>, database: &str, record: &Record) -> Result<PathBuf, Fault> {
     let path =
         path(context, instance, database).ok_or_else(|| unusable(&PathBuf::from("?"), "a dry run has no directory"))?;
-    let parent = path.parent().expect("it is in the group's directory").to_owned();
-    let written = (|| -> std::io::Result<()> {
-        fs::create_dir_all(&parent)?;
-        let mut file = tempfile::NamedTempFile::new_in(&parent)?;
-        file.write_all(serde_json::to_string_pretty(record).expect("text and numbers").as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(&path).map_err(|error| error.error)?;
-        settle(&parent)?;
-        // The directory itself may be new, so its entry is synced too.
-        parent.parent().map_or(Ok(()), settle)
-    })();
-    written.map(|()| path.clone()).map_err(|error| unusable(&path, &error.to_string()))
+    write_json(&path, record).map_err(|error| unusable(&path, &error.to_string()))?;
+    Ok(path)
 }
 
-fn path(context: &Context, instance: &Instance<'_>, database: &str) -> Option<PathBuf> {
+/// Replaces a file in the group's directory atomically, and syncs it.
+pub(super) fn write_json(path: &Path, value: &impl Serialize) -> std::io::Result<()> {
+    let parent = path.parent().expect("it is in the group's directory");
+    fs::create_dir_all(parent)?;
+    let mut file = tempfile::NamedTempFile::new_in(parent)?;
+    file.write_all(serde_json::to_string_pretty(value).expect("text and numbers").as_bytes())?;
+    file.as_file().sync_all()?;
+    file.persist(path).map_err(|error| error.error)?;
+    settle(parent)?;
+    // The directory itself may be new, so its entry is synced too.
+    parent.parent().map_or(Ok(()), settle)
+}
+
+/// The record's file; `None` in a dry run.
+pub(super) fn path(context: &Context, instance: &Instance<'_>, database: &str) -> Option<PathBuf> {
     let name = format!("{}-{database}", instance.name());
     let plain: String = name
         .chars()
@@ -120,7 +124,7 @@ fn path(context: &Context, instance: &Instance<'_>, database: &str) -> Option<Pa
     Some(context.group_directory()?.join("log-shipping").join(format!("{plain}-{}.json", &digest[..8])))
 }
 
-fn unusable(path: &std::path::Path, why: &str) -> Fault {
+fn unusable(path: &Path, why: &str) -> Fault {
     Fault::new(
         "BTN-0664",
         format!("the record of log shipping {} cannot be kept or read: {why}", path.display()),

@@ -12,11 +12,14 @@ use baton_model::{
 };
 use serde_json::json;
 
-use super::super::{
-    database_copy::{Copy, existing, restore_state},
-    instance::Instance,
-    restoring::recover,
-    sessions::Ended,
+use super::{
+    super::{
+        database_copy::{Copy, existing, restore_state},
+        instance::Instance,
+        restoring::recover,
+        sessions::Ended,
+    },
+    recovery_marker,
 };
 use crate::action::{Context, Effect, Failure, Perform};
 
@@ -83,6 +86,9 @@ impl Perform for LogShippingRecover {
         let mut ended = Ended::default();
         let changed = !before.is_open();
         if changed {
+            if let Some(restored) = restore_state(&mut instance, &self.database).await? {
+                recovery_marker::write(&instance, &restored);
+            }
             recover(&mut instance, &self.database, &mut ended).await?;
         }
         let lsn = restore_state(&mut instance, &self.database).await?.map(|restored| restored.applied);

@@ -11,7 +11,9 @@ use serde_json::json;
 
 use super::{
     super::{database_copy::existing, instance::Instance},
+    diverged::{self, SetAside},
     job::{self, Job},
+    listed,
     record::{self, Record},
 };
 use crate::{
@@ -121,6 +123,15 @@ impl Perform for LogShippingSecondary {
             let message = format!("{}: {database} is {} and takes no log", instance.label(), copy.words());
             return Err(Fault::new("BTN-0678", message, "Restore it without recovery first (mssql.restore).").into());
         }
+        // An undo puts the configuration back as it was, and its share may be down.
+        let aside = if context.is_undo() || before.complete() {
+            SetAside::default()
+        } else {
+            diverged::set_aside(&mut instance, database, &[&self.source, &self.destination]).await
+        };
+        for path in &aside.renamed {
+            context.output().line(format!("diverged log backup kept as {path}"));
+        }
         let primary = format!("{}_{}", self.primary_server, self.primary_database);
         if before.source.is_none() {
             let add = format!(
@@ -159,12 +170,22 @@ impl Perform for LogShippingSecondary {
         for one in &jobs {
             job::schedule(&mut instance, one, self.every).await?;
         }
-        let summary = format!(
+        let mut summary = format!(
             "{database} is shipped from {} on {}, every {}",
             self.primary_database, self.primary_server, self.every
         );
+        if !aside.renamed.is_empty() {
+            summary += &format!("; {} diverged log backups were renamed to *.diverged", aside.renamed.len());
+        }
+        if let Some(warning) = aside.warnings.first() {
+            summary += &format!("; {warning}");
+        }
+        for warning in &aside.warnings {
+            context.output().line(warning);
+        }
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
-        Ok(Effect { summary, data: json!({ "jobs": names }), changed: Some(!before.complete()) })
+        let diverged = listed(aside.renamed.iter().map(|path| json!(path)).collect());
+        Ok(Effect { summary, data: json!({ "jobs": names, "diverged": diverged }), changed: Some(!before.complete()) })
     }
 
     /// Parts that exist are not added again.

@@ -1,10 +1,11 @@
-//! `mssql.log_shipping.state`: reads a secondary's log shipping and how far its database is restored.
-//! It changes nothing.
+//! `mssql.log_shipping.state`: reads a database's log shipping configuration, restore position and replication status.
+//! It changes nothing, and succeeds on any role.
 
 use async_trait::async_trait;
 use baton_model::{
     action::mssql::LogShippingState,
     outcome::{Fault, Observation},
+    replication::STATUS_KEY,
 };
 use serde_json::{Value, json};
 
@@ -13,7 +14,7 @@ use super::{
         database_copy::{copy_of, restore_state},
         instance::Instance,
     },
-    record,
+    health, record,
 };
 use crate::action::{Context, Effect, Failure, Perform};
 
@@ -44,6 +45,9 @@ async fn read(state: &LogShippingState, context: &Context) -> Result<(String, Va
     let restored = restore_state(&mut instance, database).await?;
     let record = record::read(&mut instance, database).await?;
     let kept = record::kept(context, &instance, database)?;
+    let status = health::read(&mut instance, database, copy.as_ref(), record.as_ref()).await?;
+    let lag = status.lag.map(|lag| format!(", from a backup that is {lag} old")).unwrap_or_default();
+    let problem = if status.reason.is_empty() { String::new() } else { format!("; {}", status.reason) };
     let shipped = match (&record, &kept) {
         (Some(record), _) => {
             format!("shipped from {} ({}) to {}", record.primary_server, record.source, record.destination)
@@ -52,14 +56,14 @@ async fn read(state: &LogShippingState, context: &Context) -> Result<(String, Va
         (None, None) => "not a log shipping secondary".to_owned(),
     };
     let note = format!(
-        "{database} at {}: {}, {shipped}, last applied LSN {}",
+        "{database} at {}: {}, {shipped}, last applied LSN {}{lag}{problem}",
         instance.label(),
         copy.as_ref().map_or("absent".to_owned(), |copy| copy.words()),
         restored.as_ref().map_or("unknown".to_owned(), |restored| restored.applied.to_string()),
     );
     let data = json!({
         "database": database, "copy": copy, "standing": restored,
-        "shipping": record, "removed": if record.is_some() { &None } else { &kept },
+        "shipping": record, "removed": if record.is_some() { &None } else { &kept }, STATUS_KEY: status,
     });
     Ok((note, data))
 }

@@ -1,0 +1,231 @@
+//! The replication status of a log-shipped database, from its state, its jobs and its restore history.
+
+use baton_model::{
+    outcome::Fault,
+    replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus},
+    time::Span,
+};
+
+use super::{
+    super::{database_copy::Copy, instance::Instance},
+    job::{self, Job},
+    record::Record,
+};
+
+const RESEED: &str = "Restore it from a full backup WITH NORECOVERY";
+/// The most characters of a job's error message in a status.
+const MESSAGE_MAX: usize = 400;
+
+/// `agent_type` of `log_shipping_monitor_history_detail`.
+#[derive(Debug, Clone, Copy)]
+enum JobType {
+    Backup = 0,
+    Copy = 1,
+    Restore = 2,
+}
+
+/// The last run of a job, which has failed.
+struct JobFailure {
+    /// By this server's clock, in ISO 8601.
+    time: String,
+    message: String,
+}
+
+/// The newest restore of the database, by anybody. Times are by this server's clock.
+struct LastRestore {
+    time: String,
+    age_seconds: i64,
+    /// Wrong by the difference of the time zones, because msdb has the primary's local time.
+    backup_age_seconds: i64,
+}
+
+/// Reads the status. `record` is the database's configuration as a secondary, if it has one.
+pub async fn read(
+    instance: &mut Instance<'_>,
+    database: &str,
+    copy: Option<&Copy>,
+    record: Option<&Record>,
+) -> Result<ReplicationStatus, Fault> {
+    let broken = |role, reason| ReplicationStatus {
+        role,
+        reason,
+        state: ReplicationState::Broken,
+        upstream: record.map(|record| record.primary_server.clone()),
+        ..ReplicationStatus::default()
+    };
+    let Some(copy) = copy else {
+        return Ok(broken(ReplicationRole::Down, format!("database {database} does not exist. {RESEED}")));
+    };
+    // A STANDBY copy is RECOVERING for a moment after each restore.
+    let is_recovering = copy.state == "RECOVERING";
+    Ok(match record {
+        None if copy.is_open() => primary_status(instance, database).await?,
+        Some(_) if copy.is_open() => broken(
+            ReplicationRole::Standalone,
+            format!("{database} was recovered by hand: it takes no more log backups and may hold test data. {RESEED}"),
+        ),
+        Some(record) if copy.takes_logs() || is_recovering => secondary_status(instance, database, record).await?,
+        None if copy.takes_logs() => broken(
+            ReplicationRole::Standby,
+            format!("{database} is {}, but is not configured as a log shipping secondary", copy.words()),
+        ),
+        None if is_recovering => broken(ReplicationRole::Unknown, format!("{database} is RECOVERING")),
+        Some(_) => broken(ReplicationRole::Down, format!("{database} is {}. {RESEED}", copy.words())),
+        None => broken(ReplicationRole::Down, format!("{database} is {}. See SQL Server's error log", copy.words())),
+    })
+}
+
+/// The secondary cannot see that the backup job has stopped until its lag exceeds the threshold, so the primary says so.
+async fn primary_status(instance: &mut Instance<'_>, database: &str) -> Result<ReplicationStatus, Fault> {
+    const ID: &str = "SELECT primary_id FROM msdb.dbo.log_shipping_primary_databases WHERE primary_database = @P1";
+    const JOB: &str =
+        "SELECT backup_job_id AS job_id FROM msdb.dbo.log_shipping_primary_databases WHERE primary_database = @P1";
+    let mut status = ReplicationStatus { role: ReplicationRole::Primary, ..ReplicationStatus::default() };
+    let Some(id) = instance.rows(ID, &[database.into()]).await?.first().and_then(|row| row.text("primary_id")) else {
+        return Ok(status);
+    };
+    let jobs = job::jobs(instance, JOB, &[database.into()]).await?;
+    let problem = match why_paused(instance, &jobs, 1).await? {
+        Some(reason) => Some(reason),
+        None => {
+            let failure = last_failure(instance, &id, JobType::Backup).await?;
+            failure.map(|failure| format!("the backup job failed: {}", failure.message))
+        }
+    };
+    status.not_replicated.extend(problem.map(|why| format!("changes to {database} since its last log backup ({why})")));
+    Ok(status)
+}
+
+async fn secondary_status(
+    instance: &mut Instance<'_>,
+    database: &str,
+    record: &Record,
+) -> Result<ReplicationStatus, Fault> {
+    const MONITOR: &str = "SELECT restore_threshold, last_restored_latency, \
+                           DATEDIFF(second, last_restored_date_utc, GETUTCDATE()) AS age_seconds \
+                           FROM msdb.dbo.log_shipping_monitor_secondary \
+                           WHERE secondary_id = @P1 AND secondary_database = @P2";
+    let monitor = instance.rows(MONITOR, &[record.secondary_id.as_str().into(), database.into()]).await?;
+    let column = |name| monitor.first().and_then(|row| row.int(name));
+    let by_job = record.last_restored_file.as_ref().and(column("age_seconds"));
+    let by_job = by_job.map(|age| (age, column("last_restored_latency").unwrap_or(0)));
+    let last_restore = last_restore(instance, database).await?;
+    let (state, reason) = secondary_state(instance, record, last_restore.as_ref()).await?;
+    let is_delayed = record.restore_delay_minutes.is_some_and(|minutes| minutes > 0);
+    Ok(ReplicationStatus {
+        role: ReplicationRole::Standby,
+        upstream: Some(record.primary_server.clone()),
+        state,
+        reason,
+        mode: Some(if is_delayed { ReplicationMode::Delayed } else { ReplicationMode::Asynchronous }),
+        lag: lag(by_job, last_restore.as_ref()),
+        max_lag: column("restore_threshold").map(|minutes| seconds(minutes * 60)),
+        ..ReplicationStatus::default()
+    })
+}
+
+async fn secondary_state(
+    instance: &mut Instance<'_>,
+    record: &Record,
+    last_restore: Option<&LastRestore>,
+) -> Result<(ReplicationState, String), Fault> {
+    const JOBS: &str = "SELECT copy_job_id AS job_id FROM msdb.dbo.log_shipping_secondary WHERE secondary_id = @P1 \
+                        UNION ALL SELECT restore_job_id AS job_id FROM msdb.dbo.log_shipping_secondary \
+                        WHERE secondary_id = @P1";
+    let id = record.secondary_id.as_str();
+    let jobs = job::jobs(instance, JOBS, &[id.into()]).await?;
+    if let Some(reason) = why_paused(instance, &jobs, 2).await? {
+        return Ok((ReplicationState::Paused, reason));
+    }
+    // A restore by hand after the failure has repaired it.
+    let is_current = |failure: &JobFailure| last_restore.is_none_or(|restore| restore.time <= failure.time);
+    if let Some(failure) = last_failure(instance, id, JobType::Restore).await?.filter(is_current) {
+        return Ok((ReplicationState::Broken, format!("the restore job failed: {}", failure.message)));
+    }
+    // Not broken: the share may have gone down with the primary's site.
+    Ok(match last_failure(instance, id, JobType::Copy).await? {
+        Some(failure) => (ReplicationState::Disconnected, format!("the copy job failed: {}", failure.message)),
+        None => (ReplicationState::Replicating, String::new()),
+    })
+}
+
+/// Why the jobs, of which there should be `expected`, do not run by themselves.
+async fn why_paused(instance: &mut Instance<'_>, jobs: &[Job], expected: usize) -> Result<Option<String>, Fault> {
+    const AGENT: &str = "SELECT status_desc FROM sys.dm_server_services WHERE servicename LIKE 'SQL Server Agent%'";
+    if let Some(job) = jobs.iter().find(|job| !job.runs()) {
+        return Ok(Some(format!("job {} {}", job.name, if job.enabled { "has no schedule" } else { "is disabled" })));
+    }
+    if jobs.len() < expected {
+        return Ok(Some("a log shipping job was deleted".to_owned()));
+    }
+    let agent = instance.rows(AGENT, &[]).await?;
+    let is_stopped = agent.iter().any(|row| row.text("status_desc").as_deref() == Some("Stopped"));
+    Ok(is_stopped.then(|| "SQL Server Agent is stopped".to_owned()))
+}
+
+async fn last_failure(instance: &mut Instance<'_>, id: &str, job: JobType) -> Result<Option<JobFailure>, Fault> {
+    // A run ends with status 2 (success) or 3 (error).
+    let sql = format!(
+        "SELECT TOP (1) session_status, log_time, message FROM msdb.dbo.log_shipping_monitor_history_detail \
+         WHERE agent_id = @P1 AND agent_type = {} AND session_status IN (2, 3) \
+         ORDER BY log_time_utc DESC, session_id DESC",
+        job as u8
+    );
+    let rows = instance.rows(&sql, &[id.into()]).await?;
+    Ok(rows.first().filter(|row| row.int("session_status") == Some(3)).map(|row| JobFailure {
+        time: row.text("log_time").unwrap_or_default(),
+        message: row.text("message").unwrap_or_default().trim_end_matches('.').chars().take(MESSAGE_MAX).collect(),
+    }))
+}
+
+async fn last_restore(instance: &mut Instance<'_>, database: &str) -> Result<Option<LastRestore>, Fault> {
+    const SQL: &str = "SELECT TOP (1) r.restore_date, DATEDIFF(second, r.restore_date, GETDATE()) AS age_seconds, \
+                       DATEDIFF(second, b.backup_finish_date, GETDATE()) AS backup_age_seconds \
+                       FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
+                       WHERE r.destination_database_name = @P1 ORDER BY r.restore_history_id DESC";
+    let rows = instance.rows(SQL, &[database.into()]).await?;
+    Ok(rows.first().and_then(|row| {
+        Some(LastRestore {
+            time: row.text("restore_date")?,
+            age_seconds: row.int("age_seconds")?,
+            backup_age_seconds: row.int("backup_age_seconds")?,
+        })
+    }))
+}
+
+/// The age of the newest restored backup. `by_job` is the restore job's record: the seconds since its last restore, and
+/// the minutes that this backup was old then. It is preferred because it does not depend on time zones. The restore
+/// history serves before the job's first restore, and after a restore by hand.
+fn lag(by_job: Option<(i64, i64)>, last_restore: Option<&LastRestore>) -> Option<Span> {
+    const SAME_RESTORE_WITHIN_SECONDS: i64 = 60;
+    let is_newest = |age: i64| last_restore.is_none_or(|last| age <= last.age_seconds + SAME_RESTORE_WITHIN_SECONDS);
+    let lag = match by_job {
+        Some((age, latency_minutes)) if is_newest(age) => age + latency_minutes * 60,
+        _ => last_restore.map(|last| last.backup_age_seconds.max(last.age_seconds))?,
+    };
+    // Whole minutes, as in SQL Server's own alert: three jobs of 15 minutes reach the default threshold of 45 exactly.
+    Some(seconds(if lag < 60 { lag } else { lag - lag % 60 }))
+}
+
+fn seconds(count: i64) -> Span {
+    Span::from_secs(count.try_into().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_is_the_age_of_the_newest_restored_backup() {
+        for (case, by_job, (age_seconds, backup_age_seconds), expected) in [
+            ("primary one time zone east", Some((600, 20)), (600, -1800), 1800),
+            ("primary one time zone west", Some((600, 20)), (600, 5400), 1800),
+            ("just before the next restore", Some((905, 30)), (905, 2705), 2700),
+            ("restored by hand since", Some((9000, 20)), (30, 130), 120),
+            ("seeded, primary east", None, (20, -3000), 20),
+        ] {
+            let last = LastRestore { time: String::new(), age_seconds, backup_age_seconds };
+            assert_eq!(lag(by_job, Some(&last)), Some(Span::from_secs(expected)), "{case}");
+        }
+    }
+}
