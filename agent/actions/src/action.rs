@@ -163,6 +163,7 @@ pub fn bind(action: &Action) -> Result<Box<dyn Perform>, Fault> {
         Action::PgForcePromote(params) => Ok(Box::new(params.clone())),
         Action::PgFollow(params) => pg::bind_follow(params),
         Action::PgSynchronous(params) => Ok(Box::new(params.clone())),
+        Action::PgLogicalState(params) => Ok(Box::new(params.clone())),
         // mssql: action/mssql.rs
         Action::MssqlAgSynchronized(params) => mssql::bind::ag_synchronized(params),
         Action::MssqlAgRole(params) => mssql::bind::ag_role(params),

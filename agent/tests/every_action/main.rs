@@ -44,6 +44,7 @@ mod cycle;
 mod files;
 mod groups;
 mod life;
+mod logical;
 mod pg;
 mod picture;
 mod programs;
@@ -61,6 +62,7 @@ fn rows() -> Vec<&'static str> {
     [
         files::ROWS,
         groups::ROWS,
+        logical::ROWS,
         pg::ROWS,
         programs::ROWS,
         services::ROWS,

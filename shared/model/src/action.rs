@@ -143,6 +143,7 @@ actions! {
     PgForcePromote(pg::ForcePromote) = "pg.force_promote", MINUTE, "Makes a standby take writes although commits may be lost. Only in a forced runbook, and only with an operator's acceptance.";
     PgFollow(pg::Follow) = "pg.follow", MINUTE, "Makes a server the standby of another one, and waits until it streams.";
     PgSynchronous(pg::Synchronous) = "pg.synchronous", MINUTE, "Makes each commit wait for the standbys that are named.";
+    PgLogicalState(pg::LogicalState) = "pg.logical.state", MINUTE, "Changes nothing: reports the logical replication status of a publisher or subscriber.";
     MssqlAgSynchronized(mssql::AgSynchronized) = "mssql.ag.synchronized", Span::from_secs(900), "Changes nothing: fails (or waits) unless every database of the replica is synchronized and ready for failover.";
     MssqlAgRole(mssql::AgRole) = "mssql.ag.role", Span::from_secs(120), "Changes nothing: asks every replica for its role, health and databases. Two primaries fail it.";
     MssqlAgSample(mssql::AgSample) = "mssql.ag.sample", Span::from_secs(30), "Changes nothing: reads what the replica has hardened and committed, for a later data-loss bill.";

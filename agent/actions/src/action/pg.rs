@@ -18,6 +18,7 @@ use crate::host::{
 mod archive;
 mod follow;
 mod log_end;
+mod logical;
 mod login;
 mod promote;
 mod proof;

@@ -27,7 +27,7 @@ pub(super) mod sqlserver;
 #[cfg(test)]
 mod tests;
 
-pub(super) use postgres::{fault, lock_timeout};
+pub(super) use postgres::{fault, lock_timeout, target};
 use server::Server;
 
 /// The longest pause between two attempts of a query that waits.

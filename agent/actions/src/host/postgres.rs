@@ -34,7 +34,7 @@ mod error;
 pub use error::Error;
 pub use socket::Door;
 
-use error::{is_about_encryption, reason};
+use error::{is_about_encryption, is_connection_refused, reason};
 
 /// How long a cancel request may take. A server that does not answer it is frozen, and nothing more can be done.
 const CANCEL_WITHIN: Duration = Duration::from_secs(2);
@@ -163,7 +163,7 @@ impl Session {
     async fn connect(target: &Target, trust: Option<&Trust>, limits: &Limits, until: Instant) -> Result<Self, Error> {
         let tls = trust.map(|trust| MakeRustlsConnect::new(trust.config.clone()));
         let label = target.to_string();
-        let failed = |reason: String| Error::Connect { target: label.clone(), reason, insecure: false };
+        let failed = |reason: String| Error::Connect { target: label.clone(), reason, insecure: false, refused: false };
         let mut config = Config::new();
         config.host(&target.host).port(target.port).dbname(&target.database).user(&target.user);
         config.application_name("baton").connect_timeout(target.connect_timeout);
@@ -193,6 +193,7 @@ impl Session {
                     target: label.clone(),
                     reason: reason(&error),
                     insecure: tls.is_some() && is_about_encryption(&error),
+                    refused: is_connection_refused(&error),
                 },
             })
         };

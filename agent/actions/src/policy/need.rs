@@ -140,6 +140,7 @@ pub fn needs(action: &Action) -> Vec<Need> {
             p.upstream.password.iter().for_each(|text| list.text(text));
         }
         Action::PgSynchronous(p) => list.postgres(&p.server),
+        Action::PgLogicalState(p) => list.connection(&p.connection),
         Action::MssqlAgSynchronized(p) => list.group(&p.connection, &p.replicas),
         Action::MssqlAgRole(p) => list.group(&p.connection, &p.replicas),
         Action::MssqlAgSample(p) => list.group(&p.connection, &p.replicas),

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
+use super::sql::Connection;
 use crate::{size::Size, text::Text};
 
 /// A PostgreSQL server of this host.
@@ -152,6 +153,21 @@ fn lag() -> Size {
 
 fn yes() -> bool {
     true
+}
+
+/// The parameters of `pg.logical.state`, which are the same on publisher and subscriber.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LogicalState {
+    pub connection: Connection,
+    pub publication: String,
+    /// A database that has this subscription is a standby.
+    pub subscription: String,
+    /// The subscription's replication slot on the publisher.
+    pub slot: String,
+    /// Tables that need not be replicated, as `schema.table`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ignore_tables: Vec<String>,
 }
 
 /// The fields of `pg.state` that its `expect` can read. It registers three more for the bill, which older coordinators

@@ -68,6 +68,10 @@ impl Action {
             },
             Action::SqlExec(exec) => connection(&exec.connection),
             Action::SqlQuery(query) => connection(&query.connection),
+            Action::PgLogicalState(state) if state.connection.kind != Kind::Postgres => {
+                Some((format!("{name} cannot use a SQL Server connection"), "name a PostgreSQL connection"))
+            }
+            Action::PgLogicalState(state) => connection(&state.connection),
             Action::PgState(state) => server(name, &state.server),
             Action::PgReady(ready) => server(name, &ready.server),
             Action::PgStop(stop) => server(name, &stop.server),

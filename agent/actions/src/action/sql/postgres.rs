@@ -47,7 +47,7 @@ pub(in crate::action) fn fault(error: &Error) -> Fault {
 }
 
 /// The address of the server, with secrets filled in.
-pub(super) async fn target(connection: &Connection, context: &Context) -> Result<Target, Fault> {
+pub(in crate::action) async fn target(connection: &Connection, context: &Context) -> Result<Target, Fault> {
     Ok(Target {
         host: connection.host.clone(),
         port: connection.port(),

@@ -5,9 +5,10 @@ use tokio_postgres::error::{DbError, SqlState};
 /// Why the server could not be asked, or what error it returned.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// `insecure` is true if the two sides could not agree on encryption.
+    /// `insecure` is true if the two sides could not agree on encryption, and `refused` if no process listens on the
+    /// TCP port.
     #[error("cannot connect to {target}: {reason}")]
-    Connect { target: String, reason: String, insecure: bool },
+    Connect { target: String, reason: String, insecure: bool, refused: bool },
     #[error("cannot use the certificate authority {path}: {reason}")]
     Authority { path: String, reason: String },
     #[error("{target}: its certificate is not believed: {reason}")]
@@ -63,6 +64,11 @@ pub(super) fn reason(error: &tokio_postgres::Error) -> String {
         cause = next.source();
     }
     text
+}
+
+pub(super) fn is_connection_refused(error: &tokio_postgres::Error) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<std::io::Error>());
+    cause.is_some_and(|cause| cause.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
 /// Whether the server has no TLS, its certificate is invalid, or it accepts this host and user only unencrypted

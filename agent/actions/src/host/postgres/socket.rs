@@ -39,7 +39,7 @@ impl Session {
 
     async fn enter(door: &Door, limits: &Limits) -> Result<Self, Error> {
         let label = format!("{DATABASE} at {} as {}", door.socket.display(), door.user);
-        let failed = |reason: String| Error::Connect { target: label.clone(), reason, insecure: false };
+        let failed = |reason: String| Error::Connect { target: label.clone(), reason, insecure: false, refused: false };
         let until = limits.deadline.min(Instant::now() + WITHIN);
         let (socket, uid) = (door.socket.clone(), door.uid);
         let entered = blocking::ask(WITHIN, move |call: &Call| {

@@ -19,7 +19,7 @@ impl Session {
     pub async fn at(door: &Door, _: &Limits) -> Result<Self, Error> {
         let target = format!("{} as {}", door.socket.display(), door.user);
         let reason = "there is no such way on Windows".to_owned();
-        Err(Error::Connect { target, reason, insecure: false })
+        Err(Error::Connect { target, reason, insecure: false, refused: false })
     }
 }
 

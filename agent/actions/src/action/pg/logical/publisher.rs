@@ -1,0 +1,99 @@
+//! The status of a publisher: its WAL position, the tables that it publishes, and the data that it does not.
+
+use baton_model::{
+    action::pg::LogicalState,
+    replication::{ReplicationRole, ReplicationStatus},
+};
+
+use super::STREAM;
+use crate::host::postgres::{Error, Session};
+
+/// Only flushed WAL is sent, so an idle subscriber reaches the flush position but not always the write position.
+/// Columns that older servers lack are read through `to_jsonb`.
+const SERVER: &str = "
+SELECT CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0')::int8 END,
+       (SELECT array_remove(ARRAY[CASE WHEN NOT pubinsert THEN 'INSERT' END, CASE WHEN NOT pubupdate THEN 'UPDATE' END,
+                                  CASE WHEN NOT pubdelete THEN 'DELETE' END], NULL)
+          FROM pg_publication WHERE pubname = $1::text),
+       (SELECT to_jsonb(s) ->> 'wal_status' IS DISTINCT FROM 'lost' FROM pg_replication_slots s WHERE slot_name = $2::text)";
+
+/// Every user table: its name, whether the publication lists it, whether its rows are published (perhaps through a
+/// partitioned table), whether a row filter or column list applies, and whether it is unlogged.
+const TABLES: &str = "
+WITH RECURSIVE listed AS (
+    SELECT c.oid FROM pg_publication_tables t JOIN pg_namespace n ON n.nspname = t.schemaname
+      JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = t.tablename WHERE pubname = $1::text
+), covered AS (
+    SELECT oid FROM listed
+    UNION SELECT inhrelid FROM pg_inherits JOIN covered ON inhparent = covered.oid
+      JOIN pg_class c ON c.oid = inhrelid WHERE c.relispartition
+), filtered AS (
+    SELECT prrelid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
+     WHERE pubname = $1::text AND (to_jsonb(r) ->> 'prqual' IS NOT NULL OR EXISTS (
+        SELECT FROM pg_attribute a WHERE attrelid = prrelid AND attnum > 0 AND NOT attisdropped
+           AND to_jsonb(a) ->> 'attgenerated' = ''
+           AND attnum <> ALL (string_to_array(translate(to_jsonb(r) ->> 'prattrs', '[],', ''), ' ')::int2[])))
+)
+SELECT format('%I.%I', nspname, relname), c.oid IN (SELECT oid FROM listed),
+       relkind = 'p' OR c.oid IN (SELECT oid FROM covered), c.oid IN (SELECT prrelid FROM filtered), relpersistence = 'u'
+  FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+ WHERE relkind IN ('r', 'p') AND nspname !~ '^(pg_|information_schema$)'
+   AND (c.oid IN (SELECT oid FROM listed)
+        OR NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'))
+ ORDER BY nspname, relname";
+
+/// Sequences that no numeric column owns or uses as its default. A subscriber cannot derive their values from its rows.
+const UNLINKED_SEQUENCES: &str = "
+SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+ WHERE relkind = 'S' AND relpersistence <> 't' AND c.oid NOT IN (
+    SELECT seq FROM (
+        SELECT objid, refobjid, refobjsubid FROM pg_depend
+         WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass AND deptype IN ('a', 'i')
+        UNION SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON d.oid = objid
+         WHERE classid = 'pg_attrdef'::regclass AND refclassid = 'pg_class'::regclass
+    ) link (seq, rel, col) JOIN pg_attribute ON attrelid = rel AND attnum = col JOIN pg_type t ON t.oid = atttypid
+     WHERE coalesce(nullif(typbasetype, 0), t.oid) = ANY ('{int2,int4,int8,numeric}'::regtype[]))
+ ORDER BY nspname, relname";
+
+pub(super) async fn read_status(session: &Session, params: &LogicalState) -> Result<ReplicationStatus, Error> {
+    let LogicalState { publication, subscription, slot, .. } = params;
+    let mut status = ReplicationStatus { role: ReplicationRole::Primary, ..ReplicationStatus::default() };
+    let server = session.row(SERVER, &[publication, slot]).await?;
+    let Some(omitted_operations) = server.get::<_, Option<Vec<String>>>(1) else {
+        status.reason = format!("the database has neither subscription {subscription} nor publication {publication}");
+        status.not_replicated.push(format!("all tables ({})", status.reason));
+        return Ok(status);
+    };
+    let position = server.get::<_, Option<i64>>(0);
+    status.positions.extend(position.map(|position| (STREAM.to_owned(), position.unsigned_abs())));
+    match server.get::<_, Option<bool>>(2) {
+        Some(true) => {}
+        Some(false) => status.not_replicated.push(format!("new changes (replication slot {slot} was invalidated)")),
+        None => status.not_replicated.push(format!("new changes (replication slot {slot} does not exist)")),
+    }
+    for operation in omitted_operations {
+        status.not_replicated.push(format!("{operation} statements (publication {publication} omits them)"));
+    }
+    for row in session.rows(TABLES, &[publication]).await? {
+        let name: String = row.get(0);
+        if params.ignore_tables.contains(&name) {
+            continue;
+        }
+        let [is_listed, is_covered, is_filtered, is_unlogged] = [1, 2, 3, 4].map(|column| row.get::<_, bool>(column));
+        if is_listed {
+            status.objects.insert(format!("table {name}"));
+        }
+        if is_unlogged {
+            status.warnings.push(format!("unlogged table {name} is not replicated"));
+        } else if !is_covered {
+            status.not_replicated.push(format!("table {name}"));
+        } else if is_filtered {
+            status.not_replicated.push(format!("part of table {name} (row filter or column list)"));
+        }
+    }
+    for row in session.rows(UNLINKED_SEQUENCES, &[]).await? {
+        let name: String = row.get(0);
+        status.warnings.push(format!("sequence {name} feeds no numeric column: set it by hand after a failover"));
+    }
+    Ok(status)
+}

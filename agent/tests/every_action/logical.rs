@@ -1,0 +1,114 @@
+//! The row for `pg.logical.state`, and what it reads from the catalogs of a real PostgreSQL server. The states of a
+//! running subscription are tested with Data Mover, in `tests/system`.
+
+use std::path::Path;
+
+use async_trait::async_trait;
+use baton_model::{
+    replication::{ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY},
+    time::Span,
+};
+use serde_json::{Value, json};
+
+use super::{
+    agent::Agent,
+    appliances::{PASSWORD, World},
+    cycle::go_through,
+    row::{Outside, Row},
+};
+
+rows! {
+    logical_state_reports_publisher_and_subscriber("pg.logical.state");
+}
+
+struct Database(World);
+
+impl Database {
+    async fn execute(&self, sql: &str) {
+        self.0.a.client("fdb").await.batch_execute(sql).await.expect(sql);
+    }
+
+    /// The user has no special rights.
+    fn params(&self, ignore_tables: &[&str]) -> Value {
+        let server = &self.0.a;
+        json!({
+            "connection": { "host": server.address, "port": server.port, "database": "fdb", "user": "monitor", "password": PASSWORD },
+            "publication": "pub", "subscription": "sub", "slot": "sub_slot", "ignore_tables": ignore_tables,
+        })
+    }
+
+    async fn status(&self, ignore_tables: &[&str]) -> ReplicationStatus {
+        let data = self.0.act("pg.logical.state", self.params(ignore_tables)).await.expect("a result").data;
+        assert!(data.to_string().len() < 16 * 1024, "too long for a sample: {data}");
+        serde_json::from_value(data[STATUS_KEY].clone()).expect("a status")
+    }
+}
+
+#[async_trait]
+impl Outside for Database {
+    async fn picture(&self, kept: &Path) -> String {
+        self.0.picture(kept).await
+    }
+
+    async fn spoil(&self) {
+        self.execute("ALTER ROLE monitor NOLOGIN").await;
+    }
+
+    async fn undo(&self) {
+        self.execute("ALTER ROLE monitor LOGIN").await;
+    }
+}
+
+async fn logical_state_reports_publisher_and_subscriber(action: &'static str) {
+    let database = Database(World::start().await);
+    database.execute(&format!("CREATE ROLE monitor LOGIN PASSWORD $${PASSWORD}$$")).await;
+    go_through(&Agent::new(), &Row::checks(action, database.params(&[]), Span::from_secs(10), &database)).await;
+    let status = database.status(&[]).await;
+    assert_eq!(status.role, ReplicationRole::Primary);
+    assert!(status.reason.contains("neither subscription sub nor publication pub"), "{status:?}");
+
+    publisher_lists_unreplicated_data(&database).await;
+    long_lists_are_shortened(&database).await;
+
+    database.execute("CREATE SUBSCRIPTION sub CONNECTION '' PUBLICATION pub WITH (connect = false)").await;
+    let status = database.status(&[]).await;
+    assert_eq!((status.role, status.state), (ReplicationRole::Standby, ReplicationState::Paused));
+
+    database.0.a.kill();
+    assert_eq!(database.status(&[]).await.role, ReplicationRole::Down);
+}
+
+async fn publisher_lists_unreplicated_data(database: &Database) {
+    let schema = "CREATE TABLE parted (id int) PARTITION BY RANGE (id);
+        CREATE TABLE part PARTITION OF parted DEFAULT;
+        CREATE UNLOGGED TABLE scratch (id int);
+        CREATE SEQUENCE ticket;
+        CREATE PUBLICATION pub FOR TABLE appliance, parted, session (id, note)
+            WITH (publish = 'insert, update', publish_via_partition_root)";
+    database.execute(schema).await;
+    let status = database.status(&[]).await;
+    assert_eq!(
+        Vec::from_iter(&status.objects),
+        ["table public.appliance", "table public.parted", "table public.session"]
+    );
+    let missing_slot = "new changes (replication slot sub_slot does not exist)";
+    let deletes = "DELETE statements (publication pub omits them)";
+    let columns = "part of table public.session (row filter or column list)";
+    assert_eq!(status.not_replicated, [missing_slot, deletes, "table public.keyless", columns]);
+    let ticket = "sequence public.ticket feeds no numeric column: set it by hand after a failover";
+    assert_eq!(status.warnings, ["unlogged table public.scratch is not replicated", ticket]);
+    assert_eq!(database.status(&["public.keyless"]).await.not_replicated, [missing_slot, deletes, columns]);
+}
+
+async fn long_lists_are_shortened(database: &Database) {
+    let tables: Vec<String> = (0..150).map(|number| format!("t{number:060}")).collect();
+    let create: Vec<String> = tables.iter().map(|table| format!("CREATE TABLE {table} ()")).collect();
+    database.execute(&create.join(";")).await;
+    assert_eq!(database.status(&[]).await.not_replicated.last().expect("a list"), "142 more");
+
+    database.execute(&format!("ALTER PUBLICATION pub ADD TABLE {}", tables.join(","))).await;
+    let before = database.status(&[]).await.objects;
+    assert!(before.first().is_some_and(|digest| digest.contains("153 tables")), "{before:?}");
+    database.execute(&format!("ALTER TABLE {} RENAME TO renamed", tables[149])).await;
+    assert_ne!(database.status(&[]).await.objects, before);
+}
