@@ -42,11 +42,13 @@ pub enum ClusterType {
 }
 
 impl ClusterType {
+    /// `sys.availability_groups.cluster_type`, as in SMO's `AvailabilityGroupClusterType`. An older page of Microsoft's
+    /// documentation has 1 and 2 swapped.
     pub fn code(self) -> u8 {
         match self {
             ClusterType::Wsfc => 0,
-            ClusterType::External => 1,
-            ClusterType::None => 2,
+            ClusterType::None => 1,
+            ClusterType::External => 2,
         }
     }
 

@@ -357,7 +357,7 @@ impl World {
 
     fn judge_own_readiness(&mut self, group: &str, primary: &str, databases: &[String]) {
         for name in databases {
-            let online = self.copy(primary, group, name).is_some_and(|copy| copy.state == State::Online);
+            let state = self.copy(primary, group, name).map(|copy| copy.state);
             let Some(leader) = self.replica_mut(primary, group) else { return };
             let synchronous = leader
                 .known
@@ -365,9 +365,13 @@ impl World {
                 .get(primary)
                 .is_some_and(|member| member.availability == Availability::Synchronous);
             let key = (primary.to_owned(), name.clone());
-            leader.known.joined.insert(key.clone());
+            if state.is_some() {
+                leader.known.joined.insert(key.clone());
+            } else {
+                leader.known.joined.remove(&key);
+            }
             leader.known.pending_suspend.remove(&key);
-            if online && synchronous {
+            if state == Some(State::Online) && synchronous {
                 leader.known.ready.insert(key);
             } else {
                 leader.known.ready.remove(&key);

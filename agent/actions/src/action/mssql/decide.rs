@@ -12,7 +12,7 @@ mod lag;
 mod suspension;
 
 pub use lag::{Progress, synchronized};
-pub use suspension::{Paused, Thrown, copies, paused};
+pub use suspension::{Paused, Thrown, copies, has_diverged, paused};
 
 /// The code of a group without a primary that can be asked.
 pub const NO_PRIMARY: &str = "BTN-0632";
@@ -182,6 +182,19 @@ pub fn forced(state: &GroupState) -> Result<Way, Fault> {
     if let Some(primary) = state.primary() {
         return Err(still_there(state, target, &primary.name, planned_works));
     }
+    if target.own_copies().next().is_none() && target.unjoined().next().is_some() {
+        let message = format!(
+            "cannot fail over {} to {}: it has joined none of the databases ({})",
+            state.group,
+            target.name,
+            databases(target)
+        );
+        return Err(Fault::new(
+            "BTN-0649",
+            message,
+            "Choose another replica, or bring the primary back. Otherwise recover the databases outside the availability group, from backups or with RESTORE DATABASE … WITH RECOVERY.",
+        ));
+    }
     let broken: Vec<String> = target
         .own_copies()
         .filter(|copy| matches!(copy.movement, Some(Movement::Initializing | Movement::Reverting)) || copy.is_broken())
@@ -193,7 +206,7 @@ pub fn forced(state: &GroupState) -> Result<Way, Fault> {
         return Err(Fault::new(
             "BTN-0640",
             message,
-            "Choose another replica. A copy that is being initialised or reverted could never be opened as a primary.",
+            "Choose another replica, or remove these copies from the group (ALTER DATABASE … SET HADR OFF) and retry: the failover then proceeds without their databases.",
         ));
     }
     if let Some((witness, name)) = witness(state, target) {
@@ -252,7 +265,7 @@ fn arrived(state: &GroupState, target: &Replica) -> Option<Way> {
     match target.role {
         Role::Primary => Some(match closed(target).as_slice() {
             [] if target.operation.is_none_or(|operation| operation == Operation::Online) => {
-                Way::There(format!("{} is primary, with {} open", target.name, databases(target)))
+                Way::There(primary_summary(target))
             }
             closed => Way::Between(format!("{} {}; {}", target.name, target.standing(), closed.join("; "))),
         }),
@@ -270,18 +283,22 @@ fn databases(replica: &Replica) -> String {
     }
 }
 
-/// The databases of a primary that are not open there.
+/// `S2 is primary, with db1 open; not joined, and so unavailable: db2`.
+fn primary_summary(replica: &Replica) -> String {
+    let open: Vec<&str> = replica.own_copies().map(|copy| copy.database.as_str()).collect();
+    let open = if open.is_empty() { "no database".to_owned() } else { open.join(", ") };
+    let mut summary = format!("{} is primary, with {open} open", replica.name);
+    let unjoined: Vec<&str> = replica.unjoined().collect();
+    if !unjoined.is_empty() {
+        summary.push_str(&format!("; not joined, and so unavailable: {}", unjoined.join(", ")));
+    }
+    summary
+}
+
+/// The databases that a new primary has yet to open. A database that it has not joined never opens, so it is left out.
 fn closed(replica: &Replica) -> Vec<String> {
-    let states = replica.databases.iter().map(|database| (database, replica.own_copy(database)));
     let unknown = (replica.nameless > 0).then(|| format!("{} databases without a name", replica.nameless));
-    states
-        .filter_map(|(database, copy)| match copy {
-            Some(copy) if copy.state == Some("ONLINE") => None,
-            Some(copy) => Some(copy.describe()),
-            None => Some(format!("{database} without a copy")),
-        })
-        .chain(unknown)
-        .collect()
+    replica.own_copies().filter(|copy| copy.state != Some("ONLINE")).map(Copy::describe).chain(unknown).collect()
 }
 
 /// Why a replica cannot take over without loss.
@@ -372,6 +389,7 @@ pub fn after(state: &GroupState, target: &str, old: Option<&str>) -> After {
                 (None, _) => After::There(note),
             }
         }
+        Some(Way::Between(why)) if replica.role == Role::Primary => After::Coming(format!("{why} ({sentence})")),
         Some(_) => After::Coming(sentence),
         None => match before {
             Some(before) if before.role != Role::Primary => After::Coming(sentence),

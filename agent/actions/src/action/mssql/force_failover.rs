@@ -205,6 +205,7 @@ fn done(state: &GroupState, note: String, had: Value, released: Option<i64>) -> 
         "primary": state.primary().map(|one| &one.name),
         "had": had,
         "suspended": suspended,
+        "not_joined": state.primary().into_iter().flat_map(Replica::unjoined).collect::<Vec<_>>(),
         "required_synchronized_secondaries": released,
     });
     Effect { summary, data, changed: None }

@@ -28,7 +28,7 @@ const DOUBT_EVERY: Duration = Duration::from_millis(400);
 const DOUBT: Duration = Duration::from_secs(4);
 
 const OWN: &str = "SELECT ar.replica_server_name, \
-    ag.cluster_type, ag.required_synchronized_secondaries_to_commit, \
+    ag.cluster_type_desc, ag.required_synchronized_secondaries_to_commit, \
     rs.role, rs.operational_state, rs.connected_state, rs.synchronization_health, gs.primary_replica \
     FROM sys.availability_groups AS ag \
     JOIN sys.dm_hadr_availability_replica_states AS rs ON rs.group_id = ag.group_id AND rs.is_local = 1 \
@@ -63,7 +63,7 @@ const MEMBERSHIPS: &str = "SELECT cs.database_name, ar.replica_server_name, cs.i
     WHERE ag.name = @P1";
 /// Instances before 2017 lack these columns. There, every group belongs to a cluster, and commits never wait for a
 /// number of secondaries.
-const SINCE_2017: &str = "ag.cluster_type, ag.required_synchronized_secondaries_to_commit";
+const SINCE_2017: &str = "ag.cluster_type_desc, ag.required_synchronized_secondaries_to_commit";
 const INVALID_COLUMN: u32 = 207;
 
 /// One instance and the session with it.
@@ -175,7 +175,7 @@ impl ReplicaSession {
         let group = [group.into()];
         let own = match session.rows(OWN, &group).await {
             Err(error) if error.number() == Some(INVALID_COLUMN) => {
-                let older = OWN.replace(SINCE_2017, "0 AS cluster_type");
+                let older = OWN.replace(SINCE_2017, "'WSFC' AS cluster_type_desc");
                 session.rows(&older, &group).await?
             }
             other => other?,

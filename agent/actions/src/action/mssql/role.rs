@@ -9,7 +9,7 @@ use baton_model::{
 use serde_json::{Value, json};
 
 use super::{
-    decide::own,
+    decide::{has_diverged, own},
     replica_sessions::ReplicaSessions,
     send::next_look,
     state::{GroupState, Role},
@@ -35,7 +35,7 @@ impl Perform for AgRole {
         loop {
             let state = sessions.look().await?;
             let Some(unmet) = unmet(self, &state)? else {
-                let data = bounded(state.json());
+                let data = bounded(report(&state));
                 return Ok(Effect { summary: state.sentence(), data, changed: Some(false) });
             };
             if !self.wait {
@@ -56,6 +56,15 @@ impl Perform for AgRole {
     fn only_observes(&self) -> bool {
         true
     }
+}
+
+/// The group's state, with `diverged` on every suspended copy.
+fn report(state: &GroupState) -> Value {
+    let mut data = state.json();
+    for (entry, (replica, database, _)) in data["paused"].as_array_mut().into_iter().flatten().zip(state.paused()) {
+        entry["diverged"] = json!(has_diverged(state, &replica, &database));
+    }
+    data
 }
 
 /// Why the check fails. An outer error means that the parameters are wrong.
@@ -83,7 +92,7 @@ fn unmet(params: &AgRole, state: &GroupState) -> Result<Option<Fault>, Fault> {
         }
     }
     let Some(expect) = &params.expect else { return Ok(None) };
-    let data = state.json();
+    let data = report(state);
     let part = |name: &str| (name.to_owned(), data.get(name).cloned().unwrap_or(Value::Null));
     let scope = ["primary", "cluster_type", "replicas", "paused"].map(part).into_iter().collect();
     match holds_over(expect, &scope)? {

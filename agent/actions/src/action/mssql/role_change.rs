@@ -137,15 +137,16 @@ impl RoleChange<'_> {
     async fn seen(&self, sessions: &mut ReplicaSessions, context: &Context, noted: &mut String) -> Option<Seen> {
         let state = sessions.glance().await;
         let old = self.start.from.as_deref();
-        let sentence = state.sentence();
-        let news = *noted != sentence;
-        noted.clone_from(&sentence);
         match after(&state, &self.start.target, old) {
             After::There(note) => Some(Seen::There(state, note)),
-            After::Untouched(_) => Some(Seen::Untouched),
+            After::Untouched(note) => {
+                *noted = note;
+                Some(Seen::Untouched)
+            }
             After::Coming(note) => {
-                if news {
+                if *noted != note {
                     context.progress(&note, None);
+                    *noted = note;
                 }
                 None
             }

@@ -1,6 +1,6 @@
-//! `mssql.ag.sample`: records what one instance has hardened and committed, for a later data-loss bill. It runs
-//! regularly, so that figures exist when nothing answers any more. It asks only its own instance, and also works while
-//! two instances report PRIMARY, when the figures of both matter most.
+//! `mssql.ag.sample`: the replication state of one instance, for the standby assessment and the data-loss estimate. It
+//! runs regularly, so that figures exist after the primary has failed. It queries only its own instance, and also works
+//! during a split brain.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::{
     decide::own,
     replica_sessions::ReplicaSessions,
-    state::{Copy, Movement, Replica},
+    state::{Availability, Copy, Movement, Replica, Role},
 };
 use crate::action::{Context, Effect, Failure, Perform};
 
@@ -53,18 +53,21 @@ fn sentence(replica: &Replica) -> String {
         let lsn = copy.end_of_log.or(copy.hardened).map_or("unknown".to_owned(), |lsn| lsn.to_string());
         format!("{}, log to {lsn}", copy.describe())
     });
+    let copies = copies.chain(replica.unjoined().map(|database| format!("{database} not joined")));
     format!("{} {}: {}", replica.name, replica.standing(), copies.collect::<Vec<_>>().join("; "))
 }
 
 fn data(replica: &Replica, taken_ms: u64) -> Value {
     let lsn = |lsn: Option<u128>| lsn.map(|lsn| lsn.to_string());
     let row = |copy: &Copy| {
+        let membership = replica.membership(&copy.replica, &copy.database);
         json!({
             "name": copy.database,
             "replica": copy.replica,
             "is_local": copy.local,
+            "is_joined": membership.and_then(|one| one.joined) != Some(false),
             "synchronization_state": copy.movement.map(Movement::word),
-            "is_failover_ready": replica.membership(&copy.replica, &copy.database).and_then(|one| one.ready),
+            "is_failover_ready": membership.and_then(|one| one.ready),
             "is_suspended": copy.suspended,
             "end_of_log_lsn": lsn(copy.end_of_log),
             "last_hardened_lsn": lsn(copy.hardened),
@@ -74,10 +77,13 @@ fn data(replica: &Replica, taken_ms: u64) -> Value {
             "database_state": copy.state,
         })
     };
+    let unjoined = |name: &str| json!({ "name": name, "replica": replica.name, "is_local": true, "is_joined": false });
     json!({
         "taken_ms": taken_ms,
         "replica": replica.name,
         "role": replica.role.word(),
-        "databases": replica.copies.iter().map(row).collect::<Vec<_>>(),
+        "availability_mode": replica.mode(&replica.name).and_then(|mode| mode.availability).map(Availability::word),
+        "connected": replica.connected.filter(|_| replica.role != Role::Primary),
+        "databases": replica.copies.iter().map(row).chain(replica.unjoined().map(unjoined)).collect::<Vec<_>>(),
     })
 }

@@ -42,6 +42,22 @@ pub enum Cluster {
     None,
 }
 
+impl Cluster {
+    /// Parses `cluster_type_desc`, which servers report in lower case. The numeric column is not used, because
+    /// Microsoft's documentation has given its values both ways round.
+    fn parse(description: &str) -> Option<Self> {
+        [Self::Wsfc, Self::External, Self::None].into_iter().find(|cluster| same(cluster.word(), description))
+    }
+
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Wsfc => "WSFC",
+            Self::External => "EXTERNAL",
+            Self::None => "NONE",
+        }
+    }
+}
+
 /// `availability_mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Availability {
@@ -87,7 +103,6 @@ words!(Operation {
     0 => PendingFailover "PENDING_FAILOVER", 1 => Pending "PENDING", 2 => Online "ONLINE", 3 => Offline "OFFLINE",
     4 => Failed "FAILED", 5 => FailedNoQuorum "FAILED_NO_QUORUM",
 });
-words!(Cluster { 0 => Wsfc "WSFC", 1 => External "EXTERNAL", 2 => None "NONE" });
 words!(Availability {
     0 => Asynchronous "ASYNCHRONOUS_COMMIT", 1 => Synchronous "SYNCHRONOUS_COMMIT", 4 => ConfigurationOnly "CONFIGURATION_ONLY",
 });
@@ -216,6 +231,11 @@ impl Replica {
 
     pub fn own_copy(&self, database: &str) -> Option<&Copy> {
         self.own_copies().find(|copy| same(&copy.database, database))
+    }
+
+    /// The group's databases that this replica has not joined. Empty if the login cannot see every database's name.
+    pub fn unjoined(&self) -> impl Iterator<Item = &str> {
+        self.databases.iter().map(String::as_str).filter(|name| self.nameless == 0 && self.own_copy(name).is_none())
     }
 
     /// The copy on another replica, as this one reports it.
@@ -409,7 +429,7 @@ impl Views {
         }
         Some(Replica {
             name: own.text("replica_server_name")?,
-            cluster: own.int("cluster_type").and_then(Cluster::of).unwrap_or(Cluster::Wsfc),
+            cluster: own.text("cluster_type_desc").as_deref().and_then(Cluster::parse).unwrap_or(Cluster::Wsfc),
             role: own.int("role").and_then(Role::of).unwrap_or(Role::Resolving),
             operation: own.int("operational_state").and_then(Operation::of),
             connected: own.int("connected_state").map(|state| state == 1),

@@ -125,6 +125,7 @@ async fn a_sample_has_the_figures_of_the_bill_and_what_is_not_known_is_null() {
         "name",
         "replica",
         "is_local",
+        "is_joined",
         "synchronization_state",
         "is_failover_ready",
         "is_suspended",
@@ -141,6 +142,7 @@ async fn a_sample_has_the_figures_of_the_bill_and_what_is_not_known_is_null() {
     assert_eq!(keys, expected);
     let data = lab.act("mssql.ag.sample", "S2", json!({}), 30).await.expect("taken").data;
     assert_eq!(data["databases"].as_array().map(Vec::len), Some(2), "a secondary knows only itself");
+    assert_eq!((&data["availability_mode"], &data["connected"]), (&json!("SYNCHRONOUS_COMMIT"), &json!(true)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -215,7 +217,8 @@ async fn movement_is_suspended_and_resumed_and_a_wait_for_it_says_how_far() {
     let lab = Lab::start(Shape::new(ClusterType::Wsfc)).await;
     lab.twice("mssql.ag.suspend", "S2", json!({ "databases": ["db1"] }), "SET HADR SUSPEND").await;
     let role = lab.act("mssql.ag.role", "S1", json!({}), 30).await.expect("read");
-    assert_eq!(role.data["paused"], json!([{ "replica": "S2", "database": "db1", "reason": "SUSPEND_FROM_USER" }]));
+    let paused = json!({ "replica": "S2", "database": "db1", "reason": "SUSPEND_FROM_USER", "diverged": false });
+    assert_eq!(role.data["paused"], json!([paused]));
     assert_eq!(code(lab.act("mssql.ag.failover", "S2", json!({}), 30).await), "BTN-0633");
     assert_eq!(lab.told("] FAILOVER"), 0);
     lab.mishap("S2", "SET HADR RESUME", What::DropAfter);

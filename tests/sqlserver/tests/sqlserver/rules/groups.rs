@@ -20,6 +20,15 @@ fn who_sees_what() {
     assert_eq!(role(&mut stage, "S1"), "PRIMARY ONLINE");
 }
 
+#[test]
+fn cluster_type_numbers_match_smo() {
+    for (cluster, expected) in [(ClusterType::Wsfc, 0), (ClusterType::None, 1), (ClusterType::External, 2)] {
+        let mut stage = three(cluster, Doubts::default());
+        let rows = stage.ask("S1", "SELECT cluster_type, cluster_type_desc FROM sys.availability_groups").lines();
+        assert_eq!(rows, [format!("{expected} {}", cluster.words())]);
+    }
+}
+
 /// Otherwise every process of a world would write and read all of it all the time.
 #[test]
 fn where_nothing_happens_only_the_clock_moves() {

@@ -78,6 +78,16 @@ pub fn paused(state: &GroupState, wanted: &[String]) -> Result<Vec<Paused>, Faul
     Ok(suspended.map(entry).collect())
 }
 
+/// Whether a suspended copy is known to hold log that the primary lacks, which resuming it would discard.
+pub fn has_diverged(state: &GroupState, replica: &str, database: &str) -> bool {
+    let Some(primary) = state.primary() else { return false };
+    let secondary = state.of(replica).filter(|replica| replica.role != Role::Primary);
+    let recovery = primary.own_copy(database).and_then(|copy| copy.recovery);
+    secondary
+        .and_then(|replica| replica.own_copy(database))
+        .is_some_and(|copy| matches!(thrown(copy, recovery), Thrown::Log { .. }))
+}
+
 fn thrown(copy: &Copy, recovery: Option<u128>) -> Thrown {
     let (Some(recovery), Some(hardened)) = (recovery, copy.hardened) else {
         return Thrown::Unknown("the primary's recovery point or the copy's hardened log is not known".to_owned());

@@ -258,6 +258,7 @@ fn force_is_refused_wherever_it_is_not_needed_or_makes_two_primaries() {
     let suspect = |replica: &mut Replica| replica.copies[0].state = Some("SUSPECT");
     let pending = |replica: &mut Replica| replica.copies[0].state = Some("RECOVERY_PENDING");
     let follow = |replica: &mut Replica| replica.connected = Some(true);
+    let leave = |replica: &mut Replica| replica.copies.retain(|copy| copy.database != "db2");
     let unreachable = World::new().silent("S1");
     let table: Vec<(&str, World, &str)> = vec![
         ("a planned one works", World::new(), "refused BTN-0638"),
@@ -274,6 +275,9 @@ fn force_is_refused_wherever_it_is_not_needed_or_makes_two_primaries() {
         ("initializing", World::new().leaderless().with("S2", broken(Movement::Initializing)), "refused BTN-0640"),
         ("reverting", World::new().leaderless().with("S2", broken(Movement::Reverting)), "refused BTN-0640"),
         ("suspect", World::new().leaderless().with("S2", suspect), "refused BTN-0640"),
+        ("one database not joined", World::new().leaderless().with("S2", leave), "ready ->S2"),
+        ("primary without that database", World::new().silent("S1").with("S2", leave).with("S2", promote), "there"),
+        ("no database joined", World::new().leaderless().with("S2", |one| one.copies.clear()), "refused BTN-0649"),
         ("never opened since it started", World::new().leaderless().with("S2", pending), "ready ->S2"),
         ("two primaries", World::new().with("S3", promote), "refused BTN-0630"),
         ("a dead primary, Pacemaker's", World::new().leaderless().cluster(Cluster::External), "refused BTN-0641"),
