@@ -16,6 +16,7 @@ use crate::host::{
 };
 
 mod archive;
+mod conflict;
 mod follow;
 mod log_end;
 mod logical;
@@ -48,7 +49,10 @@ pub fn bind_follow(params: &Follow) -> Result<Box<dyn Perform>, Fault> {
 
 /// A session over the server's socket, as its superuser.
 async fn session(server: &Server, look: &Look, context: &Context) -> Result<Session, Fault> {
-    let remedy = format!("See that {} has a line \"local all {} peer\" in its pg_hba.conf.", server.name, server.owner);
+    let remedy = format!(
+        "If {} does not answer, restart it. If it refuses the login, add \"local all {} peer\" to its pg_hba.conf.",
+        server.name, server.owner
+    );
     let Some(door) = server.door(look) else {
         let message = format!("{} listens on no socket: {}", server.name, look.told());
         return Err(Fault::new("BTN-0832", message, "Start it, and give it unix_socket_directories."));

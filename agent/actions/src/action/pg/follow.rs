@@ -39,9 +39,15 @@ use crate::{
 };
 
 mod copy;
+mod forecast;
+mod held;
+
+use held::{ReplayHold, replay_hold};
 
 /// A standby that can follow streams soon after it has replayed its own log.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// A step that ends this long before its timeout has a known outcome.
+const TO_REPORT: Duration = Duration::from_secs(2);
 /// The standby's retry interval. One that cannot follow is refused and tries again with a new process, so this is
 /// shorter than the check in [`STANDS`].
 const RETRY: &str = "100ms";
@@ -64,6 +70,15 @@ struct Way<'a> {
     context: &'a Context,
 }
 
+/// The result of starting a server as a standby of the upstream.
+enum JoinOutcome {
+    Streaming,
+    /// It is configured for the upstream, and will stream once its replay continues.
+    Held(ReplayHold),
+    /// It cannot follow with this data, for this reason.
+    Impossible(String),
+}
+
 impl Way<'_> {
     fn address(&self) -> String {
         format!("{}:{}", self.wish.upstream.host, self.wish.upstream.port)
@@ -83,8 +98,8 @@ impl Way<'_> {
         Ok(has_log && second.upstream == first.upstream && second.receiver == first.receiver)
     }
 
-    /// Starts it as a standby and waits until it streams. The inner error says why it cannot.
-    async fn join(&self, theirs: &Identity) -> Result<Result<(), String>, Failure> {
+    /// Starts it as a standby and waits until it streams.
+    async fn join(&self, theirs: &Identity) -> Result<JoinOutcome, Failure> {
         let (server, context) = (self.server, self.context);
         let look = server.look(context.patience()).await?;
         let own = server.timeline(&look.control);
@@ -116,7 +131,8 @@ impl Way<'_> {
         let mut before = Lsn::default();
         loop {
             let streams = self.streams(&session, theirs.timeline).await?;
-            let Following { replayed, is_paused, .. } = following(&session).await?;
+            let now = following(&session).await?;
+            let Following { replayed, is_paused, .. } = now;
             let ahead = if streams && own == theirs.timeline {
                 ahead(own, replayed, &identity(server, &self.login, context).await?)
             } else {
@@ -135,7 +151,7 @@ impl Way<'_> {
                 if let Err(fault) = drop_unneeded(server, &self.login, &session, context).await {
                     context.output().line(format!("replication slots that are not needed may stay: {fault}"));
                 }
-                return Ok(Ok(()));
+                return Ok(JoinOutcome::Streaming);
             }
             if replayed != std::mem::replace(&mut before, replayed) {
                 begun = Instant::now();
@@ -143,13 +159,26 @@ impl Way<'_> {
             // Once it is on the upstream's timeline, log beyond the fork comes from the upstream.
             let is_own = server.timeline(&look.control) < theirs.timeline;
             if let Some(fork) = fork.filter(|fork| is_own && replayed > *fork) {
-                return Ok(Err(format!(
+                return Ok(JoinOutcome::Impossible(format!(
                     "it has its own log up to {replayed}, and {} went another way at {fork}",
                     self.address()
                 )));
             }
+            match replay_hold(&session, &now, (own, fork), theirs).await? {
+                // A standby that still has a receiver is about to reconnect, or to lose its old upstream.
+                Some(hold @ ReplayHold::Delayed) if now.upstream.is_none() => return Ok(JoinOutcome::Held(hold)),
+                // PostgreSQL cancels the query after `max_standby_streaming_delay`.
+                Some(hold @ ReplayHold::Blocked(_)) if context.time_left() > TO_REPORT => {
+                    context.progress(self.describe_hold(&hold), None);
+                    begun = Instant::now();
+                }
+                Some(hold) if begun.elapsed() >= PATIENCE || context.time_left() <= TO_REPORT => {
+                    return Ok(JoinOutcome::Held(hold));
+                }
+                Some(_) | None => {}
+            }
             if begun.elapsed() >= PATIENCE || !pauses.pause(context).await {
-                return Ok(Err(match ahead {
+                return Ok(JoinOutcome::Impossible(match ahead {
                     Some(end) => format!(
                         "it has its own log up to {replayed}, and that of {} ends at {end} on the same timeline",
                         self.address()
@@ -302,7 +331,8 @@ impl Perform for Follow {
         // Commits can wait for this standby only under this name.
         let name = server.written("primary_conninfo").and_then(|conninfo| name_in(&conninfo));
         let is_named = name.as_ref() == Some(&self.name);
-        if look.mode() == Mode::Follows && look.is_open() && is_named {
+        let is_running = look.mode() == Mode::Follows && look.is_open();
+        if is_running && is_named {
             let session = session(&server, &look, context).await?;
             if way.streams(&session, server.newest_timeline()).await? {
                 return Ok(Observation::InPlace { note: format!("{} follows {}", server.name, way.address()) });
@@ -310,6 +340,15 @@ impl Perform for Follow {
         }
         // An unreachable upstream is found here, in the plan, and not after the role has moved.
         let theirs = identity(&server, &way.login, context).await?;
+        let is_configured = server.written("primary_conninfo") == Some(way.login.setting(&self.name));
+        if is_running && is_configured && theirs.system == look.control.system {
+            let (session, own) = (session(&server, &look, context).await?, server.timeline(&look.control));
+            let fork = fork(&server, &way.login, &theirs, own, context).await?;
+            let hold = replay_hold(&session, &following(&session).await?, (own, fork), &theirs).await?;
+            if let Some(hold @ ReplayHold::Delayed) = hold {
+                return Ok(Observation::InPlace { note: way.describe_hold(&hold) });
+            }
+        }
         let foreign = if theirs.system == look.control.system { "" } else { ", which is another server's copy" };
         let allowed = match self.at_worst {
             AtWorst::Follow => "",
@@ -319,7 +358,9 @@ impl Perform for Follow {
         // Nobody who relies on an encrypted connection should learn later that it is not checked.
         let bare =
             if way.login.is_bare { "; without a primary_conninfo it has no options such as sslmode" } else { "" };
-        let change = format!("let {} follow {}{foreign}{allowed}{bare}: {}", server.name, way.address(), look.told());
+        let warnings = if context.task().is_none() { way.rebuild_warnings().await } else { String::new() };
+        let (name, upstream) = (&server.name, way.address());
+        let change = format!("let {name} follow {upstream}{foreign}{allowed}{warnings}{bare}: {}", look.told());
         Ok(Observation::Differs { change })
     }
 
@@ -351,17 +392,19 @@ impl Perform for Follow {
                 Ok(()) => way.join(&theirs).await,
                 Err(failure) => Err(failure),
             };
+            let how = match means {
+                AtWorst::Follow => "as it is",
+                AtWorst::Rewind => "after a rewind",
+                AtWorst::Copy => "as a new copy",
+            };
+            let done = |summary| Effect { summary, data: json!({ "how": how, "why": why }), changed: Some(true) };
             why = match tried {
-                Ok(Ok(())) => {
-                    let how = match means {
-                        AtWorst::Follow => "as it is",
-                        AtWorst::Rewind => "after a rewind",
-                        AtWorst::Copy => "as a new copy",
-                    };
-                    let summary = format!("{} follows {} {how}", server.name, way.address());
-                    return Ok(Effect { summary, data: json!({ "how": how, "why": why }), changed: Some(true) });
+                Ok(JoinOutcome::Streaming) => {
+                    return Ok(done(format!("{} follows {} {how}", server.name, way.address())));
                 }
-                Ok(Err(why)) => why,
+                Ok(JoinOutcome::Held(hold @ ReplayHold::Delayed)) => return Ok(done(way.describe_hold(&hold))),
+                Ok(JoinOutcome::Held(hold)) => return Err(way.hold_fault(&hold).into()),
+                Ok(JoinOutcome::Impossible(why)) => why,
                 // A rewind needs checksums or wal_log_hints, and a server that starts. A copy needs neither.
                 Err(Failure::Failed(fault)) if means < self.at_worst => fault.message,
                 Err(failure) => return Err(failure),

@@ -122,6 +122,12 @@ pub(super) fn name_in(conninfo: &str) -> Option<String> {
     value_of(&parsed(conninfo)?, "application_name").map(str::to_owned)
 }
 
+/// The name that a primary shows for a standby with these settings.
+pub(super) fn standby_name(conninfo: &str, cluster_name: &str) -> String {
+    let fallback = if cluster_name.is_empty() { "walreceiver" } else { cluster_name };
+    name_in(conninfo).filter(|name| !name.is_empty()).unwrap_or_else(|| fallback.to_owned())
+}
+
 fn value_of<'a>(parameters: &'a [Parameter], name: &str) -> Option<&'a str> {
     parameters.iter().rev().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
 }

@@ -12,10 +12,11 @@ use baton_model::{
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{Proof, end_of, ready::standby, refused, session, slots, state::replayed};
+use super::{Proof, conflict::current_conflict, end_of, ready::standby, refused, session, slots, state::replayed};
 use crate::{
     action::{Context, Effect, Failure, Pauses, Perform},
     host::{
+        postgres::Session,
         postmaster::{Look, Mode, Server, State},
         processes::Signal,
     },
@@ -28,6 +29,24 @@ const LOOK: Duration = Duration::from_millis(2);
 /// If the upstream is lost at the same moment, a promotion can be ignored until the next attempt to connect
 /// (`wal_retrieve_retry_interval`). A reload wakes the replaying process.
 const WAKE: Duration = Duration::from_millis(50);
+/// How long a query on the standby may hold up the promotion.
+const CONFLICT_GRACE: Duration = Duration::from_secs(1);
+
+/// Terminates the session that blocks WAL replay, once `since` is [`CONFLICT_GRACE`] ago. PostgreSQL would do so only after
+/// `max_standby_streaming_delay`, or never, and no server accepts writes meanwhile. Returns the new `since`.
+async fn resolve_conflict(session: &Session, since: Instant, context: &Context) -> Instant {
+    if since.elapsed() < CONFLICT_GRACE {
+        return since;
+    }
+    // An error only means that the promotion keeps waiting.
+    if let Ok(Some(conflict)) = current_conflict(session).await
+        && let Some(pid) = conflict.pid()
+        && session.rows("SELECT pg_terminate_backend($1)", &[&pid]).await.is_ok()
+    {
+        context.output().line(format!("terminated pid {pid}: WAL replay was blocked by {conflict}"));
+    }
+    Instant::now()
+}
 
 async fn observe(place: &Place, context: &Context) -> Result<Observation, Fault> {
     let server = Server::find(place, context.patience()).await?;
@@ -63,12 +82,13 @@ async fn promote(place: &Place, proof: Option<&Value>, context: &Context) -> Res
         if proof.is_some() { "an earlier attempt had told it to" } else { "the loss was accepted" }.to_owned();
     if let Some(told) = unchecked(proof, &look) {
         let proof = Proof::of(told, &standby(&server, &look, &session).await?)?;
-        let mut pauses = Pauses::up_to(LOOK);
+        let (mut pauses, mut checked) = (Pauses::up_to(LOOK), Instant::now());
         loop {
             let replayed = replayed(&session).await?;
             if proof.is_met(replayed) {
                 break;
             }
+            checked = resolve_conflict(&session, checked, context).await;
             if !pauses.pause(context).await {
                 let message = format!("{} has replayed {replayed}, and {}", server.name, proof.told());
                 let remedy = "Start the old primary as a standby, so that it can send the rest; then retry the step.";
@@ -77,13 +97,15 @@ async fn promote(place: &Place, proof: Option<&Value>, context: &Context) -> Res
         }
         why = proof.told();
     }
-    if server.written(WAITS_FOR).is_some_and(|names| !names.is_empty()) {
+    // An undo restores the old primary. It cannot replace the group's fact that commits wait, so they must still wait.
+    if !context.is_undo() && server.written(WAITS_FOR).is_some_and(|names| !names.is_empty()) {
         server.set(&look, &[(WAITS_FOR, "")])?;
     }
     let begun = Instant::now();
     server.promote(&look)?;
-    let (mut pauses, mut woken) = (Pauses::up_to(LOOK), begun);
+    let (mut pauses, mut woken, mut checked) = (Pauses::up_to(LOOK), begun, begun);
     while server.control(context.patience()).await?.state != State::InProduction {
+        checked = resolve_conflict(&session, checked, context).await;
         if woken.elapsed() >= WAKE {
             woken = Instant::now();
             server.signal(&look, Signal::HUP)?;

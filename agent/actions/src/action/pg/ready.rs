@@ -8,10 +8,12 @@ use baton_model::{
     size::Size,
 };
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{
     LOOK_EVERY, Proof,
-    login::name_in,
+    conflict::{CONFLICT_THRESHOLD, RecoveryConflict, current_conflict, lasting_conflict},
+    login::{name_in, standby_name},
     proof::Standby,
     refused, session, slots,
     state::{Following, following, following_for_sure},
@@ -50,10 +52,23 @@ pub(super) async fn standby(server: &Server, look: &Look, session: &Session) -> 
         }
     };
     let (system, timeline) = (look.control.system, server.timeline(&look.control));
-    Ok(Standby { system, timeline, name: name_in(&conninfo) })
+    let name = match name_in(&conninfo) {
+        Some(name) => name,
+        None => {
+            let row = session.row("SELECT current_setting('cluster_name')", &[]).await;
+            standby_name(&conninfo, row.map_err(|error| refused(&error))?.get(0))
+        }
+    };
+    Ok(Standby { system, timeline, name: Some(name) })
 }
 
-async fn look(ready: &Ready, context: &Context) -> Result<Found, Fault> {
+fn describe_conflict(conflict: RecoveryConflict) -> String {
+    let remedy = conflict.pid().map(|pid| format!(". To end that session: SELECT pg_terminate_backend({pid})"));
+    format!("its WAL replay is blocked by {conflict}{}", remedy.unwrap_or_default())
+}
+
+/// `is_slow`: the proof is overdue. Only then is the cause looked for, because clients wait for each query.
+async fn look(ready: &Ready, is_slow: bool, context: &Context) -> Result<Found, Fault> {
     let server = Server::find(&ready.server, context.patience()).await?;
     let look = server.look(context.patience()).await?;
     if look.mode() != Mode::Follows {
@@ -97,6 +112,9 @@ async fn look(ready: &Ready, context: &Context) -> Result<Found, Fault> {
             if !proof.is_met(now.replayed) {
                 against.push(format!("{}, and it has replayed {}", proof.told(), now.replayed));
                 may_come = may_still_come(told, &proof, &now);
+                if is_slow {
+                    against.extend(current_conflict(&session).await?.map(describe_conflict));
+                }
             }
         }
         None if now.upstream.is_none() => against.push("it streams from nobody".to_owned()),
@@ -110,6 +128,7 @@ async fn look(ready: &Ready, context: &Context) -> Result<Found, Fault> {
             if behind > ready.lag.0 {
                 against.push(format!("it is {} behind, and may be {}", Size(behind).rough(), ready.lag.rough()));
             }
+            against.extend(lasting_conflict(&session).await?.map(describe_conflict));
         }
     }
     Ok(Found { now, is_coming: is_sound && !against.is_empty() && may_come, against, session: Some(session) })
@@ -125,7 +144,7 @@ fn may_still_come(told: &Value, proof: &Proof, now: &Following) -> bool {
 #[async_trait]
 impl Perform for Ready {
     async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let found = look(self, context).await?;
+        let found = look(self, false, context).await?;
         // Only here: the step itself is waited for by clients.
         let slots = match &found.session {
             Some(session) => slots::all_told(self.server.name(), session).await,
@@ -140,10 +159,10 @@ impl Perform for Ready {
     }
 
     async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let mut pauses = Pauses::up_to(LOOK_EVERY);
-        let mut found = look(self, context).await?;
+        let (begun, mut pauses) = (Instant::now(), Pauses::up_to(LOOK_EVERY));
+        let mut found = look(self, false, context).await?;
         while found.is_coming && pauses.pause(context).await {
-            found = match look(self, context).await {
+            found = match look(self, begun.elapsed() >= CONFLICT_THRESHOLD, context).await {
                 // The time has run out in the middle of a look. What it lacks says more than that.
                 Err(_) if context.is_overdue() => break,
                 next => next?,

@@ -38,6 +38,8 @@ const SILENT: Duration = Duration::from_secs(10);
 const TO_STOP: Duration = Duration::from_secs(15);
 /// A started server that has had no process for this long counts as failed. Before that it may only be starting.
 const GONE: Duration = Duration::from_secs(10);
+/// A postmaster ends its children within 5 s of SIGQUIT. One that takes longer than this hangs.
+const IMMEDIATE_SHUTDOWN: Duration = Duration::from_secs(10);
 
 #[async_trait]
 impl Perform for Stop {
@@ -89,8 +91,10 @@ impl Perform for Stop {
             }
         }
         let begun = Instant::now();
+        // The guard has its own deadline, `stop_within`. Most of the step's time is left for reading the WAL afterwards.
+        let kill_at = (!self.checkpoint && context.task().is_some()).then(|| begun + context.time_left() / 3);
         loop {
-            end_in_order(&server, look, context).await?;
+            end_in_order(&server, look, kill_at, context).await?;
             server.mark(true)?;
             let marked = processes::now_ticks();
             look = server.look(context.patience()).await?;
@@ -153,15 +157,31 @@ fn unreadable(fault: Fault, servers: Option<&Found>) -> Result<Observation, Faul
     Err(fault)
 }
 
-/// Tells the server to stop, and waits until none of its processes lives.
-async fn end_in_order(server: &Server, mut look: Look, context: &Context) -> Result<(), Failure> {
+/// Requests a fast shutdown, and waits until all processes have exited. Those that still run at `kill_at` are killed.
+async fn end_in_order(
+    server: &Server,
+    mut look: Look,
+    mut kill_at: Option<Instant>,
+    context: &Context,
+) -> Result<(), Failure> {
     match look.postmaster() {
         Some(postmaster) => server.send(postmaster, Signal::INT)?,
         // These processes have outlived their postmaster, and nothing else would end them.
         None => look.processes.iter().try_for_each(|left| server.send(left, Signal::KILL))?,
     }
     let (mut pauses, mut senders) = (Pauses::up_to(LOOK_EVERY), Senders::default());
+    let (mut has_checkpoint, mut is_killed) = (false, false);
     while !look.processes.is_empty() {
+        // The shutdown checkpoint becomes the proof, so the standbys get time to receive it.
+        if look.control.state == State::Stopped && !std::mem::replace(&mut has_checkpoint, true) {
+            kill_at = kill_at.map(|at| at.max(Instant::now() + STUCK));
+        }
+        if kill_at.is_some_and(|at| Instant::now() >= at) {
+            if !std::mem::replace(&mut is_killed, true) {
+                context.output().line(format!("killing {}: the fast shutdown did not finish in time", server.name));
+            }
+            kill_processes(server, &look)?;
+        }
         if !next(&look, &mut pauses, context).await {
             let message =
                 format!("{} did not end in time: {}", server.name, holds_up(look.control.state, &look.told()));
@@ -320,11 +340,15 @@ pub async fn kill(place: &Place, context: &Context) -> Result<String, Fault> {
     if look.mode() != Mode::Writes {
         return Ok(format!("found nothing to kill of {}: {}", server.name, look.told()));
     }
-    // The postmaster comes first, so that it starts no new processes.
-    server.signal(&look, Signal::KILL)?;
-    look.processes.iter().try_for_each(|process| server.send(process, Signal::KILL))?;
+    kill_processes(&server, &look)?;
     server.mark(true)?;
     Ok(format!("killed {} processes of {}", look.processes.len(), server.name))
+}
+
+fn kill_processes(server: &Server, look: &Look) -> Result<(), Fault> {
+    // The postmaster comes first, so that it starts no new processes.
+    server.signal(look, Signal::KILL)?;
+    look.processes.iter().try_for_each(|process| server.send(process, Signal::KILL))
 }
 
 /// Stops a standby, or whatever processes of the server are left.
@@ -361,7 +385,7 @@ pub(super) async fn start(server: &Server, role: Role, context: &Context) -> Res
     let mut pauses = Pauses::up_to(LOOK_EVERY);
     // The server hangs while it stops, or has outlived its postmaster. Ending it quickly loses nothing, since it
     // replays its log at the next start.
-    let mut is_ended = false;
+    let (mut is_ended, kill_at) = (false, Instant::now() + IMMEDIATE_SHUTDOWN);
     // The server is becoming primary by itself: it replays its log after a crash, or has been promoted.
     let comes = |look: &Look| role == Role::Primary && (look.is_starting() || look.is_open());
     while look.mode() == Mode::Writes && !comes(&look) {
@@ -369,6 +393,8 @@ pub(super) async fn start(server: &Server, role: Role, context: &Context) -> Res
             let signal = if look.postmaster().is_some() { Signal::QUIT } else { Signal::KILL };
             let first = look.postmaster().map_or(look.processes.as_slice(), std::slice::from_ref);
             first.iter().try_for_each(|process| server.send(process, signal))?;
+        } else if Instant::now() >= kill_at {
+            kill_processes(server, &look)?;
         }
         if !pauses.pause(context).await {
             return Err(late(server, &look));

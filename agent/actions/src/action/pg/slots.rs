@@ -11,17 +11,28 @@ use crate::{
     host::{postgres::Session, postmaster::Server},
 };
 
-/// A slot that was never used keeps nothing, and has no position.
-const UNUSED: &str = "SELECT slot_name::text, coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery()
+/// Unused physical slots, and all logical ones. A slot that was never used keeps nothing, and has no position.
+const SLOTS: &str = "SELECT slot_name::text, slot_type = 'logical', coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery()
     THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) ELSE pg_current_wal_lsn() END, restart_lsn), 0)::int8
-    FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active ORDER BY 1";
+    FROM pg_replication_slots WHERE slot_type = 'logical' OR NOT active ORDER BY 1";
 
 /// A slot's name, and how many bytes of log it keeps.
 type Unused = (String, i64);
 
-async fn unused(session: &Session) -> Result<Vec<Unused>, Fault> {
-    let rows = session.rows(UNUSED, &[]).await.map_err(|error| refused(&error))?;
-    Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
+/// The unused physical slots, and a warning for each logical slot.
+async fn read_slots(server: &str, session: &Session) -> Result<(Vec<Unused>, Vec<String>), Fault> {
+    let rows = session.rows(SLOTS, &[]).await.map_err(|error| refused(&error))?;
+    let (logical, physical): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.get(1));
+    let warnings = logical.iter().map(|row| logical_warning(server, row.get(0), row.get(2)));
+    Ok((physical.iter().map(|row| (row.get(0), row.get(2))).collect(), warnings.collect()))
+}
+
+pub(super) fn logical_warning(server: &str, slot: &str, retained_bytes: i64) -> String {
+    format!(
+        "the logical replication slot {slot} does not move with the primary role, and retains {} of WAL on {server}; \
+         after a move, recreate it on the new primary and run here: SELECT pg_drop_replication_slot('{slot}')",
+        Size(u64::try_from(retained_bytes).unwrap_or(0)).rough()
+    )
 }
 
 /// What a person should know of an unused slot; `None` if it keeps nothing.
@@ -34,10 +45,11 @@ pub(super) fn told(server: &str, slot: &str, keeps: i64) -> Option<String> {
     ))
 }
 
-/// The same of all its unused slots, each behind a semicolon, to follow another sentence. An error does not matter there.
+/// The same of all its unused and logical slots, each behind a semicolon, to follow another sentence. An error does not matter there.
 pub(super) async fn all_told(server: &str, session: &Session) -> String {
-    let unused = unused(session).await.unwrap_or_default();
-    unused.iter().filter_map(|(slot, keeps)| told(server, slot, *keeps)).map(|told| format!("; {told}")).collect()
+    let (unused, logical) = read_slots(server, session).await.unwrap_or_default();
+    let warnings = unused.iter().filter_map(|(slot, keeps)| told(server, slot, *keeps)).chain(logical);
+    warnings.map(|warning| format!("; {warning}")).collect()
 }
 
 /// Drops the slot that the upstream had used here, and names the unused ones that stay.
@@ -47,7 +59,10 @@ pub(super) async fn drop_unneeded(
     session: &Session,
     context: &Context,
 ) -> Result<(), Fault> {
-    let unused = unused(session).await?;
+    let (unused, logical) = read_slots(&server.name, session).await?;
+    for warning in logical {
+        context.output().line(warning);
+    }
     if unused.is_empty() {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use baton_model::{
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{LOOK_EVERY, refused, session, slots::told as slot_told};
+use super::{LOOK_EVERY, conflict::lasting_conflict, login::standby_name, refused, session, slots};
 use crate::{
     action::{Context, Effect, Failure, Pauses, Perform, sql::holds_over},
     host::{
@@ -134,19 +134,27 @@ pub(super) async fn flushed(session: &Session) -> Result<Lsn, Fault> {
 
 /// The time of a replayed commit is by the clock of the primary that made it.
 const ROLE: &str = "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'),
-    floor(extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000)::int8";
+    floor(extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000)::int8,
+    current_setting('synchronous_commit'), current_setting('primary_conninfo'), current_setting('cluster_name'),
+    (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay')";
+
+/// The value at the next start, which may differ from the one in effect.
+const HOT_STANDBY: &str = "SELECT CASE WHEN source = 'command line' THEN setting ELSE coalesce(
+    (SELECT setting FROM pg_file_settings WHERE lower(name) = 'hot_standby' ORDER BY seqno DESC LIMIT 1), boot_val)
+    END !~* '^(off?|f|fa|fal|fals|false|no?|0)$' FROM pg_settings WHERE name = 'hot_standby'";
 
 const KEPT: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
-    slot_type = 'physical' AND NOT active
+    slot_type = 'logical'
     FROM pg_replication_slots ORDER BY 1";
 
-/// Everything that is registered, a summary for a person, and what follows it on slots that nobody uses.
+/// Everything that is registered, a summary for a person, and warnings about unused and logical slots.
 async fn tell(server: &Server, look: &Look, context: &Context) -> Result<(Value, String, String), Fault> {
     let mut data = json!({
         "role": look.role(), "system": look.control.system.to_string(),
         "version": server.version, "timeline": server.timeline(&look.control), "wal": null, "replayed": null,
         "upstream": null, "streaming": false, "synchronous": "", "standbys": [], "slots": [],
         "taken_ms": jiff::Timestamp::now().as_millisecond(), "last_commit_ms": null, "paused": false,
+        "name": null, "delay_ms": 0, "replay_blocked_by": null, "synchronous_commit": null, "hot_standby": null,
     });
     if look.mode() == Mode::Down {
         return Ok((data, format!("{}: {}", server.name, look.told()), String::new()));
@@ -154,7 +162,13 @@ async fn tell(server: &Server, look: &Look, context: &Context) -> Result<(Value,
     let session = session(server, look, context).await?;
     let row = session.row(ROLE, &[]).await.map_err(|error| refused(&error))?;
     data["synchronous"] = json!(row.get::<_, String>(1));
+    data["synchronous_commit"] = json!(row.get::<_, String>(3));
+    data["name"] = json!(standby_name(row.get(4), row.get(5)));
+    data["delay_ms"] = json!(row.get::<_, i64>(6));
+    let hot_standby = session.row(HOT_STANDBY, &[]).await.map_err(|error| refused(&error))?;
+    data["hot_standby"] = json!(hot_standby.get::<_, bool>(0));
     let (end, told) = if row.get(0) {
+        let conflict = lasting_conflict(&session).await?.map(|conflict| conflict.to_string());
         let now = following_for_sure(&session).await?;
         let end = now.received.max(now.replayed);
         let upstream = now.upstream.as_deref().unwrap_or("nobody");
@@ -164,7 +178,10 @@ async fn tell(server: &Server, look: &Look, context: &Context) -> Result<(Value,
         data["replayed"] = json!(now.replayed.0);
         data["streaming"] = json!(now.upstream.is_some());
         data["upstream"] = json!(now.upstream);
-        (end, format!("{} is a standby at {end}, replayed {}, and follows {upstream}", server.name, now.replayed))
+        data["replay_blocked_by"] = json!(conflict);
+        let blocked = conflict.map(|conflict| format!("; replay is blocked by {conflict}")).unwrap_or_default();
+        let replayed = now.replayed;
+        (end, format!("{} is a standby at {end}, replayed {replayed}, and follows {upstream}{blocked}", server.name))
     } else {
         let (end, standbys) = (flushed(&session).await?, fed(&session).await?);
         let behind = |one: &Fed| end.0.saturating_sub(one.flushed.0);
@@ -182,15 +199,19 @@ async fn tell(server: &Server, look: &Look, context: &Context) -> Result<(Value,
         (end, told)
     };
     data["wal"] = json!(end.0);
-    let slots = session.rows(KEPT, &[&end.to_string()]).await.map_err(|error| refused(&error))?;
+    let rows = session.rows(KEPT, &[&end.to_string()]).await.map_err(|error| refused(&error))?;
     let slot = |row: &tokio_postgres::Row| {
         let (name, active, status): (String, bool, String) = (row.get(0), row.get(1), row.get(2));
-        json!({ "name": name, "active": active, "status": status, "keeps": row.get::<_, i64>(3) })
+        let (keeps, logical): (i64, bool) = (row.get(3), row.get(4));
+        json!({ "name": name, "active": active, "status": status, "keeps": keeps, "logical": logical })
     };
-    data["slots"] = slots.iter().map(slot).collect();
-    let unused = slots.iter().filter(|row| row.get(4));
-    let unused = unused.filter_map(|row| slot_told(&server.name, row.get(0), row.get(3)));
-    Ok((data, told, unused.map(|slot| format!("; {slot}")).collect()))
+    data["slots"] = rows.iter().map(slot).collect();
+    let warnings = rows.iter().filter_map(|row| match (row.get(1), row.get(4)) {
+        (_, true) => Some(slots::logical_warning(&server.name, row.get(0), row.get(3))),
+        (false, false) => slots::told(&server.name, row.get(0), row.get(3)),
+        (true, false) => None,
+    });
+    Ok((data, told, warnings.map(|warning| format!("; {warning}")).collect()))
 }
 
 /// The state, a summary, and whether the expectation holds.

@@ -17,11 +17,13 @@ use crate::{
     action::{Context, Effect, Failure, Pauses, Perform},
     host::{
         postgres::Session,
-        postmaster::{Look, Server},
+        postmaster::{Look, Mode, Server},
     },
 };
 
 const SETTING: &str = "synchronous_standby_names";
+const RENAME_STANDBY: &str = "\"baton run GROUP rejoin -i member=MEMBER -i at_worst=follow\" sets a standby's \
+    application_name to its host name, and does not change its data.";
 
 /// The value of `synchronous_standby_names`. A number alone means `FIRST` in every version. Repeated names are removed,
 /// because commits would wait for ever for a second standby of the same name. The server ignores case in names.
@@ -92,26 +94,39 @@ async fn prove(names: &[String], session: &Session, context: &Context) -> Result
         if !pauses.pause(context).await {
             if let Some(name) = names.iter().find(|name| is_shared(name, &now)) {
                 let message = format!("two servers follow as {name}, and a commit waits for one of them alone");
-                let remedy = "Give each a name of its own with pg.follow, then retry the step.";
+                let remedy = format!("Abort this run, and give each standby its own name: {RENAME_STANDBY}");
                 return Err(Fault::new("BTN-0841", message, remedy));
             }
             let message = format!("commits wait for {}, and do not reach {behind:?} {missing:?}", names.join(", "));
-            let remedy = "Bring those back; or let commits wait for nobody: pg.synchronous with standbys: [].";
+            let remedy = "Start these standbys and retry the step; or abort this run and turn synchronous replication \
+                off: \"baton run GROUP synchronous -i on=false\".";
             return Err(Fault::new("BTN-0841", message, remedy));
         }
     }
 }
 
-/// The proof holds for the commits of this host alone. Once the role has moved, `host` shows that.
+/// The proof holds for the commits of this host alone. Once the role has moved, `host` shows that. Call this after the
+/// setting is in effect: only samples taken after `taken_ms` can contradict the proof.
 fn registered(server: &Server, look: &Look, names: &[String], context: &Context) -> Value {
     let host = context.task().map(|task| &task.host);
     let timeline = server.timeline(&look.control);
-    json!({ "host": host, "system": look.control.system.to_string(), "timeline": timeline, "standbys": names })
+    json!({
+        "host": host, "system": look.control.system.to_string(), "timeline": timeline, "standbys": names,
+        "taken_ms": jiff::Timestamp::now().as_millisecond(),
+    })
 }
 
 #[async_trait]
 impl Perform for Synchronous {
     async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+        // The dry run of a switchover asks the new primary while it is still a standby.
+        if context.task().is_none() {
+            let server = Server::find(&self.server, context.patience()).await?;
+            if server.look(context.patience()).await?.mode() == Mode::Follows {
+                let change = format!("set {SETTING} to {:?} once {} is primary", wanted(&self.standbys), server.name);
+                return Ok(Observation::Differs { change });
+            }
+        }
         let (server, _, session) = primary(self, context).await?;
         let (now, wanted) = (setting(&session).await?, wanted(&self.standbys));
         let missing = missing(&self.standbys, &fed(&session).await?);
@@ -157,7 +172,10 @@ impl Perform for Synchronous {
             let known: Vec<String> = known.iter().map(told).collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             let message = format!("{} streams nothing to {}; its standbys: {known}", server.name, absent.join(", "));
-            let remedy = "Commits would hang. Let them follow by these names with pg.follow, then retry the step.";
+            let remedy = format!(
+                "Commits would hang. Start a stopped standby and retry the step. If one is listed under another name, \
+                 abort this run and rename it: {RENAME_STANDBY}"
+            );
             return Err(Fault::new("BTN-0841", message, remedy).into());
         }
         server.set(&look, &[(SETTING, &wanted(&self.standbys))])?;

@@ -1,0 +1,115 @@
+//! Recovery conflicts: queries on a standby that block WAL replay for up to `max_standby_streaming_delay`.
+
+use std::{fmt, time::Duration};
+
+use baton_model::outcome::Fault;
+use tokio::time::Instant;
+
+use super::{LOOK_EVERY, refused, state::replayed};
+use crate::host::postgres::Session;
+
+/// Busy standbys have shorter conflicts all the time, and these are not reported.
+pub(super) const CONFLICT_THRESHOLD: Duration = Duration::from_millis(500);
+
+const STARTUP_WAIT: &str = "SELECT pid, coalesce(wait_event_type, ''), coalesce(wait_event, '')
+    FROM pg_stat_activity WHERE backend_type = 'startup'";
+
+/// `pg_blocking_pids` does not work for the startup process.
+const LOCK_HOLDER: &str = "SELECT a.pid, left(coalesce(a.query, ''), 200) FROM pg_locks wanted
+    JOIN pg_locks held ON held.granted AND held.pid <> wanted.pid
+        AND held.database = wanted.database AND held.relation = wanted.relation
+    JOIN pg_stat_activity a ON a.pid = held.pid
+    WHERE wanted.pid = $1 AND NOT wanted.granted AND a.backend_type = 'client backend' ORDER BY a.xact_start LIMIT 1";
+
+/// PostgreSQL does not say whose snapshot is in the way. The oldest one is the likeliest.
+const OLDEST_SNAPSHOT: &str = "SELECT pid, left(coalesce(query, ''), 200) FROM pg_stat_activity
+    WHERE backend_type = 'client backend' AND backend_xmin IS NOT NULL AND pid NOT IN ($1, pg_backend_pid())
+    ORDER BY age(backend_xmin) DESC, xact_start LIMIT 1";
+
+/// How many characters of a query a message shows.
+const QUERY_LENGTH: usize = 80;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ConflictKind {
+    Lock,
+    Snapshot,
+    BufferPin,
+    Tablespace,
+}
+
+impl ConflictKind {
+    fn from_wait_event(event_type: &str, event: &str) -> Option<Self> {
+        match (event_type, event) {
+            ("Lock", _) => Some(Self::Lock),
+            ("BufferPin", _) => Some(Self::BufferPin),
+            (_, "RecoveryConflictSnapshot") => Some(Self::Snapshot),
+            (_, "RecoveryConflictTablespace") => Some(Self::Tablespace),
+            _ => None,
+        }
+    }
+}
+
+/// The conflict that the startup process waits for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct RecoveryConflict {
+    kind: ConflictKind,
+    /// The pid and the query of the blocking session, if one was found.
+    session: Option<(i32, String)>,
+}
+
+impl RecoveryConflict {
+    pub fn pid(&self) -> Option<i32> {
+        self.session.as_ref().map(|(pid, _)| *pid)
+    }
+}
+
+impl fmt::Display for RecoveryConflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, certainty) = match self.kind {
+            ConflictKind::Lock => ("a lock", ""),
+            ConflictKind::Snapshot => ("a snapshot", " probably"),
+            ConflictKind::BufferPin => ("a buffer pin", " probably"),
+            ConflictKind::Tablespace => ("a tablespace", " probably"),
+        };
+        let Some((pid, query)) = &self.session else { return write!(f, "a recovery conflict on {kind}") };
+        let query = query.split_whitespace().collect::<Vec<_>>().join(" ");
+        let query: String = query.chars().take(QUERY_LENGTH).collect();
+        write!(f, "{kind}{certainty} held by pid {pid} ({query})")
+    }
+}
+
+/// The conflict that blocks replay at this moment.
+pub(super) async fn current_conflict(session: &Session) -> Result<Option<RecoveryConflict>, Fault> {
+    let rows = session.rows(STARTUP_WAIT, &[]).await.map_err(|error| refused(&error))?;
+    let Some(startup) = rows.first() else { return Ok(None) };
+    let Some(kind) = ConflictKind::from_wait_event(startup.get(1), startup.get(2)) else { return Ok(None) };
+    let query = if kind == ConflictKind::Lock { LOCK_HOLDER } else { OLDEST_SNAPSHOT };
+    let rows = session.rows(query, &[&startup.get::<_, i32>(0)]).await.map_err(|error| refused(&error))?;
+    Ok(Some(RecoveryConflict { kind, session: rows.first().map(|row| (row.get(0), row.get(1))) }))
+}
+
+/// The conflict that blocks replay for [`CONFLICT_THRESHOLD`] or longer. Returns at once if there is none.
+pub(super) async fn lasting_conflict(session: &Session) -> Result<Option<RecoveryConflict>, Fault> {
+    let Some(conflict) = current_conflict(session).await? else { return Ok(None) };
+    let (position, until) = (replayed(session).await?, Instant::now() + CONFLICT_THRESHOLD);
+    while Instant::now() < until {
+        tokio::time::sleep(LOOK_EVERY).await;
+        if replayed(session).await? != position {
+            return Ok(None);
+        }
+    }
+    // The conflict may have been about the last record, and then the position stays the same.
+    Ok(current_conflict(session).await?.map(|_| conflict))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conflict_shows_the_start_of_the_query_on_one_line() {
+        let query = format!("SELECT *\n  FROM {}", "é".repeat(100));
+        let text = RecoveryConflict { kind: ConflictKind::Lock, session: Some((7, query)) }.to_string();
+        assert_eq!(text, format!("a lock held by pid 7 (SELECT * FROM {})", "é".repeat(66)));
+    }
+}
