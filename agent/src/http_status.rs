@@ -163,7 +163,8 @@ mod tests {
             clock.advance_ms(100_000);
             let group = "g".parse().expect("a name");
             let (epoch, index, member, part) = (Epoch(1), 1, None, Part::Primary);
-            let assignment = Assignment { group, epoch, index, member, part, lease, components: Vec::new() };
+            let assignment =
+                Assignment { group, epoch, index, member, part, lease, components: Vec::new(), forced: false };
             let assigned = Arc::new(Assigned { generation: 1, index, list: vec![assignment] });
             let host_state = SharedHostState::new(Arc::new(clock.clone()), &Ledger { assigned, ..Ledger::default() });
             let confirmations = Confirmations::default();

@@ -181,6 +181,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
 
     let stop = CancellationToken::new();
     let policy = Arc::new(ArcSwap::from_pointee(policy));
+    let (policy_error, mut policy_errors) = tokio::sync::watch::channel(None);
     let reload = {
         let (policy, path, material) = (policy.clone(), configuration.policy.clone(), material.clone());
         move || {
@@ -193,8 +194,12 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
                 Ok(new) => {
                     new.doubts().iter().for_each(|doubt| tracing::warn!("{doubt}"));
                     policy.store(Arc::new(new));
+                    policy_error.send_replace(None);
                 }
-                Err(error) => tracing::warn!(%error, "the policy that was in force stays in force"),
+                Err(error) => {
+                    tracing::warn!(%error, "the policy that was in force stays in force");
+                    policy_error.send_replace(Some(error.to_string()));
+                }
             }
         }
     };
@@ -215,6 +220,12 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     // Not before: the last line of an agent that cannot use its journal says that alone.
     doubts.iter().for_each(|doubt| tracing::warn!("{doubt}"));
     let host_state = SharedHostState::new(clock.clone(), journal.ledger());
+    let reporter = host_state.clone();
+    tokio::spawn(async move {
+        while policy_errors.changed().await.is_ok() {
+            reporter.set_policy_error(policy_errors.borrow_and_update().clone());
+        }
+    });
     if !outdated.is_empty() {
         host_state.found_outdated(format!("{host_name}: {}", outdated.join("; ")));
     }

@@ -219,6 +219,11 @@ impl SharedHostState {
         self.change(|state, _| state.found_to_start_at_boot(found));
     }
 
+    /// Records why the policy file was refused at the last reload, or that it was loaded.
+    pub fn set_policy_error(&self, error: Option<String>) {
+        self.change(|state, _| state.set_policy_error(error));
+    }
+
     /// Records what on this host is older than this agent supports.
     pub fn found_outdated(&self, what: String) {
         self.change(|state, _| state.found_outdated(what));
@@ -311,6 +316,7 @@ mod tests {
             part: Part::Primary,
             lease,
             components: vec![crate::trial::exclusive()],
+            forced: false,
         };
         let leader = Leader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
         let assigned = Arc::new(Assigned { generation: 1, index: 10, list: vec![assignment] });

@@ -134,6 +134,7 @@ mod tests {
             part: Part::Shared,
             lease: None,
             components: vec![watched],
+            forced: false,
         };
         let assigned = Arc::new(Assigned { generation: 1, index: 1, list: vec![assignment] });
         let host_state =

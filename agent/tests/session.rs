@@ -114,8 +114,11 @@ async fn what_lay_on_the_way_while_the_machine_slept_is_not_taken_and_what_is_sa
     let group = "g".parse().expect("a name");
     let (epoch, member, components) = (Epoch(3), None, Vec::new());
     peer.confirms = 1;
-    peer.assign((1, 10), &[Assignment { group, epoch, index: 10, member, part: Part::Standby, lease, components }])
-        .await;
+    peer.assign(
+        (1, 10),
+        &[Assignment { group, epoch, index: 10, member, part: Part::Standby, lease, components, forced: false }],
+    )
+    .await;
     peer.assigned(10).await;
     let effects = directory.path().join("effects").display().to_string();
     let script = format!("echo done >> {effects}");

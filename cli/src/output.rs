@@ -10,6 +10,7 @@ pub mod table;
 pub mod bill;
 mod stdin;
 pub mod plan;
+pub mod replication;
 pub mod run;
 pub mod bookings;
 pub mod drills;

@@ -92,7 +92,7 @@ fn follow(
         if !truth.back.is_empty() {
             return Ok((Arc::new(adoption::rejoined(&truth.back)), wish));
         }
-        if !group.samples.values().any(|sample| sample.role().is_some()) {
+        if !group.samples.values().any(|sample| sample.identifies_primary()) {
             let remedy = "Give the group a sample that does, or a runbook of its own: see docs/runbooks.md.";
             return Err(refused(group, "no sample of the group says who is primary", remedy));
         }

@@ -87,8 +87,7 @@ pub fn observed(policy: &Policy, evidence: &str, hindrance: Option<&str>) -> Str
     format!("would have started {}: {evidence}{but}", policy.runbook)
 }
 
-/// What would refuse the policy's run if it were due now. `refusal` checks a plan against the
-/// hosts' answers, in case the role was moved without Baton.
+/// What would refuse the policy's run if it were due now. `refusal` is the admission check.
 pub fn hindrance(
     group: &state::Group,
     definition: &Group,

@@ -11,12 +11,12 @@ use baton_model::{
     action::sql,
     ids::{HostName, StepId},
     outcome::{Fault, Observation},
-    plan::{Condition, Plan, Refusal, Step, Task, Unreachable, Work},
+    plan::{Condition, Plan, Refusal, Step, Task, Unreachable},
     view::ObservedTask,
 };
 use futures::{StreamExt as _, stream};
 
-use crate::{sessions::Sessions, views::plan::fails_after_move};
+use crate::sessions::Sessions;
 
 /// How long one host may take.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -26,30 +26,22 @@ const ASKED_AT_ONCE: usize = 64;
 const NAMED_MAX: usize = 8;
 
 /// Asks for everything that the plan would do.
-pub async fn at_all(sessions: &Sessions, plan: &Plan) -> Vec<ObservedTask> {
+pub async fn all_steps(sessions: &Sessions, plan: &Plan) -> Vec<ObservedTask> {
     ask(sessions, plan.steps()).await
 }
 
-/// Asks for what must hold before there is a run. `Err`: the start is refused.
-pub async fn at_start(sessions: &Sessions, plan: &Plan) -> Result<(), Fault> {
-    let asked: Vec<&Step> = refusing(plan).map(|(step, _)| step).collect();
-    let found = ask(sessions, asked).await;
-    refusal(plan, &found).map_or(Ok(()), Err)
-}
-
-/// Why a run would halt after the role has moved, as things are now. Whoever starts a run sees this in its plan, but
-/// nobody reads the plan of a drill or of a booked run when it starts.
-pub async fn at_end(sessions: &Sessions, plan: &Plan) -> Option<String> {
-    let found = ask(sessions, plan.halting_after_transfer()).await;
-    let first = fails_after_move(plan, &found).into_iter().next()?;
-    Some(format!("it would halt after the role has moved: {}", first.trim_end_matches('.')))
+/// Asks for the prechecks that can refuse the start, and with `after_transfer` for the steps after the role transfer.
+pub async fn before_start(sessions: &Sessions, plan: &Plan, after_transfer: bool) -> Vec<ObservedTask> {
+    let prechecks = refusing(plan).map(|(step, _)| step);
+    let steps: Vec<&Step> = prechecks.chain(plan.halting_after_transfer().filter(|_| after_transfer)).collect();
+    ask(sessions, steps).await
 }
 
 async fn ask<'a>(sessions: &Sessions, steps: impl IntoIterator<Item = &'a Step>) -> Vec<ObservedTask> {
     let asked: Vec<(StepId, Task, Option<String>)> = steps
         .into_iter()
         .flat_map(|step| {
-            tasks(step).iter().map(|task| (step.id.clone(), task.clone(), doubt(step, task))).collect::<Vec<_>>()
+            step.tasks().iter().map(|task| (step.id.clone(), task.clone(), doubt(step, task))).collect::<Vec<_>>()
         })
         .collect();
     stream::iter(asked)
@@ -78,13 +70,6 @@ fn doubt(step: &Step, task: &Task) -> Option<String> {
     if step.refusal.is_some() { None } else { sql::doubt(&task.action, &task.params) }
 }
 
-fn tasks(step: &Step) -> &[Task] {
-    match &step.work {
-        Work::Act { tasks } => tasks,
-        _ => &[],
-    }
-}
-
 /// The steps that can refuse a start, except for those that the operator has overridden.
 fn refusing(plan: &Plan) -> impl Iterator<Item = (&Step, &Refusal)> {
     let heeded = |refusal: &Refusal| refusal.guard.as_ref().is_none_or(|guard| !plan.overrides.contains_key(guard));
@@ -97,7 +82,7 @@ fn refusing(plan: &Plan) -> impl Iterator<Item = (&Step, &Refusal)> {
 /// The refusal by the first precheck that does not certainly hold, with the answer of each host.
 pub fn refusal(plan: &Plan, found: &[ObservedTask]) -> Option<Fault> {
     refusing(plan).find_map(|(step, refusal)| {
-        let seen: Vec<String> = tasks(step).iter().filter_map(|task| against(step, &task.host, found)).collect();
+        let seen: Vec<String> = step.tasks().iter().filter_map(|task| against(step, &task.host, found)).collect();
         if seen.is_empty() {
             return None;
         }

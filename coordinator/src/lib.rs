@@ -23,6 +23,7 @@ pub mod revocation;
 pub mod confirmation;
 pub mod notices;
 pub mod dry_run;
+pub mod admission;
 pub mod start;
 pub mod automatic;
 pub mod adoption;

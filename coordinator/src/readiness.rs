@@ -6,10 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_engine::{
-    apply::hindrance,
-    state::{self, MemberCondition, State},
-};
+use baton_engine::state::{self, MemberCondition, State};
 use baton_model::{
     action::sql,
     group::Group,
@@ -68,8 +65,8 @@ impl Trial {
     }
 }
 
-/// Plans a runbook as `baton plan` does. `state` contains the group. `refusal` checks a plan against the hosts'
-/// answers, in case the role was moved without Baton. An error says why the question cannot be answered today.
+/// Plans a runbook as `baton plan` does. `state` contains the group. `refusal` is the admission check.
+/// An error says why the question cannot be answered today.
 pub fn plan(
     state: &State,
     definition: &Group,
@@ -108,7 +105,7 @@ pub fn plan(
         match baton_planner::plan(definition, &runbook, &definitions::situation_of(group), &request) {
             Ok(plan) => {
                 plans += 1;
-                trial.faults.extend(hindrance(state, &plan).or_else(|| refusal(&plan)));
+                trial.faults.extend(refusal(&plan));
                 trial.take(&plan, definition, &later);
             }
             Err(fault) if is_of_its_rules(&fault, to, group) => other_days.push(fault.message),
@@ -183,7 +180,7 @@ impl Trial {
             }
         }
         // A service that was renamed would halt the run in the middle.
-        for step in steps(false).filter(|step| step.on_failure == OnFailure::Halt) {
+        for step in steps(false).filter(|step| step.on_failure != OnFailure::Continue) {
             let Work::Act { tasks } = &step.work else { continue };
             let managed = tasks.iter().filter(|task| MANAGED.contains(&task.action.as_str()) && !is_gone(task));
             let checks = managed.filter_map(|task| Check::of(step, task));
@@ -244,7 +241,7 @@ impl Check {
             // The run skips such a host.
             Err(fault) if fault.is_out_of_reach() && self.unreachable == Unreachable::Skip => return None,
             // The agent was too busy to answer.
-            Err(fault) if fault.code == "BTN-0438" => return None,
+            Err(fault) if fault.is_busy() => return None,
             Err(fault) if fault.is_silence() => return Some(fault.clone()),
             Err(fault) if !self.is_precheck && !is_lasting(fault) => return None,
             Err(fault) => {

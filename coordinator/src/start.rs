@@ -17,8 +17,6 @@ use baton_model::{
 };
 use serde_json::Value;
 
-use crate::dry_run;
-
 /// Checks an operator's acceptance of what this run may lose. It covers the bill that was shown, so
 /// a worse one is refused.
 pub fn accepted(plan: &Plan, bill: &Bill, typed: &str, shown: &[u8]) -> Result<Acceptance, Fault> {
@@ -67,10 +65,7 @@ fn unmeant(inputs: &BTreeMap<String, Value>) -> impl Iterator<Item = String> {
 
 /// Warnings for an operator before the start.
 pub fn warnings(plan: &Plan, observations: &[ObservedTask]) -> Vec<String> {
-    let refused = dry_run::refusal(plan, observations).filter(|_| !observations.is_empty());
-    let mut warnings: Vec<String> =
-        refused.into_iter().map(|fault| format!("now it would be refused: {fault}")).collect();
-    warnings.extend(unmeant(&plan.inputs));
+    let mut warnings: Vec<String> = unmeant(&plan.inputs).collect();
     let steps = by_name(plan);
     for observed in observations {
         let Some(fault) = observed.fault.as_ref().filter(|fault| fault.code != "BTN-0146") else { continue };

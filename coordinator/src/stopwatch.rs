@@ -35,7 +35,7 @@ pub struct Stopwatch {
 
 struct Watched {
     revision: u64,
-    /// `None` if the group has no objective.
+    /// `None` if no component shows whether the group is served.
     timed: Option<Timed>,
     answers: Answers,
 }
@@ -131,7 +131,7 @@ impl Stopwatch {
 
 impl Timed {
     fn of(group: &Group) -> Option<Self> {
-        let served_by = group.objective.as_ref()?.served_by.clone();
+        let served_by = group.served_by()?.clone();
         let component = group.components.get(&served_by)?;
         let within = Span(component.longest_pause().0 + component.timeout.0);
         let hosts = |member: &MemberName| hosts_of_components(group, member).remove(&served_by).unwrap_or_default();
@@ -292,6 +292,7 @@ mod tests {
             starts_at_boot: None,
             untried: false,
             outdated: None,
+            policy_error: None,
         };
         sessions.stands(&host, id, vec![lease_report]);
         let now = Moment(1_000_000);

@@ -84,6 +84,9 @@ const POSTGRESQL: &str = "pg.";
 pub fn level_of(definition: &Definition) -> Option<Level> {
     let sources = definition.runbooks.values().chain([&definition.source]);
     let roots: Vec<Node> = sources.filter_map(|source| yaml::parse(&source.path, &source.text).ok()).collect();
+    if roots.iter().any(is_of_level_7) {
+        return Some(Level(7));
+    }
     let is_of_level_5 = |root: &Node| {
         has_proof(root)
             || tells_readiness(root)
@@ -94,6 +97,27 @@ pub fn level_of(definition: &Definition) -> Option<Level> {
         return Some(Level(5));
     }
     roots.iter().any(is_of_level_4).then_some(Level(4))
+}
+
+fn is_of_level_7(root: &Node) -> bool {
+    let any_has = |section: &str, keys: &[&str]| {
+        let entries = root.get(section).map_or(&[][..], Node::entries);
+        entries.iter().any(|entry| keys.iter().any(|key| entry.node.entry(key).is_some()))
+    };
+    let is_new = |entry: &Entry| match entry.key.as_str() {
+        "overwrites_data" | "depends_on_earlier_steps" | "pg.logical.state" => true,
+        "on_failure" => entry.node.text() == Some("rollback"),
+        _ => false,
+    };
+    let reads_output_fields = |entry: &Entry| {
+        let primary = entry.node.get("primary").and_then(Node::text).and_then(|text| Expression::parse(text).ok());
+        primary.is_some_and(|primary| ["lines", "fields"].iter().any(|name| primary.references().contains(*name)))
+    };
+    root.entry("on_failure").is_some()
+        || any_has("samples", &["healthy", "max_lag"])
+        || root.get("samples").is_some_and(|samples| samples.entries().iter().any(reads_output_fields))
+        || any_has("components", &["alert_when"])
+        || has(root, &is_new)
 }
 
 fn is_of_level_4(root: &Node) -> bool {

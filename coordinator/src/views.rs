@@ -3,6 +3,7 @@
 
 pub mod booking;
 pub mod cluster;
+mod expected_down;
 pub mod group;
 pub mod health;
 pub mod holders;

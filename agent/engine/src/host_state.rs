@@ -56,6 +56,8 @@ pub struct HostState {
     start_at_boot: BTreeMap<Key, String>,
     /// What on this host is older than this agent supports.
     outdated: Option<String>,
+    /// Why the policy file was refused at the last reload.
+    policy_error: Option<String>,
     /// Why this host may not be able to keep a lease: it has not been measured, or was too slow.
     unmeasured: Option<String>,
 }
@@ -147,6 +149,10 @@ impl HostState {
 
     pub fn found_outdated(&mut self, what: String) {
         self.outdated = Some(what);
+    }
+
+    pub fn set_policy_error(&mut self, error: Option<String>) {
+        self.policy_error = error;
     }
 
     pub fn found_unmeasured(&mut self, why: String) {
@@ -326,7 +332,7 @@ impl HostState {
 
     /// Whether a component that must not run is killed now. Before that it has had the group's `stop_within`, from
     /// `since_ms` on, to stop in an orderly way; and the next primary does not wait for a report from this host
-    /// any more.
+    /// any more, or the run is forced.
     pub fn is_out_of_time(&self, group: &GroupName, stopping: &Stopping, since_ms: u64, now_ms: u64) -> bool {
         let passed = now_ms.saturating_sub(since_ms);
         let Some(lease) = self.assigned.lease(group).filter(|lease| passed >= lease.stop_within.0) else {
@@ -334,7 +340,8 @@ impl HostState {
         };
         // An agent that is exiting waits no longer than this.
         let is_leaving = self.retired_ms.is_some_and(|since_ms| now_ms.saturating_sub(since_ms) >= FAREWELL_MIN.0);
-        is_leaving || !self.is_awaited(group, lease, stopping.why, now_ms)
+        let is_forced = self.assigned.of(group).is_some_and(|assignment| assignment.forced);
+        is_leaving || is_forced || !self.is_awaited(group, lease, stopping.why, now_ms)
     }
 
     /// Whether the next primary waits until the component has stopped here.
@@ -379,6 +386,7 @@ impl HostState {
             starts_at_boot: self.starts_at_boot(&assignment.group),
             untried: self.promised(assignment).any(|(_, known)| known.trial.is_none()),
             outdated: self.outdated.clone(),
+            policy_error: self.policy_error.clone(),
         };
         self.assigned.list.iter().map(of).collect()
     }

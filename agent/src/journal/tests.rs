@@ -71,7 +71,8 @@ fn assigned(index: u64) -> Assigned {
     ];
     let lease = Some(Lease { lasts: Span(5_000), stop_within: Span(1_000) });
     let (group, member) = (name("g"), Some(name("a")));
-    let of = Assignment { group, epoch: Epoch(3), index, member, part: Part::Primary, lease, components };
+    let of =
+        Assignment { group, epoch: Epoch(3), index, member, part: Part::Primary, lease, components, forced: false };
     Assigned { generation: 1, index, list: vec![of] }
 }
 

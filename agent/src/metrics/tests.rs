@@ -32,6 +32,7 @@ fn page() -> String {
         part,
         lease: Some(Lease { lasts: Span(5_000), stop_within: Span(1_000) }),
         components: vec![exclusive()],
+        forced: false,
     };
     let list = vec![assignment("here", Part::Primary), assignment("there", Part::Standby)];
     let leader = Leader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };

@@ -109,7 +109,7 @@ impl Drop for Daemon {
 /// The assignment of group `g` in epoch 3.
 pub fn assignment(part: Part, index: u64, lease: Option<Lease>, components: Vec<Watched>) -> Assignment {
     let (group, member) = ("g".parse().expect("a name"), "m".parse().ok());
-    Assignment { group, epoch: Epoch(3), index, member, part, lease, components }
+    Assignment { group, epoch: Epoch(3), index, member, part, lease, components, forced: false }
 }
 
 /// A lease that leaves time for any stop. A component that is late would be killed.

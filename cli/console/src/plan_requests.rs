@@ -143,6 +143,7 @@ mod tests {
             observations: Vec::new(),
             warnings: Vec::new(),
             fails_after_move: Vec::new(),
+            data_at_risk: Vec::new(),
         };
         Shown { request: PlanRequest::default(), view }
     }

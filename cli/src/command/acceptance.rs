@@ -34,8 +34,11 @@ impl Consent {
 /// `option` is the value of `--accept-data-loss`; empty if it was given without a name. `yes` is `--yes`, which avoids
 /// the question only if the plan has no bill.
 pub fn of(view: &PlanView, option: Option<&str>, yes: bool) -> Result<Consent, Failure> {
-    let (group, runbook, loses) = (view.plan.group.as_str(), &view.plan.runbook, view.plan.loses_data);
-    let verdict = view.bill.as_ref().map_or_else(|| "unknown".to_owned(), Bill::verdict);
+    let (group, runbook, loses) = (view.plan.group.as_str(), &view.plan.runbook, view.needs_acceptance());
+    let verdict = match view.data_at_risk.first().filter(|_| !view.plan.loses_data) {
+        Some(risk) => risk.clone(),
+        None => view.bill.as_ref().map_or_else(|| "unknown".to_owned(), Bill::verdict),
+    };
     let refused = |code: &str, message: String| {
         let read = if loses { "Read the bill, and give" } else { "Give" };
         let remedy = format!("Nothing was started. {read} --accept-data-loss={group} if you accept it.");

@@ -107,7 +107,7 @@ impl LostRows {
             Exit::NotFound,
             code::NO_LOST_ROWS,
             format!("no list of lost rows in {}.", looked_at.join(", ")),
-            "It is made when the old primary is back, before anything is dropped there: by the group's rejoin runbook.",
+            "Only a rejoin runbook with a slony.lost_rows step makes one. Any other may overwrite the old primary: save its data first.",
         ))
     }
 

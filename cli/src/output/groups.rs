@@ -12,7 +12,7 @@ use super::{
     cluster, health,
     line::{Line, draw_all},
     look::{Look, Paint},
-    matters, readiness, run,
+    matters, readiness, replication, run,
     table::Table,
     text, time, tree,
 };
@@ -100,6 +100,7 @@ pub fn group(view: &GroupView, look: &Look) -> String {
         hosts.iter().for_each(|host| members.row(role_row(role, host)));
     }
     drawn.push_str(&members.draw(look));
+    drawn.push_str(&replication::table(view, look));
     drawn.push_str(&health::tables(view, look));
     drawn.push('\n');
     let mut runbooks = Table::new(&["RUNBOOK", "KIND", "WHAT IT DOES"]);

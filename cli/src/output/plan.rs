@@ -1,7 +1,7 @@
 //! A plan before it runs: every step, every host, and what each host said it would change. Nothing is shortened,
 //! because a person says yes to all of it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use baton_model::{
     action::only_looks,
@@ -24,7 +24,8 @@ pub fn render(view: &PlanView, look: &Look) -> String {
     lines.extend(too_late(view, look));
     let id_width = plan.steps().map(|step| text::width(&step.id.0)).max().unwrap_or(1);
     let observed = view.observations.iter().map(|seen| ((&seen.step, &seen.host), seen)).collect();
-    let picture = Picture { plan, observed, id_width, indent: id_width + 3, look };
+    let overwriting = plan.overwritten_members().into_iter().map(|overwritten| &overwritten.step.id).collect();
+    let picture = Picture { plan, observed, overwriting, id_width, indent: id_width + 3, look };
     let mut section = "";
     for stage in &plan.stages {
         let title = if stage.precheck { "prechecks" } else { "steps" };
@@ -46,7 +47,10 @@ pub fn render(view: &PlanView, look: &Look) -> String {
     lines.push(Line::new(0));
     let mut drawn = draw_all(&lines, look);
     if let Some(bill) = &view.bill {
-        let title = "what this would lose: the worst database governs, since all of them move";
+        let title = match bill.databases.len() {
+            0 | 1 => "data-loss estimate",
+            _ => "data-loss estimate: the worst database decides, because all of them move",
+        };
         drawn.push_str(&draw_all(&paragraph(title, 0, Paint::Bad, look), look));
         drawn.push_str(&bill::render(bill, look));
         drawn.push('\n');
@@ -64,6 +68,7 @@ fn heading(view: &PlanView, look: &Look) -> Vec<Line> {
     };
     let (paint, kind) = match plan.kind {
         Kind::Planned => (Paint::Good, "planned"),
+        Kind::Forced if !plan.may_lose_writes() => (Paint::Warn, "forced, without data loss"),
         Kind::Forced => (Paint::Bad, "FORCED: data may be lost"),
         Kind::Maintenance => (Paint::Plain, "maintenance"),
     };
@@ -113,6 +118,8 @@ fn too_late(view: &PlanView, look: &Look) -> Vec<Line> {
 struct Picture<'a> {
     plan: &'a Plan,
     observed: HashMap<(&'a StepId, &'a HostName), &'a ObservedTask>,
+    /// The steps that destroy a member's data.
+    overwriting: HashSet<&'a StepId>,
     id_width: usize,
     /// Where a step's name begins.
     indent: usize,
@@ -204,6 +211,12 @@ impl Picture<'_> {
         if step.on_failure == OnFailure::Continue {
             remarks.push("goes on if it fails".to_owned());
         }
+        if step.on_failure == OnFailure::Rollback && self.plan.is_before_transfer(step) {
+            remarks.push("rolls back if it fails".to_owned());
+        }
+        if self.overwriting.contains(&step.id) {
+            remarks.push("OVERWRITES DATA".to_owned());
+        }
         let dot = self.look.dot();
         if remarks.is_empty() { String::new() } else { format!("{dot}{}", remarks.join(dot)) }
     }
@@ -281,6 +294,7 @@ impl Picture<'_> {
 fn not_yet(step: &Step) -> &'static str {
     match step.on_failure {
         OnFailure::Halt => "is not so now; if it stays so, the run waits or halts here",
+        OnFailure::Rollback => "condition not met yet; if it is still not met then, this step fails",
         OnFailure::Continue => "is not so now; if it stays so, the run goes on all the same",
     }
 }

@@ -77,6 +77,7 @@ pub fn group_view() -> GroupView {
         way_back: None,
         way_back_moves: false,
         follows: false,
+        replication: None,
         hosts,
     };
     let view = GroupView {
@@ -94,6 +95,9 @@ pub fn group_view() -> GroupView {
         roles: [("proxy".parse().unwrap(), vec![host("web1", &[], &["c1", "c2"])])].into(),
         open_run: Some(documents::halted().summary),
         unfinished: None,
+        rollback: None,
+        skipped_hosts: Vec::new(),
+        synchronous_off_since: None,
         runbooks: vec![RunbookView {
             name: "switchover".parse().unwrap(),
             kind: Kind::Planned,

@@ -312,6 +312,8 @@ fn planned(id: &str, name: &str, work: Work) -> Step {
         timeout: Span::from_secs(60),
         retry: Retry { attempts: 1, delay: Span(0) },
         on_failure: OnFailure::Halt,
+        overwrite: None,
+        depends_on_earlier_steps: false,
         unreachable: Unreachable::Fail,
         parallel: None,
         register: None,
@@ -431,6 +433,7 @@ pub fn plan(kind: Kind) -> PlanView {
         ],
         warnings: vec!["step 1 \"Stop the services\" would be skipped on db1: it is out of reach".into()],
         fails_after_move: vec![],
+        data_at_risk: Vec::new(),
         plan,
     }
 }

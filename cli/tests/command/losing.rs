@@ -29,7 +29,7 @@ fn row(name: &str, replica: &str, local: bool, log: &str, commit: &str) -> Value
 }
 
 fn said(replica: &str, role: &str, seen: Moment, rows: Vec<Value>) -> Kept {
-    Kept::new(Sampled { seen, data: json!({ "replica": replica, "role": role, "databases": rows }) })
+    Kept::new(Sampled::new(seen, json!({ "replica": replica, "role": role, "databases": rows })))
 }
 
 fn bill_of(hosts: Vec<(&str, Kept)>) -> Bill {

@@ -29,6 +29,7 @@ mod declare_lost;
 mod define_access;
 mod define_group;
 mod ended_runs;
+mod follow_up;
 mod end_lease;
 mod events;
 mod expire_task;
@@ -245,6 +246,9 @@ fn close(state: &mut State, id: &RunId) {
     if state.level >= Level(5) {
         ended_runs::remember(state, id);
         bookings::follow_move(state, id);
+    }
+    if state.level >= Level(7) {
+        follow_up::record(state, id);
     }
     ended_runs::forget(state, &id.group);
 }

@@ -24,7 +24,7 @@ impl Level {
     /// The level of the first release, which knows nothing of levels.
     pub const FIRST: Level = Level(1);
     /// What this program knows.
-    pub const OURS: Level = Level(6);
+    pub const OURS: Level = Level(7);
 
     pub fn is_first(&self) -> bool {
         *self == Level::FIRST
@@ -96,6 +96,27 @@ pub const BROUGHT: &[(Level, &str)] = &[
     (Level(5), "command[command=put_off_drill]"),
     (Level(5), "state.groups.*.drill_put_off"),
     (Level(5), "state.runs.*.drill"),
+    (Level(7), "command[command=start_run].plan.stages.*.steps.*.on_failure=rollback"),
+    (Level(7), "command[command=start_run].plan.stages.*.steps.*.overwrite"),
+    (Level(7), "command[command=start_run].plan.stages.*.steps.*.depends_on_earlier_steps"),
+    (Level(7), "command[command=book_run].plan.stages.*.steps.*.on_failure=rollback"),
+    (Level(7), "command[command=book_run].plan.stages.*.steps.*.overwrite"),
+    (Level(7), "command[command=book_run].plan.stages.*.steps.*.depends_on_earlier_steps"),
+    (Level(7), "command[command=start_booked].plan.stages.*.steps.*.on_failure=rollback"),
+    (Level(7), "command[command=start_booked].plan.stages.*.steps.*.overwrite"),
+    (Level(7), "command[command=start_booked].plan.stages.*.steps.*.depends_on_earlier_steps"),
+    (Level(7), "state.runs.*.plan.stages.*.steps.*.on_failure=rollback"),
+    (Level(7), "state.runs.*.plan.stages.*.steps.*.overwrite"),
+    (Level(7), "state.runs.*.plan.stages.*.steps.*.depends_on_earlier_steps"),
+    (Level(7), "state.groups.*.booking.shown.stages.*.steps.*.on_failure=rollback"),
+    (Level(7), "state.groups.*.booking.shown.stages.*.steps.*.overwrite"),
+    (Level(7), "state.groups.*.booking.shown.stages.*.steps.*.depends_on_earlier_steps"),
+    (Level(7), "command[command=record_sample].sampled.progress"),
+    (Level(7), "state.groups.*.samples.*.*.latest.progress"),
+    (Level(7), "state.groups.*.samples.*.*.as_primary.progress"),
+    (Level(7), "state.groups.*.rollback"),
+    (Level(7), "state.groups.*.skipped"),
+    (Level(7), "state.runs.*.rollback_cause"),
 ];
 
 /// The level that a coordinator needs to understand this proposal.

@@ -25,13 +25,16 @@ mod effect;
 mod found;
 mod patience;
 mod role;
+mod rollback;
 mod said;
 mod scope;
 mod undo;
 
 pub(crate) use attempt::{fence, set};
+pub(crate) use effect::changes_host;
 pub use effect::may_have_changed;
 pub(crate) use found::reported_before;
+pub(crate) use rollback::fence_open_tasks;
 pub use undo::{leaves_something, stays_done};
 
 /// Carries the run as far as it goes without news from outside.
@@ -71,6 +74,10 @@ pub(crate) fn advance(state: &mut State, run: &mut Run, author: &Author, index: 
         // This comes before any task is made due. In a halted run the order would not be sent, and
         // its deadline would run.
         if let Some(why) = held_up_by(run, steps, state.level) {
+            if rollback::is_automatic(run, steps, state.level) {
+                rollback::begin(run, why, author, index);
+                continue;
+            }
             let also = run.forget_way_back();
             run.note(author, format!("halted: {why}{also}"));
             run.phase = Phase::Halted { why };
@@ -184,7 +191,7 @@ fn holds_up(step: &Step, task: &TaskState, level: Level) -> bool {
 
 /// Whether the run halts if the step fails. A failed transfer always halts it.
 fn must_succeed(step: &Step) -> bool {
-    step.on_failure == OnFailure::Halt || matches!(step.work, Work::Transfer { .. })
+    step.on_failure != OnFailure::Continue || matches!(step.work, Work::Transfer { .. })
 }
 
 fn bad_end(step: &StepId, name: &str, task: &TaskState) -> String {

@@ -12,9 +12,11 @@ use baton_model::{
     digest::Digest,
     ended_run::{EndedRun, Ends},
     ids::{Epoch, GroupName, HostName, MemberName, RunId, RunbookName},
+    plan::SkippedWork,
     readiness::Verdict,
     runbook::ADOPT,
     time::Moment,
+    view::Rollback,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -182,6 +184,12 @@ pub struct Group {
     /// When the cluster began anew, if nobody has confirmed the group's primary since. From level 5 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
+    /// The last run that undid itself, until a run succeeds or an operator acknowledges it. From level 7 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
+    /// Hosts on which a run skipped steps because they were unreachable. From level 7 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub skipped: BTreeMap<HostName, SkippedWork>,
 }
 
 impl Group {
@@ -254,6 +262,13 @@ impl State {
     pub fn last_touched(&self, group: &GroupName) -> Moment {
         let recorded = self.groups.get(group).map(|group| group.primary_since).unwrap_or_default();
         self.runs_of(group).filter_map(|run| run.ended).fold(recorded, Moment::max)
+    }
+
+    /// When the role last moved or a run last succeeded. Either may have repaired replication.
+    pub fn last_success(&self, group: &GroupName) -> Moment {
+        let recorded = self.groups.get(group).map(|group| group.primary_since).unwrap_or_default();
+        let succeeded = self.runs_of(group).rev().find(|run| run.phase == Phase::Succeeded);
+        succeeded.and_then(|run| run.ended).map_or(recorded, |ended| ended.max(recorded))
     }
 
     /// The last run that has ended and says how the group stands: it moved the role, or was aborted and left something.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_model::{
     action::Action,
     assignment::{Assignment, Part, Stop, Watched},
-    expression::Scope,
+    expression::{Expression, Scope},
     group::{Component, ComponentProbe, Group},
     ids::{ComponentName, HostName, MemberName},
     outcome::Fault,
@@ -44,6 +44,7 @@ pub fn assignments(
                 part: part(member),
                 lease: group.lease,
                 components: here.map(|((name, component), _)| watched(group, name, component, &scope)).collect(),
+                forced: false,
             };
             (host.clone(), assignment)
         })
@@ -65,6 +66,16 @@ fn watched(group: &Group, name: &ComponentName, component: &Component, scope: &S
         exclusive: component.exclusive,
         stop,
     }
+}
+
+/// The components whose `alert_when` is false. One that cannot be evaluated stays an alert.
+pub fn components_without_alert<'g>(group: &'g Group, situation: &Situation) -> BTreeSet<&'g ComponentName> {
+    let conditions = group.components.iter().filter_map(|(name, one)| Some((name, one.alert_when.as_deref()?)));
+    let is_false = |(_, text): &(&ComponentName, &str)| {
+        let scope = scope::of_group(group, situation, group.vars.clone().into_iter().collect());
+        Expression::parse(text).and_then(|condition| condition.holds(&scope)) == Ok(false)
+    };
+    conditions.filter(is_false).map(|(name, _)| name).collect()
 }
 
 /// The probe of a component, for the host in `scope`.

@@ -12,7 +12,7 @@ use baton_model::{
     group::Group,
     ids::{ComponentName, HostName, MemberName, StepId},
     outcome::Fault,
-    plan::{Condition, Kind, Refusal, Stage, Step, StepWindow, Work},
+    plan::{Condition, Kind, Overwrite, Refusal, Stage, Step, StepWindow, Work},
     runbook::{ActionDefinition, Block, Runbook, StepDefinition, WorkDefinition},
     time::{Moment, Span},
 };
@@ -246,6 +246,7 @@ impl<'a> Binding<'a> {
             _ => Span::from_secs(0),
         });
         let refusal = if left_out { None } else { self.refusal(step)? };
+        let overwrite = if left_out { None } else { self.overwrite(step)? };
         let name = match self.template(step, &step.name) {
             // The step will not run, so its name may stay as it is written.
             Err(_) if left_out => step.name.clone(),
@@ -271,7 +272,19 @@ impl<'a> Binding<'a> {
             window,
             refusal,
             undo,
+            overwrite,
+            depends_on_earlier_steps: step.depends_on_earlier_steps,
         })
+    }
+
+    /// A condition that depends on earlier steps counts as true, because consent is needed before the run starts.
+    fn overwrite(&self, step: &StepDefinition) -> Result<Option<Overwrite>, Wrong> {
+        let Some(text) = &step.overwrites_data else { return Ok(None) };
+        if matches!(self.evaluate(step, "overwrites_data", text)?, Condition::Never(_)) {
+            return Ok(None);
+        }
+        let saved_to = step.saved_to.as_ref().map(|place| self.sentence(step, place)).transpose()?;
+        Ok(Some(Overwrite { saved_to: saved_to.map(|place| place.text) }))
     }
 
     fn work(&mut self, step: &StepDefinition, hosts: &[HostName], left_out: bool) -> Result<Work, Wrong> {
@@ -323,15 +336,18 @@ impl<'a> Binding<'a> {
     }
 
     fn condition(&self, step: &StepDefinition) -> Result<Condition, Wrong> {
-        let Some(text) = &step.when else { return Ok(Condition::Always) };
-        let expression = Expression::parse(text).map_err(|error| Wrong::of(step, format!("when: {error}"), text))?;
+        step.when.as_ref().map_or(Ok(Condition::Always), |text| self.evaluate(step, "when", text))
+    }
+
+    fn evaluate(&self, step: &StepDefinition, key: &str, text: &str) -> Result<Condition, Wrong> {
+        let expression = Expression::parse(text).map_err(|error| Wrong::of(step, format!("{key}: {error}"), text))?;
         if expression.reads(&self.deferred) {
-            return Ok(Condition::Deferred(text.clone()));
+            return Ok(Condition::Deferred(text.to_owned()));
         }
         match expression.evaluate(&self.scope).map_err(|error| Wrong::unresolved(step, &error))? {
             Value::Bool(true) => Ok(Condition::Always),
-            Value::Bool(false) => Ok(Condition::Never(text.clone())),
-            other => Err(Wrong::of(step, format!("when: {text} is {other}, not true or false"), text)),
+            Value::Bool(false) => Ok(Condition::Never(text.to_owned())),
+            other => Err(Wrong::of(step, format!("{key}: {text} is {other}, not true or false"), text)),
         }
     }
 }

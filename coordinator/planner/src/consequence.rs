@@ -1,6 +1,6 @@
-//! The sentence that an operator confirms: what the plan does to the role.
+//! The summary that an operator confirms: what the plan's steps do to the role and to data.
 
-use baton_model::plan::{Condition, Kind, Plan, Work};
+use baton_model::plan::{Condition, Kind, OverwrittenMember, Plan, Work};
 
 use crate::adoption;
 
@@ -10,17 +10,20 @@ pub fn sentence(plan: &Plan) -> String {
         _ => None,
     });
     let (Some(detach), Some(new)) = (transfer, &plan.new) else {
-        return format!("{} stays primary of {}.{}", plan.old, plan.group, detached(plan));
+        return format!("{} stays primary of {}.{}{}", plan.old, plan.group, overwritten(plan), detached(plan));
     };
     let only_records = adoption::only_records(plan);
-    // If an adoption leaves the old primary detached, it has not answered, so data may be lost.
-    let loss = if plan.kind == Kind::Forced || (only_records && detach) {
-        format!(" What {} had not handed over may be lost.", plan.old)
-    } else if only_records {
+    let overwritten = overwritten(plan);
+    let loss = if plan.may_lose_writes() {
+        format!(" Transactions not yet replicated from {} will be lost.", plan.old)
+    } else if plan.kind == Kind::Forced {
+        format!(" {new} is promoted only if it is proven to have every acknowledged commit.")
+    } else if only_records || !overwritten.is_empty() {
         String::new()
     } else {
-        " Nothing may be lost on the way.".to_owned()
+        " No data loss is expected.".to_owned()
     };
+    let loss = loss + &overwritten;
     let others = detached(plan);
     let after = match (detach, others.is_empty()) {
         (true, _) => format!(" {} is left detached until it has rejoined.", plan.old),
@@ -36,6 +39,27 @@ pub fn sentence(plan: &Plan) -> String {
         ),
         false => format!("The primary role of {group} moves from {old} to {new} ({epochs}).{loss}{after}{others}"),
     }
+}
+
+/// One sentence for each member whose data a step destroys.
+fn overwritten(plan: &Plan) -> String {
+    let mut members = plan.overwritten_members();
+    // A step without a saved copy decides the sentence.
+    let is_saved =
+        |one: &OverwrittenMember<'_>| one.step.overwrite.as_ref().map(|declared| declared.saved_to.is_some());
+    members.sort_by_key(|one| (one.member.clone(), is_saved(one).is_none(), is_saved(one)));
+    members.dedup_by_key(|one| one.member.clone());
+    let sentence = |OverwrittenMember { member, step }: &OverwrittenMember<'_>| match step
+        .overwrite
+        .as_ref()
+        .and_then(|declared| declared.saved_to.as_ref())
+    {
+        Some(place) => format!(" Step {} overwrites the data of {member}, which is saved first: {place}.", step.id),
+        None => {
+            format!(" Step {} overwrites the data of {member}: writes that only {member} has will be lost.", step.id)
+        }
+    };
+    members.iter().map(sentence).collect()
 }
 
 /// The members that `role.detached` leaves detached.

@@ -14,6 +14,8 @@ pub mod meeting;
 pub mod sample;
 pub mod drift;
 pub mod adoption;
+pub mod catch_up;
+pub mod prediction;
 pub mod trial;
 
 use baton_model::{action::loses_data, group::Group, outcome::Fault, plan::Plan, runbook::Runbook};

@@ -6,7 +6,7 @@ use baton_model::{
     group::{Group, Window},
     ids::{Epoch, MemberName, RunbookName},
     outcome::Fault,
-    runbook::{GUARDS, Input, InputType, MOVED, Runbook},
+    runbook::{GUARDS, Input, InputType, MOVED, Runbook, STANDBY},
     time::Moment,
 };
 use serde_json::Value;
@@ -120,7 +120,7 @@ fn meant(input: &Input) -> String {
 /// Refuses an override that is misspelt or has no reason, because it would have no effect.
 pub(crate) fn overrides(runbook: &Runbook, request: &Request) -> Result<(), Fault> {
     for (guard, reason) in &request.overrides {
-        let known: Vec<&str> = GUARDS.into_iter().chain([MOVED]).chain(runbook.guards()).collect();
+        let known: Vec<&str> = GUARDS.into_iter().chain([MOVED, STANDBY]).chain(runbook.guards()).collect();
         let wrong = if !known.contains(&guard.as_str()) {
             format!("there is no guard {guard:?} to override (there are {})", known.join(", "))
         } else if reason.trim().is_empty() {

@@ -57,7 +57,7 @@ pub(crate) fn no_return_of_the_primary(plan: &Plan) -> Result<(), Fault> {
             // Nobody knows yet who is primary after this step.
             (Work::Transfer { .. }, Condition::Deferred(_)) => return Ok(()),
             (Work::Rejoin { member }, Condition::Always)
-                if step.on_failure == OnFailure::Halt && primary == Some(member) =>
+                if step.on_failure != OnFailure::Continue && primary == Some(member) =>
             {
                 return Err(Fault::new(
                     "BTN-0139",

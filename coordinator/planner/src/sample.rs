@@ -11,6 +11,7 @@ use baton_model::{
     ids::{HostName, MemberName, SampleName},
     outcome::Fault,
     plan::Plan,
+    replication::{ReplicationRole, ReplicationSource, output_scope},
     time::Span,
 };
 use serde_json::Value;
@@ -32,12 +33,40 @@ pub struct Question {
     pub role: Option<Expression>,
     /// Tells from an answer whether the host follows the primary. `None` if the answers do not say.
     pub follows: Option<Expression>,
+    /// Set for a replication sample on a member's host.
+    pub replication: Option<ReplicationQuestion>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct ReplicationQuestion {
+    pub source: ReplicationSource,
+    pub max_lag: Option<Span>,
+    pub member: MemberName,
+    /// The member is the group's recorded primary.
+    pub of_primary: bool,
 }
 
 impl Question {
     /// Whether the host says that it is primary. `None` if this sample does not tell.
     pub fn is_primary(&self, answer: &Value) -> Option<Result<bool, ExpressionError>> {
-        Some(holds(self.role.as_ref()?, answer))
+        if let Some(role) = &self.role {
+            return Some(holds(role, answer));
+        }
+        self.replication.as_ref().filter(|replication| replication.source.identifies_primary())?;
+        self.reports_primary_role(answer).map(Ok)
+    }
+
+    /// Whether the replication status in this answer has the primary role. `None` without a status.
+    pub fn reports_primary_role(&self, answer: &Value) -> Option<bool> {
+        let replication = self.replication.as_ref()?;
+        let role = replication.source.read(&self.host, answer, None)?.role;
+        Some(role == ReplicationRole::Primary || (role == ReplicationRole::Standalone && replication.of_primary))
+    }
+
+    /// Whether answers show which host is primary.
+    pub fn identifies_primary(&self) -> bool {
+        self.role.is_some()
+            || self.replication.as_ref().is_some_and(|replication| replication.source.identifies_primary())
     }
 
     /// Whether the host says that it follows the primary. A host that cannot tell is no good standby.
@@ -47,11 +76,7 @@ impl Question {
 }
 
 fn holds(expression: &Expression, answer: &Value) -> Result<bool, ExpressionError> {
-    let scope = expression.references().into_iter().filter_map(|name| {
-        let value = answer.get(&name)?.clone();
-        Some((name, value))
-    });
-    expression.holds(&scope.collect())
+    expression.holds(&output_scope(answer))
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -82,6 +107,7 @@ fn of_hosts(group: &Group, situation: &Situation, word: &str, samples: &BTreeMap
         // A database may return numbers as text.
         let read = |text: &str| Expression::parse(text).ok().map(Expression::reading_numbers);
         let (role, follows) = (sample.role().and_then(read), sample.follows().and_then(read));
+        let source = ReplicationSource::of(sample);
         for host in group.hosts_with_role(&sample.on) {
             scope.insert("host".to_owned(), scope::host(group, host));
             let asked = ask(group, sample, &scope);
@@ -89,8 +115,22 @@ fn of_hosts(group: &Group, situation: &Situation, word: &str, samples: &BTreeMap
                 let message = format!("{word} {name} of group {} cannot be asked of {host}: {why}.", group.name);
                 Fault::new("BTN-0174", message, "Mend the group file and apply it again.")
             });
+            let replication = source.clone().zip(group.member_of(host)).map(|(source, member)| ReplicationQuestion {
+                source,
+                max_lag: sample.max_lag,
+                member: member.clone(),
+                of_primary: *member == situation.primary,
+            });
             let (sample, host, every) = (name.clone(), host.clone(), sample.every);
-            questions.push(Question { sample, host, every, asked, role: role.clone(), follows: follows.clone() });
+            questions.push(Question {
+                sample,
+                host,
+                every,
+                asked,
+                role: role.clone(),
+                follows: follows.clone(),
+                replication,
+            });
         }
     }
     questions

@@ -53,7 +53,7 @@ pub(crate) fn choose(
         (Some(_), Some(_)) => Err(Fault::new(
             "BTN-0135",
             format!("several members of {} can become primary: {}.", group.name, candidates.told()),
-            "Choose one with --to.",
+            format!("Choose one with --to. \"baton status {}\" shows the lag of each.", group.name),
         )),
     }
 }
@@ -107,7 +107,7 @@ impl Candidates<'_> {
             .members
             .keys()
             .map(|member| match self.why_not(member) {
-                None => format!("{member} (fit)"),
+                None => format!("{member} (eligible)"),
                 Some(why) => format!("{member} (out: {why})"),
             })
             .collect();

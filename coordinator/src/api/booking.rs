@@ -2,7 +2,7 @@
 //! [`crate::leader::Booker`].
 
 use baton_engine::{
-    apply::{hindrance, may_be_booked},
+    apply::may_be_booked,
     command::{Answer, Command},
     state::Booking,
 };
@@ -26,7 +26,8 @@ use super::{
     rights::Sight,
 };
 use crate::{
-    aside, definitions, dry_run,
+    admission::Trigger,
+    aside, definitions,
     leader::booker::{book_drill, must_end, needs_a_person, stranded, way_back},
     proposer::request_of,
     replica::Replica,
@@ -113,8 +114,11 @@ impl OperatorApi {
             let message = format!("automatic failover of {group} is paused by {who}: {why}.");
             Some(Fault::new("BTN-0182", message, format!("Go on with \"baton auto resume {group}\".")))
         };
-        let hindered = self.log.with(|replica| hindrance(&replica.state, &plan).or_else(|| paused(replica)));
-        if let Some(fault) = hindered.or_else(|| self.moved(&plan)) {
+        let trigger = Trigger::Scheduled { must_complete: true };
+        let decision = self.admission().check_start(&plan, trigger).await;
+        // A predicted failure is the last blocker, and has the drill's own error code.
+        let (halts, blocker) = (decision.only_predicts_failure(), decision.first_blocker());
+        if let Some(fault) = self.log.with(paused).or_else(|| blocker.clone().filter(|_| !halts)) {
             return Err(to_status(&fault));
         }
         let matters = self.with_status(&Sight::default(), |status| status.matters).await;
@@ -126,14 +130,8 @@ impl OperatorApi {
             let message = format!("no drill of {group} can begin now: {why}.");
             Err(bad("BTN-0354", message, "Nothing was started. See to that, or start it at another time."))
         };
-        if let Some(why) = needs_a_person(group, &matters).or_else(no_way_back) {
-            return held_back(why);
-        }
-        // Side by side, because the operator waits for the answer.
-        let (start, end) =
-            tokio::join!(dry_run::at_start(&self.sessions, &plan), dry_run::at_end(&self.sessions, &plan));
-        start.map_err(|fault| to_status(&fault))?;
-        end.map_or(Ok(()), held_back)
+        let why = needs_a_person(group, &matters).or_else(no_way_back).or(blocker.map(|fault| fault.message));
+        why.map_or(Ok(()), held_back)
     }
 
     /// The drills in the group's file.

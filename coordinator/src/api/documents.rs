@@ -3,6 +3,8 @@
 //! The service decides who may see them. Work that grows with hosts and steps waits for its turn
 //! with other long work.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
 use baton_engine::state::Run;
 use baton_model::{
@@ -87,7 +89,7 @@ impl OperatorApi {
     pub(super) async fn group(&self, group: &GroupName) -> Result<Bytes, Status> {
         // This gives the error that lists the known groups.
         self.with_group(group, |_| Ok(()))?;
-        let survey = self.reachability.survey().await;
+        let (survey, ()) = tokio::join!(self.reachability.survey(), self.sampler.refresh_outdated(group));
         let now = self.proposer.now();
         aside::in_turn(|| match self.group_view(group, &survey, now) {
             Some(mut view) => {
@@ -140,7 +142,11 @@ impl OperatorApi {
         let moved = view.drift.iter().filter(|drift| !drift.both);
         view.limits.extend(moved.map(|drift| format!("somebody else has moved the role: {}", drift.says)));
         let back = self.sampler.back(name);
-        view.members.iter_mut().for_each(|member| member.follows = back.contains(&member.name));
+        let mut replication = self.sampler.replication(name);
+        for member in &mut view.members {
+            member.follows = back.contains(&member.name);
+            member.replication = replication.remove(&member.name);
+        }
         Some(view)
     }
 
@@ -234,6 +240,11 @@ impl OperatorApi {
 impl Watch for OperatorApi {
     async fn matters(&self) -> Vec<Matter> {
         self.with_status(&Sight::default(), |status| status.matters).await
+    }
+
+    async fn unverified_keys(&self) -> BTreeSet<String> {
+        self.with_status(&Sight::default(), |status| status.groups.iter().flat_map(matter::unverified_keys).collect())
+            .await
     }
 }
 

@@ -4,7 +4,6 @@
 use baton_engine::{level::Level, state};
 use baton_model::{
     ids::GroupName,
-    outcome::Fault,
     plan::{Kind, Plan},
     runbook::ADOPT,
 };
@@ -52,11 +51,6 @@ impl OperatorApi {
         }
     }
 
-    /// Why the plan must not start if the role was moved without Baton.
-    pub(super) fn moved(&self, plan: &Plan) -> Option<Fault> {
-        if adoption::is_refused(plan) { self.sampler.moved(plan) } else { None }
-    }
-
     /// A warning for forced runs and adoptions, which are not refused for this.
     pub(super) fn moved_meanwhile(&self, plan: &Plan) -> Option<String> {
         if plan.kind == Kind::Planned && plan.runbook.as_str() != ADOPT {
@@ -96,13 +90,16 @@ mod tests {
             runbook: runbook.to_owned(),
             ..PlanRequest::default()
         };
-        let refused = |runbook: &str| api.moved(&api.make_plan(&wish(runbook)).expect("a plan"));
+        let refused = |runbook: &str| {
+            let plan = api.make_plan(&wish(runbook)).expect("a plan");
+            api.admission().check_cached(&plan, crate::admission::Trigger::Operator).first_blocker()
+        };
         assert_eq!(refused("failover"), None);
         let now = api.proposer.now();
         for later in [1, 2] {
             for (host, is_primary) in [("db1", false), ("db2", true)] {
                 let data = json!({ "is_primary": is_primary });
-                api.sampler.hears(&shop, host, &Sampled { seen: now.plus(Span(later)), data });
+                api.sampler.hears(&shop, host, &Sampled::new(now.plus(Span(later)), data));
             }
         }
         assert_eq!(refused("failover"), None, "no record could follow while a coordinator is older");

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use baton_engine::{
-    apply::{busy, hindrance},
+    apply::busy,
     command::{Answer, Command},
 };
 use baton_model::{
@@ -12,6 +12,7 @@ use baton_model::{
     bill::Bill,
     ids::{GroupName, MemberName, RunbookName},
     plan::Plan,
+    runbook::CATCH_UP,
     time::{Moment, Span},
     view::PlanView,
 };
@@ -28,7 +29,8 @@ use super::{
     room,
 };
 use crate::{
-    adoption, aside, definitions, dry_run,
+    admission::{Admission, Decision, Trigger},
+    adoption, aside, definitions,
     proposer::request_of,
     start::{accepted, out_of_date, warnings},
     views,
@@ -38,6 +40,10 @@ use crate::{
 const CLOCKS_APART: Span = Span::from_secs(2);
 
 impl OperatorApi {
+    pub(super) fn admission(&self) -> Admission<'_> {
+        Admission { log: &self.log, sampler: &self.sampler, sessions: &self.sessions }
+    }
+
     /// Makes a plan. This takes long if the runbook has many steps or hosts.
     pub(super) fn make_plan(&self, wish: &PlanRequest) -> Result<Plan, Status> {
         let group_name: GroupName = name(&wish.group)?;
@@ -54,6 +60,14 @@ impl OperatorApi {
         };
         self.with_group(&group_name, |group| {
             let definition = definitions::group_of(group)?;
+            if request.runbook.as_str() == CATCH_UP && !group.definition.runbooks.contains_key(&request.runbook) {
+                return baton_planner::catch_up::plan(
+                    &definition,
+                    &group.skipped,
+                    &definitions::situation_of(group),
+                    &request,
+                );
+            }
             let truth = || self.truth(&group_name);
             let (runbook, request) = adoption::wished(group, &definition, request, truth)?;
             baton_planner::plan(&definition, &runbook, &definitions::situation_of(group), &request)
@@ -68,14 +82,14 @@ impl OperatorApi {
         }
         let plan = aside::in_turn(|| self.make_plan(wish)).await?;
         self.can_wait(wish, &plan)?;
-        let hindrance = self.log.with(|replica| hindrance(&replica.state, &plan)).or_else(|| self.moved(&plan));
-        let bill = self.bill(&plan, asks).await?;
-        let mut observations = match wish.observe && asks {
-            true => dry_run::at_all(&self.sessions, &plan).await,
-            false => Vec::new(),
+        let (decision, mut observations) = match asks {
+            true => self.admission().preview(&plan, wish.observe).await,
+            false => (self.admission().check_cached(&plan, Trigger::Operator), Vec::new()),
         };
+        let bill = self.bill(&plan, &decision)?;
         room::fit_observations(&mut observations);
-        let mut told = views::plan::in_the_way(&plan, &observations, hindrance);
+        let mut told = views::plan::in_the_way(&plan, &observations, &decision.blockers);
+        told.extend(decision.warnings);
         told.extend(warnings(&plan, &observations));
         told.extend(self.moved_meanwhile(&plan));
         if wish.observe && !asks {
@@ -87,7 +101,8 @@ impl OperatorApi {
         let view = PlanView {
             digest: plan.digest(),
             consequence: baton_planner::consequence::sentence(&plan),
-            fails_after_move: views::plan::fails_after_move(&plan, &observations),
+            fails_after_move: decision.failures_after_transfer,
+            data_at_risk: decision.data_at_risk,
             plan,
             bill,
             observations,
@@ -127,11 +142,12 @@ impl OperatorApi {
             let shown = serde_json::from_slice::<Plan>(&request.shown).ok();
             return Err(to_status(&out_of_date(shown.as_ref(), &plan)));
         }
-        if let Some(fault) = self.moved(&plan) {
-            return Err(to_status(&fault));
+        let decision = self.admission().check_start(&plan, Trigger::Operator).await;
+        if let Some(blocker) = decision.blockers.first() {
+            return Err(to_status(blocker));
         }
-        dry_run::at_start(&self.sessions, &plan).await.map_err(|fault| to_status(&fault))?;
-        let bill = self.bill(&plan, true).await?;
+        let needs_acceptance = plan.loses_data || !decision.data_at_risk.is_empty();
+        let bill = if needs_acceptance { self.bill(&plan, &decision)? } else { None };
         let acceptance = match &bill {
             None => None,
             Some(bill) => {
@@ -147,20 +163,22 @@ impl OperatorApi {
         }
     }
 
-    /// The bill of a plan: what it would lose, according to the hosts' answers. `ask`: they are
-    /// asked now, otherwise their last answers count. `None` if the plan can lose nothing.
-    async fn bill(&self, plan: &Plan, ask: bool) -> Result<Option<Bill>, Status> {
-        if !plan.loses_data {
-            return Ok(None);
-        }
+    /// The data-loss estimate of a plan, from the latest samples. `None` if the plan loses nothing, or if it needs no
+    /// acceptance and no sample could tell.
+    fn bill(&self, plan: &Plan, decision: &Decision) -> Result<Option<Bill>, Status> {
+        let (now, replication) = (self.proposer.now(), self.sampler.replication(&plan.group));
+        let target = plan.new.as_ref().and_then(|new| replication.get(new)).filter(|_| plan.may_lose_writes());
         let parties = self.with_group(&plan.group, |group| {
             let definition = definitions::group_of(group)?;
             Ok(baton_planner::sample::parties(&definition, plan))
         })?;
-        if ask {
-            self.sampler.refresh(&plan.group).await;
-        }
-        let mut bill = Bill::of(&self.sampler.samples(&plan.group), &parties, self.proposer.now());
+        let mut bill = match target {
+            Some(target) if parties.asked.is_empty() => Bill::from_lag(replication.get(&plan.old), target, now),
+            _ if plan.loses_data || target.is_some() => Bill::of(&self.sampler.samples(&plan.group), &parties, now),
+            _ if !decision.data_at_risk.is_empty() => Bill { made: now, databases: Vec::new(), cautions: Vec::new() },
+            _ => return Ok(None),
+        };
+        bill.cautions.extend(decision.data_at_risk.iter().cloned());
         let behind = self.proposer.behind();
         if behind > CLOCKS_APART {
             let by = baton_model::bill::length(behind);

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use super::{operator::OperatorApi, refusal::bad};
-use crate::{automatic, definitions, views::health};
+use crate::{admission::Trigger, automatic, definitions, views::health};
 
 /// Declares a member lost although its agents are connected, or confirms a primary although another
 /// member serves.
@@ -107,7 +107,8 @@ impl OperatorApi {
             let stored = self.log.with(|replica| replica.state.groups.get(&group).cloned())?;
             let definition = definitions::group_of(&stored).ok()?;
             let unproven = health::unproven_silence(&group, &stored, &self.sessions).into_iter().next();
-            automatic::why_not(&stored, &definition, unproven, |plan| self.sampler.moved(plan), self.proposer.now())
+            let refusal = |plan: &Plan| self.admission().check_cached(plan, Trigger::Automatic).first_blocker();
+            automatic::why_not(&stored, &definition, unproven, refusal, self.proposer.now())
         };
         if let Some(why) = why() {
             said["cannot_act"] = why.into();

@@ -27,6 +27,8 @@ fn plan(hosts: &[&str], unreachable: Unreachable) -> Plan {
         timeout: Span::from_secs(60),
         retry: Retry { attempts: 1, delay: Span::default() },
         on_failure: OnFailure::Halt,
+        overwrite: None,
+        depends_on_earlier_steps: false,
         unreachable,
         parallel: None,
         register: None,

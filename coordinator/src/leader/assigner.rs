@@ -12,6 +12,7 @@ use baton_model::{
     assignment::{Assigning, Assignment, GROUPS_MAX, Part},
     fence::Fence,
     ids::{Epoch, GroupName, HostName},
+    plan::Kind,
 };
 use baton_wire::assignment::assign as message;
 
@@ -64,6 +65,7 @@ impl Made {
             part: Part::Shared,
             lease: None,
             components: Vec::new(),
+            forced: false,
         };
         Self {
             revision: removed.revision,
@@ -98,7 +100,7 @@ impl Assigner {
     pub fn look(&mut self, log: &Log<Replica>) -> u64 {
         let (changed, removed, index, anew) = log.with(|replica| {
             let removed = removed(&replica.state, &self.made);
-            let changed: Vec<(GroupName, state::Group, bool)> = replica
+            let changed: Vec<(GroupName, state::Group, bool, bool)> = replica
                 .state
                 .groups
                 .iter()
@@ -106,7 +108,9 @@ impl Assigner {
                     let yielding = assign::yielding(&replica.state, name);
                     let now = (group.revision, group.epoch, yielding);
                     let known = self.made.get(name).map(|known| (known.revision, known.epoch, known.yielding));
-                    (known != Some(now)).then(|| (name.clone(), group.clone(), yielding))
+                    let forced =
+                        yielding && replica.state.open_run(name).is_some_and(|run| run.plan.kind == Kind::Forced);
+                    (known != Some(now)).then(|| (name.clone(), group.clone(), yielding, forced))
                 })
                 .collect();
             (changed, removed, replica.state.index, replica.state.anew)
@@ -114,7 +118,7 @@ impl Assigner {
         for (name, released) in removed {
             self.replace(&name, Some(released));
         }
-        for (name, group, yielding) in changed {
+        for (name, group, yielding, forced) in changed {
             let (mut silent, mut unread) = (BTreeSet::new(), BTreeSet::new());
             let hosts = match definitions::group_of(&group) {
                 // The group's primary is not confirmed, so nobody knows the parts of its hosts.
@@ -127,7 +131,9 @@ impl Assigner {
                 Ok(parsed) => {
                     let situation = definitions::situation_of(&group);
                     let part = |member: Option<&_>| assign::part(&group, yielding, member);
-                    aside::now(|| baton_planner::assign::assignments(&parsed, &situation, part))
+                    let mut hosts = aside::now(|| baton_planner::assign::assignments(&parsed, &situation, part));
+                    hosts.values_mut().for_each(|host| host.forced = forced && host.part == Part::Yielding);
+                    hosts
                 }
                 Err(fault) => {
                     tracing::error!(group = %name, %fault, "its hosts are told nothing of it, and go by what they were told last");
@@ -300,6 +306,7 @@ mod tests {
             part: Part::Yielding,
             lease: None,
             components: Vec::new(),
+            forced: false,
         };
         let made = |hosts: BTreeMap<HostName, Assignment>| Made {
             revision: 1,
@@ -337,6 +344,7 @@ mod tests {
             part,
             lease: None,
             components: Vec::new(),
+            forced: false,
         };
         let all: Vec<Assignment> = (0..GROUPS_MAX).map(|number| told(number, Part::Standby)).collect();
         assert_eq!(within_limit(&host, all.clone()), all);

@@ -31,7 +31,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Reachability, Sampler, reachability::Survey};
 use crate::{
-    aside, automatic, definitions, dry_run,
+    admission::{Admission, Trigger},
+    aside, automatic, definitions,
     proposer::{ProposalError, Proposer},
     replica::Replica,
     sessions::Sessions,
@@ -45,6 +46,8 @@ const REST_MAX: Duration = Duration::from_millis(50);
 /// How long a group waits after a start that was refused. Each further refusal adds the same time,
 /// up to six times.
 const PUT_OFF_MIN: Span = Span::from_secs(10);
+/// How long a group waits while the target of its failover is not ready.
+const TARGET_RETRY: Span = Span::from_secs(2);
 
 /// A cheap handle.
 #[derive(Clone)]
@@ -250,17 +253,20 @@ impl AutomaticFailover {
         if watch.policy.mode != Mode::On {
             let now = self.proposer.now();
             let group = self.log.with(|replica| replica.state.groups.get(name).cloned());
-            let moved = |plan: &Plan| self.sampler.moved(plan);
-            let hindrance = aside::now(|| automatic::hindrance(&group?, &watch.group, &watch.policy, moved, now));
+            let refusal = |plan: &Plan| self.admission().check_cached(plan, Trigger::Automatic).first_blocker();
+            let hindrance = aside::now(|| automatic::hindrance(&group?, &watch.group, &watch.policy, refusal, now));
             self.put_off(name);
             let what = automatic::observed(&watch.policy, &evidence, hindrance.as_deref());
             return self.tell_once(name, hindrance.as_deref().unwrap_or("observed"), what).await;
         }
+        let mut waits_for_target = false;
         let started = match self.plan(name, watch, &evidence) {
-            // The checks that refuse an operator's start also refuse an automatic one.
-            Ok(plan) => match dry_run::at_start(&self.sessions, &plan).await {
-                Ok(()) => self.start(plan, &evidence).await,
-                Err(fault) => Err(Some(fault)),
+            Ok(plan) => match self.admission().check_start(&plan, Trigger::Automatic).await {
+                decision if decision.blockers.is_empty() => self.start(plan, &evidence).await,
+                decision => {
+                    waits_for_target = decision.unready_target.is_some();
+                    Err(decision.first_blocker())
+                }
             },
             Err(fault) => Err(Some(fault)),
         };
@@ -269,7 +275,10 @@ impl AutomaticFailover {
             // There was no answer, or this node no longer leads. The next look finds the same fault.
             Err(None) => {}
             Err(Some(fault)) => {
-                self.put_off(name);
+                match waits_for_target {
+                    true => self.retry_soon(name),
+                    false => self.put_off(name),
+                }
                 let what = format!("{}: {fault} ({evidence})", JudgedView::COULD_NOT);
                 self.tell_once(name, &fault.code, what).await
             }
@@ -279,9 +288,19 @@ impl AutomaticFailover {
     fn plan(&self, name: &GroupName, watch: &Watch, evidence: &str) -> Result<Plan, Fault> {
         let now = self.proposer.now();
         let group = self.log.with(|replica| replica.state.groups.get(name).cloned()).ok_or_else(|| gone(name))?;
-        let plan = aside::now(|| automatic::plan(&group, &watch.group, &watch.policy, evidence, now))?;
-        // If the role is not where the record has it, a failover might stop the member that serves.
-        self.sampler.moved(&plan).map_or(Ok(plan), Err)
+        aside::now(|| automatic::plan(&group, &watch.group, &watch.policy, evidence, now))
+    }
+
+    fn admission(&self) -> Admission<'_> {
+        Admission { log: &self.log, sampler: &self.sampler, sessions: &self.sessions }
+    }
+
+    /// Checks again shortly, so that the failover starts as soon as its target is ready.
+    fn retry_soon(&self, name: &GroupName) {
+        let again_at = self.now().plus(TARGET_RETRY);
+        if let Some(watched) = self.lock().watched.get_mut(name) {
+            watched.again_at = again_at;
+        }
     }
 
     async fn start(&self, plan: Plan, evidence: &str) -> Result<RunId, Option<Fault>> {

@@ -15,7 +15,6 @@ use std::{
 };
 
 use baton_engine::{
-    apply::hindrance,
     command::{Answer, Command},
     level::Level,
     state::{self, Back, Booking, State},
@@ -36,9 +35,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Reachability, Sampler, notifier::Watch, reachability::Survey};
 use crate::{
-    adoption,
+    admission::{Admission, Trigger},
     api::rights::{About, Call, refusal},
-    aside, definitions, dry_run,
+    aside, definitions,
     proposer::{ProposalError, Proposer},
     replica::Replica,
     sessions::Sessions,
@@ -162,8 +161,9 @@ impl Booker {
         }
         self.may_start(name, booking)?;
         let plan = aside::now(|| plan(name, group, booking, self.proposer.now()))?;
-        let moved = || if adoption::is_refused(&plan) { self.sampler.moved(&plan) } else { None };
-        if let Some(fault) = hindrance(&state, &plan).or_else(moved) {
+        let admission = Admission { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
+        let trigger = Trigger::Scheduled { must_complete: booking.drill.is_some() || is_to_end(booking) };
+        if let Some(fault) = admission.check_start(&plan, trigger).await.first_blocker() {
             return Err(for_now(&fault));
         }
         let held = held_back(group, booking, &plan, matters);
@@ -172,12 +172,6 @@ impl Booker {
             aside::now(|| stranded(name, group, back, self.proposer.now()))
         };
         if let Some(why) = held.or_else(no_way_back) {
-            return Err(Hindered::ForNow(why));
-        }
-        dry_run::at_start(&self.sessions, &plan).await.map_err(|fault| for_now(&fault))?;
-        if (booking.drill.is_some() || is_to_end(booking))
-            && let Some(why) = dry_run::at_end(&self.sessions, &plan).await
-        {
             return Err(Hindered::ForNow(why));
         }
         let (digest, why) = (plan.digest(), booking.by.why.clone());

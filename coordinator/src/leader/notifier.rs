@@ -5,7 +5,7 @@
 //! for each other, and nothing else waits for a channel.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
@@ -59,6 +59,9 @@ const TRY_PATIENCE: Duration = Duration::from_secs(22);
 #[async_trait]
 pub trait Watch: Send + Sync {
     async fn matters(&self) -> Vec<Matter>;
+
+    /// The keys of alerts that stay open although they are not listed, because health has not been observed.
+    async fn unverified_keys(&self) -> BTreeSet<String>;
 }
 
 /// A cheap handle.
@@ -141,7 +144,7 @@ impl Notifier {
             let Some(file) = self.file() else { continue };
             if self.is_time_to_look() {
                 let begun = Instant::now();
-                self.note(&file, &watch.matters().await).await;
+                self.note(&file, watch.as_ref()).await;
                 self.lock().looked = Some((Instant::now(), begun.elapsed()));
             }
             self.tell(leading.term, &file);
@@ -179,14 +182,19 @@ impl Notifier {
     }
 
     /// Records the problems that have begun or ended since the last look.
-    async fn note(&self, file: &Notices, matters: &[Matter]) {
+    async fn note(&self, file: &Notices, watch: &dyn Watch) {
+        let matters = &watch.matters().await;
         let now = self.proposer.now();
         let noted = self.log.with(|replica| {
             let notices = replica.state.notices.as_ref()?;
             Some((notices.noted.clone(), telling::forgotten(&replica.state, &file.channels, now)))
         });
         let Some((noted, forgotten)) = noted else { return };
-        let Changes { begun, ended } = self.lock().sight.look(matters, &noted, now);
+        let Changes { begun, mut ended } = self.lock().sight.look(matters, &noted, now);
+        if !ended.is_empty() {
+            let unverified = watch.unverified_keys().await;
+            ended.retain(|key| !unverified.contains(key));
+        }
         if begun.is_empty() && ended.is_empty() && forgotten.is_empty() {
             return;
         }

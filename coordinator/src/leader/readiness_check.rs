@@ -33,7 +33,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Comparer, Sampler};
 use crate::{
-    adoption, aside, definitions,
+    admission::{Admission, Trigger},
+    aside, definitions,
     proposer::Proposer,
     readiness::{self, Answers, Question, Trial},
     replica::Replica,
@@ -304,7 +305,8 @@ impl ReadinessCheck {
         let state = self.log.with(|replica| replica.group(name));
         let group = state.groups.get(name)?;
         let definition = definitions::group_of(group).ok()?;
-        let refusal = |plan: &Plan| if adoption::is_refused(plan) { self.sampler.moved(plan) } else { None };
+        let admission = Admission { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
+        let refusal = |plan: &Plan| admission.check_cached(plan, Trigger::Operator).first_objection();
         let mut trials: BTreeMap<&RunbookName, Result<Trial, String>> = BTreeMap::new();
         for runbook in group.definition.runbooks.keys() {
             let plan = || readiness::plan(&state, &definition, runbook, refusal, self.proposer.now());

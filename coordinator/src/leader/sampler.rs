@@ -24,7 +24,7 @@ use baton_model::{
     bill::{Kept, Sampled, Samples, bounded, length},
     ids::{GroupName, HostName, MemberName, SampleName},
     outcome::Fault,
-    plan::Plan,
+    replication::MemberReplication,
     time::{Moment, Span},
 };
 use baton_planner::{
@@ -36,7 +36,11 @@ use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::roll::Roll;
-use crate::{adoption, definitions, proposer::Proposer, replica::Replica, sessions::Sessions};
+use crate::{definitions, proposer::Proposer, replica::Replica, sessions::Sessions};
+
+mod replication;
+
+use replication::GroupTimes;
 
 /// How often the next hosts to ask are looked for.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -44,6 +48,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The same while somebody waits for the answers.
 const REFRESH_PATIENCE: Duration = Duration::from_secs(5);
+/// By then every request of a refresh has been answered or has failed.
+pub const REFRESH_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long a status request waits for the first samples after a run.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// An unchanged answer is committed this often, so that a new leader knows how old it is.
 const CONFIRM_EVERY: Span = Span::from_secs(60);
 /// Questions at the same time.
@@ -85,6 +93,10 @@ struct Asked {
     next: Option<Instant>,
     busy: bool,
     latest: Option<Sampled>,
+    /// When the newest request that has ended was sent.
+    last_request: Moment,
+    /// When the newest request was sent.
+    last_sent: Moment,
     /// Why the last question had no answer.
     fault: Option<Fault>,
     /// Whether the host is primary, if its answers say so.
@@ -99,7 +111,7 @@ impl Asked {
     /// Takes over an answer. `committed` is what the log has for this host, from which a new leader continues.
     fn hear(&mut self, question: &Question, answer: &Sampled, committed: Option<&Sampled>) {
         let before = committed.filter(|_| self.role.is_empty());
-        for Sampled { seen, data } in before.into_iter().chain([answer]) {
+        for Sampled { seen, data, .. } in before.into_iter().chain([answer]) {
             if let Some(is_following) = question.is_following(data) {
                 self.follows.answer(*seen, is_following);
             }
@@ -167,6 +179,9 @@ impl Sampler {
     /// The questions that are due. They count as asked from now on.
     fn due(&self) -> Vec<(Key, Question)> {
         let groups = self.roll.of(None);
+        let sampled = groups.iter().filter(|(_, questions)| !questions.is_empty());
+        let touched: BTreeMap<&GroupName, Moment> =
+            self.log.with(|replica| sampled.map(|(name, _)| (name, replica.state.last_touched(name))).collect());
         let now = Instant::now();
         let mut memory = self.lock();
         let are_there: BTreeSet<&GroupName> = groups.iter().map(|(name, _)| name).collect();
@@ -176,7 +191,9 @@ impl Sampler {
             for question in questions.iter() {
                 let key = (group.clone(), question.sample.clone(), question.host.clone());
                 let asked = memory.entry(&key);
-                if asked.busy || asked.next.is_some_and(|next| now < next) {
+                // A run may have changed replication, so it is sampled again as soon as the run has ended.
+                let is_outdated = question.replication.is_some() && touched.get(group) > Some(&asked.last_sent);
+                if asked.busy || (!is_outdated && asked.next.is_some_and(|next| now < next)) {
                     continue;
                 }
                 asked.busy = true;
@@ -189,32 +206,42 @@ impl Sampler {
 
     /// Puts one question, and handles its answer.
     async fn ask(&self, key: Key, question: &Question, patience: Duration) {
-        let patience = patience.min(question.every.to_std().max(Duration::from_secs(1)));
+        // A late replication sample counts against the standby, so a short interval does not shorten its timeout.
+        let least = if question.replication.is_some() { REFRESH_PATIENCE } else { Duration::from_secs(1) };
+        let patience = patience.min(question.every.to_std().max(least));
         let seen = self.proposer.now();
+        self.lock().entry(&key).last_sent = seen;
         let answer = match (&question.asked, self.asking.acquire().await) {
             (Ok(asked), Ok(_permit)) => self.sessions.sample(&key.2, &asked.action, &asked.params, patience).await,
             (Err(fault), _) => Err(fault.clone()),
             (Ok(_), Err(_)) => return,
         };
         let answer = answer.and_then(|data| {
-            bounded(data).map(|data| Sampled { seen, data }).map_err(|bytes| {
+            bounded(data).map(|data| self.annotate(&key.0, question, Sampled::new(seen, data))).map_err(|bytes| {
                 let message = format!("sample {} of {} says {bytes} bytes, which is too much to keep.", key.1, key.2);
                 Fault::new("BTN-0173", message, "Ask for fewer databases, in several samples.")
             })
         });
         let committed = self.committed(&key);
-        let keep = {
+        let keep: Vec<Sampled> = {
             let mut memory = self.lock();
             let asked = memory.entry(&key);
             asked.busy = false;
+            if seen < asked.last_request {
+                return;
+            }
+            asked.last_request = seen;
+            // The host's last answer, whether or not it was new.
+            let is_uncommitted = |latest: &Sampled| committed.as_ref().is_none_or(|kept| kept.seen < latest.seen);
+            let uncommitted = asked.latest.clone().filter(is_uncommitted);
             match answer {
                 Ok(answer) => {
                     asked.fault = None;
                     asked.hear(question, &answer, committed.as_ref());
-                    if asked.latest.as_ref().is_none_or(|latest| latest.seen < answer.seen) {
-                        asked.latest = Some(answer.clone());
-                    }
-                    is_news(&answer, committed.as_ref()).then_some(answer)
+                    asked.latest = Some(answer.clone());
+                    // The time of the last answer as primary dates the outage.
+                    let last_as_primary = uncommitted.filter(|last| last.is_primary() && !answer.is_primary());
+                    last_as_primary.into_iter().chain(is_news(&answer, committed.as_ref()).then_some(answer)).collect()
                 }
                 Err(fault) => {
                     if asked.fault.is_none() {
@@ -224,15 +251,52 @@ impl Sampler {
                     asked.role.silence();
                     asked.follows.silence();
                     asked.untold = None;
-                    // The host's last answer, whether or not it was new.
-                    let confirmed = |latest: &&Sampled| committed.as_ref().is_none_or(|kept| kept.seen < latest.seen);
-                    asked.latest.as_ref().filter(confirmed).cloned()
+                    uncommitted.into_iter().collect()
                 }
             }
         };
-        if let Some(sampled) = keep {
-            self.commit(key, sampled).await;
+        for sampled in keep {
+            self.commit(key.clone(), sampled).await;
         }
+    }
+
+    /// Adds what the earlier samples show about a replication sample. Older coordinators could not store that.
+    fn annotate(&self, group: &GroupName, question: &Question, mut answer: Sampled) -> Sampled {
+        if question.replication.is_some()
+            && self.log.with(|replica| replica.state.level) >= Level(7)
+            && let Some((_, times)) = self.primary_and_times(group)
+        {
+            let (questions, samples) = (self.questions(group), self.samples(group));
+            let progress = replication::progress(question, &answer, &questions, &samples, times, self.proposer.now());
+            answer.progress = progress.unwrap_or_default();
+        }
+        answer
+    }
+
+    fn questions(&self, group: &GroupName) -> Arc<Vec<Question>> {
+        self.roll.of(Some(group)).pop().map(|(_, questions)| questions).unwrap_or_default()
+    }
+
+    fn primary_and_times(&self, name: &GroupName) -> Option<(MemberName, GroupTimes)> {
+        self.log.with(|replica| {
+            let (state, group) = (&replica.state, replica.state.groups.get(name)?);
+            let (last_run_end, last_success) = (state.last_touched(name), state.last_success(name));
+            Some((group.primary.clone(), GroupTimes { primary_since: group.primary_since, last_run_end, last_success }))
+        })
+    }
+
+    /// The replication status and assessment of each member that a replication sample covers.
+    pub fn replication(&self, group: &GroupName) -> BTreeMap<MemberName, MemberReplication> {
+        let questions = self.questions(group);
+        let is_sampled = questions.iter().any(|question| question.replication.is_some());
+        let Some((primary, times)) = is_sampled.then(|| self.primary_and_times(group)).flatten() else {
+            return BTreeMap::new();
+        };
+        let (samples, now, memory) = (self.samples(group), self.proposer.now(), self.lock());
+        let failure = |question: &Question| {
+            memory.get(group, question).filter(|asked| asked.last_request >= times.last_run_end)?.fault.as_ref()
+        };
+        replication::assess_group(&questions, &samples, failure, &primary, times, now)
     }
 
     fn committed(&self, (group, sample, host): &Key) -> Option<Sampled> {
@@ -252,13 +316,38 @@ impl Sampler {
 
     /// Asks every host of the group now, and waits for the answers for a limited time.
     pub async fn refresh(&self, group: &GroupName) {
-        let asked = self.roll.of(Some(group)).into_iter().flat_map(|(_, questions)| questions.to_vec());
         // Recent answers are renewed too: they may be older than the failure about which somebody asks.
-        let asked = asked.map(|question| {
+        self.refresh_where(group, |_| true, REFRESH_TIMEOUT).await;
+    }
+
+    /// Takes the replication samples of the chosen members now.
+    pub async fn refresh_members(&self, group: &GroupName, is_chosen: impl Fn(&MemberName) -> bool, timeout: Duration) {
+        let is_chosen = |question: &Question| question.replication.as_ref().is_some_and(|one| is_chosen(&one.member));
+        self.refresh_where(group, is_chosen, timeout).await;
+    }
+
+    /// Takes the replication samples that were not taken since the last run ended.
+    pub async fn refresh_outdated(&self, group: &GroupName) {
+        let Some((_, times)) = self.primary_and_times(group) else { return };
+        let is_outdated = |question: &Question| {
+            let is_current =
+                self.lock().get(group, question).is_some_and(|asked| asked.last_request >= times.last_run_end);
+            question.replication.is_some() && !is_current
+        };
+        self.refresh_where(group, is_outdated, STATUS_TIMEOUT).await;
+    }
+
+    async fn refresh_where(&self, group: &GroupName, is_chosen: impl Fn(&Question) -> bool, timeout: Duration) {
+        let ask = |question: &Question| {
+            let (sampler, question) = (self.clone(), question.clone());
             let key = (group.clone(), question.sample.clone(), question.host.clone());
-            async move { self.ask(key, &question, REFRESH_PATIENCE).await }
-        });
-        let _ = tokio::time::timeout(REFRESH_PATIENCE + Duration::from_secs(2), join_all(asked)).await;
+            // The request goes on after the timeout, so that its result is still recorded.
+            tokio::spawn(async move { sampler.ask(key, &question, REFRESH_PATIENCE).await })
+        };
+        let requests: Vec<_> = self.questions(group).iter().filter(|question| is_chosen(question)).map(ask).collect();
+        if tokio::time::timeout(timeout, join_all(requests)).await.is_err() {
+            tracing::debug!(%group, "continuing without the samples that are still outstanding");
+        }
     }
 
     /// All samples of the group: those in the log, and newer ones that this leader has received.
@@ -271,7 +360,7 @@ impl Sampler {
             let Some(latest) = &asked.latest else { continue };
             let hosts = samples.entry(sample.clone()).or_default();
             match hosts.get_mut(host) {
-                Some(kept) if kept.latest.seen < latest.seen => kept.take(latest.clone()),
+                Some(kept) if kept.latest.seen <= latest.seen => kept.take(latest.clone()),
                 Some(_) => {}
                 None => {
                     hosts.insert(host.clone(), Kept::new(latest.clone()));
@@ -309,16 +398,10 @@ impl Sampler {
 
     /// The present primary according to the hosts, if the record has another one.
     pub fn drift(&self, name: &GroupName) -> Option<Drift> {
-        let heard = self.heard(name, |question, asked| question.role.as_ref().map(|_| asked.role))?;
+        let heard = self.heard(name, |question, asked| question.identifies_primary().then_some(asked.role))?;
         let (group, touched) = self.at_rest(name)?;
         let definition = definitions::group_of(&group).ok()?;
         drift(&definition, &group.primary, touched, |member| group.standings.contains_key(member), &heard)
-    }
-
-    /// Why this plan must not start: the role was moved without Baton, and the plan follows the record.
-    pub fn moved(&self, plan: &Plan) -> Option<Fault> {
-        let drift = self.drift(&plan.group)?;
-        self.log.with(|replica| adoption::refusal(&replica.state, &drift, plan))
     }
 
     /// The members that are recorded as detached, but follow the primary again according to their hosts.
@@ -384,7 +467,7 @@ mod tests {
 
     #[test]
     fn an_answer_is_kept_when_it_is_new_and_otherwise_once_a_minute() {
-        let said = |seen: u64, lsn: u64| Sampled { seen: Moment(seen), data: json!({ "taken_ms": seen, "lsn": lsn }) };
+        let said = |seen: u64, lsn: u64| Sampled::new(Moment(seen), json!({ "taken_ms": seen, "lsn": lsn }));
         let committed = said(1_000_000, 7);
         assert!(is_news(&said(1_000_001, 7), None));
         assert!(is_news(&said(1_010_000, 8), Some(&committed)));

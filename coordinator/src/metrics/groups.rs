@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use baton_model::{
     assignment::Health,
     ids::GroupName,
-    matter::{Grade, Matter},
+    matter::{Grade, Matter, is_serving},
     readiness::Readiness,
+    replication::Assessment,
     view::{GroupView, StatusView},
 };
 use baton_web::metrics::{Metric, Page};
@@ -16,11 +17,18 @@ const MATTERS: Metric<2> =
     Metric::gauge("baton_matters", ["group", "grade"], "Matters that need a person, as baton status lists them.");
 const PRIMARY: Metric<2> =
     Metric::gauge("baton_group_primary", ["group", "member"], "1 for the member that has the role, 0 for the others.");
+const STANDBY_READY: Metric<2> = Metric::gauge(
+    "baton_standby_ready",
+    ["group", "member"],
+    "1 if the standby is ready to take over, 0 if it is lagging or not ready; absent if unknown.",
+);
+const LAG: Metric<2> =
+    Metric::gauge("baton_replication_lag_seconds", ["group", "member"], "The replication lag of the standby.");
 const EPOCH: Metric<1> = Metric::gauge("baton_group_epoch", ["group"], "Rises whenever the role moves.");
 const SERVING: Metric<1> = Metric::gauge(
     "baton_group_serving",
     ["group"],
-    "0 where nobody serves; none where nobody can tell. A run at work tells of that itself.",
+    "1 if the probes show every exclusive component up, 0 if one is down, also during a run; absent if unknown.",
 );
 const DUAL_ACTIVE: Metric<1> =
     Metric::gauge("baton_group_dual_active", ["group"], "1 where the role is active in two places at once.");
@@ -73,6 +81,15 @@ pub(super) fn tell(page: &mut Page, status: &StatusView) {
     let groups = || status.groups.iter().map(|group| (group.name.as_str(), group));
     let members = groups().flat_map(|(name, group)| group.members.iter().map(move |member| (name, member)));
     page.put(&PRIMARY, members.map(|(name, member)| ([name, member.name.as_str()], f64::from(member.primary))));
+    let sampled = || {
+        let members = groups().flat_map(|(name, group)| group.members.iter().map(move |member| (name, member)));
+        members.filter_map(|(name, member)| Some(([name, member.name.as_str()], member.replication.as_ref()?)))
+    };
+    let assessed = sampled().filter_map(|(labels, member)| Some((labels, member.assessment?)));
+    let known = assessed.filter(|(_, assessment)| *assessment != Assessment::Unknown);
+    page.put(&STANDBY_READY, known.map(|(labels, assessment)| (labels, f64::from(assessment == Assessment::Ready))));
+    let standbys = sampled().filter(|(_, member)| member.assessment.is_some());
+    page.put(&LAG, standbys.filter_map(|(labels, member)| Some((labels, member.status.lag?.0 as f64 / 1_000.0))));
     let runbooks = groups().flat_map(|(name, group)| group.runbooks.iter().map(move |runbook| (name, runbook)));
     page.put(
         &READY,
@@ -165,13 +182,8 @@ impl Told<'_> {
     }
 
     fn serving(&self) -> Option<f64> {
-        let is_critical = |matter: &Matter, of: &str| matter.grade == Grade::Critical && kind(matter) == of;
-        let exclusive = self.group.components.iter().filter(|view| view.exclusive);
-        // A stopped component on a standby says nothing about who serves.
-        let says = |health: Health| !matches!(health, Health::Unknown | Health::Stopped);
-        let is_told = exclusive.filter_map(|view| view.health).any(says);
-        // If no coordinator reaches the primary, earlier observations do not count.
-        let can_tell = is_told && !self.has(|matter| is_critical(matter, "hosts"));
-        can_tell.then(|| f64::from(!self.has(|matter| is_critical(matter, "serving"))))
+        let is_unreachable = self.has(|matter| matter.grade == Grade::Critical && kind(matter) == "hosts");
+        // If no coordinator reaches the primary, an earlier healthy probe does not count.
+        is_serving(self.group).filter(|serving| !(*serving && is_unreachable)).map(f64::from)
     }
 }

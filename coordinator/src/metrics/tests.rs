@@ -47,7 +47,7 @@ fn said(role: &str, commit: usize, last_commit: usize) -> Kept {
     };
     let of_standby = json!({ "name": "shop00", "replica": "SECONDARY", "is_local": false, "log_send_queue_kb": 3 });
     let rows: Vec<_> = (0..DATABASES).map(row).chain([of_standby].into_iter().filter(|_| role == "PRIMARY")).collect();
-    Kept::new(Sampled { seen: Moment(1_000), data: json!({ "replica": role, "role": role, "databases": rows }) })
+    Kept::new(Sampled::new(Moment(1_000), json!({ "replica": role, "role": role, "databases": rows })))
 }
 
 /// The status of a group with two members, with this health of the primary's database.

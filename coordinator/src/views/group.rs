@@ -7,16 +7,18 @@ use baton_model::{
     group::{Hosts, Objective},
     ids::{GroupName, HostName, MemberName, RunId, RunbookName},
     outage::Outage,
+    plan::SkippedWork,
+    replication::voided_proof_time,
     runbook::{Runbook, WorkDefinition},
     time::{Moment, Span},
-    view::{AutomaticView, GroupView, HostView, LimitedView, MemberView, PractisedView, RunbookView},
+    view::{AutomaticView, GroupView, HostView, LimitedView, MemberView, PractisedView, RunbookView, SkippedHostView},
 };
 
 use crate::{
     automatic, definitions,
     leader::reachability::Survey,
     sessions::Sessions,
-    views::{booking, health, run},
+    views::{booking, expected_down, health, run},
 };
 
 pub fn view(
@@ -66,14 +68,17 @@ pub fn view(
                 by,
                 way_back_moves: back.as_ref().is_some_and(|(_, moves)| *moves),
                 way_back: back.map(|(command, _)| command),
+                // The sampler adds these.
                 follows: false,
+                replication: None,
                 hosts: hosts.iter().map(host_view).collect(),
             }
         })
         .collect();
     let of_role = |hosts: &Hosts| hosts.0.iter().map(host_view).collect::<Vec<_>>();
     let roles = definition.roles.iter().map(|(role, hosts)| (role.clone(), of_role(hosts))).collect();
-    let components = health::components(name, &definition, sessions);
+    let mut components = health::components(name, &definition, sessions);
+    expected_down::mark(&mut components, &definition, group, state.open_run(name));
     let automatic = health::automatic(state, group, &definition);
     // The remedy is in the page about the code, and "baton check" also gives the place.
     let gaps = definition.gaps().into_iter().chain(definition.unproven_ends());
@@ -85,7 +90,8 @@ pub fn view(
     let silence = health::unproven_silence(name, group, sessions);
     let faults = faults.iter().map(ToString::to_string);
     let warnings = faults.chain(gaps).chain(unproven).chain(automatic::warning(group, &definition, now)).chain(silence);
-    let warnings = warnings.chain(at_boot).collect();
+    let warnings =
+        warnings.chain(at_boot).chain(health::policy_errors(name, &group.definition.hosts, sessions)).collect();
     let runbooks = runbooks.iter().map(|(runbook_name, runbook)| RunbookView {
         name: (*runbook_name).clone(),
         kind: runbook.kind,
@@ -108,6 +114,9 @@ pub fn view(
         roles,
         open_run: state.open_run(name).map(|open| run::summary(open, now)),
         unfinished: state.given_up(name).map(|run| run::summary(run, now)),
+        rollback: group.rollback.clone(),
+        skipped_hosts: skipped_hosts(group),
+        synchronous_off_since: voided_proof_time(&group.facts).filter(|since| *since >= group.primary_since),
         runbooks: runbooks.collect(),
         limits: limits(automatic.as_ref(), group),
         warnings,
@@ -129,6 +138,17 @@ pub fn view(
         matters: Vec::new(),
         now,
     }
+}
+
+fn skipped_hosts(group: &Group) -> Vec<SkippedHostView> {
+    let present = group.skipped.iter().filter(|(host, _)| group.definition.hosts.contains(*host));
+    let view = |(host, work): (&HostName, &SkippedWork)| SkippedHostView {
+        host: host.clone(),
+        run: work.run.clone(),
+        since: work.since,
+        steps: work.tasks.iter().map(|task| task.name.clone()).collect(),
+    };
+    present.map(view).collect()
 }
 
 /// The outage of the last transfer that was measured.

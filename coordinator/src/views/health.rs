@@ -38,6 +38,7 @@ pub fn components(name: &GroupName, definition: &Group, sessions: &Sessions) -> 
                 since: word.map(|seen| seen.since),
                 at: word.map(|seen| seen.at),
                 what: word.map_or(String::new(), |seen| seen.what.clone()),
+                expected_down: None,
             });
         }
     }
@@ -71,6 +72,15 @@ pub fn dual_active(components: &[ComponentView], primary: &MemberName) -> Vec<St
 /// Components that start with their host whoever is primary, in the words of the connected agents.
 pub fn start_at_boot(name: &GroupName, hosts: &BTreeSet<HostName>, sessions: &Sessions) -> Vec<String> {
     hosts.iter().filter_map(|host| sessions.lease_report(host, name)?.0.starts_at_boot).collect()
+}
+
+/// Hosts whose agents refused to reload their policy files.
+pub fn policy_errors(name: &GroupName, hosts: &BTreeSet<HostName>, sessions: &Sessions) -> Vec<String> {
+    let describe = |host: &HostName| {
+        let error = sessions.lease_report(host, name)?.0.policy_error?;
+        Some(format!("the policy file of {host} was not reloaded, and the previous policy still applies: {error}"))
+    };
+    hosts.iter().filter_map(describe).collect()
 }
 
 /// Hosts whose systems are older than their agents support, in the agents' words.
@@ -200,8 +210,18 @@ mod tests {
             let (group, epoch, lease_left) = (definition.name.clone(), Epoch(1), Span(5_000));
             let (unable, starts_at_boot) = (unable.map(str::to_owned), None);
             let (quiet, untried, outdated) = (false, false, None);
-            let lease_report =
-                LeaseReport { group, epoch, index: 9, lease_left, quiet, unable, starts_at_boot, untried, outdated };
+            let lease_report = LeaseReport {
+                group,
+                epoch,
+                index: 9,
+                lease_left,
+                quiet,
+                unable,
+                starts_at_boot,
+                untried,
+                outdated,
+                policy_error: None,
+            };
             sessions.stands(&host, id, vec![lease_report]);
         };
         stands(Some("db: BTN-0403"));
@@ -222,6 +242,7 @@ mod tests {
             since: None,
             at: None,
             what: String::new(),
+            expected_down: None,
         }
     }
 
@@ -269,8 +290,18 @@ mod tests {
             let (group, epoch, index, lease_left) = (group.clone(), Epoch(1), 9, Span(0));
             let (quiet, unable, untried) = (true, None, false);
             let outdated = (host.as_str() == "db2").then(|| "db2: it has systemd 215".to_owned());
-            let lease_report =
-                LeaseReport { group, epoch, index, lease_left, quiet, unable, starts_at_boot, untried, outdated };
+            let lease_report = LeaseReport {
+                group,
+                epoch,
+                index,
+                lease_left,
+                quiet,
+                unable,
+                starts_at_boot,
+                untried,
+                outdated,
+                policy_error: None,
+            };
             let id = sessions.open(host, Hello::default()).id;
             sessions.stands(host, id, vec![lease_report]);
         }

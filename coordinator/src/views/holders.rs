@@ -225,8 +225,18 @@ mod tests {
         let told = |index: u64, quiet: bool, seen: &[(&str, Health, &str)]| {
             let (group, epoch, lease_left, unable, starts_at_boot) = (name("shop"), Epoch(1), Span(0), None, None);
             let (untried, outdated) = (false, None);
-            let lease_report =
-                LeaseReport { group, epoch, index, lease_left, quiet, unable, starts_at_boot, untried, outdated };
+            let lease_report = LeaseReport {
+                group,
+                epoch,
+                index,
+                lease_left,
+                quiet,
+                unable,
+                starts_at_boot,
+                untried,
+                outdated,
+                policy_error: None,
+            };
             sessions.stands(&host, id, vec![lease_report]);
             let seen: Vec<Seen> = seen
                 .iter()
@@ -273,8 +283,18 @@ mod tests {
         let id = sessions.open(&host, Hello::default()).id;
         let (group, epoch, lease_left, unable, starts_at_boot) = (name("shop"), Epoch(1), Span(0), None, None);
         let (index, quiet, untried, outdated) = (40, false, false, None);
-        let lease_report =
-            LeaseReport { group, epoch, index, lease_left, quiet, unable, starts_at_boot, untried, outdated };
+        let lease_report = LeaseReport {
+            group,
+            epoch,
+            index,
+            lease_left,
+            quiet,
+            unable,
+            starts_at_boot,
+            untried,
+            outdated,
+            policy_error: None,
+        };
         sessions.stands(&host, id, vec![lease_report]);
         let said = awaited.on_the_line(&awaited.holders[0], &sessions, &[]);
         assert_eq!(said, "its agent does not see redis, vip stopped; it could not stop db: refused");

@@ -2,15 +2,14 @@
 
 use baton_model::{
     outcome::{Fault, Observation},
-    plan::{Condition, Plan, Step, Unreachable, Work},
+    plan::{Condition, Plan, Step, Work},
     time::Moment,
     view::ObservedTask,
 };
 use baton_planner::meeting::never_meet;
 
-/// What prevents the start, and prechecks that do not hold now. `hindrance` is the reason for which
-/// the state would refuse the plan.
-pub fn in_the_way(plan: &Plan, found: &[ObservedTask], hindrance: Option<Fault>) -> Vec<String> {
+/// What prevents the start, and prechecks that do not hold now.
+pub fn in_the_way(plan: &Plan, found: &[ObservedTask], blockers: &[Fault]) -> Vec<String> {
     let prechecks = plan.stages.iter().filter(|stage| stage.precheck).flat_map(|stage| &stage.steps);
     // Prechecks that can refuse the start are reported elsewhere, with their remedy.
     let prechecks = prechecks.filter(|step| step.refusal.is_none() && !matches!(step.condition, Condition::Never(_)));
@@ -19,28 +18,8 @@ pub fn in_the_way(plan: &Plan, found: &[ObservedTask], hindrance: Option<Fault>)
         let seen = found.iter().filter(move |seen| seen.step == step.id).filter(differs);
         seen.map(move |seen| format!("precheck {} \"{}\" does not hold now on {}", step.id, step.name, seen.host))
     });
-    let refused = hindrance.map(|fault| format!("now it would be refused: {fault}"));
-    refused.into_iter().chain(broken).collect()
-}
-
-/// Steps after the transfer that would halt the run at present. Nothing undoes the transfer then,
-/// and clients may have no service.
-pub fn fails_after_move(plan: &Plan, found: &[ObservedTask]) -> Vec<String> {
-    let told = plan.halting_after_transfer().flat_map(|step| {
-        let seen = found.iter().filter(move |seen| seen.step == step.id);
-        seen.filter_map(move |seen| {
-            let fault = seen.fault.as_ref().filter(|fault| stays(fault, step.unreachable))?;
-            Some(format!("step {} \"{}\" on {}: {fault}", step.id, step.name, seen.host))
-        })
-    });
-    told.collect()
-}
-
-/// Whether no earlier step of the run can change this fault. For a server that does not answer yet,
-/// that is not known.
-fn stays(fault: &Fault, unreachable: Unreachable) -> bool {
-    let is_too_old = fault.code == "BTN-0479";
-    fault.is_lasting_refusal() || is_too_old || (fault.is_out_of_reach() && unreachable == Unreachable::Fail)
+    let refused = blockers.iter().map(|fault| format!("now it would be refused: {fault}"));
+    refused.chain(broken).collect()
 }
 
 /// Warnings in the order of the steps, then those for steps that wait for each other.

@@ -27,7 +27,8 @@ pub fn summary(run: &Run, now: Moment) -> RunSummary {
         Phase::Aborted { note } => note.clone(),
         Phase::Running => waits(run, now),
         Phase::Checking => "what it started for is looked at again".to_owned(),
-        _ => String::new(),
+        Phase::Aborting | Phase::RolledBack => run.rollback_cause.clone().unwrap_or_default(),
+        Phase::Succeeded => String::new(),
     };
     let wants_a_word = goes_on(run) && run.steps.values().any(|step| step.verdict == Verdict::Waiting);
     let waiting = !run.phase.is_over() && (run.phase.is_halted() || wants_a_word);

@@ -41,6 +41,9 @@ pub struct Assignment {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
     pub part: Part,
+    /// The host is yielding to a forced run: a component that outlasts `stop_within` is killed. Older agents ignore it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub forced: bool,
     /// The group's lease, if it has one. Standbys get it too, because they must not follow old orders either.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
@@ -190,6 +193,9 @@ pub struct LeaseReport {
     /// Which systems of this host are older than its agent supports. Older agents never send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated: Option<String>,
+    /// Why the agent refused to reload its policy file. Older agents never send it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy_error: Option<String>,
 }
 
 fn is_false(value: &bool) -> bool {

@@ -18,6 +18,7 @@ use serde_json::Value;
 use crate::{
     group::SAMPLE_BYTES_MAX,
     ids::{HostName, SampleName},
+    replication::{MemberReplication, ReplicationProgress, StandbyProblem},
     time::{Moment, Span},
 };
 
@@ -27,6 +28,7 @@ mod server;
 mod words;
 
 use account::Account;
+pub(crate) use reading::milliseconds as server_time_ms;
 pub use words::length;
 
 /// What a host reported, and when. The time is the coordinator's, from before the host was asked, so
@@ -35,12 +37,19 @@ pub use words::length;
 pub struct Sampled {
     pub seen: Moment,
     pub data: Value,
+    /// For a replication sample. From level 7 on.
+    #[serde(default, skip_serializing_if = "ReplicationProgress::is_empty")]
+    pub progress: ReplicationProgress,
 }
 
 impl Sampled {
+    pub fn new(seen: Moment, data: Value) -> Self {
+        Self { seen, data, progress: ReplicationProgress::default() }
+    }
+
     /// The host held the primary role when it said this.
     pub fn is_primary(&self) -> bool {
-        self.data.get("role").and_then(Value::as_str) == Some("PRIMARY")
+        self.progress.primary || self.data.get("role").and_then(Value::as_str) == Some("PRIMARY")
     }
 
     /// Whether both reports are equal but for their time.
@@ -52,7 +61,7 @@ impl Sampled {
             }
             data
         };
-        without_time(&self.data) == without_time(&other.data)
+        self.progress == other.progress && without_time(&self.data) == without_time(&other.data)
     }
 }
 
@@ -104,7 +113,8 @@ impl Kept {
         }
     }
 
-    fn primary(&self) -> Option<&Sampled> {
+    /// The last report as primary.
+    pub fn primary(&self) -> Option<&Sampled> {
         if self.latest.is_primary() { Some(&self.latest) } else { self.as_primary.as_ref() }
     }
 }
@@ -281,6 +291,38 @@ impl Bill {
         }
         bill.databases.sort_by(|a, b| (a.badness(), &a.sample, &a.name).cmp(&(b.badness(), &b.sample, &b.name)));
         bill
+    }
+
+    /// The estimate for a technology that reports only the lag of the standby as a whole.
+    pub fn from_lag(primary: Option<&MemberReplication>, target: &MemberReplication, now: Moment) -> Self {
+        let side = |member: &MemberReplication| Side {
+            host: Some(member.host.clone()),
+            seen: member.seen,
+            ..Side::NEVER_SEEN
+        };
+        let loss = match (target.problem, target.status.lag, primary.and_then(|primary| primary.seen)) {
+            (None | Some(StandbyProblem::Lagging), Some(lag), Some(seen)) => {
+                Loss::AtMost { commits: lag, since: now.since(seen) }
+            }
+            (Some(_), ..) => Loss::Unknown { why: target.status.reason.clone() },
+            (None, None, _) => Loss::Unknown { why: "the sample reports no replication lag".to_owned() },
+            (None, _, None) => Loss::Unknown { why: "the primary was never sampled".to_owned() },
+        };
+        let line = DatabaseBill {
+            sample: target.sample.clone(),
+            name: "all data".to_owned(),
+            old: primary.map_or(Side::NEVER_SEEN, side),
+            target: side(target),
+            failover_ready: Figure::Unknown,
+            fitness: if target.problem.is_none() { Fitness::Fit } else { Fitness::Unknown },
+            unsent_kb: Figure::of(
+                target.status.lag_bytes.map(|bytes| bytes.div_ceil(1024)),
+                target.seen.unwrap_or(now),
+            ),
+            loss,
+            cautions: Vec::new(),
+        };
+        Bill { made: now, databases: vec![line], cautions: Vec::new() }
     }
 
     /// The longest time whose commits may be lost, over all databases; none if it is unknown for one of them.

@@ -160,6 +160,15 @@ impl fmt::Display for Hosts {
 }
 
 impl Group {
+    /// The component whose probes measure downtime: the objective's, else the first exclusive one that always runs, else
+    /// the first of a member.
+    pub fn served_by(&self) -> Option<&ComponentName> {
+        let of_members = self.components.iter().filter(|(_, one)| !self.roles.contains_key(&one.on));
+        let default =
+            of_members.min_by_key(|(_, one)| (one.alert_when.is_some(), !one.exclusive)).map(|(name, _)| name);
+        self.objective.as_ref().map(|objective| &objective.served_by).or(default)
+    }
+
     /// The member's hosts of that role, in the order they are written; none where the member or the role is unknown.
     pub fn hosts_of(&self, member: &MemberName, role: &HostRole) -> &[HostName] {
         self.members.get(member).and_then(|member| member.hosts.get(role)).map_or(&[], |hosts| &hosts.0)

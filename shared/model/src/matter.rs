@@ -11,7 +11,7 @@ use crate::{
     assignment::Health,
     ids::{GroupName, RunId},
     time::Moment,
-    view::{Apart, ClusterView, ComponentView, GroupView, JudgedView, MemberView, StatusView},
+    view::{Apart, ClusterView, ComponentView, GroupView, JudgedView, MemberView, Rollback, StatusView},
 };
 
 mod booking;
@@ -24,7 +24,9 @@ mod likeness;
 mod patience;
 mod readiness;
 mod remedy;
+mod replication;
 
+pub use component::is_serving;
 pub use patience::told_again_after;
 
 /// Hosts that a sentence names; the others are counted.
@@ -73,6 +75,12 @@ pub fn of_all(view: &StatusView) -> Vec<Matter> {
 /// The matters of one group.
 pub fn of_group(group: &GroupView) -> Vec<Matter> {
     in_order(found_in(group))
+}
+
+/// The keys of alerts that must not be resolved yet, even if they are not listed: health has not been observed.
+pub fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String> {
+    let keys = component::unverified_keys(group).chain(replication::unverified_keys(group));
+    keys.map(|key| format!("{}/{key}", group.name))
 }
 
 fn in_order(mut matters: Vec<Matter>) -> Vec<Matter> {
@@ -133,7 +141,10 @@ fn found_in(group: &GroupView) -> Vec<Matter> {
     found.extend(drift(group));
     found.extend(run(group));
     found.extend(unfinished(group));
+    found.extend(rollback(group));
     found.extend(component::unwell(group));
+    found.extend(replication::alerts(group));
+    found.extend(host::skipped(group));
     found.extend(automatic(group));
     found.extend(host::out_of_reach(group));
     found.extend(certificate::of_hosts(group));
@@ -196,6 +207,16 @@ fn unfinished(group: &GroupView) -> Option<Matter> {
     );
     let matter = Matter::of(group, "unfinished", Grade::Warning, says);
     Some(matter.lasting(run.ended).typed(format!("baton auto rearm {} --reason …", group.name)))
+}
+
+fn rollback(group: &GroupView) -> Option<Matter> {
+    let Rollback { run, runbook, at, cause } = group.rollback.as_ref()?;
+    let says = format!(
+        "{run} ({runbook}) failed and was rolled back: {}; run it again, or clear this alert with \"baton auto rearm {} --reason …\"",
+        cause.trim_end_matches('.'),
+        group.name
+    );
+    Some(Matter::of(group, "rollback", Grade::Warning, says).lasting(Some(*at)).typed(format!("baton show {run}")))
 }
 
 /// What keeps the group from failing over by itself, or has kept it.

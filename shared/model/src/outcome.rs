@@ -138,6 +138,14 @@ impl Fault {
     pub fn is_silence(&self) -> bool {
         self.is_out_of_reach() || self.code == "BTN-0141"
     }
+    /// The agent had too many requests to answer this one.
+    pub fn is_busy(&self) -> bool {
+        self.code == "BTN-0438"
+    }
+    /// The database server is too old for the action.
+    pub fn is_unsupported(&self) -> bool {
+        self.code == "BTN-0479"
+    }
     /// The host's policy does not allow the action, or a secret of it is missing there. Nothing was tried.
     pub fn is_refusal(&self) -> bool {
         matches!(self.number(), Some(400..=429 | 844))

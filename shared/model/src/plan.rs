@@ -13,9 +13,13 @@ use crate::{
     time::Span,
 };
 
+mod data_loss;
+mod skipped;
 mod stdin;
 mod window;
 
+pub use data_loss::OverwrittenMember;
+pub use skipped::{SkippedTask, SkippedWork};
 pub use stdin::Stdin;
 pub use window::{OPENINGS_MAX, Opening, StepWindow};
 
@@ -70,13 +74,7 @@ impl Plan {
     }
     /// Every task that a host may be ordered to do, those that undo a step included.
     pub fn tasks(&self) -> impl Iterator<Item = &Task> {
-        self.steps().flat_map(|step| {
-            let acts = match &step.work {
-                Work::Act { tasks } => tasks.as_slice(),
-                _ => &[],
-            };
-            acts.iter().chain(&step.undo)
-        })
+        self.steps().flat_map(|step| step.tasks().iter().chain(&step.undo))
     }
     /// The hosts that would take over although data may be lost.
     pub fn losing_hosts(&self) -> BTreeSet<HostName> {
@@ -94,7 +92,11 @@ impl Plan {
     pub fn halting_after_transfer(&self) -> impl Iterator<Item = &Step> {
         let behind = self.transfer_stage().map_or(self.stages.len(), |transfer| transfer + 1);
         let steps = self.stages.iter().skip(behind).flat_map(|stage| &stage.steps);
-        steps.filter(|step| step.on_failure == OnFailure::Halt && step.condition == Condition::Always)
+        steps.filter(|step| step.on_failure != OnFailure::Continue && step.condition == Condition::Always)
+    }
+    /// Whether the step can still be undone. True for every step of a plan that leaves the role in place.
+    pub fn is_before_transfer(&self, step: &Step) -> bool {
+        self.steps().take_while(|other| !matches!(other.work, Work::Transfer { .. })).any(|other| other.id == step.id)
     }
     /// The index of the stage that transfers the role, if there is one.
     pub fn transfer_stage(&self) -> Option<usize> {
@@ -141,6 +143,30 @@ pub struct Step {
     /// What `abort` does about this step before the role has moved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub undo: Vec<Task>,
+    /// Set if the runbook declares that the step destroys the data of the member on which it runs. From level 7 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overwrite: Option<Overwrite>,
+    /// An earlier step provides what this one needs, so a failing dry run predicts nothing. From level 7 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub depends_on_earlier_steps: bool,
+}
+
+impl Step {
+    /// The step's own tasks, without those that undo it.
+    pub fn tasks(&self) -> &[Task] {
+        match &self.work {
+            Work::Act { tasks } => tasks,
+            _ => &[],
+        }
+    }
+}
+
+/// A step's declaration that it destroys data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Overwrite {
+    /// Where earlier steps have saved the data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_to: Option<String>,
 }
 
 /// The start is refused unless every host reports that the precheck holds.
@@ -237,6 +263,8 @@ pub struct Retry {
 pub enum OnFailure {
     Halt,
     Continue,
+    // Undoes the run if the step has certainly failed before the role transfer, and halts otherwise.
+    Rollback,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::{outcome::Fault, time::Moment};
 
 /// Reasons that are matters of their own: a member that has not rejoined or was declared lost, an unreachable host, a
-/// role that somebody else has moved, hosts that differ.
-const TOLD_ANYWAY: [&str; 7] = ["BTN-0103", "BTN-0104", "BTN-0133", "BTN-0134", "BTN-0140", "BTN-0178", "BTN-0261"];
+/// role that somebody else has moved, hosts that differ, a standby that is not ready.
+const TOLD_ANYWAY: [&str; 8] =
+    ["BTN-0103", "BTN-0104", "BTN-0133", "BTN-0134", "BTN-0140", "BTN-0178", "BTN-0261", "BTN-0262"];
 
 /// Whether this reason is reported anyway, as a matter of its own.
 pub fn is_told_anyway(because: &Fault) -> bool {

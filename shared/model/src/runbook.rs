@@ -96,6 +96,10 @@ impl Runbook {
 pub const GUARDS: [&str; 3] = ["window", "detached", "lease"];
 /// The coordinators' own guard: somebody else has moved the role. A runbook may have a guard of that name too.
 pub const MOVED: &str = "moved";
+/// The coordinators' guard against a role transfer to a standby that is not ready.
+pub const STANDBY: &str = "standby";
+/// The built-in runbook that performs the steps which a run skipped on unreachable hosts.
+pub const CATCH_UP: &str = "catch-up";
 /// The runbook that every group has, with or without a file: it records a move of the role that somebody else has made.
 pub const ADOPT: &str = "adopt";
 
@@ -164,6 +168,14 @@ pub struct StepDefinition {
     /// For a precheck: it holds only once the runbook is needed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub holds_later: bool,
+    /// An expression, without `${}`: true if the step destroys the data of the member on which it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overwrites_data: Option<String>,
+    /// Where earlier steps have saved that data. May hold templates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub saved_to: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub depends_on_earlier_steps: bool,
     /// Where it stands in its file.
     pub line: u32,
 }

@@ -153,6 +153,11 @@ pub fn runbook_schema() -> Value {
             "type": "string",
             "description": "Of a precheck: the start is refused where this does not hold on every host; the text says what to do."
         },
+        "overwrites_data": {
+            "type": ["string", "boolean"],
+            "description": "True, or an expression: the step destroys the data of the member on which it runs."
+        },
+        "saved_to": { "type": "string", "description": "With overwrites_data: where earlier steps have saved that data." },
         "undo": {
             "description": "What abort does about this step before the role has moved.",
             "anyOf": [one_action.clone(), { "type": "array", "items": one_action }]

@@ -27,8 +27,9 @@ mod quarter;
 mod words;
 
 pub use group::{
-    AlertView, AutomaticView, BookingView, ComponentView, DriftView, GroupView, HostRoom, HostView, JudgedView,
-    LeaseView, LikenessView, LimitedView, MemberView, PractisedView, ReadinessView, RunbookView,
+    AlertView, AutomaticView, BookingView, ComponentView, DriftView, ExpectedDown, GroupView, HostRoom, HostView,
+    JudgedView, LeaseView, LikenessView, LimitedView, MemberView, PractisedView, ReadinessView, Rollback, RunbookView,
+    SkippedHostView,
 };
 pub use notices::{AliveView, AppliedNotices, ChannelView, HeardView, MuteView, NoticesView, TriedView};
 pub use quarter::{GroupQuarter, LongestOutage, QuarterView};
@@ -40,7 +41,10 @@ pub struct PlanView {
     pub digest: Digest,
     /// One sentence: what starting this does to the role.
     pub consequence: String,
-    /// What would be lost, where a step can lose data.
+    /// Why the start needs `--accept-data-loss` although no action of the plan does.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub data_at_risk: Vec<String>,
+    /// What would be lost, where the run can lose data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bill: Option<Bill>,
     pub observations: Vec<ObservedTask>,
@@ -49,6 +53,13 @@ pub struct PlanView {
     /// Steps that come after the move of the role and would fail as things are now. Nothing undoes the move then.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fails_after_move: Vec<String>,
+}
+
+impl PlanView {
+    /// Whether an operator must accept a loss of data to start the run.
+    pub fn needs_acceptance(&self) -> bool {
+        self.plan.loses_data || !self.data_at_risk.is_empty()
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

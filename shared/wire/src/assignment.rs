@@ -63,7 +63,12 @@ pub fn parse_lease_reports(bytes: &[u8]) -> Result<Vec<LeaseReport>, Malformed> 
     let mut lease_reports: Vec<LeaseReport> = json("Heartbeat", "tenures", bytes)?;
     bounded("Heartbeat", "tenures", lease_reports.len(), GROUPS_MAX)?;
     let texts = lease_reports.iter_mut().flat_map(|lease_report| {
-        [&mut lease_report.unable, &mut lease_report.starts_at_boot, &mut lease_report.outdated]
+        [
+            &mut lease_report.unable,
+            &mut lease_report.starts_at_boot,
+            &mut lease_report.outdated,
+            &mut lease_report.policy_error,
+        ]
     });
     texts.flatten().for_each(cut);
     Ok(lease_reports)
@@ -175,6 +180,7 @@ mod tests {
             part: Part::Yielding,
             lease: Some(Lease { lasts: Span::from_secs(5), stop_within: Span::from_secs(1) }),
             components: vec![watched, unasked],
+            forced: false,
         };
         let fence = Fence { generation: 0, term: 4, index: 17 };
         for is_whole in [true, false] {
@@ -197,6 +203,7 @@ mod tests {
             starts_at_boot: Some("daemon starts at boot".to_owned()),
             untried: true,
             outdated: Some("it has systemd 215".to_owned()),
+            policy_error: None,
         };
         assert_eq!(parse_lease_reports(&lease_reports(std::slice::from_ref(&lease_report))), Ok(vec![lease_report]));
         let older = br#"[{"group":"dm","epoch":3,"index":17,"lease_left":"4s","quiet":false}]"#;

@@ -60,6 +60,8 @@ pub fn step(id: &str, work: Work) -> Step {
         timeout: Span::from_secs(60),
         retry: Retry { attempts: 1, delay: Span(0) },
         on_failure: OnFailure::Halt,
+        overwrite: None,
+        depends_on_earlier_steps: false,
         unreachable: Unreachable::Fail,
         parallel: None,
         register: None,

@@ -22,6 +22,7 @@ fn assignment(group: &str, epoch: u64, index: u64) -> Assignment {
         part: Part::Standby,
         lease: Some(Lease { lasts: Span(epoch * 1_000), stop_within: Span(1_000) }),
         components: Vec::new(),
+        forced: false,
     }
 }
 

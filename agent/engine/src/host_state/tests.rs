@@ -31,6 +31,7 @@ fn assignment(part: Part, index: u64) -> Assignment {
         part,
         lease: Some(Lease { lasts: LASTS, stop_within: WITHIN }),
         components: vec![watched(true)],
+        forced: false,
     }
 }
 

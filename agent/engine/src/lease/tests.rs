@@ -31,6 +31,7 @@ fn assignment(part: Part, epoch: u64, index: u64) -> Assignment {
         part,
         lease: Some(Lease { lasts: LASTS, stop_within: Span(1_000) }),
         components: vec![exclusive()],
+        forced: false,
     }
 }
 

@@ -77,6 +77,7 @@ impl Scene {
             part,
             lease: Some(Lease { lasts: Span(5_000), stop_within: WITHIN }),
             components: vec![watched.clone()],
+            forced: false,
         };
         let leader = Leader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() };
         let assigned = Arc::new(Assigned { generation: 1, index: 10, list: vec![assignment] });

@@ -130,10 +130,10 @@ impl Console {
     async fn planned(&self, wish: &mut PlanRequest, runbook: &RunbookView) -> Result<PlanView, Fault> {
         wish.accept_data_loss = runbook.kind == Kind::Forced;
         let view = self.desk.plan(wish.clone()).await?;
-        if view.plan.loses_data == wish.accept_data_loss {
+        if view.needs_acceptance() == wish.accept_data_loss {
             return Ok(view);
         }
-        wish.accept_data_loss = view.plan.loses_data;
+        wish.accept_data_loss = view.needs_acceptance();
         self.desk.plan(wish.clone()).await
     }
 }

@@ -5,6 +5,7 @@ use baton_model::{
     matter::{self, Grade},
     plan::Kind,
     readiness::Readiness,
+    replication::{Assessment, MemberReplication},
     time::{Moment, shown},
     view::{ComponentView, GroupView, HostView, MemberView, ReadinessView, RunSummary, RunbookView},
 };
@@ -100,7 +101,23 @@ fn card(member: &MemberView, view: &GroupView) -> Markup {
                 @if let Some(site) = &member.site { span.soft { (site) } }
             }
             @if !member.because.is_empty() { p.soft { (member.because) } }
+            @if let Some(standby) = &member.replication { (replication(standby)) }
             table { @for host in &member.hosts { (host_rows(host, view)) } }
+        }
+    }
+}
+
+/// Empty for the primary.
+fn replication(standby: &MemberReplication) -> Markup {
+    let Some(assessment) = standby.assessment else { return html! {} };
+    let status = &standby.status;
+    html! {
+        p {
+            b.bad[assessment != Assessment::Ready] { (assessment.as_str()) }
+            " · " (status.state.as_str())
+            @if let Some(mode) = status.mode { " · " (mode.as_str()) }
+            @if let Some(lag) = status.lag { " · lag " (baton_model::bill::length(lag)) }
+            @if assessment != Assessment::Ready { br; span.soft { (status.reason) } }
         }
     }
 }

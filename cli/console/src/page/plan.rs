@@ -317,7 +317,7 @@ fn act(step: &Step, task: &Task, seen: Option<&ObservedTask>, is_precheck: bool)
 /// The reason, the name that accepts a loss, and the button.
 fn start(wanted: &Wanted, offer: &Offer, reader: &Reader) -> Markup {
     let Offer { id, view } = offer;
-    let (plan, accepts) = (&view.plan, wanted.request.accept_data_loss || view.plan.loses_data);
+    let (plan, accepts) = (&view.plan, wanted.request.accept_data_loss || view.needs_acceptance());
     let dead = match reader.role {
         _ if reader.read_only => Some("These pages only look".to_owned()),
         role if role < Role::Operator => Some(format!("It takes the role {}, and you are {role}", Role::Operator)),

@@ -68,6 +68,7 @@ fn what_has_no_run_yet_leads_to_the_plan_that_mends_it_or_to_its_group() {
     let mut group = clusters::group_view();
     (group.open_run, group.members[0].standing) = (None, "standby".into());
     group.components = vec![ComponentView {
+        expected_down: None,
         component: "database".parse().unwrap(),
         host: "db2".parse().unwrap(),
         member: Some("db2".parse().unwrap()),

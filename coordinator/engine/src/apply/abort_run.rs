@@ -1,17 +1,12 @@
 //! Aborts a run. Before the transfer, the steps' undo actions run in reverse order. After it, only
 //! another switchover moves the role back.
 
-use std::collections::BTreeSet;
-
-use baton_model::{
-    ids::{HostName, RunId},
-    outcome::{Fault, Outcome},
-};
+use baton_model::{ids::RunId, outcome::Fault};
 
 use crate::{
     command::Answer,
     progress,
-    state::{Phase, Run, State, StepState, TaskStatus, run::Intent},
+    state::{Phase, Run, State, TaskStatus},
 };
 
 use super::{Context, retry_tasks::is_over, with_run};
@@ -30,30 +25,13 @@ pub(super) fn abort(state: &mut State, context: &Context<'_>, id: &RunId) -> Res
         if let Phase::AbortHalted { .. } = run.phase {
             give_up_undo(run)?;
         } else {
-            // All hosts of a step at once: there may be thousands.
-            let open = |state: &StepState| -> BTreeSet<HostName> {
-                state.tasks.iter().filter(|task| may_run(&task.status)).map(|task| task.host.clone()).collect()
-            };
-            let open: Vec<_> = run.steps.iter().map(|(step, state)| (step.clone(), open(state))).collect();
-            for (step, hosts) in open {
-                progress::fence(run, &step, &hosts, &Intent::Abort, context.author.when, context.index);
-            }
+            progress::fence_open_tasks(run, context.author.when, context.index);
         }
         run.phase = Phase::Aborting;
         run.note(context.author, "abort");
         progress::advance(state, run, context.author, context.index);
         Ok(Answer::Done)
     })
-}
-
-/// Whether the task may still be running. An attempt of unknown outcome may be, and must not run
-/// while it is undone.
-fn may_run(status: &TaskStatus) -> bool {
-    match status {
-        TaskStatus::Due { .. } | TaskStatus::Fencing { .. } => true,
-        TaskStatus::Ended { outcome } => *outcome == Outcome::Unknown,
-        TaskStatus::Pending | TaskStatus::Skipped { .. } => false,
-    }
 }
 
 /// A second abort gives up the undo steps that are left. People must do them by hand.

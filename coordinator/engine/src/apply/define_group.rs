@@ -89,6 +89,8 @@ pub(super) fn define(
                 booking: None,
                 drill_put_off: None,
                 unsettled: older.map(|_| context.author.when),
+                rollback: None,
+                skipped: BTreeMap::new(),
             },
         );
         if let Some(group) = state.groups.get_mut(name) {

@@ -47,13 +47,14 @@ pub(super) fn say(
             if let Some(open) = &group.open_run {
                 return Err(busy(name, open));
             }
+            let rollback = group.rollback.take();
             match group.automatic.limited.take() {
                 Some(limited) => {
                     let Author { who, when, why } = context.author;
                     let what = format!("armed again by {who} ({why}), after {}", limited.by);
                     group.automatic.judge(*when, super::confirm_cause::within(&what));
                 }
-                None if left.is_none() => return Ok(Answer::Already),
+                None if left.is_none() && rollback.is_none() => return Ok(Answer::Already),
                 None => {}
             }
         }

@@ -13,7 +13,7 @@ use baton_model::{
     ids::RunId,
     outcome::Fault,
     plan::{Kind, Plan, Step, Work},
-    runbook::ADOPT,
+    runbook::{ADOPT, CATCH_UP},
 };
 
 use crate::{
@@ -76,12 +76,13 @@ pub(super) fn start(
                 now.short()
             ));
         }
-        // Every group has this runbook, without a file.
+        // Every group has these runbooks, without a file.
         None if state.level >= Level(4) && plan.runbook.as_str() == ADOPT => {}
+        None if state.level >= Level(7) && plan.runbook.as_str() == CATCH_UP => {}
         None => return moved(format!("group {} no longer has a runbook {}", plan.group, plan.runbook)),
     }
     well_formed(plan)?;
-    let accepted_loss = said.acceptance.filter(|_| plan.loses_data).cloned();
+    let accepted_loss = said.acceptance.filter(|_| plan.loses_data || state.level >= Level(7)).cloned();
     if plan.loses_data {
         loss_is_accepted(plan, accepted_loss.as_ref().map(|acceptance| acceptance.typed.as_str()))?;
     }
@@ -114,6 +115,7 @@ pub(super) fn start(
         drill: said.drill.cloned(),
         cause: said.cause.map(within),
         accepted_loss,
+        rollback_cause: None,
         undo: None,
         mark: context.index,
         history: VecDeque::new(),

@@ -27,6 +27,8 @@ const OBSERVERS: [&str; 13] = [
 const OBSERVERS_OF_LEVEL_4: [&str; 4] = ["exec.check", "file.digest", "host.room", "wait.pause"];
 /// And with level 5.
 const OBSERVERS_OF_LEVEL_5: [&str; 2] = ["pg.state", "pg.ready"];
+/// And with level 7.
+const OBSERVERS_OF_LEVEL_7: [&str; 1] = ["pg.logical.state"];
 /// The agent's code for a program that was killed with everything that it had started. After any other code,
 /// also one that is not known here, the action may still be at work and take effect during later steps.
 const ALL_KILLED: &str = "BTN-0442";
@@ -36,6 +38,7 @@ pub(super) fn only_observes(action: &str, level: Level) -> bool {
     OBSERVERS.contains(&action)
         || (level >= Level(4) && OBSERVERS_OF_LEVEL_4.contains(&action))
         || (level >= Level(5) && OBSERVERS_OF_LEVEL_5.contains(&action))
+        || (level >= Level(7) && OBSERVERS_OF_LEVEL_7.contains(&action))
 }
 
 /// Whether an unknown outcome does no more harm than a failure. That is so for an action that only

@@ -55,8 +55,10 @@ pub(super) fn without_undo(run: &Run) -> impl Iterator<Item = (&Step, &TaskState
 /// The tasks of one step that may have left something behind.
 fn of_step<'r>(run: &'r Run, step: &'r Step) -> impl Iterator<Item = &'r TaskState> {
     let tasks = run.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks);
-    tasks.filter(move |task| {
-        let leaves_nothing = doubt::only_observes(&task.action, Level(5)) || PASSING.contains(&task.action.as_str());
-        !leaves_nothing && may_have_had_an_effect(step, task, Level(4))
-    })
+    tasks.filter(move |task| changes_host(&task.action) && may_have_had_an_effect(step, task, Level(4)))
+}
+
+/// Whether the action can leave something behind.
+pub(crate) fn changes_host(action: &str) -> bool {
+    !doubt::only_observes(action, Level(7)) && !PASSING.contains(&action)
 }

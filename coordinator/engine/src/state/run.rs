@@ -65,6 +65,9 @@ pub struct Run {
     /// The loss of data that was accepted at the start, for this run only. `started` has by whom and when.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted_loss: Option<Acceptance>,
+    /// The failure for which the run undoes itself. From level 7 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback_cause: Option<String>,
     /// The undo steps that are left, the next one last. Set when an abort has all of its fences.
     pub undo: Option<Vec<StepId>>,
     /// The highest index at which this run gave or withdrew orders.

@@ -319,7 +319,7 @@ fn one_press(world: &mut World, press: &Press) {
             let host = name(["h1", "h2", "h3", "h4"][usize::from(*pick) % 4]);
             // Some samples come late, from an earlier leader.
             let seen = Moment(world.now.0 - u64::from(*pick % 3) * 1000);
-            let sampled = Sampled { seen, data };
+            let sampled = Sampled::new(seen, data);
             world.tell(Command::RecordSample { group: group(), sample: name("ag"), host, sampled });
         }
         Press::OpenWindow { clocks, off } => {

@@ -19,7 +19,7 @@ use crate::{
 
 fn sample(world: &mut World, sample: &str, host: &str, role: &str) -> Answer {
     let data = json!({ "role": role, "taken_ms": 1, "databases": [], "weight": 0.1 });
-    let sampled = Sampled { seen: world.now, data };
+    let sampled = Sampled::new(world.now, data);
     world.tell(Command::RecordSample { group: group(), sample: name(sample), host: name(host), sampled })
 }
 
@@ -67,14 +67,14 @@ fn a_plan_stays_good_while_samples_come() {
 fn what_cannot_be_kept_is_refused_and_what_is_kept_is_bounded() {
     let mut world = World::new();
     assert_eq!(code(&sample(&mut world, "ag", "elsewhere", "PRIMARY")), "BTN-0173");
-    let big = Sampled { seen: world.now, data: Value::String("x".repeat(SAMPLE_BYTES_MAX)) };
+    let big = Sampled::new(world.now, Value::String("x".repeat(SAMPLE_BYTES_MAX)));
     let big = Command::RecordSample { group: group(), sample: name("ag"), host: name("h1"), sampled: big };
     assert_eq!(code(&world.tell(big)), "BTN-0173");
     let nowhere = Command::RecordSample {
         group: name("no"),
         sample: name("ag"),
         host: name("h1"),
-        sampled: Sampled { seen: Moment(1), data: Value::Null },
+        sampled: Sampled::new(Moment(1), Value::Null),
     };
     assert_eq!(code(&world.tell(nowhere)), "BTN-0110");
     for number in 0..SAMPLED_MAX + 3 {

@@ -77,6 +77,8 @@ pub fn bare(id: &str, work: Work) -> Step {
         timeout: Span::from_secs(60),
         retry: Retry { attempts: 1, delay: Span::from_secs(5) },
         on_failure: OnFailure::Halt,
+        overwrite: None,
+        depends_on_earlier_steps: false,
         unreachable: Unreachable::Fail,
         parallel: None,
         register: None,

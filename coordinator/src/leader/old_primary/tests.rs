@@ -175,7 +175,18 @@ impl Leader {
 fn lease_report(index: u64) -> LeaseReport {
     let (group, lease_left) = (name("g"), Span::from_secs(5));
     let (epoch, quiet, unable, starts_at_boot, untried, outdated) = (Epoch(1), false, None, None, false, None);
-    LeaseReport { group, epoch, index, lease_left, quiet, unable, starts_at_boot, untried, outdated }
+    LeaseReport {
+        group,
+        epoch,
+        index,
+        lease_left,
+        quiet,
+        unable,
+        starts_at_boot,
+        untried,
+        outdated,
+        policy_error: None,
+    }
 }
 
 fn told(command: &Command) -> String {

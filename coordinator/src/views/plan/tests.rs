@@ -1,5 +1,7 @@
 //! What a plan reports beforehand, according to hosts' answers.
 
+use baton_planner::prediction::failures_after_transfer;
+
 use super::*;
 use crate::views::tests::{group_file, planned};
 
@@ -22,16 +24,40 @@ steps:
 #[test]
 fn only_what_would_certainly_halt_the_run_after_the_move_is_told_as_that() {
     let (_, plan) = planned(&group_file(), STEPS);
-    let told = |step: &str, code: &str| fails_after_move(&plan, &[said(step, "db2", None, Some(code))]).join("; ");
+    let told =
+        |step: &str, code: &str| failures_after_transfer(&plan, &[said(step, "db2", None, Some(code))]).join("; ");
     assert_eq!(told("3", "BTN-0140"), "step 3 \"Start\" on db2: BTN-0140 it would not do.");
     // The host is out of reach, the action is not allowed, a secret is missing, or a server is too old.
     for code in ["BTN-0140", "BTN-0403", "BTN-0420", "BTN-0479", "BTN-0844"] {
         assert!(!told("3", code).is_empty(), "{code}");
     }
-    // The step depends on earlier results, or needs a server that the run starts before.
-    assert_eq!(["BTN-0146", "BTN-0601"].map(|code| told("3", code)), ["", ""]);
+    // A slow or busy agent says nothing about the step.
+    assert_eq!(["BTN-0141", "BTN-0438"].map(|code| told("3", code)), ["", ""]);
     assert_eq!([told("1", "BTN-0140"), told("4", "BTN-0140"), told("5", "BTN-0403")], ["", "", ""]);
     assert!(!told("4", "BTN-0403").is_empty(), "who is out of reach is left out, who refuses is not");
+}
+
+#[test]
+fn failed_dry_run_counts_unless_an_earlier_step_provides_the_resource() {
+    let edit = "file.replace: { path: /etc/app/db.conf, find: a, with: b }";
+    let query = "sql.query: { connection: { host: h, database: d, user: u }, sql: select 1 }";
+    for (earlier, later, is_predicted) in [
+        ("service.start: { name: db }", edit.to_owned(), true),
+        ("exec.run: { argv: [/bin/promote] }", edit.to_owned(), true),
+        ("exec.run: { argv: [/bin/promote] }", "exec.run: { argv: [/bin/promote, again] }".to_owned(), true),
+        ("service.stop: { name: app }", "service.start: { name: app }".to_owned(), true),
+        ("exec.run: { argv: [/bin/promote] }", format!("{edit}, depends_on_earlier_steps: true"), false),
+        ("exec.run: { argv: [/bin/mount, /etc/app] }", edit.to_owned(), false),
+        ("file.template: { path: /etc/app/db.conf, content: a }", edit.to_owned(), false),
+        ("service.start: { name: db }", query.to_owned(), false),
+    ] {
+        let steps = format!(
+            "steps:\n  - role.transfer: {{}}\n  - {{ on: new.database, {earlier} }}\n  - {{ on: new.database, {later} }}\n"
+        );
+        let (_, plan) = planned(&group_file(), &steps);
+        let failures = failures_after_transfer(&plan, &[said("3", "db2", None, Some("BTN-0528"))]);
+        assert_eq!(!failures.is_empty(), is_predicted, "{earlier}, then {later}");
+    }
 }
 
 #[test]
@@ -58,7 +84,7 @@ fn what_would_refuse_the_start_or_halt_at_once_is_told() {
         said("p1", "db2", Some(Observation::InPlace { note: String::new() }), None),
     ];
     let busy = Fault::new("BTN-0101", "group shop is busy", "Watch it.");
-    let told = in_the_way(&plan, &found, Some(busy));
+    let told = in_the_way(&plan, &found, &[busy]);
     let precheck = "precheck p1 \"It is quiet\" does not hold now on db1";
     assert_eq!(told, ["now it would be refused: BTN-0101 group shop is busy. Watch it.", precheck]);
 }

@@ -26,6 +26,24 @@ const ABSOLUTE: &str = "write the whole path, from the root";
 impl Action {
     /// Why no host can do it, whatever is there.
     pub fn nonsense(&self) -> Option<Nonsense> {
+        self.invalid_parameter().or_else(|| invalid_expression("expect", self.expectation()?))
+    }
+
+    fn expectation(&self) -> Option<&str> {
+        match self {
+            Action::ExecRun(run) => run.expect.as_deref(),
+            Action::ExecCheck(check) => check.expect.as_deref(),
+            Action::ExecPowershell(shell) => shell.expect.as_deref(),
+            Action::WaitUntil(until) => until.expect.as_deref(),
+            Action::FileDigest(digest) => digest.expect.as_deref(),
+            Action::SqlQuery(query) => query.expect.as_deref(),
+            Action::PgState(state) => state.expect.as_deref(),
+            Action::MssqlAgRole(role) => role.expect.as_deref(),
+            _ => None,
+        }
+    }
+
+    fn invalid_parameter(&self) -> Option<Nonsense> {
         let name = self.name();
         match self {
             Action::FileProperties(edits) => {
@@ -93,10 +111,24 @@ impl ComponentProbe {
             ComponentProbe::Process(selector) => process("the probe", selector),
             ComponentProbe::Tcp(_) => None,
             ComponentProbe::Http(probe) => page(probe),
-            ComponentProbe::Command(command) => program("the probe", &command.argv),
-            ComponentProbe::Sql(query) => connection(&query.connection),
+            ComponentProbe::Command(command) => program("the probe", &command.argv)
+                .or_else(|| invalid_expression("stopped", command.stopped.as_deref()?)),
+            ComponentProbe::Sql(query) => {
+                connection(&query.connection).or_else(|| invalid_row_check(query.expect.as_deref()?))
+            }
         }
     }
+}
+
+fn invalid_expression(key: &str, text: &str) -> Option<Nonsense> {
+    let error = Expression::parse(text).err()?;
+    Some((format!("{key}: {error}"), "write a CEL expression, and compare with =="))
+}
+
+fn invalid_row_check(text: &str) -> Option<Nonsense> {
+    let Ok(expression) = Expression::parse(text) else { return invalid_expression("expect", text) };
+    let unknown = expression.references().into_iter().find(|root| root != "rows")?;
+    Some((format!("expect: {text:?} reads {unknown}, and a query has only rows"), "write it as in rows[0].column == 1"))
 }
 
 /// Accepts paths of Unix and of Windows, because the host is not known here.

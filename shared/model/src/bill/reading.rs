@@ -97,7 +97,7 @@ fn text(value: &Value, key: &str) -> Option<String> {
 
 /// A server's time as milliseconds, with or without an offset. Both sides' times are the same server's, so without one any
 /// zone will do: only differences are taken.
-pub(super) fn milliseconds(text: &str) -> Option<i64> {
+pub(crate) fn milliseconds(text: &str) -> Option<i64> {
     if let Ok(moment) = text.parse::<jiff::Timestamp>() {
         return Some(moment.as_millisecond());
     }

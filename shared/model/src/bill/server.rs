@@ -147,7 +147,7 @@ mod tests {
         let said = |mut data: Value, changed: Value, seconds_ago: u64| {
             let Value::Object(changed) = changed else { return None };
             changed.into_iter().for_each(|(key, value)| data[key] = value);
-            Some(Kept::new(Sampled { seen: Moment(NOW.0 - seconds_ago * 1000), data }))
+            Some(Kept::new(Sampled::new(Moment(NOW.0 - seconds_ago * 1000), data)))
         };
         let primary = json!({ "role": "primary", "system": "7", "timeline": 2, "wal": 9000, "taken_ms": 50_000 });
         let standby = json!({ "role": "standby", "system": "7", "timeline": 2, "wal": 4000, "last_commit_ms": 47_500 });

@@ -29,7 +29,7 @@ fn row(name: &str, replica: &str, local: bool, log: u64, commit: &str) -> Value 
 
 fn said(replica: &str, role: &str, rows: Vec<Value>, seen: Moment) -> Kept {
     let data = json!({ "taken_ms": 1, "replica": replica, "role": role, "databases": rows });
-    Kept::new(Sampled { seen, data })
+    Kept::new(Sampled::new(seen, data))
 }
 
 fn parties() -> Parties {

@@ -55,7 +55,7 @@ fn asks_the_lost_side(runbook: &Runbook) -> Option<&StepDefinition> {
     runbook.all_steps().find(|step| {
         step.on.iter().any(|selector| matches!(selector, Selector::Old(_)))
             && step.unreachable == Unreachable::Fail
-            && step.on_failure == OnFailure::Halt
+            && step.on_failure != OnFailure::Continue
             && step.when.is_none()
     })
 }

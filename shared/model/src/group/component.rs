@@ -51,6 +51,9 @@ pub struct Component {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Value>")]
     pub stop: Option<BTreeMap<String, Value>>,
+    /// An expression over `group` and `vars`. While it is false, the component is expected to be down and raises no alert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alert_when: Option<String>,
 }
 
 fn every() -> Span {

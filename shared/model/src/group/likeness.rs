@@ -41,6 +41,6 @@ fn every() -> Span {
 impl Likeness {
     /// The question alone.
     pub fn sample(&self) -> Sample {
-        Sample { on: self.on.clone(), every: self.every, action: self.action.clone(), primary: None }
+        Sample::new(self.on.clone(), self.every, self.action.clone())
     }
 }

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{ids::HostRole, time::Span};
+use crate::{ids::HostRole, replication::ReplicationSource, time::Span};
 
 /// The most hosts that a group's samples may ask, so that the replicated state stays small. A host counts once for each sample.
 pub const SAMPLED_MAX: usize = 64;
@@ -24,9 +24,31 @@ pub struct Sample {
     pub every: Span,
     /// One action that changes nothing, with its parameters.
     pub action: BTreeMap<String, Value>,
-    /// An expression over the answer: true where the host holds the primary role. `mssql.ag.sample` needs none.
+    /// An expression over the answer: true where the host holds the primary role. Built-in replication samples need none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<String>,
+    /// An expression over a standby's answer: true while it applies the changes that it receives. It makes this a
+    /// replication sample, and must stay true when only the primary is down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healthy: Option<String>,
+    /// An expression over a standby's answer: true while it receives changes from the primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connected: Option<String>,
+    /// An expression over a standby's answer: the text that is shown while it is not healthy or not connected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// An expression over a standby's answer: its replication lag in seconds, or null.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag: Option<String>,
+    /// An expression over the answer: the position that a primary has written or a standby has applied, as an integer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
+    /// An expression over the answer: a list of names. A standby must have all of the primary's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub objects: Option<String>,
+    /// The replication lag above which a standby is not ready. Default: the server's own threshold, or 30s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_lag: Option<Span>,
 }
 
 fn every() -> Span {
@@ -40,6 +62,12 @@ const FOLLOWS: &str = "role == 'SECONDARY' && size(databases) > 0 && databases.a
                        && copy.synchronization_state in ['SYNCHRONIZED', 'SYNCHRONIZING'])";
 
 impl Sample {
+    /// A sample that only collects the action's result.
+    pub fn new(on: HostRole, every: Span, action: BTreeMap<String, Value>) -> Self {
+        let (primary, healthy, connected, reason, lag, position, objects, max_lag) = Default::default();
+        Self { on, every, action, primary, healthy, connected, reason, lag, position, objects, max_lag }
+    }
+
     /// The action and its parameters as written, strings templated over `group`, `host` and `vars`.
     pub fn question(&self) -> Option<(&str, &Value)> {
         self.action.iter().next().map(|(name, params)| (name.as_str(), params))
@@ -48,6 +76,11 @@ impl Sample {
     /// The expression over an answer that is true if the host holds the primary role; none if answers do not show it.
     pub fn role(&self) -> Option<&str> {
         self.primary.as_deref().or_else(|| self.tells_group().then_some("role == 'PRIMARY'"))
+    }
+
+    /// Whether the answers show which host is primary.
+    pub fn identifies_primary(&self) -> bool {
+        self.role().is_some() || ReplicationSource::of(self).is_some_and(|source| source.identifies_primary())
     }
 
     /// The expression that is true if the host follows the primary with every copy; none if answers do not show it.

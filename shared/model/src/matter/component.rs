@@ -9,8 +9,9 @@ use super::{
 use crate::{
     assignment::Health,
     ids::{ComponentName, MemberName},
+    plan::Kind,
     time::Span,
-    view::{ComponentView, GroupView},
+    view::{ComponentView, ExpectedDown, GroupView},
 };
 
 /// How many characters of a host's text a sentence repeats: a probe's answer may hold a whole program.
@@ -54,33 +55,76 @@ pub(super) fn active_elsewhere(group: &GroupView) -> Vec<Matter> {
     group.dual_active.iter().map(matter).collect()
 }
 
-/// Components that should run and do not, or run and must not. A run at work stops and starts components, and reports
-/// that itself; a run that waits for its window does not.
+/// Components that should run and do not, or run and must not.
 pub(super) fn unwell(group: &GroupView) -> Vec<Matter> {
-    if group.open_run.as_ref().is_some_and(|run| !run.waiting && !run.until_window) {
-        return Vec::new();
-    }
+    let components = by_component(group).into_values();
+    components
+        .flat_map(|views| [failed(group, &views), unclear(group, &views), unstopped(group, &views)])
+        .flatten()
+        .collect()
+}
+
+/// The views of each component that is meant to run.
+fn by_component(group: &GroupView) -> BTreeMap<&ComponentName, Vec<&ComponentView>> {
     let mut by_name: BTreeMap<&ComponentName, Vec<&ComponentView>> = BTreeMap::new();
-    for view in &group.components {
+    let is_off = |view: &ComponentView| view.expected_down == Some(ExpectedDown::Configured) && !is_up(view);
+    for view in group.components.iter().filter(|view| !is_off(view)) {
         by_name.entry(&view.component).or_default().push(view);
     }
-    let found =
-        by_name.values().flat_map(|views| [failed(group, views), unclear(group, views), unstopped(group, views)]);
-    found.flatten().collect()
+    by_name
+}
+
+/// Whether the probes show the service up. `None` if they cannot tell.
+pub fn is_serving(group: &GroupView) -> Option<bool> {
+    let components = by_component(group).into_values();
+    let exclusive = components.filter(|views| views.iter().any(|view| view.exclusive));
+    exclusive.filter_map(|views| exclusive_is_up(group, &views)).min()
+}
+
+fn exclusive_is_up(group: &GroupView, views: &[&ComponentView]) -> Option<bool> {
+    if views.iter().any(|view| is_up(view)) {
+        return Some(true);
+    }
+    let is_down = |view: &&ComponentView| matches!(view.health, Some(Health::Failed | Health::Stopped));
+    // During a forced run the probes of both members are in flux. Only a healthy one ends the outage.
+    let is_down = is_failing_over(group) || views.iter().any(|view| is_of_primary(group, view) && is_down(view));
+    is_down.then_some(false)
+}
+
+fn is_failing_over(group: &GroupView) -> bool {
+    group.open_run.as_ref().is_some_and(|run| run.kind == Kind::Forced && run.changed)
+}
+
+/// Components that are not seen healthy on every host where they should run.
+pub(super) fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String> {
+    let is_unverified = |view: &&ComponentView| {
+        let must_run = view.member.is_none() || is_of_primary(group, view);
+        view.health == Some(Health::Failed) || (must_run && view.health != Some(Health::Healthy))
+    };
+    let components = by_component(group).into_iter();
+    components.filter(move |(_, views)| views.iter().any(is_unverified)).map(|(name, _)| format!("serving/{name}"))
 }
 
 /// One component, on every host that has it.
 fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Matter> {
-    let down: Vec<&ComponentView> = views.iter().copied().filter(|view| view.health == Some(Health::Failed)).collect();
-    let first = down.first()?;
+    let is_down = |view: &&ComponentView| view.health == Some(Health::Failed) && view.expected_down.is_none();
+    let down: Vec<&ComponentView> = views.iter().copied().filter(is_down).collect();
+    let component = views.first()?;
     // If another member has it running, that member serves, or may serve. That is a matter of its own.
-    let serves = views.iter().any(|view| is_up(view));
-    let nobody = first.exclusive && !serves && down.iter().any(|view| is_of_primary(group, view));
-    let hosts = named(down.iter().map(|view| view.host.as_str()).collect());
-    let what = format!("{} has failed on {hosts}{}", first.component, said(&first.what));
-    let key = format!("serving/{}", first.component);
+    let is_outage = component.exclusive
+        && exclusive_is_up(group, views) == Some(false)
+        && (is_failing_over(group) || down.iter().any(|view| is_of_primary(group, view)));
+    let what = match down.first() {
+        Some(first) => {
+            let hosts = named(down.iter().map(|view| view.host.as_str()).collect());
+            format!("{} has failed on {hosts}{}", first.component, said(&first.what))
+        }
+        None if is_outage => format!("{} is not running on any member", component.component),
+        None => return None,
+    };
+    let key = format!("serving/{}", component.component);
     let since = down.iter().filter_map(|view| view.since).min();
-    let matter = match nobody {
+    let matter = match is_outage {
         true => {
             let says = format!("nobody serves: {what}");
             Matter::of(group, &key, Grade::Critical, says).typed(way_out(group, None))
@@ -93,7 +137,8 @@ fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Matter> {
 /// The state has been unknown for a while. Unknown does not count as failed, so no automatic failover begins either.
 fn unclear(group: &GroupView, views: &[&ComponentView]) -> Option<Matter> {
     let lasts = |view: &ComponentView| view.since.is_some_and(|since| group.now.since(since) >= UNCLEAR_AFTER);
-    let is_it = |view: &&ComponentView| view.health == Some(Health::Unknown) && lasts(view);
+    let is_it =
+        |view: &&ComponentView| view.health == Some(Health::Unknown) && view.expected_down.is_none() && lasts(view);
     let unclear: Vec<&ComponentView> = views.iter().copied().filter(is_it).collect();
     let first = unclear.first()?;
     let automatic = group.automatic.as_ref().filter(|automatic| automatic.mode == "on");
@@ -111,7 +156,12 @@ fn unclear(group: &GroupView, views: &[&ComponentView]) -> Option<Matter> {
 
 /// The primary's lease has expired, and its agent has not stopped the component. On other members `active_elsewhere` reports it.
 fn unstopped(group: &GroupView, views: &[&ComponentView]) -> Option<Matter> {
-    let is_it = |view: &&&ComponentView| view.health == Some(Health::Intruding) && is_of_primary(group, view);
+    let is_it = |view: &&&ComponentView| {
+        // A role transfer has the old primary's agent stop it.
+        view.health == Some(Health::Intruding)
+            && is_of_primary(group, view)
+            && view.expected_down != Some(ExpectedDown::ByRun)
+    };
     let view = views.iter().find(is_it)?;
     let says = format!(
         "{} runs on {} without a lease, and its agent has not stopped it{}",

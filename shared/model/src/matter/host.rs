@@ -1,10 +1,11 @@
-//! Hosts of a group whose agents no coordinator reaches.
+//! Hosts of a group whose agents no coordinator reaches, and hosts that a run skipped for that reason.
 
 use std::collections::BTreeMap;
 
 use super::{Grade, Matter, named, remedy::way_out};
 use crate::{
     ids::HostName,
+    runbook::CATCH_UP,
     view::{GroupView, HostView},
 };
 
@@ -33,4 +34,14 @@ pub(super) fn out_of_reach(group: &GroupView) -> Option<Matter> {
         Matter::of(group, "hosts", Grade::Warning, says).typed("baton hosts".to_owned())
     };
     Some(matter.lasting(since))
+}
+
+/// Hosts that still have the configuration from before a run.
+pub(super) fn skipped(group: &GroupView) -> Option<Matter> {
+    let first = group.skipped_hosts.first()?;
+    let hosts = named(group.skipped_hosts.iter().map(|skipped| skipped.host.as_str()).collect());
+    let steps = named(first.steps.iter().map(String::as_str).collect());
+    let says = format!("{} skipped steps on {hosts} while unreachable; not done on {}: {steps}", first.run, first.host);
+    let command = group.open_run.is_none().then(|| format!("baton run {} {CATCH_UP}", group.name));
+    Some(Matter::of(group, "skipped", Grade::Warning, says).lasting(Some(first.since)).typed(command))
 }

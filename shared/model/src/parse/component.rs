@@ -7,12 +7,13 @@ use serde_json::{Map, Value};
 use super::{
     Faults,
     expectation::PROGRAM,
-    names::{Names, Strings, Uses},
+    names::{Names, Strings, Uses, unreadable},
     sample::{check_connections, one_action, refuse_members},
     shape::Shape,
 };
 use crate::{
     diagnostic::code,
+    expression::Expression,
     group::{COMPONENTS_MAX, LASTS_MAX, LASTS_MIN},
     ids::ComponentName,
     schema,
@@ -71,6 +72,9 @@ fn one(entry: &Entry, root: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> 
             PROGRAM.check(stopped, "stopped", faults);
         }
     }
+    if let Some(condition) = entry.node.get("alert_when") {
+        check_alert_condition(condition, &mut own, faults);
+    }
     check_connections(&own, root, faults);
     uses.vars.append(&mut own.vars);
     if let Some(stop) = entry.node.entry("stop") {
@@ -94,6 +98,21 @@ fn one(entry: &Entry, root: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> 
         faults.add(entry.at, code::MISSING_KEY, message, remedy);
     }
     decoded
+}
+
+fn check_alert_condition(node: &Node, uses: &mut Uses, faults: &mut Faults<'_>) {
+    let Some(text) = node.text() else { return };
+    let expression = match Expression::parse(text) {
+        Ok(expression) => expression,
+        Err(error) => return unreadable(&error, node.at, faults),
+    };
+    match expression.references().into_iter().find(|root| root != "group" && root != "vars") {
+        Some(root) => {
+            let message = format!("{text:?} reads {root}, and alert_when is evaluated over group and vars alone");
+            faults.add(node.at, code::UNKNOWN_NAME, message, "write it as in alert_when: group.primary == vars.home");
+        }
+        None => Names::default().check(&expression, node.at, uses, faults),
+    }
 }
 
 fn is_exclusive(entry: &Entry) -> bool {

@@ -15,7 +15,7 @@ use crate::{
     action::loses_data,
     diagnostic::code,
     digest::Digest,
-    plan::Kind,
+    plan::{Kind, OnFailure},
     runbook::{Block, Input, InputType, Runbook, RunbookFile, StepDefinition, WorkDefinition},
     schema,
     yaml::{Content, Entry, Node},
@@ -57,8 +57,15 @@ pub(super) fn read(root: &Node, text: &str, uses: &mut Uses, faults: &mut Faults
     }
     let target = rules::read(root.entry("target"), &names.inputs, uses, faults);
     let require = rules::read(root.entry("require"), &names.inputs, uses, faults);
-    let prechecks = read_blocks(root.entry("prechecks"), true, &mut names, uses, faults);
-    let steps = read_blocks(root.entry("steps"), false, &mut names, uses, faults);
+    let precheck = Place { precheck: true, together: false, on_failure: OnFailure::Halt };
+    let rolls_back = root.get("on_failure").and_then(Node::text) == Some("rollback");
+    let step = Place {
+        precheck: false,
+        on_failure: if rolls_back { OnFailure::Rollback } else { OnFailure::Halt },
+        ..precheck
+    };
+    let prechecks = read_blocks(root.entry("prechecks"), precheck, &mut names, uses, faults);
+    let steps = read_blocks(root.entry("steps"), step, &mut names, uses, faults);
     let misspelt = |entry: &Entry| crate::diagnostic::nearest(&entry.key, ["steps"]).is_some();
     if root.entry("steps").is_none() && !entries.iter().any(misspelt) {
         let remedy = "add steps: and one entry for each, after a dash";
@@ -175,12 +182,13 @@ fn registered(list: Option<&Node>) -> Vec<(String, u32)> {
 
 fn read_blocks(
     list: Option<&Entry>,
-    precheck: bool,
+    place: Place,
     names: &mut Names,
     uses: &mut Uses,
     faults: &mut Faults<'_>,
 ) -> Vec<Block> {
     let Some(entry) = list else { return Vec::new() };
+    let precheck = place.precheck;
     let Content::List(items) = &entry.node.content else {
         if !(precheck && entry.node.is_null()) {
             let message = format!("{:?} must be a list", entry.key);
@@ -193,8 +201,7 @@ fn read_blocks(
     let mut blocks = Vec::new();
     for item in items {
         let Some(together) = item.entry("together") else {
-            let steps: Vec<StepDefinition> =
-                step::read(item, Place { precheck, together: false }, names, uses, faults).into_iter().collect();
+            let steps: Vec<StepDefinition> = step::read(item, place, names, uses, faults).into_iter().collect();
             learn(item, names);
             blocks.extend(steps.into_iter().map(Block::One));
             continue;
@@ -213,7 +220,7 @@ fn read_blocks(
         }
         let steps = together.node.items().iter();
         let steps =
-            steps.filter_map(|one| step::read(one, Place { precheck, together: true }, names, uses, faults)).collect();
+            steps.filter_map(|one| step::read(one, Place { together: true, ..place }, names, uses, faults)).collect();
         together.node.items().iter().for_each(|one| learn(one, names));
         blocks.push(Block::Together(steps));
     }

@@ -15,6 +15,7 @@ use crate::{
     expression::{Expression, Template},
     group::SAMPLED_MAX,
     ids::SampleName,
+    replication::ReplicationSource,
     schema,
     time::Span,
     yaml::{Content, Entry, Node},
@@ -113,8 +114,13 @@ fn one(kind: &Kind, entry: &Entry, root: &Node, uses: &mut Uses, faults: &mut Fa
         let message = format!("a {} every {span} is not possible", kind.word);
         faults.add(every.at, code::WRONG_VALUE, message, format!("write {} to {}", kind.every_min, kind.every_max));
     }
-    if let Some(primary) = entry.node.get("primary") {
-        check_primary(primary, action, faults);
+    for key in ["primary"].iter().chain(&STATUS_KEYS) {
+        if let Some(expression) = entry.node.get(key) {
+            check_expression(key, expression, action, faults);
+        }
+    }
+    if kind.key == SAMPLES.key {
+        check_replication_keys(&entry.node, action, faults);
     }
     if let (Some(action), Value::Object(fields)) = (action, &mut decoded) {
         fields.insert("action".to_owned(), one_action(action, &label, &kind.permits, root, uses, faults));
@@ -122,30 +128,46 @@ fn one(kind: &Kind, entry: &Entry, root: &Node, uses: &mut Uses, faults: &mut Fa
     decoded
 }
 
+/// The expressions that describe the replication status of a user-defined sample.
+const STATUS_KEYS: [&str; 6] = ["healthy", "connected", "reason", "lag", "position", "objects"];
+
+/// Refuses replication keys that would have no effect.
+fn check_replication_keys(sample: &Node, action: Option<&Entry>, faults: &mut Faults<'_>) {
+    let name = action.and_then(|action| action.node.entries().first()).map_or("", |action| action.key.as_str());
+    let is_built_in = ReplicationSource::of_action(name).is_some();
+    let requirements = STATUS_KEYS[1..].iter().chain((!is_built_in).then_some(&"max_lag")).map(|key| (*key, "healthy"));
+    for (key, required) in requirements.chain([("healthy", "primary")]) {
+        if let Some(entry) = sample.entry(key).filter(|_| sample.entry(required).is_none()) {
+            let remedy = format!("add {required}: EXPRESSION to the sample, or remove {key}");
+            faults.add(entry.at, code::MISSING_KEY, format!("{key:?} has no effect without {required:?}"), remedy);
+        }
+    }
+}
+
 /// The fields of an action's answer, if they are always the same.
 fn answered(action: &str) -> &'static [&'static str] {
     match action {
         "sql.query" => &["rows"],
-        "exec.check" | "wait.until" => &["output", "exit_code"],
+        "exec.check" | "wait.until" => &["output", "exit_code", "lines", "fields"],
         "pg.state" => &crate::action::pg::REGISTERED,
         _ => &[],
     }
 }
 
-/// Checks the expression `primary`, which coordinators evaluate over the answer and nothing else.
-fn check_primary(primary: &Node, action: Option<&Entry>, faults: &mut Faults<'_>) {
+/// Checks the expression under `key`, which coordinators evaluate over the answer and nothing else.
+fn check_expression(key: &str, node: &Node, action: Option<&Entry>, faults: &mut Faults<'_>) {
     // A template was reported already.
-    let Some(text) = primary.text().filter(|text| !text.contains("${")) else { return };
+    let Some(text) = node.text().filter(|text| !text.contains("${")) else { return };
     let expression = match Expression::parse(text) {
         Ok(expression) => expression,
-        Err(error) => return unreadable(&error, primary.at, faults),
+        Err(error) => return unreadable(&error, node.at, faults),
     };
     let asked = action.and_then(|action| action.node.entries().first()).map_or("", |asked| asked.key.as_str());
     let known = answered(asked);
     let roots = expression.references().into_iter().filter(|root| !known.contains(&root.as_str()));
     for root in roots.filter(|_| !known.is_empty()) {
-        let message = format!("{text:?} reads {root}, and primary is evaluated over the answer alone");
-        faults.add(primary.at, code::UNKNOWN_NAME, message, format!("{asked} answers with {}", listed(known)));
+        let message = format!("{text:?} reads {root}, and {key} is evaluated over the answer alone");
+        faults.add(node.at, code::UNKNOWN_NAME, message, format!("{asked} answers with {}", listed(known)));
     }
 }
 

@@ -33,6 +33,8 @@ use crate::{
 pub(super) struct Place {
     pub(super) precheck: bool,
     pub(super) together: bool,
+    /// The runbook's default.
+    pub(super) on_failure: OnFailure,
 }
 
 /// Work that is no action on a host.
@@ -48,7 +50,7 @@ const OTHER_WORK: &[&str] = &[
 /// The work that the coordinators do themselves, for hosts or without.
 pub(super) const UNREACHABLE: &str = "coordinators.unreachable";
 /// Keys that are read here; the others of a step are [`StepFile`]'s.
-const OWN_KEYS: &[&str] = &["name", "on", "when", "for", "undo", "refuse"];
+const OWN_KEYS: &[&str] = &["name", "on", "when", "for", "undo", "refuse", "overwrites_data", "saved_to"];
 /// Actions that prechecks may have beside those that change nothing by their description.
 const PRECHECK_ACTIONS: &[&str] = &["slony.caught_up", "slony.verify"];
 struct Reader<'a, 'f> {
@@ -97,7 +99,13 @@ pub(super) fn read(
         Some(name) => reader.sentence(name, "\"name\""),
         None => default_name(&work),
     };
-    let when = node.get("when").and_then(|when| reader.condition(when));
+    let when = node.get("when").and_then(|when| reader.condition(when, "when"));
+    let overwrites_data = node.get("overwrites_data").and_then(|flag| reader.condition(flag, "overwrites_data"));
+    let saved_to = node.get("saved_to").map(|place| reader.sentence(place, "\"saved_to\""));
+    if let Some(entry) = node.entry("saved_to").filter(|_| node.entry("overwrites_data").is_none()) {
+        let message = "\"saved_to\" has no effect without \"overwrites_data\"";
+        reader.faults.add(entry.at, code::MISSING_KEY, message, "add overwrites_data: true, or remove saved_to");
+    }
     let for_each = node.entry("for").and_then(|each| reader.for_each(each));
     if let Some(register) = &options.register {
         reader.names.known.insert(register.clone());
@@ -122,13 +130,16 @@ pub(super) fn read(
         timeout: options.timeout,
         retry,
         undo,
-        on_failure: options.on_failure.unwrap_or(OnFailure::Halt),
+        on_failure: options.on_failure.unwrap_or(if is_action { place.on_failure } else { OnFailure::Halt }),
         register: options.register,
         keep: options.keep,
         window: options.window,
         refuse,
         guard: options.guard,
         holds_later: options.holds == Some(Holds::Later),
+        overwrites_data,
+        saved_to,
+        depends_on_earlier_steps: options.depends_on_earlier_steps,
         line: node.at.line,
     })
 }
@@ -290,13 +301,13 @@ impl Reader<'_, '_> {
     }
 
     /// An expression, also when somebody put it into `${}`.
-    fn condition(&mut self, node: &Node) -> Option<String> {
+    fn condition(&mut self, node: &Node, key: &str) -> Option<String> {
         let Some(scalar) = node.scalar().filter(|scalar| !scalar.value.is_null()) else {
             self.faults.add(
                 node.at,
                 code::WRONG_VALUE,
-                "\"when\" must be an expression",
-                "write it as in when: input.mode == 'full'",
+                format!("{key:?} must be an expression"),
+                format!("write it as in {key}: input.mode == 'full'"),
             );
             return None;
         };

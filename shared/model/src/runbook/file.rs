@@ -34,6 +34,10 @@ pub(crate) struct RunbookFile {
     /// The group's maintenance window that a run must begin in.
     #[serde(default)]
     pub(crate) window: Option<String>,
+    /// The default of `on_failure` for the steps, without the prechecks.
+    #[serde(default)]
+    #[expect(dead_code, reason = "known to the schema; put into the steps as they are read")]
+    on_failure: Option<DefaultOnFailure>,
     /// How Baton checks whether the runbook could run.
     #[serde(default)]
     pub(crate) ready: ReadyFile,
@@ -57,6 +61,13 @@ pub(crate) struct RunbookFile {
     #[serde(default)]
     #[expect(dead_code, reason = "known to the schema; read step by step")]
     steps: Vec<Value>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+enum DefaultOnFailure {
+    Halt,
+    Rollback,
 }
 
 /// How Baton checks whether a runbook could run.
@@ -107,6 +118,9 @@ pub(crate) struct StepFile {
     /// runbook could run. Without it, or with `now`, it does.
     #[serde(default)]
     pub(crate) holds: Option<Holds>,
+    /// An earlier step provides what this one needs, so the run may start although this step's dry run fails.
+    #[serde(default)]
+    pub(crate) depends_on_earlier_steps: bool,
 }
 
 /// When a precheck holds.

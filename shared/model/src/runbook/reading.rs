@@ -8,7 +8,7 @@ use crate::expression::{Expression, Template};
 impl StepDefinition {
     /// Its `when`, and each `${…}` of its texts.
     pub fn expressions(&self) -> Vec<Expression> {
-        let when = self.when.iter().filter_map(|text| Expression::parse(text).ok());
+        let when = self.when.iter().chain(&self.overwrites_data).filter_map(|text| Expression::parse(text).ok());
         when.chain(self.texts().into_iter().flat_map(expressions_of)).collect()
     }
 
@@ -16,6 +16,7 @@ impl StepDefinition {
     pub fn texts(&self) -> Vec<&str> {
         let mut texts = vec![self.name.as_str()];
         texts.extend(self.refuse.as_deref());
+        texts.extend(self.saved_to.as_deref());
         texts.extend(self.on.iter().filter_map(|selector| match selector {
             Selector::Host(name) => Some(name.as_str()),
             _ => None,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{HistoryLine, RunSummary};
@@ -16,6 +17,7 @@ use crate::{
     outage::Outage,
     plan::Kind,
     readiness::Readiness,
+    replication::MemberReplication,
     time::{Moment, Span},
 };
 
@@ -39,6 +41,14 @@ pub struct GroupView {
     /// The last run, if it was aborted and what it left done or undone is not settled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<RunSummary>,
+    /// The last run that undid itself, until a run succeeds or an operator acknowledges it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_hosts: Vec<SkippedHostView>,
+    /// When a sample showed that synchronous replication, which a run had turned on, was off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub synchronous_off_since: Option<Moment>,
     pub runbooks: Vec<RunbookView>,
     /// What keeps the role from moving freely: a detached member, a failover that nobody has looked into. Empty when all is well.
     pub limits: Vec<String>,
@@ -149,6 +159,38 @@ pub struct ComponentView {
     pub at: Option<Moment>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub what: String,
+    /// Why it is no alert if the component is down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected_down: Option<ExpectedDown>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExpectedDown {
+    /// Its `alert_when` is false.
+    Configured,
+    /// The open run has stopped it, or has yet to start it.
+    ByRun,
+}
+
+/// A run that undid itself after a failed step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Rollback {
+    pub run: RunId,
+    pub runbook: RunbookName,
+    pub at: Moment,
+    /// The failure that caused it.
+    pub cause: String,
+}
+
+/// A host on which a run skipped steps because it was unreachable.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkippedHostView {
+    pub host: HostName,
+    pub run: RunId,
+    pub since: Moment,
+    /// The names of the steps.
+    pub steps: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -293,6 +335,9 @@ pub struct MemberView {
     /// It is detached, but its hosts say that it follows the primary: somebody else has brought it back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows: bool,
+    /// `None` if no replication sample covers the member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<MemberReplication>,
     pub hosts: Vec<HostView>,
 }
 

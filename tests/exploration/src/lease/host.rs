@@ -291,6 +291,7 @@ fn assignment(host: usize, told: Told) -> Assignment {
             // Then another component is exclusive, and has the lease.
             false => vec![watched("engine", true), watched("worker", false)],
         },
+        forced: false,
     }
 }
 

@@ -169,7 +169,7 @@ fn samples() -> Vec<Vec<u8>> {
 fn sample(case: &[u8]) -> u64 {
     let Ok(both) = serde_json::from_slice::<Value>(case) else { return 0 };
     let [Ok(old), Ok(new)] = ["old", "new"].map(|who| bounded(both[who].clone())) else { return 1 };
-    let sampled = |seen: u64, data: Value| Sampled { seen: Moment(seen), data };
+    let sampled = |seen: u64, data: Value| Sampled::new(Moment(seen), data);
     let mut old = Kept::new(sampled(1_790_000_000_000, old));
     old.take(sampled(1_790_000_001_000, json!({ "role": "RESOLVING" })));
     let new = Kept::new(sampled(1_790_000_000_500, new));

@@ -64,6 +64,7 @@ fn views() -> Vec<Vec<u8>> {
                 observations: Vec::new(),
                 warnings: vec!["step 1 would not succeed".to_owned()],
                 fails_after_move: vec!["step 2 would halt it".to_owned()],
+                data_at_risk: Vec::new(),
             };
             found.push(serde_json::to_vec(&view).expect("a view can be written"));
         }

@@ -161,7 +161,18 @@ impl Reader<'_, '_> {
 
     /// Refuses keys that only tasks on hosts have.
     pub(super) fn refuse_host_keys(&mut self, entries: &[Entry], work: &Entry) {
-        const HOST_KEYS: &[&str] = &["parallel", "unreachable", "retry", "undo", "register", "keep", "on_failure"];
+        const HOST_KEYS: &[&str] = &[
+            "parallel",
+            "unreachable",
+            "retry",
+            "undo",
+            "register",
+            "keep",
+            "on_failure",
+            "overwrites_data",
+            "saved_to",
+            "depends_on_earlier_steps",
+        ];
         for entry in entries.iter().filter(|entry| HOST_KEYS.contains(&entry.key.as_str())) {
             let message = format!("{:?} has no meaning for {}", entry.key, work.key);
             self.faults.add(entry.at, code::CONTRADICTION, message, "take it out");

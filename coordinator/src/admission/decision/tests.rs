@@ -1,0 +1,88 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::views::tests::{group_file, planned};
+
+const PLANNED: &str = "steps:\n  - role.transfer: {}\n";
+const FORCED: &str = "kind: forced\nsteps:\n  - role.transfer: {}\n";
+const VERIFIED: &str = "kind: forced
+steps:
+  - role.transfer: {}
+  - { on: new.database, pg.promote: { server: 15/main, proof: {} } }
+";
+const SCHEDULED: Trigger = Trigger::Scheduled { must_complete: true };
+
+fn evidence(primary_role: &str, target_role: &str, problem: Value) -> Evidence<'static> {
+    let replication = json!({
+        "a": { "sample": "replication", "host": "db1", "role": primary_role },
+        "b": { "sample": "replication", "host": "db2", "role": target_role, "problem": problem, "reason": "why" },
+    });
+    Evidence { replication: serde_json::from_value(replication).expect("members"), ..Evidence::default() }
+}
+
+fn outcome(decision: &Decision) -> &str {
+    match (decision.blockers.first(), decision.data_at_risk.is_empty()) {
+        (Some(blocker), _) => &blocker.code,
+        (None, false) => "acceptance",
+        (None, true) => "starts",
+    }
+}
+
+#[test]
+fn unready_target_blocks_by_trigger_and_kind() {
+    use Trigger::{Automatic, Operator};
+    for (steps, trigger, primary, target, problem, expected) in [
+        (PLANNED, Operator, "primary", "standby", Value::Null, "starts"),
+        (PLANNED, Operator, "primary", "standby", json!("paused"), "BTN-0262"),
+        (PLANNED, Operator, "primary", "standby", json!("disconnected"), "BTN-0262"),
+        (PLANNED, Operator, "primary", "unknown", json!("not_sampled"), "starts"),
+        (PLANNED, SCHEDULED, "primary", "unknown", json!("no_answer"), "BTN-0262"),
+        (FORCED, Operator, "unknown", "standby", Value::Null, "starts"),
+        (FORCED, Operator, "unknown", "standby", json!("stale"), "acceptance"),
+        (FORCED, Operator, "unknown", "down", json!("down"), "BTN-0262"),
+        (FORCED, Operator, "unknown", "standalone", json!("writable"), "BTN-0262"),
+        (FORCED, Automatic, "primary", "standby", json!("disconnected"), "starts"),
+        (FORCED, Automatic, "down", "standby", json!("stale"), "BTN-0262"),
+        (VERIFIED, Automatic, "down", "standby", json!("stale"), "starts"),
+        (VERIFIED, Automatic, "unknown", "standby", json!("stale"), "BTN-0262"),
+        (VERIFIED, Operator, "down", "standby", json!("paused"), "BTN-0262"),
+    ] {
+        let (_, mut plan) = planned(&group_file(), steps);
+        let evidence = evidence(primary, target, problem.clone());
+        assert_eq!(outcome(&decide(&plan, trigger, &evidence)), expected, "{steps} {trigger:?} {primary} {problem}");
+        plan.overrides.insert(STANDBY.to_owned(), "checked by hand".to_owned());
+        assert_eq!(outcome(&decide(&plan, trigger, &evidence)), "starts");
+    }
+}
+
+#[test]
+fn switchover_is_refused_if_target_misses_fresh_position() {
+    let (_, plan) = planned(&group_file(), PLANNED);
+    let evidence =
+        Evidence { missed_catch_up: Some(Duration::from_secs(10)), ..evidence("primary", "standby", Value::Null) };
+    let blocker = decide(&plan, Trigger::Operator, &evidence).first_blocker().expect("refused");
+    assert!(blocker.message.contains("within 10s") && blocker.remedy.contains("--override standby="), "{blocker}");
+}
+
+#[test]
+fn failover_without_replication_sample_only_warns() {
+    let (_, plan) = planned(&group_file(), FORCED);
+    let decision = decide(&plan, Trigger::Operator, &Evidence::default());
+    assert_eq!((outcome(&decision), decision.warnings.len()), ("starts", 1));
+}
+
+#[test]
+fn overwriting_the_only_copy_needs_consent_unless_saved() {
+    let at_risk = Evidence { with_unreplicated_writes: ["b".parse().expect("a name")].into(), ..Evidence::default() };
+    for (keys, trigger, evidence, expected) in [
+        ("overwrites_data: true", Trigger::Operator, &at_risk, "acceptance"),
+        ("overwrites_data: true", SCHEDULED, &at_risk, "BTN-0170"),
+        ("overwrites_data: true", Trigger::Operator, &Evidence::default(), "starts"),
+        ("overwrites_data: 1 == 2", Trigger::Operator, &at_risk, "starts"),
+        ("overwrites_data: true, saved_to: /backup", Trigger::Operator, &at_risk, "starts"),
+    ] {
+        let steps = format!("steps:\n  - {{ on: 'host:db2', exec.run: {{ argv: [/bin/restore] }}, {keys} }}\n");
+        let (_, plan) = planned(&group_file(), &steps);
+        assert_eq!(outcome(&decide(&plan, trigger, evidence)), expected, "{keys} {trigger:?}");
+    }
+}

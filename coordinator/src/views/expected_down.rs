@@ -1,0 +1,76 @@
+//! Marks the components that are down on purpose, so that they raise no alert.
+
+use std::collections::BTreeSet;
+
+use baton_engine::state::{self, Phase, Run, run::Verdict};
+use baton_model::{
+    action::only_looks,
+    assignment::{Health, Part, Watched},
+    group::{ComponentProbe, Group},
+    plan::Kind,
+    view::{ComponentView, ExpectedDown},
+};
+use baton_planner::assign::{assignments, components_without_alert};
+use serde_json::Value;
+
+use crate::definitions;
+
+pub fn mark(components: &mut [ComponentView], definition: &Group, group: &state::Group, run: Option<&Run>) {
+    let is_down = |view: &ComponentView| view.health != Some(Health::Healthy);
+    if !components.iter().any(is_down) {
+        return;
+    }
+    let has_conditions = definition.components.values().any(|component| component.alert_when.is_some());
+    let run = run.filter(|run| is_progressing(run));
+    if run.is_none() && !has_conditions {
+        return;
+    }
+    let situation = definitions::situation_of(group);
+    let without_alert: BTreeSet<_> = components_without_alert(definition, &situation);
+    let assigned = run.map(|_| assignments(definition, &situation, |_| Part::Shared)).unwrap_or_default();
+    for view in components.iter_mut().filter(|view| is_down(view)) {
+        let mut watched = assigned.get(&view.host).into_iter().flat_map(|assignment| &assignment.components);
+        let watched = watched.find(|watched| watched.component == view.component);
+        if without_alert.contains(&view.component) {
+            view.expected_down = Some(ExpectedDown::Configured);
+        } else if run.zip(watched).is_some_and(|(run, watched)| is_stopped_by(run, view, watched)) {
+            view.expected_down = Some(ExpectedDown::ByRun);
+        }
+    }
+}
+
+/// A run that waits for an operator or a window may leave a component down for hours.
+fn is_progressing(run: &Run) -> bool {
+    let waits = run.steps.values().any(|step| matches!(step.verdict, Verdict::Waiting | Verdict::AwaitsWindow));
+    run.phase == Phase::Aborting || (run.phase == Phase::Running && !waits)
+}
+
+fn is_stopped_by(run: &Run, view: &ComponentView, watched: &Watched) -> bool {
+    let failed_before = view.health == Some(Health::Failed) && view.since.is_some_and(|since| since < run.started.when);
+    let awaits_start = run.transferred && view.member.is_some() && view.member == run.plan.new;
+    let is_fenced =
+        view.exclusive && run.steps.values().any(|step| matches!(step.verdict, Verdict::AwaitsLease { .. }));
+    let mut tasks =
+        run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.host == view.host && task.attempt > 0);
+    let moves_role = run.plan.kind != Kind::Maintenance;
+    awaits_start
+        || is_fenced
+        || (!failed_before && tasks.any(|task| may_stop(&task.action, &task.params, watched, moves_role)))
+}
+
+fn may_stop(action: &str, params: &Value, watched: &Watched, moves_role: bool) -> bool {
+    if watched.stop.as_ref().is_some_and(|stop| stop.action == action && stop.params == *params) {
+        return true;
+    }
+    let service = match (&watched.probe, &watched.stop) {
+        (Ok(ComponentProbe::Service(service)), _) => Some(service.name.as_str()),
+        (_, Some(stop)) if stop.action == "service.stop" => stop.params["name"].as_str(),
+        _ => None,
+    };
+    match action {
+        // A role transfer stops services that take others down with them.
+        "service.stop" | "service.restart" => moves_role || service.is_none_or(|service| params["name"] == service),
+        "process.stop" | "pg.stop" | "pg.follow" | "slony.stop" => true,
+        _ => moves_role && !only_looks(action) && !action.starts_with("file."),
+    }
+}

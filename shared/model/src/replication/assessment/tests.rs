@@ -1,0 +1,92 @@
+use serde_json::{Value, json};
+
+use super::*;
+use crate::replication::ReplicationProgress;
+
+/// One round of samples: the second at which it is taken, and the changes to a healthy primary's and standby's answer.
+/// Null means that the host does not answer.
+type Round = (u64, Value, Value);
+
+/// Plays the rounds as the leader does, and assesses the standby after the last one.
+fn assess_standby(source: &ReplicationSource, healthy: [&Value; 2], rounds: &[Round]) -> MemberReplication {
+    let members = ["a", "b"].map(|name| MemberName::new(name).expect("a name"));
+    let hosts = ["pg1", "pg2"].map(|name| HostName::new(name).expect("a name"));
+    let silence = Fault::new("BTN-0141", "no answer", "");
+    let (mut kept, mut failed): ([Option<Kept>; 2], _) = ([None, None], [false; 2]);
+    for (second, primary, standby) in rounds {
+        let seen = Moment(second * 1000);
+        for (index, changes) in [primary, standby].into_iter().enumerate() {
+            failed[index] = changes.is_null();
+            let Some(changes) = changes.as_object() else { continue };
+            let mut data = healthy[index].clone();
+            changes.iter().for_each(|(key, value)| data[key] = value.clone());
+            let status = source.read(&hosts[index], &data, None).expect("a status");
+            let baseline = kept[0].as_ref().and_then(Kept::primary);
+            let baseline =
+                baseline.map(|last| (source.read(&hosts[0], &last.data, None).expect("a status"), last.seen));
+            let before = kept[index].as_ref().map(|kept| kept.latest.progress.clone()).unwrap_or_default();
+            let progress = match status.role {
+                ReplicationRole::Primary => ReplicationProgress::of_primary(),
+                _ => before.advance(&status, baseline.as_ref().map(|(status, seen)| (status, *seen)), seen),
+            };
+            let sampled = Sampled { seen, data, progress };
+            match &mut kept[index] {
+                Some(kept) => kept.take(sampled),
+                none => *none = Some(Kept::new(sampled)),
+            }
+        }
+    }
+    let host = |index: usize| HostSample {
+        member: &members[index],
+        host: &hosts[index],
+        answers: kept[index].as_ref(),
+        failure: failed[index].then_some(&silence),
+    };
+    let name = SampleName::new("replication").expect("a name");
+    let stale_after = Span::from_secs(30);
+    let evidence = SampleEvidence { name: &name, source, max_lag: None, stale_after, hosts: vec![host(0), host(1)] };
+    let now = Moment(rounds.last().expect("a round").0 * 1000);
+    assess(&[evidence], &members[0], Moment(0), now).remove(&members[1]).expect("the standby")
+}
+
+#[test]
+fn postgresql_standby_is_judged_by_evidence_from_before_the_outage() {
+    use StandbyProblem::*;
+    let primary = json!({ "role": "primary", "system": "7", "timeline": 2, "wal": 100 });
+    let standby = json!({ "role": "standby", "system": "7", "timeline": 2, "replayed": 100, "upstream": "pg1:5432" });
+    let (same, silent, cut) = (|| json!({}), || Value::Null, || json!({ "upstream": null }));
+    let (ahead, synchronous) = (|| json!({ "wal": 900 }), || json!({ "synchronous": "pg2" }));
+    let cases: [(&str, Vec<Round>, Option<StandbyProblem>); 14] = [
+        ("healthy", vec![(1, same(), same())], None),
+        ("primary lost", vec![(1, same(), same()), (11, silent(), cut()), (500, silent(), cut())], None),
+        ("primary crashed", vec![(1, same(), same()), (11, json!({ "role": "dead" }), cut())], None),
+        ("just disconnected", vec![(1, same(), same()), (11, same(), cut())], Some(Disconnected)),
+        ("disconnected first", vec![(1, same(), cut()), (11, same(), cut()), (21, silent(), cut())], Some(Stale)),
+        ("synchronous", vec![(1, synchronous(), cut()), (11, synchronous(), cut()), (21, silent(), cut())], None),
+        ("stopped", vec![(1, same(), json!({ "role": "ended" }))], Some(Down)),
+        ("paused", vec![(1, same(), json!({ "paused": true }))], Some(Paused)),
+        ("delayed", vec![(1, same(), json!({ "delay_ms": 5000 }))], Some(Delayed)),
+        ("frozen", vec![(1, same(), same()), (11, same(), silent())], Some(NoAnswer)),
+        ("stuck", vec![(1, ahead(), same()), (41, ahead(), json!({ "replayed": 200 }))], Some(Lagging)),
+        ("busy", vec![(1, ahead(), same()), (41, json!({ "wal": 2000 }), json!({ "replayed": 1900 }))], None),
+        ("promoted", vec![(1, same(), json!({ "role": "primary" }))], Some(Writable)),
+        ("diverged", vec![(1, same(), json!({ "timeline": 3, "upstream": null }))], Some(Broken)),
+    ];
+    for (case, rounds, expected) in cases {
+        let member = assess_standby(&ReplicationSource::PostgreSql, [&primary, &standby], &rounds);
+        assert_eq!(member.problem, expected, "{case}: {member:?}");
+        assert_eq!(member.assessment == Some(Assessment::Ready), expected.is_none(), "{case}");
+    }
+}
+
+#[test]
+fn reported_lag_excludes_the_outage_and_objects_are_compared() {
+    let source = ReplicationSource::Reported { identifies_primary: true };
+    let primary = json!({ "replication": { "role": "primary", "objects": ["table a"] } });
+    let standby = |lag: &str, objects: &[&str]| json!({ "replication": { "role": "standby", "state": "replicating", "lag": lag, "objects": objects } });
+    let healthy = standby("1s", &["table a"]);
+    let assessed = |rounds: &[Round]| assess_standby(&source, [&primary, &healthy], rounds);
+    assert_eq!(assessed(&[(1, json!({}), json!({})), (601, Value::Null, standby("601s", &["table a"]))]).problem, None);
+    assert_eq!(assessed(&[(1, json!({}), standby("601s", &["table a"]))]).problem, Some(StandbyProblem::Lagging));
+    assert_eq!(assessed(&[(1, json!({}), standby("1s", &[]))]).status.reason, "not replicated: table a");
+}

@@ -1,0 +1,285 @@
+//! PostgreSQL streaming replication, from the answers of `pg.state`. Older agents omit the optional fields.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus};
+use crate::{
+    ids::HostName,
+    time::{Moment, Span},
+};
+
+const WAL_PAGE_BYTES: u64 = 8192;
+/// A flush position on a page boundary may lie inside a record, which no standby can replay until the rest is
+/// flushed. A standby then only has to come this close.
+const PARTIAL_RECORD_BYTES: u64 = 64 * 1024;
+/// The key of a voided proof that holds the time of the contradicting sample.
+const VOIDED_KEY: &str = "voided_ms";
+
+#[derive(Deserialize)]
+struct ServerState {
+    role: String,
+    system: String,
+    timeline: u32,
+    wal: Option<u64>,
+    replayed: Option<u64>,
+    upstream: Option<String>,
+    name: Option<String>,
+    #[serde(default)]
+    paused: bool,
+    delay_ms: Option<u64>,
+    replay_blocked_by: Option<String>,
+    /// `synchronous_standby_names`.
+    #[serde(default)]
+    synchronous: String,
+    synchronous_commit: Option<String>,
+    hot_standby: Option<bool>,
+    #[serde(default)]
+    standbys: Vec<WalSender>,
+    #[serde(default)]
+    slots: Vec<Slot>,
+    taken_ms: Option<i64>,
+}
+
+#[derive(Deserialize)]
+struct WalSender {
+    name: String,
+    state: String,
+    sync: String,
+}
+
+#[derive(Deserialize)]
+struct Slot {
+    name: String,
+    #[serde(default)]
+    logical: bool,
+}
+
+impl ServerState {
+    fn parse(answer: &Value) -> Option<Self> {
+        Self::deserialize(answer).ok()
+    }
+
+    /// How many standbys each commit waits for, and the candidates.
+    fn synchronous_standbys(&self) -> (usize, Vec<&str>) {
+        if matches!(self.synchronous_commit.as_deref(), Some("off" | "local")) {
+            return (0, Vec::new());
+        }
+        let (count, list) = match self.synchronous.split_once('(').filter(|(head, _)| !head.contains('"')) {
+            Some((head, list)) => {
+                let count = head.trim_matches(|c: char| !c.is_ascii_digit()).parse().unwrap_or(1);
+                (count, list.trim_end().trim_end_matches(')'))
+            }
+            None => (1, self.synchronous.as_str()),
+        };
+        let names = list.split(',').map(|name| name.trim().trim_matches('"')).filter(|name| !name.is_empty());
+        let names: Vec<&str> = names.collect();
+        (if names.is_empty() { 0 } else { count }, names)
+    }
+
+    /// Whether no commit is acknowledged without this particular standby.
+    fn always_waits_for(&self, standby: &str) -> bool {
+        let (count, names) = self.synchronous_standbys();
+        count >= names.len() && !names.contains(&"*") && names.iter().any(|name| name.eq_ignore_ascii_case(standby))
+    }
+
+    fn is_synchronous(&self, standby: &str) -> bool {
+        let is_chosen = |sender: &WalSender| sender.name == standby && sender.sync == "sync";
+        self.always_waits_for(standby) || (self.synchronous_standbys().0 > 0 && self.standbys.iter().any(is_chosen))
+    }
+}
+
+pub(super) fn read(host: &HostName, answer: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
+    let server = ServerState::parse(answer)?;
+    let primary = primary.and_then(ServerState::parse);
+    let mut status = match server.role.as_str() {
+        "primary" => primary_status(&server),
+        "standby" => standby_status(host, &server, primary.as_ref()),
+        _ => {
+            let reason = format!("PostgreSQL is not running on {host}. Start it");
+            ReplicationStatus { role: ReplicationRole::Down, reason, ..ReplicationStatus::default() }
+        }
+    };
+    let logical_slots = server.slots.iter().filter(|slot| slot.logical).map(|slot| match status.role {
+        ReplicationRole::Primary => format!(
+            "logical replication slot {:?} on {host} does not move with the primary role: its consumer will be cut off",
+            slot.name
+        ),
+        _ => format!("logical replication slot {:?} on {host} retains WAL. Drop it if it has no consumer", slot.name),
+    });
+    status.warnings = logical_slots.collect();
+    Some(status)
+}
+
+fn positions(wal: Option<u64>) -> BTreeMap<String, u64> {
+    wal.map(|wal| ("wal".to_owned(), wal)).into_iter().collect()
+}
+
+fn primary_status(server: &ServerState) -> ReplicationStatus {
+    let replayable =
+        |wal: u64| if wal.is_multiple_of(WAL_PAGE_BYTES) { wal.saturating_sub(PARTIAL_RECORD_BYTES) } else { wal };
+    ReplicationStatus {
+        role: ReplicationRole::Primary,
+        positions: positions(server.wal.map(replayable)),
+        ..ReplicationStatus::default()
+    }
+}
+
+fn standby_status(host: &HostName, server: &ServerState, primary: Option<&ServerState>) -> ReplicationStatus {
+    let delay = server.delay_ms.filter(|delay| *delay > 0).map(Span);
+    let is_synchronous =
+        |primary: &ServerState| primary.is_synchronous(server.name.as_deref().unwrap_or(host.as_str()));
+    let mode = match (delay, primary.map(is_synchronous)) {
+        (Some(_), _) => Some(ReplicationMode::Delayed),
+        (None, Some(true)) => Some(ReplicationMode::Synchronous),
+        (None, Some(false)) => Some(ReplicationMode::Asynchronous),
+        (None, None) => None,
+    };
+    let (state, reason) = if let Some(reason) = primary.and_then(|primary| divergence(server, primary)) {
+        (ReplicationState::Broken, reason)
+    } else if server.paused {
+        (ReplicationState::Paused, "WAL replay is paused. To resume it: SELECT pg_wal_replay_resume()".to_owned())
+    } else if let Some(blocker) = &server.replay_blocked_by {
+        (ReplicationState::Paused, format!("WAL replay is blocked: {blocker}"))
+    } else if server.upstream.is_none() {
+        (ReplicationState::Disconnected, "it is not streaming WAL".to_owned())
+    } else {
+        let reason = delay.map(|delay| format!("recovery_min_apply_delay is {delay}"));
+        (ReplicationState::Replicating, reason.unwrap_or_default())
+    };
+    let behind = primary.and_then(|primary| Some(primary.wal?.saturating_sub(server.replayed?)));
+    ReplicationStatus {
+        role: ReplicationRole::Standby,
+        upstream: server.upstream.clone(),
+        state,
+        reason,
+        mode,
+        positions: positions(server.replayed),
+        lag_bytes: behind.filter(|_| state != ReplicationState::Broken),
+        ..ReplicationStatus::default()
+    }
+}
+
+fn divergence(standby: &ServerState, primary: &ServerState) -> Option<String> {
+    if standby.system != primary.system {
+        return Some(format!("its system identifier is {}, and the primary's is {}", standby.system, primary.system));
+    }
+    // A standby that streams is on its way to the primary's timeline.
+    (standby.upstream.is_none() && standby.timeline != primary.timeline).then(|| {
+        format!("it is not streaming, and is on timeline {} instead of {}", standby.timeline, primary.timeline)
+    })
+}
+
+pub(super) fn has_own_history(answer: &Value, primary: &Value) -> bool {
+    let servers = ServerState::parse(answer).zip(ServerState::parse(primary));
+    servers.is_some_and(|(server, primary)| server.system != primary.system || server.timeline > primary.timeline)
+}
+
+pub(super) fn blocked_commits(answer: &Value) -> Option<String> {
+    let primary = ServerState::parse(answer).filter(|server| server.role == "primary")?;
+    let confirms = |sender: &&WalSender| sender.state == "streaming" && matches!(&*sender.sync, "sync" | "quorum");
+    let (required, connected) = (primary.synchronous_standbys().0, primary.standbys.iter().filter(confirms).count());
+    (connected < required).then(|| {
+        let setting = &primary.synchronous;
+        format!(
+            "synchronous_standby_names is '{setting}', and {connected} of {required} required standbys are streaming"
+        )
+    })
+}
+
+pub(super) fn cannot_follow(answer: &Value) -> Option<String> {
+    let is_off = ServerState::parse(answer)?.hot_standby == Some(false);
+    is_off.then(|| "hot_standby is off. Set it to on and reload".to_owned())
+}
+
+/// The result of `pg.synchronous`, kept as a fact. It proves that the named standbys have every acknowledged commit.
+#[derive(Deserialize)]
+struct SynchronousProof {
+    role: Option<String>,
+    host: Option<String>,
+    system: String,
+    timeline: u32,
+    standbys: Vec<String>,
+    taken_ms: Option<i64>,
+}
+
+fn valid_proof(fact: &Value) -> Option<SynchronousProof> {
+    SynchronousProof::deserialize(fact).ok().filter(|proof| proof.role.is_none() && !proof.standbys.is_empty())
+}
+
+/// Voids a fact that is a proof of synchronous replication if this answer of `host` contradicts it. Returns whether
+/// it did.
+///
+/// The fact is marked with a `role`, because agents and runbooks of every release reject such a proof. Removing it
+/// would not do: older runbooks then fall back to another fact.
+pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, answer: &Value, seen: Moment) -> bool {
+    let Some((proof, server)) = valid_proof(fact).zip(ServerState::parse(answer)) else { return false };
+    let is_same_primary = server.role == "primary"
+        && (&server.system, server.timeline) == (&proof.system, proof.timeline)
+        && proof.host.is_none_or(|proven| proven == host.as_str());
+    // Both times are from the same host's clock.
+    let is_newer = proof.taken_ms.zip(server.taken_ms).is_none_or(|(proven, sampled)| sampled > proven);
+    let holds = proof.standbys.iter().all(|standby| server.always_waits_for(standby));
+    let is_contradicted = is_same_primary && is_newer && !holds;
+    if is_contradicted {
+        fact["role"] = "primary".into();
+        fact[VOIDED_KEY] = seen.0.into();
+    }
+    is_contradicted
+}
+
+/// When a sample last voided a proof among these facts, unless a run has established another one since.
+pub fn voided_proof_time(facts: &BTreeMap<String, Value>) -> Option<Moment> {
+    let voided =
+        facts.values().filter_map(|fact| Some((fact.get(VOIDED_KEY)?.as_u64()?, fact.get("timeline")?.as_u64()?)));
+    let (time, timeline) = voided.max()?;
+    let is_replaced = facts.values().filter_map(valid_proof).any(|proof| u64::from(proof.timeline) >= timeline);
+    (!is_replaced).then_some(Moment(time))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn primary(setting: &str, changes: Value) -> Value {
+        let mut answer =
+            json!({ "role": "primary", "system": "7", "timeline": 2, "synchronous": setting, "taken_ms": 20 });
+        changes.as_object().expect("fields").iter().for_each(|(key, value)| answer[key] = value.clone());
+        answer
+    }
+
+    #[test]
+    fn proof_is_voided_unless_commits_wait_for_each_standby() {
+        let host = HostName::new("pg1").expect("a name");
+        for (answer, is_voided) in [
+            (primary(r#"2 ("pg2", "pg3")"#, json!({})), false),
+            (primary("ANY 2 (PG2, pg3)", json!({})), false),
+            (primary("", json!({})), true),
+            (primary("pg2, pg3", json!({})), true),
+            (primary("FIRST 1 (pg2, pg3)", json!({})), true),
+            (primary("2 (pg2, *)", json!({})), true),
+            (primary("2 (pg2, pg3)", json!({ "synchronous_commit": "local" })), true),
+            (primary("", json!({ "taken_ms": 9 })), false),
+            (primary("", json!({ "timeline": 1 })), false),
+            (primary("", json!({ "role": "dead" })), false),
+        ] {
+            let mut fact =
+                json!({ "host": "pg1", "system": "7", "timeline": 2, "standbys": ["pg2", "pg3"], "taken_ms": 10 });
+            assert_eq!(void_contradicted_proof(&mut fact, &host, &answer, Moment(5)), is_voided, "{answer}");
+            assert_eq!(valid_proof(&fact).is_none(), is_voided);
+            assert_eq!(voided_proof_time(&[("waited".to_owned(), fact)].into()), is_voided.then_some(Moment(5)));
+        }
+    }
+
+    #[test]
+    fn commits_are_blocked_without_enough_streaming_standbys() {
+        let one = json!({ "standbys": [{ "name": "pg2", "state": "streaming", "sync": "sync" }] });
+        assert_eq!(blocked_commits(&primary("", json!({}))), None);
+        assert_eq!(blocked_commits(&primary("pg2, pg3", one.clone())), None);
+        assert!(blocked_commits(&primary("2 (pg2, pg3)", one)).is_some_and(|reason| reason.contains("1 of 2")));
+    }
+}
