@@ -239,8 +239,12 @@ async fn databases_that_can_still_be_read_are_copied_without_the_replication() {
                    INSERT INTO keyless VALUES ('x'), (NULL); UPDATE appliance SET capabilities = 7 WHERE name = 'B'";
         a.client(database).await.batch_execute(sql).await.expect("written");
     }
+    b.client("fdb").await.batch_execute("INSERT INTO keyless VALUES ('only on B')").await.expect("written");
     world.changes("slony.drop", json!({ "server": b.server() })).await;
     let copied = world.changes("slony.copy", copy.clone()).await;
+    let saved = copied.data["fdb"]["saved_to"].as_str().expect("the replaced tables are saved");
+    let restored = std::process::Command::new("pg_restore").args(["-f", "-", saved]).output().expect("it starts");
+    assert!(String::from_utf8_lossy(&restored.stdout).contains("only on B"), "{restored:?}");
     assert_eq!(copied.data["fdb"]["sha256"].as_str().map(str::len), Some(64), "{copied:?}");
     for database in DATABASES {
         assert_eq!(ids(a, database).await, ids(b, database).await);
@@ -266,6 +270,21 @@ async fn databases_that_can_still_be_read_are_copied_without_the_replication() {
     let seen = world.observe("slony.copy", copy.clone()).await;
     assert!(matches!(seen, Ok(baton_model::outcome::Observation::CannotTell { .. })), "{seen:?}");
     world.refused("slony.copy", copy, "BTN-0710").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn truncated_list_of_lost_rows_is_marked_incomplete() {
+    let world = World::replicated().await;
+    let (a, b) = (&world.a, &world.b);
+    world.stop_slons(a).await;
+    let evidence = world.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
+    let sql = "INSERT INTO keyless SELECT repeat('x', 1 << 20) FROM generate_series(1, 70)";
+    a.client("fdb").await.batch_execute(sql).await.expect("written");
+    let lost =
+        world.act("slony.lost_rows", json!({ "server": a.server(), "evidence": evidence })).await.expect("a list");
+    assert_eq!((&lost.data["fdb"]["complete"], &lost.data["edb"]["complete"]), (&json!(false), &json!(true)));
+    assert!(lost.data["rows"] == 70 && lost.summary.contains("INCOMPLETE"), "{lost:?}");
+    assert!(world.task_file("lost-rows-fdb.csv").contains("incomplete,,6 more rows of public.keyless"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,16 +7,20 @@
 use baton_model::{
     action::slony::{CaughtUp, Origin, State},
     outcome::{Fault, Observation},
+    passwords,
+    replication::STATUS_KEY,
 };
 use serde_json::{Value, json};
 
 use crate::action::{Context, Effect, Failure, Perform, sql::fault};
 
 mod advance;
+mod backup;
 mod canary;
 mod catalogue;
 mod catch_up;
 mod copy;
+mod coverage;
 mod daemon;
 mod evidence;
 mod failover;
@@ -29,6 +33,7 @@ mod removal;
 mod slonik;
 mod start;
 mod state;
+mod status;
 mod stop;
 mod subscribe;
 mod verify;
@@ -102,8 +107,14 @@ impl Read for State {
     async fn read(&self, context: &Context) -> Result<Effect, Fault> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
+        let mut statuses = Vec::new();
         for node in Node::all(&self.server, &self.databases, &self.cluster, context).await? {
-            let (session, view) = look(&node, context).await?;
+            let (session, mut view) = look(&node, context).await?;
+            // Samples are stored in the log, and a path that Baton did not create may hold a password.
+            for path in view.iter_mut().flat_map(|view| &mut view.paths) {
+                path.conninfo = passwords::in_script(&path.conninfo);
+            }
+            statuses.push((node.database.clone(), status::read(&session, &node, view.as_ref()).await?));
             let role = state::role(view.as_ref());
             let relations = relations(&session, &node).await?;
             let mut entry = json!({ "role": role, "tables_in_catalogue": relations.iter().filter(|one| one.is_table).count(),
@@ -134,6 +145,7 @@ impl Read for State {
             data.insert(node.database.clone(), entry);
             parts.push((node.label(), text));
         }
+        data.insert(STATUS_KEY.to_owned(), json!(status::combine(&statuses)));
         Ok(Effect { summary: sentence(&parts), data: Value::Object(data), changed: Some(false) })
     }
 }
@@ -215,11 +227,15 @@ impl Perform for CaughtUp {
             pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?
         {
             let pair = catch_up::Pair::open(&origin, &subscriber, context).await?;
+            pair.check_coverage().await?;
             let pending = pair.pending().await?;
             parts.push((
                 origin.database.clone(),
                 match pending {
                     0 => Ok(format!("{} has everything that {} had", subscriber.name, origin.name)),
+                    rows if pair.is_keeping_up().await? => {
+                        Ok(format!("{} keeps up with {}; {rows} changes are in transit", subscriber.name, origin.name))
+                    }
                     rows => Err(format!("{} lacks {rows} changes of {}", subscriber.name, origin.name)),
                 },
             ));
@@ -228,15 +244,20 @@ impl Perform for CaughtUp {
     }
     async fn act(&self, context: &Context) -> Result<Effect, Failure> {
         let mut parts = Vec::new();
-        for (origin, subscriber) in
-            pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?
-        {
-            let pair = catch_up::Pair::open(&origin, &subscriber, context).await?;
+        let nodes = pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?;
+        let mut synced = Vec::new();
+        for (origin, subscriber) in &nodes {
+            let pair = catch_up::Pair::open(origin, subscriber, context).await?;
             let event = pair.sync(context, context.time_left()).await?;
             parts.push((
                 origin.database.clone(),
                 format!("{} has applied SYNC {event} of {}", subscriber.name, origin.name),
             ));
+            synced.push(pair);
+        }
+        // Last, so that a failover that continues after this step has the replicated rows of every database.
+        for pair in synced {
+            pair.check_coverage().await?;
         }
         Ok(Effect { summary: sentence(&parts), data: Value::Null, changed: Some(false) })
     }

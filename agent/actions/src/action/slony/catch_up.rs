@@ -15,9 +15,14 @@ use crate::{
 };
 
 use super::{
+    coverage::{Coverage, abbreviate},
     node::Node,
     state::{View, look, read},
+    subscribe::fits,
 };
+
+/// With slon's default intervals, the last SYNC of a healthy subscriber is up to 22 s old.
+const HEALTHY_SYNC_AGE_MAX_S: f64 = 30.0;
 
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
@@ -71,6 +76,31 @@ impl<'a> Pair<'a> {
         let row =
             session.row(&sql, &[&(view.local_id as i32), &applied.snapshot]).await.map_err(|error| fault(&error))?;
         Ok(row.get(0))
+    }
+
+    /// Whether both slons run and the subscriber has applied a recent SYNC, by the origin's clock. While clients write,
+    /// even such a subscriber always lacks the latest changes.
+    pub async fn is_keeping_up(&self) -> Result<bool, Fault> {
+        let ((_, session, view), (_, _, other_view)) = (&self.origin, &self.subscriber);
+        let applied_at = other_view.applied.as_ref().and_then(|applied| applied.at.as_ref());
+        let Some(applied_at) = applied_at.filter(|_| view.slons > 0 && other_view.slons > 0) else { return Ok(false) };
+        let sql = "SELECT extract(epoch FROM clock_timestamp() - $1::text::timestamptz)::float8";
+        let age_s: f64 = session.row(sql, &[applied_at]).await.map_err(|error| fault(&error))?.get(0);
+        Ok(age_s <= HEALTHY_SYNC_AGE_MAX_S)
+    }
+
+    /// Fails if replication leaves data behind: no SYNC brings a table that is outside the set.
+    pub async fn check_coverage(&self) -> Result<(), Fault> {
+        for (node, session, view) in [&self.origin, &self.subscriber] {
+            let coverage = Coverage::read(session, node, view).await?;
+            let names: Vec<String> = coverage.describe_not_replicated(&node.database).collect();
+            if !names.is_empty() {
+                let message = format!("{} has data that Slony does not replicate: {}", node.name, abbreviate(&names));
+                let remedy = "Add it to the replication set, then retry. To leave it behind, skip this step.";
+                return Err(Fault::new("BTN-0791", message, remedy));
+            }
+        }
+        fits(self.origin.0, &self.origin.1, self.subscriber.0, &self.subscriber.1).await
     }
 
     /// Creates a SYNC now and waits until the subscriber has applied it.

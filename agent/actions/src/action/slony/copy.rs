@@ -1,7 +1,7 @@
 //! `slony.copy`: copies every table of the old origin into the new one, if the old one's databases can still be read.
 //! This is the vendor's "back up the database, copy it to the secondary, restore it".
 //!
-//! It overwrites the target's tables. The replication schema and its triggers are left out, or the copy would take
+//! It overwrites the target's tables, after it has saved those that differ. The replication schema and its triggers are left out, or the copy would take
 //! itself for the old node. Each restore is one transaction, so it happens completely or not at all.
 
 use std::{
@@ -30,7 +30,9 @@ use crate::{
 };
 
 use super::{
+    backup,
     catalogue::sequences,
+    coverage::abbreviate,
     node::Node,
     pairs, sentence,
     slonik::program,
@@ -99,6 +101,13 @@ fn differences(from: &Contents, to: &Contents) -> Vec<String> {
     from.iter().filter_map(difference).collect()
 }
 
+/// The target's tables whose rows the copy replaces by different ones.
+fn overwritten_tables<'a>(from: &Contents, to: &'a Contents) -> Vec<&'a str> {
+    let with_rows = to.iter().filter(|(_, held)| matches!(held, Held::Rows(1.., _)));
+    let differing = with_rows.filter(|(name, held)| from.get(*name).is_some_and(|source| source != *held));
+    differing.map(|(name, _)| name.as_str()).collect()
+}
+
 /// Checks that the target does not replicate. A copy into it would otherwise be undone, or spread to other nodes.
 async fn target(to: &Node, context: &Context) -> Result<Session, Fault> {
     let (session, view) = look(to, context).await?;
@@ -131,7 +140,7 @@ impl Perform for Copy {
                 from.database.clone(),
                 match different.as_slice() {
                     [] => format!("{} has the contents of {}: {} tables and sequences", to.name, from.name, left.len()),
-                    some => format!("replace {}'s contents by {}'s: {}", to.name, from.name, shown(some)),
+                    some => format!("replace {}'s contents by {}'s: {}", to.name, from.name, abbreviate(some)),
                 },
             ));
         }
@@ -152,25 +161,34 @@ impl Perform for Copy {
         for (from, to) in &pairs {
             let source = from.open(context).await?;
             let before = contents(&source, from).await?;
-            if differences(&before, &contents(&target(to, context).await?, to).await?).is_empty() {
+            let present = contents(&target(to, context).await?, to).await?;
+            if differences(&before, &present).is_empty() {
                 parts.push((from.database.clone(), "is the same already".to_owned()));
                 continue;
             }
+            let saved = match overwritten_tables(&before, &present).as_slice() {
+                [] => None,
+                tables => Some(backup::save(to, tables, context).await?),
+            };
             let (file, sha256) = dump(from, context).await?;
             restore(&file, from, to, context).await?;
             changed = true;
             let (left, right) = (contents(&source, from).await?, contents(&target(to, context).await?, to).await?);
             let different = differences(&left, &right);
             if !different.is_empty() {
-                let message = format!("{to} was restored, and is not what {from} is: {}", shown(&different));
+                let message = format!("{to} was restored, and is not what {from} is: {}", abbreviate(&different));
                 let remedy = "See what still writes on either side (the services must be stopped), then retry.";
                 return Err(Fault::new("BTN-0787", message, remedy).into());
             }
             let rows = |held: &Held| if let Held::Rows(rows, _) = held { *rows } else { 0 };
             let rows: i64 = left.values().map(rows).sum();
-            let text =
+            let mut text =
                 format!("{rows} rows in {} tables and sequences copied from {} and compared", left.len(), from.name);
-            data.insert(from.database.clone(), json!({ "rows": rows, "relations": left.len(), "sha256": sha256 }));
+            text.extend(saved.iter().map(|path| format!("; the replaced tables are saved as {path}")));
+            data.insert(
+                from.database.clone(),
+                json!({ "rows": rows, "relations": left.len(), "sha256": sha256, "saved_to": saved }),
+            );
             context.progress(format!("{to}: {text}"), None);
             parts.push((to.label(), text));
         }
@@ -181,13 +199,6 @@ impl Perform for Copy {
     fn repeatable(&self) -> bool {
         true
     }
-}
-
-fn shown(different: &[String]) -> String {
-    const SHOWN: usize = 5;
-    let more = different.len().saturating_sub(SHOWN);
-    let some = different.iter().take(SHOWN).cloned().collect::<Vec<_>>().join(", ");
-    if more == 0 { some } else { format!("{some} and {more} more") }
 }
 
 /// Dumps a database into a file in the task's directory that only the agent can read. Returns the file and its digest.
@@ -244,7 +255,7 @@ fn without_replication(list: &str, schema: &str) -> String {
     kept.map(|line| format!("{line}\n")).collect()
 }
 
-async fn run(name: &str, arguments: &[&str], node: &Node, context: &Context) -> Result<(), Failure> {
+pub(super) async fn run(name: &str, arguments: &[&str], node: &Node, context: &Context) -> Result<(), Failure> {
     let arguments = arguments.iter().map(|argument| (*argument).to_owned());
     let mut program = Program::new(std::iter::once(shown_program(name)?).chain(arguments));
     // If a writer holds a table, everything behind this lock would wait too, so the wait has a limit.
@@ -268,7 +279,7 @@ fn shown_program(name: &str) -> Result<String, Fault> {
     text(&program(name)?)
 }
 
-fn text(path: &Path) -> Result<String, Fault> {
+pub(super) fn text(path: &Path) -> Result<String, Fault> {
     let message = || format!("{} is not text", path.display());
     path.to_str().map(str::to_owned).ok_or_else(|| Fault::new("BTN-0788", message(), "Rename it."))
 }

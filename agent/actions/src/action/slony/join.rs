@@ -19,7 +19,7 @@ use super::{
     node::Node,
     observed, pairs, proven_by_role, sentence,
     slonik::Script,
-    state::{View, look},
+    state::{View, look, members},
 };
 
 const WITHIN: Duration = Duration::from_secs(90);
@@ -107,7 +107,7 @@ pub(super) async fn free_of_the_past(other: &Node, origin: &Node, context: &Cont
 /// Joins the node. Returns its id, and whether anything was changed.
 pub(super) async fn join(origin: &Node, other: &Node, context: &Context) -> Result<(i64, bool), Fault> {
     let plan = plan(origin, other, context).await?;
-    let (_, view) = look(origin, context).await?;
+    let (origin_session, view) = look(origin, context).await?;
     let origin_id = view.map_or(1, |view| view.local_id);
     let id = match plan {
         Plan::Done(id) => return Ok((id, false)),
@@ -118,7 +118,10 @@ pub(super) async fn join(origin: &Node, other: &Node, context: &Context) -> Resu
                 drop_leftover(&session, other, context).await?;
             }
             advance::forget(&session, None).await?;
-            canary::create(&session).await?;
+            // A set that Baton did not create has no canary, and the table would count as not replicated.
+            if members(&origin_session, origin, true).await?.iter().any(|table| table == canary::TABLE) {
+                canary::create(&session).await?;
+            }
             if let Some(gone) = forgotten {
                 let mut script = Script::new(&[(origin_id, origin)]);
                 script.say(format!("drop node (id = {gone}, event node = {origin_id});"));

@@ -1,6 +1,6 @@
 //! `slony.lost_rows`: lists everything that the old origin had and the new one never received. That is what was lost in
 //! the crash and what was written there afterwards. The list comes from the old origin's log and the new origin's
-//! evidence.
+//! evidence. Rows that the log does not cover are read from their tables.
 //!
 //! It must run before anything is dropped on the old origin, and while none of its slons runs: a slon may trim the log,
 //! or obey a DROP NODE and delete it. This action only reads.
@@ -18,20 +18,27 @@ use crate::{
 };
 
 use super::{
+    coverage::{Coverage, abbreviate},
     daemon::slons,
     evidence::entry,
     node::Node,
     sentence,
-    state::{View, look},
+    state::{View, look, relations},
 };
 
 mod change;
 mod kept;
 mod lists;
+mod unlogged;
 
 use change::{Change, Tally};
 use kept::{Kept, Place};
 use lists::Lists;
+use unlogged::Unlogged;
+
+/// What to do if there is no usable log.
+const WITHOUT_LOG: &str =
+    "To go on without a list, skip this step: slony.subscribe saves a dump before it overwrites the data.";
 
 /// What the new origin had applied, from its evidence.
 struct Mark {
@@ -43,11 +50,7 @@ struct Mark {
 fn mark(evidence: &Value, node: &Node) -> Result<Mark, Fault> {
     let missing = |why: String| {
         let message = format!("{node}: what was lost cannot be told: {why}");
-        Fault::new(
-            "BTN-0780",
-            message,
-            "Give the data of the failover's slony.evidence step. Without it, compare the tables by hand before anything is dropped here.",
-        )
+        Fault::new("BTN-0780", message, format!("Give the data of the failover's slony.evidence step. {WITHOUT_LOG}"))
     };
     let entry =
         entry(evidence, &node.database).ok_or_else(|| missing("there is no evidence for this database".to_owned()))?;
@@ -64,7 +67,7 @@ async fn belongs(mark: &Mark, node: &Node, session: &Session, view: &View) -> Re
         Fault::new(
             "BTN-0781",
             format!("{node}: {why}"),
-            "This is not the log that the evidence is about. Nothing was changed.",
+            format!("This is not the log that the evidence is about. Nothing was changed. {WITHOUT_LOG}"),
         )
     };
     if view.local_id != mark.origin {
@@ -101,10 +104,7 @@ async fn quiet(node: &Node, view: &View, context: &Context) -> Result<(), Fault>
 enum Source {
     Log(Box<(Session, View)>),
     /// The list was made before, and its log has been dropped since. A schema that exists now holds no lost rows.
-    Before {
-        kept: Kept,
-        schema_oid: Option<i64>,
-    },
+    Before(Box<(Place, Kept, Session, Option<View>)>),
 }
 
 fn unkept(node: &Node, error: &std::io::Error) -> Fault {
@@ -113,11 +113,16 @@ fn unkept(node: &Node, error: &std::io::Error) -> Fault {
 }
 
 /// The list that was made earlier from the same evidence, if its log no longer exists.
-fn made_before(node: &Node, mark: &Mark, view: Option<&View>, context: &Context) -> Result<Option<Source>, Fault> {
+fn made_before(
+    node: &Node,
+    mark: &Mark,
+    view: Option<&View>,
+    context: &Context,
+) -> Result<Option<(Place, Kept)>, Fault> {
     let Some(place) = Place::of(node, mark, context) else { return Ok(None) };
     let Some(kept) = place.read().map_err(|error| unkept(node, &error))? else { return Ok(None) };
     let gone = view.is_none_or(|view| view.schema_oid != kept.schema_oid && !view.is_origin());
-    Ok(gone.then(|| Source::Before { kept, schema_oid: view.map(|view| view.schema_oid) }))
+    Ok(gone.then_some((place, kept)))
 }
 
 async fn readable(params: &LostRows, context: &Context) -> Result<Vec<(Node, Source, Mark)>, Fault> {
@@ -125,17 +130,13 @@ async fn readable(params: &LostRows, context: &Context) -> Result<Vec<(Node, Sou
     for node in Node::all(&params.server, &params.databases, &params.cluster, context).await? {
         let mark = mark(&params.evidence, &node)?;
         let (session, view) = look(&node, context).await?;
-        if let Some(before) = made_before(&node, &mark, view.as_ref(), context)? {
-            all.push((node, before, mark));
+        if let Some((place, kept)) = made_before(&node, &mark, view.as_ref(), context)? {
+            all.push((node, Source::Before(Box::new((place, kept, session, view))), mark));
             continue;
         }
         let Some(view) = view else {
             let message = format!("{node} has no Slony schema: its log is gone");
-            return Err(Fault::new(
-                "BTN-0783",
-                message,
-                "Compare the tables of both sides by hand before this side is overwritten.",
-            ));
+            return Err(Fault::new("BTN-0783", message, WITHOUT_LOG));
         };
         quiet(&node, &view, context).await?;
         belongs(&mark, &node, &session, &view).await?;
@@ -153,7 +154,7 @@ impl Perform for LostRows {
             .map(|(node, source, mark)| {
                 let text = match source {
                     Source::Log(_) => format!("its log can be read from SYNC {} on", mark.seqno),
-                    Source::Before { .. } => "was listed before".to_owned(),
+                    Source::Before(_) => "was listed before".to_owned(),
                 };
                 (node.label(), text)
             })
@@ -166,38 +167,14 @@ impl Perform for LostRows {
         let mut data = serde_json::Map::new();
         let mut rows = 0;
         for (node, source, mark) in readable(self, context).await? {
-            let (session, view) = match source {
-                Source::Log(log) => *log,
-                Source::Before { kept, schema_oid } => {
-                    if let Some(place) = Place::of(&node, &mark, context) {
-                        place.attach(context, &node.database).await.map_err(|error| unkept(&node, &error))?;
-                    }
-                    let mut entry = kept.entry;
-                    let count = entry["count"].as_u64().unwrap_or(0);
-                    rows += count;
-                    // Tells `slony.drop` that the present schema was checked too and holds no lost rows.
-                    entry["schema_oid"] = schema_oid.map_or(entry["schema_oid"].clone(), |oid| json!(oid));
-                    data.insert(node.database.clone(), entry);
-                    parts.push((node.label(), format!("{count} changes were lost, listed before")));
-                    continue;
+            let (entry, text) = match source {
+                Source::Log(log) => list_from_log(&node, &log.0, &log.1, &mark, context).await?,
+                Source::Before(before) => {
+                    let (place, kept, session, view) = *before;
+                    list_again(&node, &session, view.as_ref(), (&place, kept), context).await?
                 }
             };
-            let tally = save(&node, &session, &view, &mark, context).await?;
-            rows += tally.total();
-            let text = match tally.total() {
-                0 => "nothing was lost".to_owned(),
-                total => format!(
-                    "{total} changes in {} tables were lost; saved as lost-rows-{}.sql and .csv",
-                    tally.tables.len(),
-                    node.database
-                ),
-            };
-            let entry = json!({ "server": node.name, "schema_oid": view.schema_oid, "count": tally.total(),
-                "tables": tally.tables, "scripts": tally.scripts, "since": mark.seqno });
-            if let (Some(place), Some(directory)) = (Place::of(&node, &mark, context), context.directory()) {
-                let kept = Kept { schema_oid: view.schema_oid, entry: entry.clone() };
-                place.keep(kept, directory, &node.database).await.map_err(|error| unkept(&node, &error))?;
-            }
+            rows += entry["count"].as_u64().unwrap_or(0);
             data.insert(node.database.clone(), entry);
             context.progress(format!("{node}: {text}"), None);
             parts.push((node.label(), text));
@@ -213,6 +190,91 @@ impl Perform for LostRows {
     fn only_observes(&self) -> bool {
         true
     }
+}
+
+/// Lists the log and the tables that it does not cover, and keeps the list. Returns the result's entry and summary.
+async fn list_from_log(
+    node: &Node,
+    session: &Session,
+    view: &View,
+    mark: &Mark,
+    context: &Context,
+) -> Result<(Value, String), Fault> {
+    let sql = "SELECT txid_snapshot_xmin(txid_current_snapshot())";
+    let horizon: i64 = session.row(sql, &[]).await.map_err(|error| fault(&error))?.get(0);
+    let mut lists = Lists::open(&node.database, context)?;
+    let tally = save(node, session, view, mark, &mut lists, context).await?;
+    let coverage = Coverage::read(session, node, view).await?;
+    let unlogged = Unlogged::list(node, session, &coverage.not_replicated, None, &mut lists).await?;
+    lists.finish().await.map_err(|error| unkept(node, &error))?;
+    let count = tally.total() + unlogged.total();
+    let entry = json!({ "server": node.name, "schema_oid": view.schema_oid, "count": count, "tables": tally.tables,
+        "scripts": tally.scripts, "since": mark.seqno, "unlogged": unlogged.tables, "complete": unlogged.omitted == 0 });
+    if let (Some(place), Some(directory)) = (Place::of(node, mark, context), context.directory()) {
+        let kept = Kept { schema_oid: view.schema_oid, entry: entry.clone(), horizon: Some(horizon) };
+        place.keep(kept, directory, &node.database).await.map_err(|error| unkept(node, &error))?;
+    }
+    if count == 0 {
+        return Ok((entry, "nothing was lost".to_owned()));
+    }
+    let text = format!(
+        "{} changes in {} tables were lost{}; saved as lost-rows-{}.sql and .csv{}",
+        tally.total(),
+        tally.tables.len(),
+        describe_unlogged(&unlogged, "were never replicated"),
+        node.database,
+        describe_completeness(&entry)
+    );
+    Ok((entry, text))
+}
+
+/// Repeats the earlier list, and adds the rows written since: a database without its schema accepts writes and logs
+/// nothing.
+async fn list_again(
+    node: &Node,
+    session: &Session,
+    view: Option<&View>,
+    (place, kept): (&Place, Kept),
+    context: &Context,
+) -> Result<(Value, String), Fault> {
+    let Kept { mut entry, horizon, .. } = kept;
+    let mut lists = Lists::open(&node.database, context)?;
+    lists.add_files(place.files()).await.map_err(|error| unkept(node, &error))?;
+    // The recent rows of a subscriber came from its origin.
+    let is_subscribed = view.is_some_and(|view| view.set().is_some_and(|set| view.receives_from(set.origin)));
+    let unlogged = match horizon.filter(|_| !is_subscribed) {
+        Some(since) => Unlogged::list(node, session, &relations(session, node).await?, Some(since), &mut lists).await?,
+        None => Unlogged::default(),
+    };
+    lists.finish().await.map_err(|error| unkept(node, &error))?;
+    let before = entry["count"].as_u64().unwrap_or(0);
+    entry["count"] = json!(before + unlogged.total());
+    entry["complete"] = json!(entry["complete"] == true && unlogged.omitted == 0);
+    for (table, count) in &unlogged.tables {
+        entry["unlogged"][table] = json!(count + entry["unlogged"][table].as_u64().unwrap_or(0));
+    }
+    if let Some(view) = view {
+        // Tells `slony.drop` that the present schema was checked too and holds no lost rows.
+        entry["schema_oid"] = json!(view.schema_oid);
+    }
+    let text = format!(
+        "{before} changes were lost, listed before{}; later deletions are not recorded{}",
+        describe_unlogged(&unlogged, "were written since"),
+        describe_completeness(&entry)
+    );
+    Ok((entry, text))
+}
+
+fn describe_unlogged(unlogged: &Unlogged, what: &str) -> String {
+    let tables: Vec<String> = unlogged.tables.keys().cloned().collect();
+    match unlogged.total() {
+        0 => String::new(),
+        rows => format!(", and {rows} rows of {} {what}", abbreviate(&tables)),
+    }
+}
+
+fn describe_completeness(entry: &Value) -> &'static str {
+    if entry["complete"] == true { "" } else { "; the list is INCOMPLETE, so keep the dump that slony.subscribe saves" }
 }
 
 /// The changes in the log after the evidence. `@` is the schema.
@@ -232,7 +294,14 @@ SELECT log_cmdargs::text FROM @.sl_log_script
 /// In those versions each script is an event.
 const SCRIPT_EVENTS: &str = "SELECT ev_data2 FROM @.sl_event WHERE ev_type = 'DDL_SCRIPT' AND ev_origin = $1 AND ev_seqno > $2 ORDER BY ev_seqno";
 
-async fn save(node: &Node, session: &Session, view: &View, mark: &Mark, context: &Context) -> Result<Tally, Fault> {
+async fn save(
+    node: &Node,
+    session: &Session,
+    view: &View,
+    mark: &Mark,
+    lists: &mut Lists,
+    context: &Context,
+) -> Result<Tally, Fault> {
     let schema = node.schema();
     let broken = |error: std::io::Error| {
         Fault::new(
@@ -241,7 +310,6 @@ async fn save(node: &Node, session: &Session, view: &View, mark: &Mark, context:
             "Make room on the disk, then retry.",
         )
     };
-    let mut lists = Lists::open(&node.database, context)?;
     let lines = [
         format!("-- What {} had committed and the new origin never got, in the order of its log.", node.label()),
         "-- Read it before you run it: the new origin has gone on since. It is one transaction, and a row that is there".to_owned(),
@@ -294,6 +362,5 @@ async fn save(node: &Node, session: &Session, view: &View, mark: &Mark, context:
         lists.add(&comment, "").await.map_err(broken)?;
     }
     lists.add("COMMIT;\n", "").await.map_err(broken)?;
-    lists.finish().await.map_err(broken)?;
     Ok(tally)
 }

@@ -1,7 +1,7 @@
 //! `slony.subscribe`: replaces the subscriber's data with the origin's.
 //!
 //! The direction is proven twice, by the group's primary and by the origin's own set, and the overwritten rows are
-//! counted and reported. Slonik's SUBSCRIBE returns before the copy and even if the copy fails, so only the
+//! counted and saved in a dump. Slonik's SUBSCRIBE returns before the copy and even if the copy fails, so only the
 //! subscriber's own state proves success.
 
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::{
 };
 
 use super::{
-    catalogue,
+    backup, catalogue,
     catch_up::Pair,
     node::Node,
     observed, pairs, proven_by_role, sentence,
@@ -125,6 +125,14 @@ impl Perform for Subscribe {
             }
             let (rows, tables) = overwritten(origin, &session, other, &other_session).await?;
             context.output().line(format!("{other}: {rows} rows in {tables} tables will be replaced"));
+            // After an interrupted attempt the dump exists, and the copy may hold locks that block another one.
+            let saved = match view.subscriptions.iter().any(|subscription| subscription.receiver == to) {
+                true => None,
+                false => {
+                    backup::check_free_space(other, &other_session, context).await?;
+                    Some(backup::save(other, &[], context).await?)
+                }
+            };
             let mut script = Script::new(&[(from, origin), (to, other)]);
             script.say(format!("subscribe set (id = {SET}, provider = {from}, receiver = {to}, forward = yes);"));
             let subscribing = async {
@@ -137,11 +145,13 @@ impl Perform for Subscribe {
             changed = true;
             let pair = Pair::open(origin, other, context).await?;
             let event = pair.sync(context, context.time_left()).await?;
-            data.insert(origin.database.clone(), json!({ "overwritten_rows": rows, "tables": tables, "sync": event }));
-            parts.push((
-                other.label(),
-                format!("receives from {}; {rows} rows in {tables} tables were replaced", origin.name),
-            ));
+            data.insert(
+                origin.database.clone(),
+                json!({ "overwritten_rows": rows, "tables": tables, "sync": event, "saved_to": saved }),
+            );
+            let mut text = format!("receives from {}; {rows} rows in {tables} tables were replaced", origin.name);
+            text.extend(saved.iter().map(|path| format!(", and are saved as {path}")));
+            parts.push((other.label(), text));
         }
         Ok(Effect { summary: sentence(&parts), data: data.into(), changed: Some(changed) })
     }
@@ -237,7 +247,7 @@ async fn overwritten(
 
 /// Checks that the subscriber has every column of the set's tables. Otherwise the copy would keep failing, and only a
 /// log would show it.
-async fn fits(origin: &Node, session: &Session, other: &Node, other_session: &Session) -> Result<(), Fault> {
+pub(super) async fn fits(origin: &Node, session: &Session, other: &Node, other_session: &Session) -> Result<(), Fault> {
     let columns = async |node: &Node, session: &Session| -> Result<Vec<String>, Fault> {
         let sql = "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname) || '.' || quote_ident(a.attname)
                      FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -258,5 +268,5 @@ async fn fits(origin: &Node, session: &Session, other: &Node, other_session: &Se
     }
     let list = missing.iter().take(10).map(|one| one.as_str()).collect::<Vec<_>>().join(", ");
     let message = format!("{other} lacks {} columns that {origin} has: {list}", missing.len());
-    Err(Fault::new("BTN-0769", message, "Make its schema like the origin's: the copy would fail for ever."))
+    Err(Fault::new("BTN-0769", message, "Make its schema like the origin's: slon cannot apply the rows otherwise."))
 }

@@ -57,6 +57,12 @@ impl Tally {
 type Pair<'a> = (&'a str, Option<&'a str>);
 
 impl Change {
+    /// An INSERT that is not from the log. The caller sets `arguments`.
+    pub fn insert(schema: String, table: String) -> Self {
+        let (kind, arguments) = ("I".to_owned(), Vec::new());
+        Self { sequence: 0, transaction: 0, schema, table, kind, updated: 0, arguments, words: None }
+    }
+
     fn pairs(&self) -> Result<Vec<Pair<'_>>, String> {
         if !self.arguments.len().is_multiple_of(2) {
             return Err(format!("{} arguments are no pairs", self.arguments.len()));
@@ -141,11 +147,6 @@ impl Change {
 
     /// One line of CSV with its line end. Key and values are JSON.
     pub fn csv(&self) -> String {
-        let json = |pairs: Vec<Pair<'_>>| {
-            let object: Map<String, Value> =
-                pairs.into_iter().map(|(column, value)| (column.to_owned(), value.into())).collect();
-            if object.is_empty() { String::new() } else { Value::Object(object).to_string() }
-        };
         let (new, key) = self.parts().unwrap_or_default();
         let change = match self.kind.as_str() {
             "I" => "insert",
@@ -155,9 +156,24 @@ impl Change {
         };
         let (key, new) = (json(key), self.words.clone().unwrap_or_else(|| json(new)));
         let (sequence, transaction) = (self.sequence.to_string(), self.transaction.to_string());
-        let fields = [&sequence, &transaction, &self.schema, &self.table, change, &key, &new];
-        fields.map(field).join(",") + "\n"
+        csv_line([&sequence, &transaction, &self.schema, &self.table, change, &key, &new])
     }
+
+    /// The line of CSV for a row that was read from its table, and so has no place in the log.
+    pub fn unlogged_csv(&self) -> String {
+        csv_line(["", "", &self.schema, &self.table, "unlogged", "", &json(self.pairs().unwrap_or_default())])
+    }
+}
+
+/// The fields of [`CSV_HEADER`], with a line end.
+pub(super) fn csv_line(fields: [&str; 7]) -> String {
+    fields.map(field).join(",") + "\n"
+}
+
+fn json(pairs: Vec<Pair<'_>>) -> String {
+    let object: Map<String, Value> =
+        pairs.into_iter().map(|(column, value)| (column.to_owned(), value.into())).collect();
+    if object.is_empty() { String::new() } else { Value::Object(object).to_string() }
 }
 
 fn name(text: &str) -> String {

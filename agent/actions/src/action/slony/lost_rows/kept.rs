@@ -21,6 +21,9 @@ pub(super) struct Kept {
     /// The oid of the schema that was read.
     pub schema_oid: i64,
     pub entry: Value,
+    /// The oldest transaction whose changes the list may lack. Lists of older agents have none.
+    #[serde(default)]
+    pub horizon: Option<i64>,
 }
 
 /// The files of one list.
@@ -69,19 +72,9 @@ impl Place {
         settle(&self.directory)
     }
 
-    /// Attaches the lists to the present task too.
-    pub async fn attach(&self, context: &Context, database: &str) -> io::Result<()> {
-        for kind in ["sql", "csv"] {
-            let mut attachment =
-                context.attachment(&file_name(database, kind)).map_err(|fault| io::Error::other(fault.to_string()))?;
-            let from = self.path(kind);
-            let copied = move || {
-                io::copy(&mut File::open(from)?, &mut attachment)?;
-                attachment.finish().map(drop)
-            };
-            beside(copied).await?;
-        }
-        Ok(())
+    /// The SQL and the CSV file.
+    pub fn files(&self) -> [PathBuf; 2] {
+        ["sql", "csv"].map(|kind| self.path(kind))
     }
 
     fn path(&self, kind: &str) -> PathBuf {

@@ -2,8 +2,10 @@
 //! go on while it is written, copied and synced.
 
 use std::{
+    fs::File,
     io::{self, Write},
     mem,
+    path::PathBuf,
 };
 
 use baton_model::outcome::Fault;
@@ -34,6 +36,20 @@ impl Lists {
         self.pieces[0].push_str(sql);
         self.pieces[1].push_str(csv);
         if self.pieces.iter().all(|piece| piece.len() < PIECE_BYTES) { Ok(()) } else { self.write().await }
+    }
+
+    /// Appends the SQL and the CSV file of an earlier list.
+    pub async fn add_files(&mut self, paths: [PathBuf; 2]) -> io::Result<()> {
+        self.write().await?;
+        let mut files = self.files.take().ok_or_else(|| io::Error::other("an earlier piece was not written"))?;
+        let copied = move || {
+            for (file, path) in files.iter_mut().zip(paths) {
+                io::copy(&mut File::open(path)?, file)?;
+            }
+            Ok(files)
+        };
+        self.files = Some(beside(copied).await?);
+        Ok(())
     }
 
     /// Syncs the lists to the disk and attaches them to the task.

@@ -1,0 +1,84 @@
+//! Compares a database's catalogue with its replication set.
+//!
+//! Slony does not replicate DDL. A table that an upgrade creates is in no set, and nothing in Slony reports that.
+
+use std::collections::BTreeSet;
+
+use baton_model::outcome::Fault;
+
+use crate::{action::sql::fault, host::postgres::Session};
+
+use super::{
+    node::Node,
+    state::{Relation, View, members, relations},
+};
+
+/// The differences between the catalogue and the set on one node. All names are qualified and quoted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Coverage {
+    /// Tables and sequences whose changes are not replicated: they are outside the set or, on the origin, have no
+    /// enabled log trigger.
+    pub not_replicated: Vec<Relation>,
+    /// Empty tables without a primary key. They cannot be added to a set, and a move leaves nothing behind in them.
+    pub empty_keyless: Vec<String>,
+    /// Members of the set that the database lacks.
+    pub missing: Vec<String>,
+    /// Tables of the set that accept writes although the node is a subscriber.
+    pub writable: Vec<String>,
+}
+
+impl Coverage {
+    /// Only meaningful on an origin or an active subscriber: other nodes do not know the members of the set.
+    pub async fn read(session: &Session, node: &Node, view: &View) -> Result<Self, Fault> {
+        let mut unseen: BTreeSet<String> = members(session, node, true).await?.into_iter().collect();
+        unseen.extend(members(session, node, false).await?);
+        let trigger = if view.is_origin() { "logtrigger" } else { "denyaccess" };
+        let with_trigger = tables_with_trigger(session, node, trigger).await?;
+        let mut coverage = Self::default();
+        for relation in relations(session, node).await? {
+            let in_set = unseen.remove(&relation.name);
+            if in_set && (!relation.is_table || with_trigger.contains(&relation.name)) {
+                continue;
+            }
+            if in_set && !view.is_origin() {
+                coverage.writable.push(relation.name);
+            } else if relation.is_table && !relation.has_key && is_empty(session, &relation.name).await? {
+                coverage.empty_keyless.push(relation.name);
+            } else {
+                coverage.not_replicated.push(relation);
+            }
+        }
+        coverage.missing = unseen.into_iter().collect();
+        Ok(coverage)
+    }
+
+    /// For example `table fdb.public.audit`.
+    pub fn describe_not_replicated(&self, database: &str) -> impl Iterator<Item = String> {
+        self.not_replicated.iter().map(move |relation| {
+            format!("{} {database}.{}", if relation.is_table { "table" } else { "sequence" }, relation.name)
+        })
+    }
+}
+
+async fn tables_with_trigger(session: &Session, node: &Node, kind: &str) -> Result<BTreeSet<String>, Fault> {
+    let sql = "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname)
+                 FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+                WHERE t.tgname = $1::text::name AND t.tgenabled IN ('O', 'A')";
+    let rows = session.rows(sql, &[&format!("{}_{kind}", node.schema())]).await.map_err(|error| fault(&error))?;
+    Ok(rows.iter().map(|row| row.get(0)).collect())
+}
+
+async fn is_empty(session: &Session, table: &str) -> Result<bool, Fault> {
+    let sql = format!("SELECT NOT EXISTS (SELECT 1 FROM ONLY {table})");
+    Ok(session.row(&sql, &[]).await.map_err(|error| fault(&error))?.get(0))
+}
+
+/// The first few names, and the number of the others.
+pub(super) fn abbreviate(names: &[String]) -> String {
+    const SHOWN: usize = 5;
+    let first = names[..names.len().min(SHOWN)].join(", ");
+    match names.len().saturating_sub(SHOWN) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}

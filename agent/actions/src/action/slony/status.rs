@@ -1,0 +1,223 @@
+//! The replication status that `slony.state` reports for all databases of one server.
+//!
+//! It has no positions: with slon's default intervals, an idle subscriber needs up to 17 s to apply a SYNC.
+
+use baton_model::{
+    digest::Digest,
+    outcome::Fault,
+    replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus},
+    time::Span,
+};
+
+use crate::{action::sql::fault, host::postgres::Session};
+
+use super::{
+    catalogue::activity,
+    coverage::{Coverage, abbreviate},
+    node::Node,
+    state::{Role, SET, View},
+};
+
+/// Keeps the result below the size limit of a sample.
+const LISTED_MAX: usize = 20;
+/// An idle origin creates a SYNC every 12 s by default. A longer gap between two SYNCs was an outage.
+const SYNC_INTERVAL_MAX_S: f64 = 15.0;
+
+/// Reads the status of one database.
+pub(super) async fn read(session: &Session, node: &Node, view: Option<&View>) -> Result<ReplicationStatus, Fault> {
+    let database = &node.database;
+    let Some((view, set)) = view.and_then(|view| Some((view, view.set()?))) else {
+        let lacks = if view.is_some() { "replication set" } else { "Slony schema" };
+        let reason = format!(
+            "{database} has no {lacks}, so it accepts writes and does not replicate. If it should be a standby, rejoin it"
+        );
+        return Ok(ReplicationStatus { role: ReplicationRole::Standalone, reason, ..Default::default() });
+    };
+    let mut status = ReplicationStatus { mode: Some(ReplicationMode::Asynchronous), ..Default::default() };
+    if view.is_origin() {
+        status.role = ReplicationRole::Primary;
+    } else {
+        status.role = ReplicationRole::Standby;
+        status.upstream = view.nodes.get(&set.origin).cloned();
+        if !view.subscriptions.iter().any(|one| one.receiver == view.local_id && one.active) {
+            let reason = format!("the subscription of {database} is not active. Wait for its copy, or rejoin it");
+            return Ok(ReplicationStatus { state: ReplicationState::Broken, reason, ..status });
+        }
+    }
+    let coverage = Coverage::read(session, node, view).await?;
+    status.not_replicated = coverage.describe_not_replicated(database).collect();
+    status.objects.insert(describe_columns(session, node).await?);
+    if !coverage.empty_keyless.is_empty() {
+        let tables = abbreviate(&coverage.empty_keyless);
+        status
+            .warnings
+            .push(format!("{database} has empty tables that Slony cannot replicate (no primary key): {tables}"));
+    }
+    if view.is_origin() {
+        if view.slons == 0 {
+            status.warnings.push(format!("no slon is running for {database}"));
+        }
+        if view.role() == Role::OriginLocked {
+            status.warnings.push(format!("the set of {database} is locked, so it refuses writes"));
+        }
+        return Ok(status);
+    }
+    (status.state, status.reason) = subscriber_state(session, database, view, &coverage).await?;
+    status.lag = lag(session, node, view).await?;
+    Ok(status)
+}
+
+async fn subscriber_state(
+    session: &Session,
+    database: &str,
+    view: &View,
+    coverage: &Coverage,
+) -> Result<(ReplicationState, String), Fault> {
+    Ok(if !coverage.missing.is_empty() {
+        let missing = abbreviate(&coverage.missing);
+        (ReplicationState::Broken, format!("{database} lacks {missing} of the replication set. Create it, then rejoin"))
+    } else if !coverage.writable.is_empty() {
+        let tables = abbreviate(&coverage.writable);
+        let reason = format!("{database} may have diverged: Slony's trigger does not protect {tables}. Rejoin it");
+        (ReplicationState::Broken, reason)
+    } else if view.slons == 0 {
+        (ReplicationState::Paused, format!("no slon is running for {database}. Start it"))
+    } else if !origin_slon_is_connected(session, view).await? {
+        (ReplicationState::Disconnected, format!("the origin's slon is not connected to {database}"))
+    } else {
+        (ReplicationState::Replicating, String::new())
+    })
+}
+
+/// The origin creates no SYNC without its slon, and that slon keeps a session on every other node.
+async fn origin_slon_is_connected(session: &Session, view: &View) -> Result<bool, Fault> {
+    // Slony 2.0 does not name its sessions. There, only the lag shows a stopped slon.
+    if view.version.starts_with("2.0.") {
+        return Ok(true);
+    }
+    let sql = format!(
+        "SELECT count(*) > 0 FROM {} WHERE datname = current_database() AND application_name LIKE 'slon.node%'",
+        activity(session)
+    );
+    Ok(session.row(&sql, &[]).await.map_err(|error| fault(&error))?.get(0))
+}
+
+/// How long the next SYNC is overdue. The plain age of the applied SYNC would show an idle pair as lagging.
+async fn lag(session: &Session, node: &Node, view: &View) -> Result<Option<Span>, Fault> {
+    let Some((applied, age_s)) = view.applied.as_ref().and_then(|applied| Some((applied, applied.age_s?))) else {
+        return Ok(None);
+    };
+    let sql = format!(
+        "SELECT coalesce(extract(epoch FROM max(ev_timestamp) - min(ev_timestamp)), 0)::float8
+           FROM (SELECT ev_timestamp FROM {}.sl_event WHERE ev_origin = $1::int8 AND ev_seqno <= $2 AND ev_type = 'SYNC'
+                  ORDER BY ev_seqno DESC LIMIT 2) AS last_two",
+        node.schema()
+    );
+    let row = session.row(&sql, &[&applied.origin, &applied.seqno]).await.map_err(|error| fault(&error))?;
+    let interval_s = row.get::<_, f64>(0).min(SYNC_INTERVAL_MAX_S);
+    Ok(Some(Span::from_secs((age_s - interval_s).max(0.0) as u64)))
+}
+
+/// One object that stands for all replicated columns of a database. A list of them would not fit into a sample.
+async fn describe_columns(session: &Session, node: &Node) -> Result<String, Fault> {
+    let sql = format!(
+        "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname) || '.' || quote_ident(a.attname)
+           FROM {}.sl_table t JOIN pg_namespace n ON n.nspname = t.tab_nspname
+           JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = t.tab_relname
+           JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
+          WHERE t.tab_set = {SET}",
+        node.schema()
+    );
+    let rows = session.rows(&sql, &[]).await.map_err(|error| fault(&error))?;
+    // Sorted here, because the servers may have different collations.
+    let mut columns: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
+    columns.sort();
+    let checksum: String = Digest::of(&columns).to_string().chars().take(8).collect();
+    Ok(format!("the same {} replicated columns in {} (checksum {checksum})", columns.len(), node.database))
+}
+
+/// Combines the statuses of a server's databases. One origin makes the server a primary, because it accepts writes.
+/// Otherwise the worst database decides.
+pub(super) fn combine(databases: &[(String, ReplicationStatus)]) -> ReplicationStatus {
+    let statuses = || databases.iter().map(|(_, status)| status);
+    let Some(decisive) = statuses().min_by_key(|status| precedence(status)) else {
+        return ReplicationStatus::default();
+    };
+    let mut combined = ReplicationStatus {
+        lag: statuses().filter_map(|status| status.lag).max(),
+        objects: statuses().flat_map(|status| status.objects.clone()).collect(),
+        not_replicated: truncate(statuses().flat_map(|status| status.not_replicated.clone()).collect()),
+        warnings: truncate(statuses().flat_map(|status| status.warnings.clone()).collect()),
+        ..decisive.clone()
+    };
+    if statuses().any(|status| status.role != combined.role) {
+        let roles: Vec<String> =
+            databases.iter().map(|(database, status)| format!("{database} is {}", status.role.as_str())).collect();
+        combined.state = ReplicationState::Broken;
+        combined.reason = format!(
+            "the databases have different roles: {}. Finish the interrupted run, or rejoin the standby",
+            roles.join(", ")
+        );
+    }
+    combined
+}
+
+fn precedence(status: &ReplicationStatus) -> (u8, u8) {
+    let role = match status.role {
+        ReplicationRole::Primary => 0,
+        ReplicationRole::Standalone => 1,
+        ReplicationRole::Standby | ReplicationRole::Down | ReplicationRole::Unknown => 2,
+    };
+    let state = match status.state {
+        ReplicationState::Broken => 0,
+        ReplicationState::Paused => 1,
+        ReplicationState::Disconnected => 2,
+        ReplicationState::Unknown => 3,
+        ReplicationState::Replicating => 4,
+    };
+    (role, state)
+}
+
+fn truncate(mut list: Vec<String>) -> Vec<String> {
+    if list.len() > LISTED_MAX {
+        let more = list.split_off(LISTED_MAX).len();
+        list.push(format!("{more} more"));
+    }
+    list
+}
+
+#[cfg(test)]
+mod tests {
+    use ReplicationRole::{Primary, Standalone, Standby};
+    use ReplicationState::{Broken, Disconnected, Paused, Replicating, Unknown};
+
+    use super::*;
+
+    fn database(name: &str, role: ReplicationRole, state: ReplicationState) -> (String, ReplicationStatus) {
+        (name.to_owned(), ReplicationStatus { role, state, reason: format!("of {name}"), ..Default::default() })
+    }
+
+    #[test]
+    fn worst_database_decides_the_state() {
+        let all = [("fdb", Disconnected), ("edb", Paused), ("avdb", Replicating)];
+        let status = combine(&all.map(|(name, state)| database(name, Standby, state)));
+        assert_eq!((status.role, status.state, status.reason.as_str()), (Standby, Paused, "of edb"));
+    }
+
+    #[test]
+    fn one_writable_database_decides_the_role() {
+        for role in [Primary, Standalone] {
+            let status = combine(&[database("fdb", Standby, Replicating), database("edb", role, Unknown)]);
+            assert_eq!((status.role, status.state), (role, Broken));
+            assert!(status.reason.contains(&format!("fdb is standby, edb is {}", role.as_str())), "{status:?}");
+        }
+    }
+
+    #[test]
+    fn long_lists_are_truncated_with_a_count() {
+        let (name, mut status) = database("fdb", Primary, Unknown);
+        status.not_replicated = (0..500).map(|number| format!("table fdb.public.t{number}")).collect();
+        let listed = combine(&[(name, status)]).not_replicated;
+        assert_eq!((listed.len(), listed[LISTED_MAX].as_str()), (LISTED_MAX + 1, "480 more"));
+    }
+}
