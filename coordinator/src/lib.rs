@@ -4,6 +4,9 @@
 //! orders. This crate connects them, and leaves every decision to `baton-engine` and
 //! `baton-planner` that these can make. Read in this order:
 
+// The futures that lead from a request down to a Raft commit are nested deeper than the default limit.
+#![recursion_limit = "256"]
+
 pub mod config;
 pub mod greetings;
 pub mod addresses;
