@@ -1,5 +1,5 @@
 # The primary has failed. A standby takes over if it is proven that no acknowledged commit is missing there: the old server has
-# given all that it had, or each commit had waited for the standbys. Otherwise the run halts before the role moves.
+# given all that it had, or each commit had waited for the standbys. Otherwise the run is rolled back before the role moves.
 runbook: failover
 description: Replace a primary that has failed, without loss
 kind: forced
@@ -23,8 +23,7 @@ steps:
     timeout: 30s
     pg.ready: { server: "${vars.server}", proof: "${stopped}" }
     register: complete
-  # No undo promotes it here: from then on commits would wait for nobody, and the proof that they had waited would still be there.
-  # After an abort the runbook start does it.
+  # A promotion in an undo leaves synchronous replication on.
   - name: One that has died comes back for a moment, since the standbys have every commit
     when: >-
       complete == null && (stopped == null || stopped.role != 'stopped')
@@ -37,6 +36,9 @@ steps:
     timeout: 30s
     pg.start: { server: "${vars.server}", role: standby }
     register: rest
+    undo:
+      - pg.start: { server: "${vars.server}", role: standby }
+      - pg.promote: { server: "${vars.server}", proof: "${rest != null ? rest : stopped}" }
   # It replays its log first, which takes minutes on a large server. There is no other proof, and so no reason to hurry.
   - name: One that has died comes back to answer, and gives the rest of its log
     when: >-
@@ -56,6 +58,7 @@ steps:
   - name: The new primary has every commit that was acknowledged
     when: complete == null
     on: new.database
+    on_failure: rollback
     timeout: 30s
     pg.ready:
       server: "${vars.server}"

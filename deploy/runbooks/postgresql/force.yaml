@@ -4,9 +4,17 @@ runbook: force
 description: Replace a primary that is lost, and with it the commits that no standby has received
 kind: forced
 prechecks:
-  - name: How far the standbys are
-    on: [new.database, others.database]
+  - name: Check that the new primary is running
+    on: new.database
+    timeout: 10s
+    pg.state: { server: "${vars.server}", expect: "role == 'standby' || role == 'primary'" }
+    refuse: Start or restart PostgreSQL on ${new.database.name} as a standby first, or choose another member with --to
+    guard: target-running
+  - name: Read the WAL positions of the other standbys
+    on: others.database
     unreachable: skip
+    on_failure: continue
+    timeout: 10s
     pg.state: { server: "${vars.server}" }
 steps:
   - name: The old server stops taking writes, if its host can be reached

@@ -3,6 +3,7 @@
 runbook: return
 description: Give the role back to the server that was stopped for a switchover
 kind: planned
+on_failure: rollback
 prechecks:
   - name: The new primary has never taken writes
     on: old.database

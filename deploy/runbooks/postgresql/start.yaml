@@ -34,11 +34,25 @@ steps:
     on: old.database
     timeout: 1h
     pg.start: { server: "${vars.server}", role: primary }
+  - name: Read the replication settings of all servers
+    when: own != null && has(facts.synchronous) && size(facts.synchronous.standbys) > 0
+    on: database
+    unreachable: skip
+    on_failure: continue
+    timeout: 10s
+    pg.state: { server: "${vars.server}" }
+    register: servers
   # The promotion has ended that. While a standby is still away it stays so: see the runbook synchronous.
+  # Commits do not wait for delayed or cascading standbys.
   - name: Commits wait for the standbys again
     when: own != null && has(facts.synchronous) && size(facts.synchronous.standbys) > 0
     on: old.database
     retry: { attempts: 3, delay: 5s }
     on_failure: continue
-    pg.synchronous: { server: "${vars.server}", standbys: "${group.others.map(member, member.database.name)}" }
+    pg.synchronous:
+      server: "${vars.server}"
+      standbys: >-
+        ${group.others.map(member, member.database.name).filter(name,
+        !(name in servers && servers[name] != null && has(servers[name].delay_ms) && (servers[name].delay_ms > 0
+        || servers[name].streaming && !servers[old.database.name].standbys.exists(direct, direct.name == servers[name].name))))}
     keep: waited

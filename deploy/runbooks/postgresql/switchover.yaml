@@ -1,6 +1,7 @@
 # Another server takes writes. Nothing is lost, and clients wait for less than a second.
 runbook: switchover
 description: Move the primary to a standby, without loss
+on_failure: rollback
 prechecks:
   - name: The new primary follows, and is close behind
     on: new.database
@@ -29,10 +30,21 @@ steps:
       server: "${vars.server}"
       name: "${host.name}"
       upstream: { host: "${new.database.address}", port: "${vars.port}", user: "${vars.replicator}", password: "${secret('replication')}" }
+  - name: Read the replication settings of all servers
+    when: has(facts.synchronous) && size(facts.synchronous.standbys) > 0
+    on: database
+    unreachable: skip
+    on_failure: continue
+    timeout: 10s
+    pg.state: { server: "${vars.server}" }
+    register: servers
+  # Commits do not wait for delayed standbys.
   - name: Commits wait for the standbys again
     when: has(facts.synchronous) && size(facts.synchronous.standbys) > 0
     on: new.database
     pg.synchronous:
       server: "${vars.server}"
-      standbys: "${group.members.filter(name, name != new.name).map(name, group.members[name].database.name)}"
+      standbys: >-
+        ${group.members.map(name, group.members[name].database.name).filter(name, name != new.database.name
+        && !(name in servers && servers[name] != null && has(servers[name].delay_ms) && servers[name].delay_ms > 0))}
     keep: waited

@@ -13,12 +13,27 @@ steps:
     on: old.database
     pg.state: { server: "${vars.server}" }
     keep: waited
-  - name: "Commits wait for ${input.on ? 'every standby' : 'nobody'}"
+  - name: Read the replication settings of all servers
+    when: input.on
+    on: database
+    unreachable: skip
+    on_failure: continue
+    timeout: 10s
+    pg.state: { server: "${vars.server}" }
+    register: servers
+  # Commits do not wait for delayed or cascading standbys.
+  - name: "Commits wait for ${input.on ? 'the standbys' : 'nobody'}"
     on: old.database
-    pg.synchronous: { server: "${vars.server}", standbys: "${input.on ? group.others.map(member, member.database.name) : []}" }
+    pg.synchronous:
+      server: "${vars.server}"
+      standbys: >-
+        ${!input.on ? [] : group.others.map(member, member.database.name).filter(name,
+        !(name in servers && servers[name] != null && has(servers[name].delay_ms) && (servers[name].delay_ms > 0
+        || servers[name].streaming && !servers[old.database.name].standbys.exists(direct, direct.name == servers[name].name))))}
+    register: enabled
     keep: synchronous
   - name: From now on that is a proof
     when: input.on
     on: old.database
-    pg.synchronous: { server: "${vars.server}", standbys: "${group.others.map(member, member.database.name)}" }
+    pg.synchronous: { server: "${vars.server}", standbys: "${enabled.standbys}" }
     keep: waited

@@ -46,7 +46,7 @@ const RUNBOOKS: [(&str, &str); 9] = [
     ("patch.yaml", include_str!("../../../deploy/runbooks/postgresql/patch.yaml")),
 ];
 
-/// Two servers with addresses of their own, before Baton is installed.
+/// Servers with addresses of their own, before Baton is installed.
 pub struct World {
     pub servers: Vec<Server>,
     pub registry: Registry,
@@ -54,14 +54,20 @@ pub struct World {
 }
 
 impl World {
+    /// Builds a primary and one standby.
     pub async fn build(directory: &Path, programs: &Programs) -> Result<Self> {
+        Self::build_with_standbys(directory, programs, 1).await
+    }
+
+    /// Builds the primary `pg1` and its standbys `pg2`, `pg3` and so on. Their members will be `a1`, `a2` and so on.
+    pub async fn build_with_standbys(directory: &Path, programs: &Programs, standbys: u8) -> Result<Self> {
         let network = Network::claim_any()?;
         let (registry, _) = Registry::kept(directory)?;
         let port = network.database_port();
-        let place = |(name, number): (&&str, u8)| ((*name).to_owned(), network.address(number).to_string(), port);
+        let place = |number: u8| (format!("pg{number}"), network.address(number).to_string(), port);
         let setting = Setting {
             programs: programs.postgres.clone(),
-            places: HOSTS.iter().zip(1..).map(place).collect(),
+            places: (1..=standbys + 1).map(place).collect(),
             fsync: true,
         };
         for (name, ..) in &setting.places {
@@ -141,7 +147,8 @@ impl Installation {
             };
             cluster.add_agent(&world.registry, &server.name, &setting)?;
         }
-        cluster.wait_for_agents(&HOSTS, AGENTS_WITHIN)?;
+        let hosts: Vec<&str> = world.servers.iter().map(|server| server.name.as_str()).collect();
+        cluster.wait_for_agents(&hosts, AGENTS_WITHIN)?;
         let installation = Self { cluster, world, files: directory.join("files") };
         say("the group, from the shipped sample files");
         installation.apply("observe", "the lab's first day")?;
@@ -152,13 +159,18 @@ impl Installation {
 
     /// Writes the group and the runbooks, and applies them. `mode` is that of automatic failover.
     pub fn apply(&self, mode: &str, reason: &str) -> Result<()> {
+        self.apply_edited(mode, reason, |_, text| text)
+    }
+
+    /// Like [`Self::apply`], but `edit` gets the name and the text of each file, and returns the text to apply.
+    pub fn apply_edited(&self, mode: &str, reason: &str, edit: impl Fn(&str, String) -> String) -> Result<()> {
         fs::create_dir_all(&self.files)?;
         for (name, text) in RUNBOOKS {
             // Both servers are on one machine, so each has its own directory.
-            fs::write(self.files.join(name), text.replace("${vars.server}", "${host.vars.server}"))?;
+            fs::write(self.files.join(name), edit(name, text.replace("${vars.server}", "${host.vars.server}")))?;
         }
         let path = self.files.join("group.yaml");
-        fs::write(&path, self.group_text(mode)?)?;
+        fs::write(&path, edit("group.yaml", self.group_text(mode)?))?;
         self.cluster.json(&["apply", &path.display().to_string(), "--reason", reason]).map(drop)
     }
 
@@ -170,12 +182,19 @@ impl Installation {
             text = text.replace(sample, own);
             Ok(())
         };
-        for (server, sample) in self.world.servers.iter().zip(["10.0.0.11", "10.0.0.12"]) {
+        let host = |server: &Server| {
             let place = format!("{{ data: {:?}, service: {} }}", server.data(), server.service());
-            put(
-                &format!("{}: {{ address: {sample} }}", server.name),
-                &format!("{}: {{ address: {}, vars: {{ server: {place} }} }}", server.name, server.address),
-            )?;
+            format!("{}: {{ address: {}, vars: {{ server: {place} }} }}", server.name, server.address)
+        };
+        for (server, sample) in self.world.servers.iter().zip(["10.0.0.11", "10.0.0.12"]) {
+            put(&format!("{}: {{ address: {sample} }}", server.name), &host(server))?;
+        }
+        for (server, number) in self.world.servers.iter().zip(1..).skip(HOSTS.len()) {
+            let member = format!("a{number}: {{ site: west, hosts: {{ database: {} }} }}", server.name);
+            put("\nhosts:\n", &format!("\n  {member}\nhosts:\n  {}\n", host(server)))?;
+        }
+        if self.world.servers.len() > HOSTS.len() {
+            put("  runbook: failover\n", "  runbook: failover\n  to: a2\n")?;
         }
         put("  server: 15/main\n", "")?;
         put("${vars.server}", "${host.vars.server}")?;

@@ -76,7 +76,7 @@ fn a_proof_that_commits_waited_goes_before_they_wait_no_more() {
     };
     assert_eq!(kept(&[("on", "false")]), ["pg.state pg1: waited", "pg.synchronous pg1: synchronous"]);
     // The wish comes first: without it, nothing lets commits wait again after a promotion.
-    assert_eq!(kept(&[]), ["pg.synchronous pg1: synchronous", "pg.synchronous pg1: waited"]);
+    assert_eq!(kept(&[]), ["pg.state pg1 pg2: ", "pg.synchronous pg1: synchronous", "pg.synchronous pg1: waited"]);
 }
 
 /// After a promotion, commits wait for no standby. This once stayed so for good, and when the next
@@ -218,21 +218,16 @@ fn each_promotion_ends_the_proof_that_commits_waited() {
     }
 }
 
-/// An undo keeps no facts, so it cannot end the proof that commits waited.
+/// The old primary was started as a standby to send its remaining WAL, so a start alone does not restore it.
 #[test]
-fn an_abort_promotes_the_old_primary_only_where_there_is_no_proof_that_commits_waited() {
+fn failover_rollback_promotes_the_old_primary() {
     let dead = json!({ "role": "dead", "wal": 100 });
-    let proofs = |facts: Value| {
+    for facts in [json!({}), json!({ "synchronous": { "timeline": 1, "standbys": ["pg2"] } })] {
         let plan = failover_with(&facts);
-        // The abort comes while the old server replays its log, so that it has not said yet where that ends.
+        // The old server is still replaying its WAL, and has not reported where that ends.
         let (steps, scope) = steps_where(&plan, &json!({ "stopped": dead, "complete": null, "rest": null }));
         let undo = steps.iter().flat_map(|step| &step.undo).filter(|task| task.action == "pg.promote");
-        undo.map(|task| proof_of(task, &scope)).collect::<Vec<_>>()
-    };
-    assert_eq!(proofs(json!({})), std::slice::from_ref(&dead));
-    assert!(proofs(json!({ "synchronous": { "timeline": 1, "standbys": ["pg2"] } })).is_empty());
-    // An expression with a name that no step has registered yet has no value.
-    let plan = failover_with(&json!({}));
-    let first = plan.steps().find(|step| step.register.as_deref() == Some("rest")).expect("a step");
-    assert!(first.undo.is_empty(), "the step before the one that is undone has registered null");
+        let proofs: Vec<Value> = undo.map(|task| proof_of(task, &scope)).collect();
+        assert_eq!(proofs, std::slice::from_ref(&dead), "{facts}");
+    }
 }

@@ -90,13 +90,19 @@ impl Server {
     pub fn postmaster(&self) -> Option<i32> {
         let data = self.data().display().to_string();
         let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-        pids.find(|pid| {
+        let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+        let is_match = |pid: &i32| {
             let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             let mut words = line.split(|byte| *byte == 0);
             words.next().is_some_and(|program| program.ends_with(b"/postgres"))
                 && words.any(|word| word == data.as_bytes())
-        })
+        };
+        // A child has the same command line for a moment after its fork.
+        let parent = |pid: &i32| {
+            let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+            status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse::<i32>().ok())
+        };
+        pids.filter(is_match).find(|pid| parent(pid).is_some_and(|parent| !is_match(&parent)))
     }
 
     /// Runs `start`, `stop` or `status` of its init script.
@@ -164,6 +170,11 @@ impl Server {
         for process in self.processes() {
             processes::signal(process.id, Signal::STOP);
         }
+    }
+
+    /// Stops the postmaster alone. Open sessions keep working, and new connections hang.
+    pub fn freeze_postmaster(&self) -> Result<()> {
+        self.signal(libc::SIGSTOP)
     }
 
     pub fn thaw(&self) {

@@ -92,7 +92,7 @@ async fn lose_host(pair: &mut Pair, Round { old, new, .. }: Round, was_sampled: 
 }
 
 async fn go(pair: &mut Pair, accident: Accident) -> Result<String> {
-    // If the host is lost, an automatic failover would begin without a proof, halt, and be in the way of the person who
+    // If the host is lost, an automatic failover would begin without a proof, and be in the way of the person who
     // accepts the loss.
     pair.lab.apply(if accident == Accident::Killed { "on" } else { "observe" }, "the long test")?;
     let (round, writer) = pair.begin().await?;
@@ -160,17 +160,19 @@ async fn lose_both_hosts(pair: &mut Pair) -> Result<()> {
     pair.lab.crash(old)?;
     pair.servers()[new].boot()?;
     pair.lab.boot(new)?;
-    let failover = ["failover", NAME, "--yes", "--reason", "the host is lost again"];
+    // The override gets the run admitted. The runbook still demands a proof.
+    let failover = ["failover", NAME, "--yes", "--override", "standby=test", "--reason", "the host is lost again"];
     let mut said = String::new();
-    until(GRACE * 30, "failover that halts without a proof", || {
+    until(GRACE * 30, "failover that is rolled back without a proof", || {
         let group = command::group(&pair.lab.cluster, NAME)?;
         ensure!(group["primary"] == MEMBERS[old], "{} is primary; {said}", group["primary"]);
         // The command may be refused at first, as any other.
         if group["open_run"].is_null() {
             said = pair.say(&failover)?.1;
         }
-        let why = group["open_run"]["why"].as_str().unwrap_or_default();
-        ensure!(why.contains("BTN-0833"), "{why}; {said}");
+        let run = command::newest_run(&pair.lab.cluster, NAME)?.context("there is no run")?;
+        let view = pair.lab.cluster.json(&["show", &run])?;
+        ensure!(view["over"] == true && view.to_string().contains("BTN-0833"), "{}; {said}", view["why"]);
         Ok(())
     })?;
     ensure!(!pair.servers()[new].writes().await?, "{} takes writes, and lacks some", HOSTS[new]);

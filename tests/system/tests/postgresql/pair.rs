@@ -196,7 +196,9 @@ impl Pair {
     }
 
     pub fn rejoin(&self, server: usize) -> Result<()> {
-        self.carry_out(&["run", NAME, "rejoin", "-i", &format!("member={}", MEMBERS[server])])
+        // After `force`, the old primary may hold commits that a rewind discards.
+        let (member, accepted) = (format!("member={}", MEMBERS[server]), format!("--accept-data-loss={NAME}"));
+        self.carry_out(&["run", NAME, "rejoin", "-i", &member, &accepted])
     }
 
     /// Sets whether commits wait for the standby.

@@ -1,0 +1,59 @@
+//! Automatic failover from a hung primary, and after synchronous replication was turned off outside Baton.
+
+use anyhow::{Result, ensure};
+use baton_lab::cluster::until;
+
+use super::{TIMEOUT, TestCluster, replace, with_cluster};
+
+fn replace_hung_primary(cluster: &TestCluster, old: usize, new: usize) -> Result<()> {
+    cluster.wait_until_ready(new)?;
+    cluster.insert(old)?;
+    let (rows, previous) = (cluster.count_rows(old)?, cluster.newest_run()?);
+    cluster.server(old).freeze_postmaster()?;
+    let run = cluster.wait_for_run_after(previous.as_deref())?;
+    ensure!(run["phase"] == "succeeded", "the failover is {}: {}", run["phase"], run["why"]);
+    ensure!(cluster.server(old).postmaster().is_none(), "the hung postmaster is still there");
+    ensure!(cluster.count_rows(new)? == rows, "commits were lost");
+    cluster.insert(new)?;
+    cluster.rejoin(old, &[])
+}
+
+#[test]
+fn hung_primary_is_killed_and_replaced() {
+    with_cluster(1, |cluster| {
+        cluster.apply("on", |file, text| match file {
+            "group.yaml" => replace(&replace(&text, "every: 2s", "every: 200ms"), "-t, \"3\"", "-t, \"2\""),
+            _ => text,
+        })?;
+        replace_hung_primary(cluster, 0, 1)?;
+        cluster.run("synchronous", &[])?.expect(0, &[])?;
+        replace_hung_primary(cluster, 1, 0)
+    });
+}
+
+#[test]
+fn disabled_synchronous_replication_is_no_proof() {
+    with_cluster(1, |cluster| {
+        cluster.run("synchronous", &[])?.expect(0, &[])?;
+        cluster.server(1).script("stop")?;
+        cluster.wait_for_alert("commits-blocked", true)?;
+        cluster.set(0, "synchronous_standby_names", "")?;
+        cluster.insert(0)?;
+        cluster.wait_for_alert("synchronous", true)?;
+        cluster.wait_for_alert("commits-blocked", false)?;
+
+        cluster.apply("on", |_, text| text)?;
+        cluster.lab.crash(0)?;
+        cluster.server(1).boot()?;
+        cluster.wait_for_member(1, "running standby", |replication| replication["role"] == "standby")?;
+        // The override gets a run admitted, unless an automatic one is open. Either must fail for lack of a proof.
+        until(TIMEOUT, "failover without a proof", || {
+            let result = cluster.run("failover", &["--override", "standby=test"])?;
+            let run = cluster.lab.cluster.json(&["show", &cluster.newest_run()?.unwrap_or_default()])?;
+            ensure!(run["over"] == true && run.to_string().contains("BTN-0833"), "{}", result.text);
+            Ok(())
+        })?;
+        ensure!(cluster.query(1, "pg_is_in_recovery()")? == "true", "the standby was promoted without the last commit");
+        Ok(())
+    });
+}
