@@ -38,7 +38,9 @@ impl Reading {
     pub(super) fn of(host: &HostName, sampled: &Sampled) -> Result<Self, String> {
         let databases = sampled.data.get("databases").and_then(Value::as_array);
         let databases = databases.ok_or_else(|| "it names no databases".to_owned())?;
-        let rows = databases.iter().map(Row::of).collect::<Option<Vec<Row>>>();
+        // A replica has no copy of a database that it has not joined.
+        let joined = databases.iter().filter(|row| row["is_joined"] != false);
+        let rows = joined.map(Row::of).collect::<Option<Vec<Row>>>();
         Ok(Self {
             host: host.clone(),
             seen: sampled.seen,

@@ -67,7 +67,11 @@ impl ReplicationSource {
 
     /// Whether the server, running or not, has a history of its own that the primary does not share.
     pub(super) fn has_diverged(&self, answer: &Value, primary: &Value) -> bool {
-        matches!(self, Self::PostgreSql) && postgresql::has_own_history(answer, primary)
+        match self {
+            Self::PostgreSql => postgresql::has_own_history(answer, primary),
+            Self::AvailabilityGroup => availability_group::has_diverged(answer, primary),
+            Self::Reported { .. } | Self::Expressions(_) => false,
+        }
     }
 
     /// Why this primary could not serve as a standby after a switchover.

@@ -47,7 +47,7 @@ const DATABASES: &str = "SELECT adc.database_name \
 /// are not joined here, since their collations may differ (451).
 const COPIES: &str = "SELECT cs.database_name, adc.database_name AS listed_name, ar.replica_server_name, \
     drs.is_local, drs.synchronization_state, drs.is_suspended, drs.suspend_reason_desc, drs.database_state, \
-    drs.last_hardened_lsn, drs.end_of_log_lsn, \
+    drs.last_hardened_lsn, drs.end_of_log_lsn, drs.last_commit_lsn, \
     drs.recovery_lsn, drs.last_commit_time, drs.log_send_queue_size, drs.log_send_rate, drs.redo_queue_size \
     FROM sys.dm_hadr_database_replica_states AS drs \
     LEFT JOIN sys.dm_hadr_database_replica_cluster_states AS cs \

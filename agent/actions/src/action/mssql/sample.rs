@@ -61,7 +61,7 @@ fn data(replica: &Replica, taken_ms: u64) -> Value {
     let lsn = |lsn: Option<u128>| lsn.map(|lsn| lsn.to_string());
     let row = |copy: &Copy| {
         let membership = replica.membership(&copy.replica, &copy.database);
-        json!({
+        let mut row = json!({
             "name": copy.database,
             "replica": copy.replica,
             "is_local": copy.local,
@@ -75,7 +75,15 @@ fn data(replica: &Replica, taken_ms: u64) -> Value {
             "recovery_lsn": lsn(copy.recovery),
             "log_send_queue_kb": copy.send_queue_kb,
             "database_state": copy.state,
-        })
+        });
+        // A sample's size is limited, so these appear only where they are read.
+        if copy.local {
+            row["last_commit_lsn"] = json!(lsn(copy.last_commit_lsn));
+            if let Some(reason) = &copy.reason {
+                row["suspend_reason"] = json!(reason);
+            }
+        }
+        row
     };
     let unjoined = |name: &str| json!({ "name": name, "replica": replica.name, "is_local": true, "is_joined": false });
     json!({

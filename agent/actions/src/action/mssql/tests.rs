@@ -131,6 +131,7 @@ async fn a_sample_has_the_figures_of_the_bill_and_what_is_not_known_is_null() {
         "is_suspended",
         "end_of_log_lsn",
         "last_hardened_lsn",
+        "last_commit_lsn",
         "last_commit_time",
         "recovery_lsn",
         "log_send_queue_kb",

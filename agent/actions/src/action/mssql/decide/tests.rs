@@ -92,6 +92,7 @@ fn copy(replica: &str, database: &str, local: bool) -> Copy {
         end_of_log: Some(200),
         recovery: None,
         last_commit: None,
+        last_commit_lsn: None,
         send_queue_kb: Some(0),
         send_rate_kb: Some(0),
         redo_queue_kb: Some(0),
