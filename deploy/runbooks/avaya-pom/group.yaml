@@ -65,6 +65,12 @@ connections:
   pomdb1: { kind: sqlserver, host: pomdb1.example.org, database: master, user: baton, password: "${secret('pom-sql')}", tls: verify, server_name: POMDB1 }
   pomdb2: { kind: sqlserver, host: pomdb2.example.org, database: master, user: baton, password: "${secret('pom-sql')}", tls: verify, server_name: POMDB2 }
   pomdb3: { kind: sqlserver, host: pomdb3.example.org, database: master, user: baton, password: "${secret('pom-sql')}", tls: verify, server_name: POMDB3 }
+# The replication state of every replica, for "baton status", alerts and the check before a switchover.
+samples:
+  ag:
+    on: database
+    every: 10s
+    action: { mssql.ag.sample: { group: "${vars.ag}", connection: "${host.vars.connection}" } }
 windows:
   maintenance: { days: [sat, sun], from: "22:00", to: "04:00", time_zone: Europe/Berlin }
 runbooks:

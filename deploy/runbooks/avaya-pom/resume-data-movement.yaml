@@ -41,7 +41,9 @@ prechecks:
     timeout: 1m
     register: before
 steps:
+  # After a failover that was forced outside Baton, this rolls back the writes that the new primary never received.
   - name: Resume data movement of every database
+    overwrites_data: true
     when: '!input.resumed'
     on: "host:${group.members[input.member].database.name}"
     mssql.ag.resume: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}" }

@@ -2,6 +2,7 @@
 runbook: switchover
 description: Move POM's database to the other server of the same data centre; POM is down meanwhile
 kind: planned
+on_failure: rollback
 window: maintenance
 inputs:
   pom_runs: { type: boolean, default: true, description: "false where POM is stopped already, on purpose: its services are then not asked for first" }
@@ -94,7 +95,18 @@ prechecks:
     refuse: >-
       Put ${vars.ag} under a Windows cluster: without a cluster (CLUSTER_TYPE = NONE) it has no such failover.
       Under Pacemaker (EXTERNAL) stop POM with "baton run ${group.name} stop" and let Pacemaker move the role ("pcs resource move");
-      then start this again with -i pom_runs=false
+      then start this again with -i pom_runs=false --override moved=REASON
+  - name: Check that the previous primary has no writes that the new one lacks
+    when: input.resume
+    on: new.database
+    mssql.ag.role:
+      group: "${vars.ag}"
+      connection: "${host.vars.connection}"
+      replicas: "${vars.replicas}"
+      expect: "!paused.exists(copy, copy.replica == '${old.database.vars.instance}' && has(copy.diverged) && copy.diverged)"
+    refuse: >-
+      A forced failover has left writes that only ${old.name} has, and resuming would discard them.
+      Leave out -i resume=true, and run resume-data-movement after you have saved them
   # Avaya supports no automatic failover: the database would move under a running POM as soon as one of the servers is patched. The
   # record says so where it is not so, and a planned failover works all the same.
   - name: No replica fails over by itself

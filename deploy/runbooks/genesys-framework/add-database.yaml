@@ -4,7 +4,7 @@ runbook: add-database
 description: Add Configuration and Log databases to the availability group
 inputs:
   databases: { type: list, required: true, description: "as they are called at the primary node" }
-  label: { type: string, default: add, description: "the first word of the files' names; another one where files of an earlier attempt are in the way" }
+  label: { type: string, default: add, description: "prefix of the backup file names" }
 require:
   - expect: size(input.databases) > 0
     because: no database is named
@@ -26,12 +26,19 @@ prechecks:
       sql: select count(*) as automatic from sys.availability_replicas r join sys.availability_groups g on g.group_id = r.group_id where g.name = @P1 and r.seeding_mode = 0
       params: ["${vars.ag}"]
     register: seeding
+  # Backup files are never overwritten, so each run needs its own names.
+  - name: Read the time for the backup file names
+    on: old.database
+    sql.query:
+      connection: "${host.vars.connection}"
+      sql: select replace(replace(left(convert(varchar(23), getutcdate(), 126), 19), '-', ''), ':', '') as utc
+    register: clock
 steps:
   # SQL Server adds no database that was never backed up.
   - name: Full synchronization of ${item}, a backup at the shared location
     on: old.database
     for: "${input.databases}"
-    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${vars.share}${input.label}-${group.epoch}-${item}.bak" }
+    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak" }
   - name: Add ${item} to the availability group at the Primary node
     on: old.database
     for: "${input.databases}"
@@ -40,15 +47,16 @@ steps:
     when: seeding == null || seeding.rows[0].automatic == 0
     on: old.database
     for: "${input.databases}"
-    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", kind: log, path: "${vars.share}${input.label}-${group.epoch}-${item}.trn", copy_only: true }
+    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", kind: log, path: "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.trn", copy_only: true }
   - name: Restore ${item} without recovery at the secondary node
+    overwrites_data: true
     when: seeding == null || seeding.rows[0].automatic == 0
     on: others.database
     for: "${input.databases}"
     mssql.restore:
       connection: "${host.vars.connection}"
       database: "${item}"
-      paths: ["${vars.share}${input.label}-${group.epoch}-${item}.bak", "${vars.share}${input.label}-${group.epoch}-${item}.trn"]
+      paths: ["${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak", "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.trn"]
   - name: Join ${item} to the availability group at the secondary node
     when: seeding == null || seeding.rows[0].automatic == 0
     on: others.database

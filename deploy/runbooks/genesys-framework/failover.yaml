@@ -13,6 +13,20 @@ require:
   - expect: size(vars.databases) > 0
     because: "vars.databases names no database"
 prechecks:
+  - name: Check that SQL Server runs at Node 2 and has joined databases
+    on: new.database
+    # Its agent may still be reconnecting after the loss of a coordinator.
+    unreachable: skip
+    mssql.ag.role:
+      group: "${vars.ag}"
+      connection: "${host.vars.connection}"
+      expect: replicas.all(r, has(replicas[r].databases) && size(replicas[r].databases) > 0)
+      wait: true
+    timeout: 1m
+    refuse: >-
+      Start SQL Server on ${new.database.vars.instance}, or restart it if it hangs.
+      If it has joined no database of ${vars.ag}, restore them from backups
+    guard: sql-server
   # A secondary says CONNECTED for its session timeout after its primary died: it is waited for. Node 2 may be Primary already, by a run
   # that was aborted before the role had moved.
   - name: Availability Groups status, Node 1 has the question mark and the databases of Node 2 are Not Synchronizing

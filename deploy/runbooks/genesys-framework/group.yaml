@@ -85,7 +85,7 @@ components:
     exclusive: true
     probe: { process: { program: /opt/genesys/message-server/MessageServer } }
     stop: { service.stop: { name: "${vars.services['message-server']}", manager: "${vars.managers.site}" } }
-# What each side has hardened and committed, asked while it lives: the data-loss bill of a failover is made of it.
+# The replication state of both nodes, for "baton status", alerts and the data-loss estimate of a failover.
 samples:
   ag:
     on: database

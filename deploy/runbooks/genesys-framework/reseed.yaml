@@ -4,7 +4,7 @@ runbook: reseed
 description: Make the databases of the secondary node anew from the primary's, where they are lost
 inputs:
   databases: { type: list, default: [], description: "which; all of them where none is named" }
-  label: { type: string, default: reseed, description: "the first word of the files' names; another one where files of an earlier attempt are in the way" }
+  label: { type: string, default: reseed, description: "prefix of the backup file names" }
 prechecks:
   - name: The databases are open at the Primary node
     on: old.database
@@ -14,6 +14,13 @@ prechecks:
       replicas: [node1, node2]
       is: primary
       expect: "size(replicas[primary].databases) > 0 && replicas[primary].databases.all(d, replicas[primary].databases[d].state == 'ONLINE')"
+  # Backup files are never overwritten, so each run needs its own names.
+  - name: Read the time for the backup file names
+    on: old.database
+    sql.query:
+      connection: "${host.vars.connection}"
+      sql: select replace(replace(left(convert(varchar(23), getutcdate(), 126), 19), '-', ''), ':', '') as utc
+    register: clock
 steps:
   - name: A person sees to it that MS SQL Server runs at the secondary node
     when: vars.managers.sql == 'person'
@@ -33,18 +40,19 @@ steps:
   - name: Full synchronization of ${item}, a backup at the shared location
     on: old.database
     for: "${size(input.databases) > 0 ? input.databases : vars.databases}"
-    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${vars.share}${input.label}-${group.epoch}-${item}.bak", copy_only: true }
+    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak", copy_only: true }
   - name: Take the log since then, of ${item}, at the Primary node
     on: old.database
     for: "${size(input.databases) > 0 ? input.databases : vars.databases}"
-    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", kind: log, path: "${vars.share}${input.label}-${group.epoch}-${item}.trn", copy_only: true }
+    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", kind: log, path: "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.trn", copy_only: true }
   - name: Restore ${item} without recovery at the secondary node
+    overwrites_data: true
     on: others.database
     for: "${size(input.databases) > 0 ? input.databases : vars.databases}"
     mssql.restore:
       connection: "${host.vars.connection}"
       database: "${item}"
-      paths: ["${vars.share}${input.label}-${group.epoch}-${item}.bak", "${vars.share}${input.label}-${group.epoch}-${item}.trn"]
+      paths: ["${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak", "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.trn"]
       replace: true
       # A primary that came up anew meanwhile is on another recovery fork; whether the log is needed, the join to the group says.
       leave_out_unproven: true
@@ -56,3 +64,6 @@ steps:
     on: others.database
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], state: synchronizing, wait: true }
     timeout: 4h
+  # No copy is suspended now, so none holds writes that the primary lacks.
+  - name: Mark the secondary site as rejoined
+    role.rejoined: { member: "${group.others[0].name}" }

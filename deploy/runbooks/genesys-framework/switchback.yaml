@@ -1,11 +1,12 @@
 # Genesys Framework, "Switching Back to Normal Operating Mode": Node 1 is repaired and its databases are there, with old data.
-# Where they are lost: reseed first. Nothing is lost here except what Node 1 had alone (see the bill of the failover). Unlike on the
-# vendor's page Site 2 serves until Node 1 has everything: that can take hours, and needs no stop.
+# If they are lost, run reseed first. The run discards the writes that Node 1 had not sent before the failover. Unlike on the
+# vendor's page, Site 2 keeps serving until Node 1 has caught up, which can take hours.
 runbook: switchback
 description: Go back to the site that was lost, once its node is repaired; nothing of the present primary is lost
 kind: planned
+on_failure: rollback
 inputs:
-  label: { type: string, default: switchback, description: "the first word of the backup files' names; another one where files of an earlier attempt are in the way" }
+  label: { type: string, default: switchback, description: "prefix of the backup file names" }
 vars:
   # Of groups that say nothing of it: whoever follows the Configuration Servers knows both pairs by their addresses.
   names: {}
@@ -46,6 +47,25 @@ prechecks:
     timeout: 2m
     refuse: "Start it by its service manager, or correct vars.services, vars.managers and vars.ports; if the backup Configuration Server has taken over, switch the pair back"
     guard: site-serves
+  # Node 1 may still be down: the run starts it, and checks again then.
+  - name: Check that Node 1 has an undamaged copy of every database, if it is running
+    on: old.database
+    mssql.ag.role:
+      group: "${vars.ag}"
+      connection: "${host.vars.connection}"
+      replicas: [node1, node2]
+      expect: >-
+        replicas.all(r, !has(replicas[r].role) || replicas[r].role != 'SECONDARY'
+        || size(replicas[r].databases) >= ${size(vars.databases)}
+        && replicas[r].databases.all(d, !(replicas[r].databases[d].state in ['SUSPECT', 'EMERGENCY', 'OFFLINE'])))
+    refuse: A database on ${new.database.vars.instance} is damaged or has not joined. Run "baton run ${group.name} reseed" first
+  # Backup files are never overwritten, so each run needs its own names.
+  - name: Read the time for the backup file names
+    on: old.database
+    sql.query:
+      connection: "${host.vars.connection}"
+      sql: select replace(replace(left(convert(varchar(23), getutcdate(), 126), 19), '-', ''), ':', '') as utc
+    register: clock
 steps:
   # Beyond the vendor's page: what came up by itself when the site did must not serve beside Site 2.
   - name: Nothing of Site 1 serves, the Message Server
@@ -88,7 +108,9 @@ steps:
       wait: true
     timeout: 5m
     register: before
+  # This rolls back the writes that Node 2 never received. SQL Server cannot back up a suspended copy first.
   - name: Resume data movement of ${item} at Node 1
+    overwrites_data: true
     on: new.database
     for: "${vars.databases}"
     mssql.ag.resume: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], databases: ["${item}"] }
@@ -100,7 +122,7 @@ steps:
   - name: Back up ${item} at Node 2
     on: old.database
     for: "${vars.databases}"
-    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${host.vars.backups}${input.label}-${group.epoch}-${item}.bak", copy_only: true }
+    mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${host.vars.backups}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak", copy_only: true }
   # By Site 2's agent, as everything that an abort undoes: Site 1 may be lost again by then.
   - name: Change the Availability Mode of Node 1 to Synchronous
     on: old.database

@@ -156,9 +156,24 @@ impl Pom {
         pom.cluster.wait_for_agents(&machines(), AGENTS_WITHIN)?;
         pom.write_files(setting)?;
         say("the group, from the shipped sample files");
-        let group = pom.files.join("group.yaml").display().to_string();
-        pom.cluster.json(&["apply", &group, "--reason", "the lab's first day"])?;
+        pom.apply("the lab's first day")?;
         Ok(pom)
+    }
+
+    fn apply(&self, reason: &str) -> Result<()> {
+        let group = self.files.join("group.yaml").display().to_string();
+        self.cluster.json(&["apply", &group, "--reason", reason]).map(drop)
+    }
+
+    /// Replaces text in the group file or a runbook, and applies the group.
+    pub fn edit(&self, file: &str, from: &str, to: &str) -> Result<()> {
+        sqlserver::replace_in_file(&self.files.join(file), from, to)?;
+        self.apply("an edit")
+    }
+
+    /// Makes a failed switchover halt instead of rolling back, for tests that retry it.
+    pub fn disable_rollback(&self) -> Result<()> {
+        self.edit("switchover.yaml", "on_failure: rollback", "on_failure: halt")
     }
 
     /// POM's database on a server, with POM's login.

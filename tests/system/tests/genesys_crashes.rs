@@ -14,7 +14,11 @@ use baton_crashes::{
 };
 use baton_lab::{
     cluster::{Binaries, until},
-    genesys::{Installation, Pace, Site, installation::NAME, site::GROUP},
+    genesys::{
+        Installation, Pace, Site,
+        installation::{ACCEPT, NAME},
+        site::GROUP,
+    },
     horizon,
     sqlserver::SERVICE,
     story::genesys::{Standing, startup},
@@ -142,6 +146,9 @@ async fn survives(victim: Victim) {
     let helper = horizon::helper().expect("cargo builds baton-lab before this test");
     let binaries = Binaries::beside_this().expect("the programs");
     let mut lab = Installation::build(directory.path(), helper, binaries, Pace::Quick, |_| {}).await.expect("a world");
+    if victim == Victim::Instance {
+        lab.disable_rollback().expect("applied");
+    }
     let start = lab.cluster.baton(&["run", NAME, "start", "--yes"]).expect("baton");
     assert!(start.status.success(), "{}", String::from_utf8_lossy(&start.stderr));
     let began = Standing::of(&lab.world).expect("the truth");
@@ -149,8 +156,7 @@ async fn survives(victim: Victim) {
     lab.crash(Site::One).expect("the power cut");
     lab.cluster.wait_for_leader(WITHIN).expect("a leader");
     let noted = lab.world.effects().expect("effects").len();
-    let accept = format!("--accept-data-loss={NAME}");
-    let words = ["failover", NAME, &accept];
+    let words = ["failover", NAME, ACCEPT];
     // A host that was killed a moment ago does not count as unreachable yet.
     let (killed, halts) = see_through(&mut lab, &words, victim).await;
     eprintln!("failover: {victim:?} killed at {killed:?}, halted {halts} times");
@@ -164,7 +170,7 @@ async fn survives(victim: Victim) {
     let forced = || Site::BOTH.map(|site| lab.world.instances.asked(&site.instance(), "FORCE_FAILOVER").len());
     let before = forced();
     assert_eq!(before[0], 0, "nothing was forced at Node 1");
-    let words = ["run", NAME, "switchback"];
+    let words = ["run", NAME, "switchback", ACCEPT];
     let (killed, halts) = see_through(&mut lab, &words, victim).await;
     eprintln!("switchback: {victim:?} killed at {killed:?}, halted {halts} times");
     assert!(killed.len() >= if victim == Victim::Instance { 14 } else { 30 }, "{killed:?}");

@@ -83,6 +83,8 @@ pub async fn build(runbook: &'static str, directory: &Path, programs: &Programs)
     let setting = Setting { timing: world::Options::quick(), warm_up_ms: 5, ..Setting::default() };
     let (helper, binaries) = (programs.helper.clone(), programs.binaries.clone());
     let mut pom = Pom::build(directory, helper, binaries, &setting, |_| {}).await?;
+    // The matrix retries a step that failed, and compares the end with that of an undisturbed run.
+    pom.disable_rollback()?;
     match runbook {
         "start" => drop(complete(&mut pom, &["run", GROUP, "stop"], UNDISTURBED_WITHIN).await?),
         RESUME => {

@@ -11,7 +11,7 @@ use baton_lab::{
     cluster::{Cluster, until},
     genesys::{
         Installation, Pace, Site,
-        installation::NAME,
+        installation::{ACCEPT, NAME},
         site::{DATABASES, GROUP, LATER},
     },
     processes::Registry,
@@ -74,6 +74,8 @@ impl Place for Installation {
 pub async fn build(runbook: &'static str, directory: &Path, programs: &Programs) -> Result<Box<Stage>> {
     let (helper, binaries) = (programs.helper.clone(), programs.binaries.clone());
     let mut lab = Installation::build(directory, helper, binaries, Pace::Quick, |_| {}).await?;
+    // The matrix retries a step that failed, and compares the end with that of an undisturbed run.
+    lab.disable_rollback()?;
     if runbook != "start" {
         complete(&mut lab, &["run", NAME, "start"], UNDISTURBED_WITHIN).await?;
     }
@@ -105,7 +107,7 @@ pub async fn build(runbook: &'static str, directory: &Path, programs: &Programs)
 }
 
 fn failover() -> Vec<String> {
-    words(&["failover", NAME, &format!("--accept-data-loss={NAME}")])
+    words(&["failover", NAME, ACCEPT])
 }
 
 /// Kills site one, with the coordinator there. Waits until another one leads and has noticed the loss.
@@ -173,6 +175,7 @@ impl Procedure for Framework {
         match self.runbook {
             "failover" => failover(),
             "add-database" => words(&["run", NAME, "add-database", "-i", &format!("databases={LATER}")]),
+            "switchback" | "reseed" => words(&["run", NAME, self.runbook, ACCEPT]),
             other => words(&["run", NAME, other]),
         }
     }

@@ -38,6 +38,8 @@ const SHIPPED: &[(&str, &str)] = &[
 
 /// The group's name.
 pub const NAME: &str = "framework";
+/// The flag that accepts data loss for this group.
+pub const ACCEPT: &str = "--accept-data-loss=framework";
 const AGENTS_WITHIN: Duration = Duration::from_secs(60);
 
 /// The simulated product with Baton installed.
@@ -83,6 +85,17 @@ impl Installation {
     pub fn apply(&self, reason: &str) -> Result<()> {
         let path = self.files.join("group.yaml");
         self.cluster.json(&["apply", &path.display().to_string(), "--reason", reason]).map(drop)
+    }
+
+    /// Replaces text in the group file or a runbook, and applies the group.
+    pub fn edit(&self, file: &str, from: &str, to: &str) -> Result<()> {
+        sqlserver::replace_in_file(&self.files.join(file), from, to)?;
+        self.apply("an edit")
+    }
+
+    /// Makes a failed switchback halt instead of rolling back, for tests that retry it.
+    pub fn disable_rollback(&self) -> Result<()> {
+        self.edit("switchback.yaml", "on_failure: rollback", "on_failure: halt")
     }
 
     fn write_files(&self) -> Result<()> {

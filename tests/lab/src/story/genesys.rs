@@ -15,11 +15,14 @@ use crate::{
     cluster::until,
     genesys::{
         Installation, Site,
-        installation::NAME,
+        installation::{ACCEPT, NAME},
         site::{COMPONENTS, CONFIG, CONFIG_BACKUP, DATABASES, GROUP, LATER, MESSAGE, PROXY, SCS, SITE_SCS},
     },
     sqlserver::{SERVICE, Writer, writer},
-    story::{Show, Teller, command::run},
+    story::{
+        Show, Teller,
+        command::{refused, run},
+    },
 };
 
 mod bill;
@@ -50,7 +53,10 @@ pub async fn tell(lab: &mut Installation, teller: &mut Teller, show: Show) -> Re
 
     teller.chapter("Site 1 returns, and the system switches back");
     comes_back(lab, teller)?;
-    switches_back(lab, teller, show, &writers, &lost, 3).await?;
+    let unaccepted = ["run", NAME, "switchback", "--reason", "site 1 is repaired", "--yes"];
+    teller.say("the switchback discards the writes that only Node 1 has, so it needs consent");
+    refused(&lab.cluster, teller, &unaccepted, "BTN-0170", &["--accept-data-loss"])?;
+    switches_back(lab, teller, show, &writers, &lost, 3, &[ACCEPT]).await?;
     ended_as_it_began(lab, teller, &began).await?;
 
     teller.chapter("A second disaster; and this time the databases of Node 1 are lost");
@@ -58,7 +64,7 @@ pub async fn tell(lab: &mut Installation, teller: &mut Teller, show: Show) -> Re
     comes_back(lab, teller)?;
     let lost: Lost = again.into_iter().map(|(name, rows)| (name.clone(), &rows | &lost[&name])).collect();
     reseed(lab, teller, show).await?;
-    switches_back(lab, teller, show, &writers, &lost, 5).await?;
+    switches_back(lab, teller, show, &writers, &lost, 5, &[]).await?;
     ended_as_it_began(lab, teller, &began).await?;
 
     teller.chapter("A database is added to the group");
@@ -104,8 +110,7 @@ async fn disaster(
     bill::figures(lab, teller, &dead)?;
 
     teller.chapter("Failover to site 2");
-    let accept = format!("--accept-data-loss={NAME}");
-    let id = run(&lab.cluster, teller, show, &["failover", NAME, "--reason", "site 1 has no power", &accept])?;
+    let id = run(&lab.cluster, teller, show, &["failover", NAME, "--reason", "site 1 has no power", ACCEPT])?;
     bill::kept(lab, teller, &id)?;
     role(lab, teller, Site::Two, epoch)?;
     let primaries = lab.world.instances.control().primaries(GROUP)?;
@@ -143,12 +148,13 @@ async fn switches_back(
     writers: &Writers,
     lost: &Lost,
     epoch: u64,
+    flags: &[&str],
 ) -> Result<()> {
     teller.chapter("Switching back to normal operating mode");
     let (noted, since) = (lab.world.effects()?.len(), truth::now_ms());
     // Some components also write. The clients go on while there is a primary.
     let begun = Instant::now();
-    run(&lab.cluster, teller, show, &["run", NAME, "switchback", "--reason", "site 1 is repaired"])?;
+    run(&lab.cluster, teller, show, &[&["run", NAME, "switchback", "--reason", "site 1 is repaired"], flags].concat())?;
     role(lab, teller, Site::One, epoch)?;
     truth::in_order(lab, teller, since);
     let effects = &lab.world.effects()?[noted..];
@@ -197,7 +203,8 @@ async fn reseed(lab: &Installation, teller: &mut Teller, show: Show) -> Result<(
         let server = world.servers.get_mut(&name).expect("Node 1");
         DATABASES.iter().for_each(|database| drop(server.databases.remove(*database)));
     })?;
-    let id = run(&lab.cluster, teller, show, &["run", NAME, "reseed", "--reason", "the disks of Node 1 are new"])?;
+    let id =
+        run(&lab.cluster, teller, show, &["run", NAME, "reseed", "--reason", "the disks of Node 1 are new", ACCEPT])?;
     truth::follows(lab, teller, &DATABASES, Site::One).await?;
     teller.say(&format!("{id} has made them anew"));
     Ok(())

@@ -166,6 +166,9 @@ async fn leg(pom: &mut Pom, victim: Victim, begin: impl FnOnce(&Pom) -> String) 
 async fn forwards_and_resumed(victim: Victim) -> [Leg; 2] {
     let directory = tempfile::tempdir().expect("a folder");
     let mut pom = pom(directory.path(), true).await;
+    if victim.machine().is_some() {
+        pom.disable_rollback().expect("applied");
+    }
     let switched = leg(&mut pom, victim, |pom| begin(pom, "db2")).await;
     stop(&pom);
     if let Some(machine) = victim.machine() {
@@ -287,6 +290,7 @@ async fn gone_at(pom: &mut Pom, run: &str, orders: &mut Orders, step: &str, mach
 async fn an_instance_that_is_gone_halts_the_run_until_it_is_back() {
     let directory = tempfile::tempdir().expect("a folder");
     let mut pom = pom(directory.path(), true).await;
+    pom.disable_rollback().expect("applied");
     let mut orders = from_now(&pom);
     let run = begin(&pom, "db2");
     // Step 3 is the failover itself.
@@ -303,6 +307,7 @@ async fn an_instance_that_is_gone_halts_the_run_until_it_is_back() {
 async fn an_old_primary_that_is_gone_halts_what_needs_it_and_is_not_taken_for_well() {
     let directory = tempfile::tempdir().expect("a folder");
     let mut pom = pom(directory.path(), true).await;
+    pom.disable_rollback().expect("applied");
     let mut orders = from_now(&pom);
     let run = begin(&pom, "db2");
     gone_at(&mut pom, &run, &mut orders, "3", "pomdb1", &["step 3", "POMDB1"]).await;

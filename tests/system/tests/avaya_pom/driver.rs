@@ -34,7 +34,14 @@ pub fn begin_to_resume(pom: &Pom, member: &str) -> String {
 }
 
 fn begin_with(pom: &Pom, words: &[&str]) -> String {
-    let said = start(pom, words);
+    // A replica that has just restarted is not ready for a moment.
+    let said = until(WITHIN, "ready target", || {
+        let said = start(pom, words);
+        let message = String::from_utf8_lossy(&said.stderr);
+        anyhow::ensure!(said.status.success() || !message.contains("BTN-0262"), "{message}");
+        Ok(said)
+    });
+    let said = said.expect("the target is ready");
     assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
     String::from_utf8_lossy(&said.stdout).trim().to_owned()
 }

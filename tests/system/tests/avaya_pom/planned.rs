@@ -59,6 +59,7 @@ async fn a_switchover_never_sends_force_whatever_goes_wrong_at_the_failover() {
     // Here the failover leaves nothing paused. The runbook also works in that case, and the role can move
     // back and forth.
     let mut pom = pom(directory.path(), false).await;
+    pom.disable_rollback().expect("applied");
     let faults = [
         ("error, though it happened", Some(What::FailAfterEffect { number: 41131, text: None })),
         ("error, and nothing happened", Some(What::Refuse { number: 41142, text: None })),
