@@ -1,12 +1,14 @@
 # Lync Server 2013 / Skype for Business Server 2015: back from the backup data centre to the one that was lost, and log shipping
-# as it was. Nothing is lost: the last log of the backup's mgc is backed up after the last connection has ended. What takes long
-# comes before the active servers are cleared, or after they are set again.
+# as it was. Nothing is lost: the last log of the backup's mgc is backed up after the last connection has ended, and the returning
+# site's mgc is backed up before it is replaced. What takes long comes before the active servers are cleared, or after they are set again.
 runbook: failback
 description: mgc goes back to the data centre that was failed over from; log shipping goes to the backup data centre again
 kind: planned
+on_failure: rollback
 inputs:
   active_servers: { type: list, description: "the servers to make active; all of the site that takes over again without it" }
-  attempt: { type: integer, default: 1, description: "part of the backups' names: another number after an attempt that was aborted" }
+  attempt: { type: integer, default: 1, description: "part of the backups' names: another number after an attempt that was aborted or rolled back" }
+  discard_old_database: { type: boolean, default: false, description: "replace the returning site's mgc without a backup of it; needs --accept-data-loss" }
 vars:
   database: mgc
   compliance_database: mgccomp
@@ -41,9 +43,11 @@ prechecks:
     on: new.database
     sql.query:
       connection: sql
-      sql: SELECT name FROM sys.databases WHERE name IN (@P1, @P2)
+      sql: SELECT name, state_desc, is_in_standby, recovery_model_desc FROM sys.databases WHERE name IN (@P1, @P2)
       params: ["master", "${vars.database}"]
-      expect: size(rows) >= 1
+      # An instance that has just started recovers its databases first.
+      expect: "size(rows) >= 1 && rows.all(row, row.state_desc != 'RECOVERING')"
+      wait: true
     register: there
   - name: Baton's login is sysadmin on both SQL Servers, as log shipping wants it
     on: [old.database, new.database]
@@ -58,6 +62,31 @@ prechecks:
       params: ["${vars.database}"]
       expect: size(rows) == 0
     refuse: "Run ALTER DATABASE ${vars.database} SET PARTNER OFF on ${new.database.name}, then start this again"
+  # Only an open database can be backed up. One that is being restored has no writes of its own if it is a log shipping secondary, or if
+  # an earlier attempt has saved or replaced it.
+  - name: Check that the old mgc can be backed up
+    when: "!input.discard_old_database"
+    on: new.database
+    sql.query:
+      connection: sql
+      sql: >-
+        SELECT state_desc, is_in_standby,
+        (SELECT COUNT(*) FROM msdb.dbo.log_shipping_secondary_databases WHERE secondary_database = @P1) AS is_secondary,
+        (SELECT COUNT(*) FROM msdb.dbo.backupmediafamily WHERE physical_device_name LIKE @P2) AS earlier_backups
+        FROM sys.databases WHERE name = @P1
+      params: ["${vars.database}", "%failback-${group.epoch}-%.bak"]
+      expect: "rows.all(row, row.state_desc == 'RESTORING' || row.is_in_standby ? row.is_secondary + row.earlier_backups > 0 : row.state_desc in ['ONLINE', 'RECOVERING'])"
+    refuse: >-
+      Bring ${vars.database} online on ${new.database.name}, then start this again. To replace it without a backup, and lose the writes
+      that never reached ${old.site}, add -i discard_old_database=true --accept-data-loss=${group.name}
+  - name: Check that no earlier attempt has used the backup names
+    on: old.database
+    sql.query:
+      connection: sql
+      sql: SELECT physical_device_name FROM msdb.dbo.backupmediafamily WHERE physical_device_name = @P1
+      params: ["${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}.bak"]
+      expect: size(rows) == 0
+    refuse: Backups are never overwritten. Start this again with -i attempt=${input.attempt + 1}
   - name: Log shipping that is left there writes where it will be set up to write
     on: new.database
     sql.query:
@@ -84,7 +113,7 @@ prechecks:
       wait: true
     register: compliance
   - name: A person knows what is replaced
-    confirm: "The mgc of ${new.site} is replaced by that of ${old.site}: whatever only ${new.site} has is gone then. Users are without Persistent Chat for the last log backup and its restore. The compliance databases ${vars.compliance_database} stay where they are."
+    confirm: "The mgc of ${new.site} is replaced by that of ${old.site}: whatever only ${new.site} has ${input.discard_old_database ? 'is lost' : 'remains only in a backup on the share'}. Users are without Persistent Chat for the last log backup and its restore. The compliance databases ${vars.compliance_database} stay where they are."
   - name: A person will set up log shipping from the mirror too
     when: "'mirror' in new.hosts"
     confirm: "Log shipping is set up from ${new.database.name} alone. When this run has ended, somebody sets it up from its mirror ${new.mirror.name} too, or it ends with the first failover inside ${new.site}."
@@ -107,12 +136,59 @@ steps:
       database: "${vars.database}"
       path: "${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}.bak"
     timeout: 4h
+  # The job starts with its site. Its backups would break the chains of the saved copy and of the new mirror. Setting up log shipping
+  # enables it again.
+  - name: Disable the old mgc's log backup job
+    on: new.database
+    sql.exec:
+      connection: sql
+      statements:
+        - sql: >-
+            DECLARE @job uniqueidentifier;
+            SET @job = (SELECT backup_job_id FROM msdb.dbo.log_shipping_primary_databases WHERE primary_database = @P1);
+            IF @job IS NOT NULL EXEC msdb.dbo.sp_update_job @job_id = @job, @enabled = 0
+          params: ["${vars.database}"]
+      repeatable: true
+  # It has the only copy of the writes after the last shipped log backup.
+  - name: Save the old mgc to the share
+    when: "!input.discard_old_database && (there == null || there.rows.exists(d, d.name != 'master' && d.state_desc != 'RESTORING' && !d.is_in_standby))"
+    on: new.database
+    mssql.backup:
+      connection: sql
+      database: "${vars.database}"
+      path: "${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}-replaced.bak"
+    timeout: 4h
+  # Its chat servers may still write. No undo: reopening it would bring the split brain back.
+  # A later failover ignores files named *.diverged; it would take this one for a log backup behind a gap.
+  - name: Save the tail of the old mgc's log and close it
+    when: "!input.discard_old_database && (there == null || there.rows.exists(d, d.name != 'master' && d.state_desc != 'RESTORING' && !d.is_in_standby && d.recovery_model_desc != 'SIMPLE'))"
+    on: new.database
+    mssql.backup:
+      connection: sql
+      database: "${vars.database}"
+      path: "${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}-replaced-tail.diverged"
+      kind: tail
+    timeout: 1h
   # A server that was installed anew has no mgc.
   - name: End all connections to the old mgc
     when: there == null || size(there.rows) > 1
     on: new.database
     mssql.kill_connections: { connection: sql, database: "${vars.database}" }
+  - name: Restore it over the old mgc, which is not saved
+    when: input.discard_old_database
+    overwrites_data: true
+    on: new.database
+    mssql.restore:
+      connection: sql
+      database: "${vars.database}"
+      paths: ["${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}.bak"]
+      then: norecovery
+      replace: true
+    timeout: 4h
   - name: Restore it where it goes back to, ready for the last of its log
+    when: "!input.discard_old_database"
+    overwrites_data: true
+    saved_to: "${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}-replaced.bak and -replaced-tail.diverged (or those of an earlier attempt)"
     on: new.database
     mssql.restore:
       connection: sql
@@ -145,13 +221,15 @@ steps:
       # The cmdlet may mean the pool's other pair of servers; the instance knows.
       - name: The backup's databases are not mirrored any more (else run ALTER DATABASE … SET PARTNER OFF there)
         on: old.database
+        # Users still chat, and a retry saves repeating the full backup and its restore.
+        on_failure: halt
         sql.query:
           connection: sql
           sql: SELECT d.name, m.mirroring_partner_name FROM sys.database_mirroring m JOIN sys.databases d ON d.database_id = m.database_id WHERE d.name IN (@P1, @P2) AND m.mirroring_guid IS NOT NULL
           params: ["${vars.database}", "${vars.compliance_database}"]
           expect: size(rows) == 0
       # The last log would not go on from the full backup, and users would be out when that is found.
-      - name: Nobody else has backed up its log since (else abort, stop that job, and begin again with -i attempt=2)
+      - name: Nobody else has backed up its log since (else stop that job, and begin again with -i attempt=2)
         on: old.database
         sql.query:
           connection: sql
@@ -278,6 +356,9 @@ steps:
       path: "${vars.share}${vars.separator}secondary-${group.epoch}-${input.attempt}.bak"
     timeout: 4h
   - name: Restore it on the secondary without recovery
+    overwrites_data: true
+    saved_to: "${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}.bak and -tail.bak"
+    depends_on_earlier_steps: true
     on: old.database
     mssql.restore:
       connection: sql
@@ -345,15 +426,32 @@ steps:
         - { sql: "EXEC msdb.dbo.sp_start_job @job_name = @P1", params: ["LSRestore_${new.database.vars.instance}_${vars.database}"] }
       repeatable: true
     on_failure: continue
+  # Ends at a failed job too, so that the next step can report it.
+  - name: Wait for the copy and restore jobs
+    on: old.database
+    sql.query:
+      connection: sql
+      sql: >-
+        SELECT last_restored_file AS detail FROM msdb.dbo.log_shipping_secondary_databases
+        WHERE secondary_database = @P1 AND last_restored_file IS NOT NULL
+        UNION ALL SELECT h.message AS detail FROM msdb.dbo.log_shipping_monitor_history_detail h
+        JOIN msdb.dbo.log_shipping_secondary_databases s ON s.secondary_id = h.agent_id
+        WHERE s.secondary_database = @P1 AND h.session_status = 3
+      params: ["${vars.database}"]
+      expect: size(rows) > 0
+      wait: true
+    timeout: 50m
   - name: A fresh log has arrived at the secondary by log shipping
     on: old.database
     sql.query:
       connection: sql
-      sql: SELECT TOP (1) b.type, b.server_name, b.last_lsn FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id WHERE r.destination_database_name = @P1 ORDER BY r.restore_history_id DESC
+      sql: >-
+        SELECT last_restored_file,
+        (SELECT TOP (1) h.message FROM msdb.dbo.log_shipping_monitor_history_detail h
+        WHERE h.agent_id = s.secondary_id AND h.session_status = 3 ORDER BY h.log_time_utc DESC) AS last_job_error
+        FROM msdb.dbo.log_shipping_secondary_databases s WHERE secondary_database = @P1
       params: ["${vars.database}"]
-      expect: "size(rows) == 1 && rows[0].type == 'L' && rows[0].server_name == '${new.database.vars.instance}'"
-      wait: true
-    timeout: 50m
+      expect: "size(rows) == 1 && rows[0].last_restored_file != null"
   - name: The compliance databases mgccomp did not move and are as they were
     on: [old.database, new.database]
     sql.query:

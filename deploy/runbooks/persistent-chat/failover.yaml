@@ -5,6 +5,7 @@ description: The backup data centre's mgc takes over from a data centre whose Pe
 kind: forced
 inputs:
   active_servers: { type: list, description: "the servers to make active; all of the new site without it" }
+  use_recovered_copy: { type: boolean, default: false, description: "serve a backup mgc that was recovered by hand as it is, without applying any log backup" }
 vars:
   database: mgc
   compliance_database: mgccomp
@@ -50,8 +51,31 @@ prechecks:
     on: new.database
     sql.query: { connection: sql, sql: SELECT IS_SRVROLEMEMBER('sysadmin') AS sysadmin, expect: "rows[0].sysadmin == 1" }
     refuse: "Add the login of the connection sql to the role sysadmin on ${new.database.name}"
+  # After a disaster test, for example. Such a copy has no log backup left to apply, and so looks complete.
+  - name: Check that the backup mgc was not recovered by hand
+    when: "!input.use_recovered_copy"
+    on: new.database
+    sql.query:
+      connection: sql
+      sql: SELECT state_desc, is_in_standby FROM sys.databases WHERE name = @P1
+      params: ["${vars.database}"]
+      expect: "size(rows) == 1 && (rows[0].state_desc in ['RESTORING', 'RECOVERING'] || rows[0].is_in_standby)"
+    refuse: >-
+      Restore ${vars.database} on ${new.database.name} from a full backup WITH NORECOVERY, then start this again. To serve a recovered
+      copy as it is, without the primary's later changes, add -i use_recovered_copy=true
+  # The input leaves out the log backups, which would lose data on a copy that can still take them.
+  - name: Check that the backup mgc is already recovered
+    when: input.use_recovered_copy
+    on: new.database
+    sql.query:
+      connection: sql
+      sql: SELECT state_desc, is_in_standby FROM sys.databases WHERE name = @P1
+      params: ["${vars.database}"]
+      expect: "size(rows) == 1 && rows[0].state_desc == 'ONLINE' && !rows[0].is_in_standby"
+    refuse: Start this again without use_recovered_copy, so that the remaining log backups are applied
   # An aborted failover may have removed it already: the run goes on.
   - name: The backup mgc is shipped to, and waits for more of its log
+    when: "!input.use_recovered_copy"
     on: new.database
     on_failure: continue
     sql.query:
@@ -85,6 +109,7 @@ steps:
       get: { cmdlet: Get-CsPersistentChatState, parameters: { Identity: "${vars.pool_prefix}${vars.pool}" } }
       expect: "result.PoolState in ['Normal', 'FailedOver']"
   - name: Copy any uncopied backup files from the backup share
+    when: "!input.use_recovered_copy"
     on: new.database
     mssql.log_shipping.copy:
       connection: sql
@@ -95,10 +120,16 @@ steps:
     register: copied
     timeout: 1h
   - name: A person has seen what is missing, because the share is down
-    when: "copied.source_down != null"
+    when: "copied != null && copied.source_down != null"
     confirm: "The backup share ${vars.share} cannot be read, so what was not copied is lost: see the step before. Go on without it?"
+  # No undo: log shipping cannot be set up on a recovered database.
+  - name: Remove log shipping from the recovered mgc
+    when: input.use_recovered_copy
+    on: new.database
+    mssql.log_shipping.remove: { connection: sql, database: "${vars.database}" }
   # It erases what it knew: directories and last files are kept first.
   - name: Remove log shipping from the backup mgc
+    when: "!input.use_recovered_copy"
     on: new.database
     mssql.log_shipping.remove: { connection: sql, database: "${vars.database}" }
     register: shipping
@@ -115,6 +146,7 @@ steps:
         retention: "${state == null || state.shipping == null || state.shipping.retention_minutes == null ? vars.retention : string(state.shipping.retention_minutes) + 'm'}"
   # The chain is proven before the first RESTORE: a missing file stops this with nothing restored.
   - name: Apply any unapplied log backups, in sequence
+    when: "!input.use_recovered_copy"
     on: new.database
     mssql.log_shipping.apply: { connection: sql, database: "${vars.database}", directory: "${host.vars.received}" }
     register: applied

@@ -54,17 +54,20 @@ vars:
 connections:
   sql: { kind: sqlserver, host: "${host.name}", database: master, user: baton, password: "${secret('sql')}", tls: verify, server_name: "${host.vars.instance}" }
 components:
-  # No reason to fail over, and a reason to look: behind a missing log backup the other site's copy stands still.
-  log-shipping:
+  database:
     on: database
-    every: 1m
+    every: 30s
     probe:
       sql:
         connection: sql
-        sql: >-
-          SELECT last_restored_file FROM msdb.dbo.log_shipping_monitor_secondary
-          WHERE DATEDIFF(minute, last_restored_date_utc, GETUTCDATE()) > restore_threshold
-        expect: size(rows) == 0
+        sql: SELECT state_desc FROM sys.databases WHERE name = 'mgc'
+        expect: "size(rows) == 1 && rows[0].state_desc in ['ONLINE', 'RESTORING']"
+samples:
+  # Role, state and lag of each site's mgc. The standby is lagging beyond SQL Server's restore_threshold, unless max_lag is set here.
+  log-shipping:
+    on: database
+    every: 30s
+    action: { mssql.log_shipping.state: { connection: sql, database: mgc } }
 runbooks:
   failover: failover.yaml
   failback: failback.yaml

@@ -48,6 +48,8 @@ const SHIPPED: [(&str, &str); 2] = [
     ("failover.yaml", include_str!("../../../deploy/runbooks/persistent-chat/failover.yaml")),
     ("failback.yaml", include_str!("../../../deploy/runbooks/persistent-chat/failback.yaml")),
 ];
+/// The sample group, for its components and samples.
+const SHIPPED_GROUP: &str = include_str!("../../../deploy/runbooks/persistent-chat/group.yaml");
 
 /// How long agents may take to connect, and services to start.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -229,6 +231,14 @@ impl Installation {
         self.fleet.healthy(machine, CHAT_PORT, WITHIN).await
     }
 
+    /// Makes a failed step of the failback halt the run instead of rolling it back, for tests that retry every step.
+    pub fn disable_rollback(&self) -> Result<()> {
+        let group = self.write_files()?;
+        let failback = group.with_file_name("failback.yaml");
+        fs::write(&failback, fs::read_to_string(&failback)?.replace("\non_failure: rollback\n", "\n"))?;
+        self.cluster.json(&["apply", &group.display().to_string(), "--reason", "retry instead of rollback"]).map(drop)
+    }
+
     fn write_files(&self) -> Result<PathBuf> {
         let files = self.directory.join("files");
         fs::create_dir_all(&files)?;
@@ -275,6 +285,7 @@ impl Installation {
                 text += &format!("  {chat}: {{ address: {} }}\n", self.fleet.machine(&chat).address);
             }
         }
+        text += &monitoring();
         let separator = if self.wine.is_some() { r"'\'" } else { "/" };
         text + &format!(
             "vars:\n  pool: {POOL}\n  share: {:?}\n  separator: {separator}\n  every: 15m\n  retention: 72h\n  mirror_share: {:?}\n  shell: {:?}\n  \
@@ -286,6 +297,12 @@ impl Installation {
             self.written(&self.topology().shell()),
         )
     }
+}
+
+/// The components and samples of the sample group, polled every second.
+fn monitoring() -> String {
+    let lines = SHIPPED_GROUP.lines().skip_while(|line| *line != "components:").take_while(|line| *line != "runbooks:");
+    lines.map(|line| line.replace("every: 30s", "every: 1s") + "\n").collect()
 }
 
 fn written(path: &Path, wine: Option<&Wine>) -> String {

@@ -29,7 +29,7 @@ const WITHIN: Duration = Duration::from_secs(240);
 const NEW: Site = Site::Dallas;
 const DEAD: Site = Site::Atlanta;
 /// The step of the way back that starts log shipping's first job.
-const SHIPS: &str = "20";
+const SHIPS: &str = "24";
 /// How long a killed instance stays away from a step that waits for it, and how often log shipping's jobs are due.
 const AWAY: Duration = Duration::from_secs(5);
 
@@ -282,6 +282,9 @@ async fn journey(victim: Option<Victim>) -> Journey {
     let helper = horizon::helper().expect("cargo builds baton-lab before this test");
     let binaries = Binaries::beside_this().expect("the programs");
     let mut chat = Installation::build(directory.path(), helper, binaries, false, |_| {}).await.expect("a world");
+    if victim.is_some_and(Victim::is_instance) {
+        chat.disable_rollback().expect("applied");
+    }
     let writer = Writer::start(vec![chat.endpoint(DEAD)], Duration::from_millis(20));
     let applied_before = chat.restored(NEW, DATABASE).expect("msdb").len();
     let (_, covered) = chat.five_uncopied(&writer).await.expect("five log backups");
@@ -342,8 +345,8 @@ async fn survives(victim: Victim) -> [Leg; 2] {
     assert_eq!((there.compliance, there.rows_missing), (0, 0));
     assert_eq!((there.pool.as_str(), there.active.clone()), ("FailedOver", NEW.chat().to_vec()));
     let at_home = Home {
-        // The backup for the secondary's copy, and then the backup of mgc and its last log.
-        backups: ["D".to_owned(), "DL".to_owned()],
+        // Atlanta: the old mgc and its tail, and the backup for the secondary. Dallas: mgc and its tail.
+        backups: ["DLD".to_owned(), "DL".to_owned()],
         restored: ["DL".to_owned(), "D".to_owned()],
         online: true,
         shipped: Some(DEAD.instance()),

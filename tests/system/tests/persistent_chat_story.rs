@@ -23,6 +23,9 @@ use baton_lab::{
 };
 use serde_json::Value;
 
+#[path = "persistent_chat_story/standby_health.rs"]
+mod standby_health;
+
 const WITHIN: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -146,11 +149,8 @@ async fn from_the_middle_of_either_runbook_there_is_a_way_back() {
     writer.has_written(10, WITHIN).await.expect("writes");
     chat.control().add_fault(refuse(dead.instance(), "RESTORE LOG")).expect("a fault");
     let run = begin(&chat, &teller, &["run", GROUP, "failback", "--reason", "home"]).expect("a run");
-    let view = follow(&chat, &teller, Show::Quiet, &run).expect("a halt");
-    assert_eq!(view["phase"], "halted", "{}", view["why"]);
-    assert_eq!(chat.topology().active().expect("the topology"), [""; 0]);
-    // The backups stay on the share.
-    abort(&chat, &run, "aborted");
+    let view = follow(&chat, &teller, Show::Quiet, &run).expect("a rollback");
+    assert_eq!(view["phase"], "aborted", "{}", view["why"]);
     assert_eq!(chat.topology().active().expect("the topology"), new.chat());
     writer.has_written(10, WITHIN).await.expect("Dallas' mgc is open again");
     chat.control().heal().expect("healed");

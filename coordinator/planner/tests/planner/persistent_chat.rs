@@ -139,8 +139,8 @@ fn a_site_without_mirrors_is_asked_for_none() {
         tried,
         [&vec!["10.1.0.21:5041".to_owned(), "10.1.0.22:5041".to_owned()], &vec!["10.1.0.11:1433".to_owned()]]
     );
-    let left_out = plan.steps().filter(|step| matches!(step.condition, Condition::Never(_))).count();
-    assert_eq!(left_out, 1, "the mirror of the new primary");
+    let mirror = plan.steps().find(|step| step.name.starts_with("Mirror the new primary")).expect("it is a step");
+    assert!(matches!(mirror.condition, Condition::Never(_)), "{:?}", mirror.condition);
 }
 
 /// A mirrored database cannot be restored (3104). If log shipping writes elsewhere, it is refused
@@ -150,9 +150,11 @@ fn what_a_lost_site_still_has_is_asked_before_a_failback_changes_anything() {
     let plan = planned("failback.yaml", |text| text);
     let prechecks = plan.steps().filter(|step| step.id.is_precheck());
     let remedies: Vec<&str> = prechecks.filter_map(|step| Some(step.refusal.as_ref()?.remedy.as_str())).collect();
-    let [login, mirroring, shipping, agent] = remedies[..] else { panic!("{remedies:?}") };
+    let [login, mirroring, unsaved, attempt, shipping, agent] = remedies[..] else { panic!("{remedies:?}") };
     assert!(login.contains("sysadmin"), "{login}");
     assert!(mirroring.contains("ALTER DATABASE mgc SET PARTNER OFF on atl-sql-1.litwareinc.com"), "{mirroring}");
+    assert!(unsaved.contains("-i discard_old_database=true --accept-data-loss=persistent-chat"), "{unsaved}");
+    assert!(attempt.contains("-i attempt=2"), "{attempt}");
     assert!(shipping.contains("backup_directory of atl-sql-1.litwareinc.com"), "{shipping}");
     assert!(agent.contains("SQL Server Agent"), "{agent}");
 }

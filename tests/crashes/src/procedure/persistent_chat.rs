@@ -30,7 +30,7 @@ use crate::{
 const NEW: Site = Site::Dallas;
 const DEAD: Site = Site::Atlanta;
 /// The step of the failback that starts log shipping's first job.
-const SHIPS: &str = "20";
+const SHIPS: &str = "24";
 /// How often log shipping's jobs are due.
 const EVERY: Duration = Duration::from_secs(5);
 
@@ -69,6 +69,7 @@ impl Place for Installation {
 pub async fn build(runbook: &'static str, directory: &Path, programs: &Programs) -> Result<Box<Stage>> {
     let (helper, binaries) = (programs.helper.clone(), programs.binaries.clone());
     let mut chat = Installation::build(directory, helper, binaries, false, |_| {}).await?;
+    chat.disable_rollback()?;
     let writer = Writer::start(vec![chat.endpoint(DEAD)], Duration::from_millis(20));
     let (_, covered) = chat.five_uncopied(&writer).await?;
     let record = writer.stop().await;
@@ -261,6 +262,7 @@ impl Procedure for PersistentChat {
                 ("primary by Baton", "atlanta"),
                 ("epoch", "3"),
                 ("backups of mgc made in dallas", "DL"),
+                ("backups of mgc made in atlanta", "DLD"),
                 ("restores of mgc in atlanta", "DL"),
                 ("restores of mgc in dallas", "D"),
                 ("a shipped log has arrived in dallas", "true"),

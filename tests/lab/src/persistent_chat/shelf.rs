@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, ensure};
 
 use super::{DATABASE, Installation, Site};
-use crate::sqlserver::{Writer, control::ShippingJob, disk::place};
+use crate::sqlserver::{Endpoint, Writer, control::ShippingJob, disk::place, writer};
 
 /// A restore of mgc, as recorded in the instance's msdb.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,6 +87,31 @@ impl Installation {
                 Some(Restored { kind: one.kind, first: set.first, last: set.last, server: set.server.clone() })
             })
             .collect())
+    }
+
+    /// Restores the backups that a failback made of the database it replaced, as the product's page describes, and
+    /// returns their rows. `attempt` begins their names.
+    pub async fn saved_rows(&self, site: Site, attempt: &str) -> Result<BTreeSet<i64>> {
+        let [full, tail] =
+            ["replaced.bak", "replaced-tail.diverged"].map(|end| self.share().join(format!("{attempt}-{end}")));
+        let (full, tail) = (self.written(&full), self.written(&tail));
+        let directory = self.control().world()?.servers[&site.instance()].data_directory.clone();
+        self.run_in_master(
+            site,
+            &format!(
+                "RESTORE DATABASE mgc_saved FROM DISK = N'{full}' WITH NORECOVERY, \
+                 MOVE N'mgc' TO N'{directory}/mgc_saved.mdf', MOVE N'mgc_log' TO N'{directory}/mgc_saved.ldf'"
+            ),
+        )
+        .await?;
+        self.run_in_master(site, &format!("RESTORE LOG mgc_saved FROM DISK = N'{tail}' WITH RECOVERY")).await?;
+        writer::hardened(self.control(), &site.instance(), "mgc_saved")
+    }
+
+    /// Runs a statement on a site's instance, as an administrator would.
+    pub async fn run_in_master(&self, site: Site, sql: &str) -> Result<()> {
+        let endpoint = Endpoint { database: "master".to_owned(), ..self.endpoint(site) };
+        endpoint.connect().await?.run(sql).await
     }
 
     /// The source and the destination of a site's log shipping of mgc. None if the site is not the secondary.

@@ -13,8 +13,9 @@ use serde_json::Value;
 
 use super::{Show, Teller, Told, command};
 use crate::{
+    cluster::until,
     persistent_chat::{COMPLIANCE, DATABASE, GROUP, Installation, Site, shelf::in_order},
-    sqlserver::Writer,
+    sqlserver::{Writer, control::ShippingJob},
 };
 
 const WITHIN: Duration = Duration::from_secs(90);
@@ -130,7 +131,10 @@ pub async fn tell(chat: &mut Installation, teller: &mut Teller, show: Show) -> R
 
     teller.chapter("Atlanta comes back, and mgc goes home");
     chat.boot(dead).await?;
-    teller.say("Atlanta runs again, with everything that it ran before");
+    teller.say("Atlanta runs again, with everything that it ran before; its backup job writes one more log backup");
+    chat.job(dead, ShippingJob::Backup)?;
+    let alert = wait_for_alert(chat, "drift")?;
+    teller.check("status reports the split brain", alert.contains("TWO ACTIVE"), alert);
     let run = begin(chat, teller, &["run", GROUP, "failback", "--reason", "Atlanta is repaired"])?;
     succeeded(chat, teller, show, &run, &mut BTreeSet::new())?;
     chat.health(&dead.chat()[0]).await?;
@@ -145,6 +149,12 @@ pub async fn tell(chat: &mut Installation, teller: &mut Teller, show: Show) -> R
         lost == 0,
         format!("{} rows written in Dallas, {lost} missing", record.acknowledged.len()),
     );
+    let saved = chat.saved_rows(dead, "failback-2-1").await?;
+    teller.check(
+        "the rows that never reached Dallas were saved first",
+        missing.is_subset(&saved),
+        format!("{} rows, in failback-2-1-replaced.bak on the share", missing.len()),
+    );
     compliance(chat, teller, dead)?;
     answers_all(chat, teller, dead).await?;
 
@@ -155,6 +165,21 @@ pub async fn tell(chat: &mut Installation, teller: &mut Teller, show: Show) -> R
     as_it_began(chat, teller, 3)?;
     drop(writer.stop().await);
     Ok(())
+}
+
+/// Waits for the group's alert with this key, and returns its text.
+pub fn wait_for_alert(chat: &Installation, key: &str) -> Result<String> {
+    until(WITHIN, &format!("alert {key}"), || {
+        let alerts = alerts(chat)?;
+        let alert = alerts.iter().find(|alert| alert["key"] == format!("{GROUP}/{key}"));
+        Ok(alert.with_context(|| format!("{alerts:?}"))?["says"].as_str().unwrap_or_default().to_owned())
+    })
+}
+
+/// The open alerts. `baton status` exits with an error while there are any.
+pub fn alerts(chat: &Installation) -> Result<Vec<Value>> {
+    let status: Value = serde_json::from_slice(&chat.cluster.baton(&["status", "-o", "json"])?.stdout)?;
+    Ok(status["matters"].as_array().cloned().unwrap_or_default())
 }
 
 /// Starts a run and does not follow it.
