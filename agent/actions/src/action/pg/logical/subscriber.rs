@@ -27,11 +27,11 @@ const WORKER_AGE_MIN: Duration = Duration::from_secs(1);
 const WORKER_AGE_MIN_AFTER_ERRORS: Duration = Duration::from_secs(5);
 /// Losing the publisher counts as one error. This many without a healthy worker in between mean that it is reachable.
 const REPEATED_ERRORS: i64 = 3;
-const BASELINES_MAX: usize = 1024;
+const HISTORIES_MAX: usize = 1024;
 
-/// By server, database and subscription: `apply_error_count` when the worker was last healthy, or at the first reading.
-/// It is process-wide because every sample is a new action, and too short to wait for the worker's next attempts.
-static ERROR_BASELINES: Mutex<BTreeMap<(String, String), i64>> = Mutex::new(BTreeMap::new());
+/// By database and subscription. It is process-wide because every sample is a new action, and too short to wait for the
+/// worker's next attempts.
+static HISTORIES: Mutex<BTreeMap<(String, String), History>> = Mutex::new(BTreeMap::new());
 
 /// `{errors}` is the error count. A worker has no `received_lsn` while it connects, and parallel workers never have one.
 const SUBSCRIPTION: &str = "
@@ -62,6 +62,15 @@ struct ApplyWorker {
     age: Option<Duration>,
 }
 
+/// What earlier readings of a subscription showed, and the server does not keep.
+struct History {
+    /// `apply_error_count` when the worker was last healthy, or at the first reading.
+    baseline_errors: i64,
+    /// The position of the last healthy worker. Without it, a subscriber that was far behind would look up to date as
+    /// soon as its publisher died.
+    position: Option<u64>,
+}
+
 impl Subscription {
     fn has_worker_older_than(&self, age: Duration) -> bool {
         self.worker.as_ref().is_some_and(|worker| worker.age.is_none_or(|own| own >= age))
@@ -85,7 +94,7 @@ pub(super) async fn read_status(
         subscription = read_subscription(session, name).await?;
     }
     let Some(subscription) = subscription else { return Ok(None) };
-    let state = track_state((session.label().to_owned(), name.clone()), &subscription);
+    let (state, position) = track((session.label().to_owned(), name.clone()), &subscription);
     let mut status = ReplicationStatus {
         role: ReplicationRole::Standby,
         state,
@@ -93,9 +102,7 @@ pub(super) async fn read_status(
         mode: Some(ReplicationMode::Asynchronous),
         ..ReplicationStatus::default()
     };
-    if let (ReplicationState::Replicating, Some(worker)) = (state, &subscription.worker) {
-        status.positions.insert(STREAM.to_owned(), worker.position);
-    }
+    status.positions.extend(position.map(|position| (STREAM.to_owned(), position)));
     for row in session.rows(TABLES, &[name]).await? {
         let (table, is_ready): (String, bool) = (row.get(0), row.get(1));
         if params.ignore_tables.contains(&table) {
@@ -122,21 +129,23 @@ async fn read_subscription(session: &Session, name: &str) -> Result<Option<Subsc
     }))
 }
 
-/// Classifies the subscription and updates its error baseline. `Broken` outlasts the publisher: only a healthy worker
-/// or disabling the subscription ends it.
-fn track_state(key: (String, String), subscription: &Subscription) -> ReplicationState {
-    let mut baselines = ERROR_BASELINES.lock().unwrap_or_else(PoisonError::into_inner);
-    if baselines.len() >= BASELINES_MAX && !baselines.contains_key(&key) {
-        baselines.pop_first();
+/// Updates the subscription's history, and returns its state and last known position. `Broken` outlasts the publisher:
+/// only a healthy worker or disabling the subscription ends it.
+fn track(key: (String, String), subscription: &Subscription) -> (ReplicationState, Option<u64>) {
+    let mut histories = HISTORIES.lock().unwrap_or_else(PoisonError::into_inner);
+    if histories.len() >= HISTORIES_MAX && !histories.contains_key(&key) {
+        histories.pop_first();
     }
     let errors = subscription.apply_errors;
-    let baseline = baselines.entry(key).or_insert(errors);
-    let state = classify(subscription, errors - *baseline);
-    // A crash or a reset of the statistics lowers the count.
-    if matches!(state, ReplicationState::Replicating | ReplicationState::Paused) || errors < *baseline {
-        *baseline = errors;
+    let history = histories.entry(key).or_insert(History { baseline_errors: errors, position: None });
+    let state = classify(subscription, errors - history.baseline_errors);
+    if matches!(state, ReplicationState::Replicating | ReplicationState::Paused) {
+        let position = subscription.worker.as_ref().map(|worker| worker.position);
+        *history = History { baseline_errors: errors, position };
     }
-    state
+    // A crash or a reset of the statistics lowers the count.
+    history.baseline_errors = history.baseline_errors.min(errors);
+    (state, history.position)
 }
 
 fn classify(subscription: &Subscription, new_errors: i64) -> ReplicationState {
