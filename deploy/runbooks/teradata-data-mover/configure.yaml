@@ -210,16 +210,20 @@ steps:
       connection: "${vars.replication.connection}"
       statements: [{ sql: 'alter subscription "${vars.replication.subscription}" enable' }]
       unless: { sql: select exists (select 1 from pg_subscription where subname = $1 and subenabled), params: ["${vars.replication.subscription}"] }
-  - name: What the primary repository takes arrives at the secondary one
+  - name: Read the WAL position of the primary repository
+    when: vars.replication.subscription != ''
+    on: old.repository
+    sql.query: { connection: "${vars.replication.connection}", sql: "select pg_current_wal_flush_lsn()::text as lsn" }
+    register: written
+  # An active slot proves nothing: an apply worker that fails on a conflict connects again and again.
+  - name: Wait for the secondary repository to confirm that position
     when: vars.replication.subscription != ''
     on: old.repository
     sql.query:
       connection: "${vars.replication.connection}"
-      sql: >-
-        select active, pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)::bigint as behind from pg_replication_slots
-        where slot_name = $1
-      params: ["${vars.replication.slot}"]
-      expect: rows[0].active && rows[0].behind <= ${vars.replication.behind_max}
+      sql: select active, confirmed_flush_lsn >= $2::text::pg_lsn as confirmed from pg_replication_slots where slot_name = $1
+      params: ["${vars.replication.slot}", "${written.rows[0].lsn}"]
+      expect: size(rows) == 1 && rows[0].active && rows[0].confirmed
       wait: true
     timeout: 10m
   # What was started may have been stopped since: an agent that is started again and hears no coordinator for a second stops what is

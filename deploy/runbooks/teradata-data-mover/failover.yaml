@@ -16,21 +16,30 @@ prechecks:
     on: new.repository
     sql.query: { connection: repository, sql: select 1 as one, expect: "rows[0].one == 1", wait: true }
     timeout: 1m
-  # A secondary that nobody has kept up would start on old jobs. That its copy is whole can always be told, and so can whether Baton may
-  # switch the subscription off when everything is down.
-  - name: The secondary repository was kept in synchronization
+  - name: Check that Baton may disable the subscription
     when: vars.replication.subscription != ''
     on: new.repository
     sql.query:
       connection: "${vars.replication.connection}"
       sql: >-
-        select subenabled as enabled, pg_has_role(subowner, 'USAGE') as allowed,
+        select pg_has_role(subowner, 'USAGE') as allowed from pg_subscription
+        where subname = $1 and subdbid = (select oid from pg_database where datname = current_database())
+      params: ["${vars.replication.subscription}"]
+      expect: rows.all(row, row.allowed)
+  # The group's replication sample decides whether the secondary repository is ready. The remaining prechecks see less, and are the
+  # only protection of a group without that sample.
+  - name: Check that the subscription is enabled and its initial copy is complete
+    when: vars.replication.subscription != '' && !accepted_data_loss
+    on: new.repository
+    sql.query:
+      connection: "${vars.replication.connection}"
+      sql: >-
+        select subenabled as enabled,
         (select count(*) from pg_subscription_rel where srsubid = one.oid and srsubstate <> 'r') as copying
         from pg_subscription one where subname = $1 and subdbid = (select oid from pg_database where datname = current_database())
       params: ["${vars.replication.subscription}"]
-      expect: size(rows) == 1 && rows[0].enabled && rows[0].allowed && rows[0].copying == 0
-  # How much it lacks only the primary one knows, which may be what has failed.
-  - name: What the primary repository has not sent yet, if it still answers
+      expect: size(rows) == 1 && rows[0].enabled && rows[0].copying == 0
+  - name: Read the replication lag, if the primary repository still answers
     when: vars.replication.subscription != ''
     on: old.repository
     unreachable: skip
@@ -43,8 +52,8 @@ prechecks:
         coalesce(bool_or(active), false) as active from pg_replication_slots where slot_name = $1
       params: ["${vars.replication.slot}"]
     register: unsent
-  - name: The secondary repository lacks little of it
-    when: unsent != null
+  - name: Check that the replication lag is at most behind_max
+    when: unsent != null && !accepted_data_loss
     on: new.repository
     sql.query:
       connection: repository
@@ -91,7 +100,7 @@ steps:
         service.stop: { name: "${vars.services.activemq}", manager: "${vars.managers.components}" }
         undo: { service.start: { name: "${vars.services.activemq}", manager: "${vars.managers.components}" } }
   # Only what it lacks is lost. Where nobody fetches it there is nothing to wait for.
-  - name: The secondary repository has received the last of it
+  - name: Wait for the secondary repository to apply the remaining changes
     when: unsent != null && unsent.rows[0].active
     on: old.repository
     unreachable: skip
@@ -124,7 +133,45 @@ steps:
           sql.exec:
             connection: "${vars.replication.connection}"
             statements: [{ sql: 'alter subscription "${vars.replication.subscription}" enable' }]
-            repeatable: true
+            unless: { sql: select not exists (select 1 from pg_subscription where subname = $1 and not subenabled), params: ["${vars.replication.subscription}"] }
+  # A disabled subscription still finishes the transaction that it is applying, which may add keys.
+  - name: Wait for the apply worker to exit
+    when: vars.replication.subscription != ''
+    on: new.repository
+    on_failure: continue
+    timeout: 10s
+    sql.query:
+      connection: "${vars.replication.connection}"
+      sql: select pid from pg_stat_subscription where subname = $1 and pid is not null
+      params: ["${vars.replication.subscription}"]
+      expect: size(rows) == 0
+      wait: true
+  # Logical replication does not carry sequences, so the first insert would reuse a key. This moves each sequence to the last key of
+  # every numeric column that owns it or uses it as its default, and never backwards.
+  - name: Advance the sequences of the secondary repository past the existing keys
+    when: vars.replication.subscription != ''
+    on: new.repository
+    timeout: 10m
+    retry: { attempts: 3, delay: 1s }
+    sql.exec:
+      connection: "${vars.replication.connection}"
+      statements:
+        - sql: >-
+            do $do$ declare used record; begin
+            for used in select seqrelid::regclass as seq, seqincrement > 0 as ascends, seqmin, seqmax, attrelid::regclass as rel, attname
+            from (select objid, refobjid, refobjsubid from pg_depend
+            where classid = 'pg_class'::regclass and refclassid = 'pg_class'::regclass and deptype in ('a', 'i')
+            union select refobjid, adrelid, adnum from pg_depend join pg_attrdef d on d.oid = objid
+            where classid = 'pg_attrdef'::regclass and refclassid = 'pg_class'::regclass) link (seq, rel, col)
+            join pg_sequence on seqrelid = link.seq join pg_class c on c.oid = link.rel
+            join pg_attribute on attrelid = link.rel and attnum = link.col join pg_type t on t.oid = atttypid
+            where relkind in ('r', 'p') and relpersistence <> 't'
+            and coalesce(nullif(typbasetype, 0), t.oid) = any ('{int2,int4,int8,numeric}'::regtype[]) loop
+            execute format('select setval(%s, last_key) from (select %s(%I)::bigint as last_key from %s where %I between %s and %s) keys,
+            %s where last_key %s last_value', used.seq::oid, case when used.ascends then 'max' else 'min' end, used.attname, used.rel,
+            used.attname, used.seqmin, used.seqmax, used.seq, case when used.ascends then '>=' else '<=' end);
+            end loop; end $do$
+      repeatable: true
   - name: Note that the primary server is standby
     when: vars.daemon_properties != ''
     on: old.daemon

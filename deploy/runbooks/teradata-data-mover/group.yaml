@@ -91,16 +91,21 @@ components:
     on: repository
     probe: { service: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" } }
     exclusive: true
-  # No reason to fail over, and a reason to look: a repository that nobody keeps up is no standby.
+    # The vendor's procedure leaves it off after a failover.
+    alert_when: group.primary == vars.home
+# Baton does not fail over by itself unless this sample shows that the secondary repository is ready.
+samples:
   replication:
     on: repository
-    every: 30s
-    probe:
-      sql:
-        connection: replication
-        sql: select active from pg_replication_slots where slot_name = $1
-        params: ["${vars.replication.slot}"]
-        expect: "${host.member != vars.home} || size(rows) == 1 && rows[0].active"
+    every: 10s
+    action:
+      pg.logical.state:
+        connection: "${vars.replication.connection}"
+        publication: "${vars.replication.publication}"
+        subscription: "${vars.replication.subscription}"
+        slot: "${vars.replication.slot}"
+        # Tables that are left out of the publication on purpose, as schema.table. Any other makes the secondary not ready.
+        ignore_tables: []
 runbooks:
   configure: configure.yaml
   failover: failover.yaml

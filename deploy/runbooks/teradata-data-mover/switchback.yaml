@@ -1,11 +1,12 @@
 # Teradata Data Mover, "Failover Process" (20.01): "the cluster must be manually switched back to bring the cluster back to the original
 # active state". The page does not say how. Here: the copy is tried, the active side is stopped, its repository is copied to the original
 # side and compared, and only then does the role move. Data Mover is down for as long as the second copy takes; nothing that was
-# acknowledged on the active side is lost. Until the role moves, "baton abort" starts the active side again.
-# What the original repository had that the other never got is kept in FILE-kept.dump before it is written over.
+# acknowledged on the active side is lost. If a step fails before the role moves, the run starts the active side again.
+# What the original repository had that the other never got is kept in EPOCH-kept.dump before it is written over.
 runbook: switchback
 description: Copy the repository back, compare it, and return Data Mover to its original servers
 kind: planned
+on_failure: rollback
 target:
   - expect: candidate.name == vars.home
     because: the original active state is ${vars.home}, and ${candidate.name} is not
@@ -126,6 +127,14 @@ steps:
     exec.run:
       argv: [/bin/mv, --no-clobber, "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-kept.part", "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-kept.dump"]
       creates: "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-kept.dump"
+  # If EPOCH-kept.dump existed already, the new dump is still under its temporary name, where the next run would overwrite it.
+  - name: Keep the dump of a repeated switchback under another name
+    on: new.repository
+    exec.run:
+      argv: [/bin/mv, --backup=numbered, "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-kept.part", "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-kept-again.dump"]
+      environment: { LC_ALL: C }
+      expect: exit_code == 0 || stderr.contains('No such file')
+      repeatable: true
   # What can go wrong with it goes wrong now: room, rights, versions.
   - name: Try the copy while Data Mover still works
     on: new.repository
@@ -138,6 +147,8 @@ steps:
   # held is kept.
   - name: Try to restore the copy while Data Mover still works
     on: new.repository
+    overwrites_data: true
+    saved_to: "${group.epoch}-kept.dump in the directory vars.copies of ${new.repository.name}"
     exec.run:
       argv: ["${vars.programs.pg_restore}", --no-password, --host, "${host.address}", --port, "${string(vars.ports.repository)}", --username, "${vars.repository.user}", --dbname, "${vars.repository.database}", --clean, --if-exists, --single-transaction, --exit-on-error, "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-active.dump"]
       environment: { PGPASSWORD: "${secret('data-mover-repository')}", PGCONNECT_TIMEOUT: "10", PGSSLMODE: "${vars.repository.sslmode}", PGSSLROOTCERT: "${vars.repository.ca_file}", PGOPTIONS: "-c lock_timeout=60s" }
@@ -185,6 +196,8 @@ steps:
   - together:
       - name: Put the copy in the place of the original server's repository
         on: new.repository
+        overwrites_data: true
+        saved_to: "${group.epoch}-kept.dump in the directory vars.copies of ${new.repository.name}"
         exec.run:
           argv: ["${vars.programs.pg_restore}", --no-password, --host, "${host.address}", --port, "${string(vars.ports.repository)}", --username, "${vars.repository.user}", --dbname, "${vars.repository.database}", --clean, --if-exists, --single-transaction, --exit-on-error, "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-active.dump"]
           environment: { PGPASSWORD: "${secret('data-mover-repository')}", PGCONNECT_TIMEOUT: "10", PGSSLMODE: "${vars.repository.sslmode}", PGSSLROOTCERT: "${vars.repository.ca_file}", PGOPTIONS: "-c lock_timeout=60s" }
@@ -310,16 +323,20 @@ steps:
       connection: "${vars.replication.connection}"
       statements: [{ sql: 'alter subscription "${vars.replication.subscription}" enable' }]
       unless: { sql: select exists (select 1 from pg_subscription where subname = $1 and subenabled), params: ["${vars.replication.subscription}"] }
-  - name: What the primary repository takes arrives at the secondary one
+  - name: Read the WAL position of the primary repository
+    when: vars.replication.subscription != ''
+    on: new.repository
+    sql.query: { connection: "${vars.replication.connection}", sql: "select pg_current_wal_flush_lsn()::text as lsn" }
+    register: written
+  # An active slot proves nothing: an apply worker that fails on a conflict connects again and again.
+  - name: Wait for the secondary repository to confirm that position
     when: vars.replication.subscription != ''
     on: new.repository
     sql.query:
       connection: "${vars.replication.connection}"
-      sql: >-
-        select active, pg_wal_lsn_diff(pg_current_wal_lsn(), confirmed_flush_lsn)::bigint as behind from pg_replication_slots
-        where slot_name = $1
-      params: ["${vars.replication.slot}"]
-      expect: rows[0].active && rows[0].behind <= ${vars.replication.behind_max}
+      sql: select active, confirmed_flush_lsn >= $2::text::pg_lsn as confirmed from pg_replication_slots where slot_name = $1
+      params: ["${vars.replication.slot}", "${written.rows[0].lsn}"]
+      expect: size(rows) == 1 && rows[0].active && rows[0].confirmed
       wait: true
     timeout: 10m
   # What was started may have been stopped since: an agent that is started again and hears no coordinator for a second stops what is

@@ -67,6 +67,7 @@ const RUNBOOKS: [&str; 3] = ["configure", "failover", "switchback"];
 const NO_JOBS: &str = "size(vars.jobs.argv) > 0";
 const NO_BROKERS: &str = "size(vars.brokers) > 0";
 const NO_REPLICATION: &str = "vars.replication.subscription != ''";
+const NO_REPLICATION_CHECK: &str = "vars.replication.subscription != '' && !accepted_data_loss";
 
 #[test]
 fn a_group_that_names_nothing_new_does_what_it_did() {
@@ -77,7 +78,7 @@ fn a_group_that_names_nothing_new_does_what_it_did() {
     before.connections.remove("replication").expect("the sample has it");
     for (runbook, expected) in [
         ("configure", BTreeSet::from([NO_JOBS, NO_BROKERS, NO_REPLICATION])),
-        ("failover", BTreeSet::from([NO_REPLICATION])),
+        ("failover", BTreeSet::from([NO_REPLICATION, NO_REPLICATION_CHECK])),
         ("switchback", BTreeSet::from([NO_JOBS, NO_REPLICATION])),
     ] {
         assert_eq!(left_out(&planned(&before, runbook)), expected, "{runbook}");
@@ -158,8 +159,10 @@ fn the_subscription_is_switched_off_when_nobody_writes_any_more_and_before_the_r
     };
     let order = [
         stage("Stop the Data Mover daemon on the primary server"),
-        stage("The secondary repository has received the last of it"),
+        stage("Wait for the secondary repository to apply the remaining changes"),
         stage("The subscription of the secondary repository is disabled"),
+        stage("Wait for the apply worker to exit"),
+        stage("Advance the sequences of the secondary repository past the existing keys"),
         plan.transfer_stage().expect("the role moves"),
     ];
     assert!(order.is_sorted_by(|one, next| one < next), "{order:?}");
@@ -186,13 +189,12 @@ fn a_failover_says_what_the_bundled_dsa_still_needs() {
 #[test]
 fn a_failover_asks_the_secondary_repository_whether_it_was_kept_up() {
     let plan = planned(&group(&[]), "failover");
-    let name = "The secondary repository was kept in synchronization";
+    let name = "Check that the subscription is enabled and its initial copy is complete";
     assert!(plan.steps().any(|step| step.name == name && step.id.is_precheck() && step.on_failure == OnFailure::Halt));
     let expect = first(&plan, name)["expect"].as_str().expect("it expects something");
     let expect = Expression::parse(expect).expect("an expression");
     let holds = |rows: Value| expect.holds(&Scope::from([("rows".to_owned(), rows)]));
-    let subscription =
-        |enabled: bool, copying: u32| json!([{ "enabled": enabled, "allowed": true, "copying": copying }]);
+    let subscription = |enabled: bool, copying: u32| json!([{ "enabled": enabled, "copying": copying }]);
     assert_eq!(holds(subscription(true, 0)), Ok(true));
     assert_eq!(holds(subscription(false, 0)), Ok(false));
     assert_eq!(holds(subscription(true, 1)), Ok(false));
@@ -206,6 +208,8 @@ fn a_switchback_tries_its_copies_before_it_stops_anything_that_serves() {
     let at = |name: &str| plan.steps().position(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"));
     let order = [
         "Save the repository of the original server as it was left",
+        "Keep it",
+        "Keep the dump of a repeated switchback under another name",
         "Try the copy while Data Mover still works",
         "Try to restore the copy while Data Mover still works",
         "The contents of both repositories can be read for the comparison",

@@ -113,6 +113,7 @@ pub async fn build(runbook: &'static str, directory: &Path, programs: &Programs)
     // an agent that was started again holds no lease.
     let setting = Setting { every: "1s", ..Setting::by_hand() };
     let mut lab = Installation::build(directory, installed, helper, binaries, &setting, |_| {}).await?;
+    lab.disable_rollback()?;
     for side in Side::BOTH {
         lab.world.start(side).await?;
     }

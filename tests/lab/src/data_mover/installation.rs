@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
 
 use super::{
     Client, Side, World,
@@ -18,10 +19,11 @@ use super::{
     side::{AGENT_PROPERTIES, COPIES, PROPERTIES},
 };
 use crate::{
-    cluster::{Binaries, Cluster},
+    cluster::{Binaries, Cluster, until},
     horizon::Network,
     machine::Allowed,
     packages::Programs,
+    story::command,
 };
 
 /// The shipped runbooks.
@@ -35,6 +37,8 @@ const GROUP_FILE: &str = include_str!("../../../../deploy/runbooks/teradata-data
 
 /// The group's name.
 pub const NAME: &str = "dm";
+pub const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=dm";
+const STATUS_WITHIN: Duration = Duration::from_secs(60);
 const AGENTS_WITHIN: Duration = Duration::from_secs(60);
 
 /// How the lab's group differs from the shipped one.
@@ -46,11 +50,13 @@ pub struct Setting {
     pub lasts: &'static str,
     /// How often components are asked. Each question is a look at all processes of this machine, or a script.
     pub every: &'static str,
+    /// The replication lag at which the secondary repository counts as lagging.
+    pub max_lag: &'static str,
 }
 
 impl Default for Setting {
     fn default() -> Self {
-        Self { automatic: "on", lasts: "15s", every: "500ms" }
+        Self { automatic: "on", lasts: "15s", every: "500ms", max_lag: "30s" }
     }
 }
 
@@ -108,6 +114,13 @@ impl Installation {
         self.apply("all is configured")
     }
 
+    /// Makes a failed switchback halt instead of rolling back, for tests that retry it.
+    pub fn disable_rollback(&self) -> Result<()> {
+        let path = self.files.join("switchback.yaml");
+        fs::write(&path, fs::read_to_string(&path)?.replace("on_failure: rollback", "on_failure: halt"))?;
+        self.apply("retry instead of rollback")
+    }
+
     /// `baton apply`.
     pub fn apply(&self, reason: &str) -> Result<()> {
         let path = self.files.join("group.yaml");
@@ -138,6 +151,37 @@ impl Installation {
             self.cluster.start_agent(self.world.fleet.registry(), machine)?;
         }
         self.cluster.wait_for_agents(&side.machines(), AGENTS_WITHIN)
+    }
+
+    /// The text of every alert in `baton status`, by key.
+    pub fn alerts(&self) -> Result<BTreeMap<String, String>> {
+        let status = self.cluster.json(&["status"])?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let alerts = status["matters"].as_array().into_iter().flatten();
+        Ok(alerts.map(|alert| (text(&alert["key"]), text(&alert["says"]))).collect())
+    }
+
+    /// Waits for the alert that an automatic failover was not started, with `expected` in its text. Returns the text.
+    pub fn wait_for_missed_failover(&self, expected: &str) -> Result<String> {
+        until(STATUS_WITHIN, "alert about the failover", || {
+            let alerts = self.alerts()?;
+            let alert = alerts.get(&format!("{NAME}/automatic/missed")).filter(|text| text.contains(expected));
+            alert.cloned().with_context(|| format!("{alerts:#?}"))
+        })
+    }
+
+    /// Waits until `baton status` has this assessment of the secondary side, with `expected` in its reason. Returns the
+    /// reason.
+    pub fn wait_for_standby(&self, assessment: &str, expected: &str) -> Result<String> {
+        until(STATUS_WITHIN, &format!("assessment {assessment} with {expected:?}"), || {
+            let group = command::group(&self.cluster, NAME)?;
+            let mut members = group["members"].as_array().into_iter().flatten();
+            let secondary = members.find(|member| member["name"] == Side::Secondary.name()).context("a secondary")?;
+            let replication = &secondary["replication"];
+            let reason = replication["reason"].as_str().unwrap_or_default();
+            ensure!(replication["assessment"] == assessment && reason.contains(expected), "{replication}");
+            Ok(reason.to_owned())
+        })
     }
 
     /// PostgreSQL's programs.
@@ -212,6 +256,8 @@ impl Installation {
         let pace = format!("    every: {}\n    timeout: 2s\n", setting.every);
         put("    exclusive: true\n", &format!("    exclusive: true\n{pace}"))?;
         put("  repository:\n    on: repository\n", &format!("  repository:\n    on: repository\n{pace}"))?;
+        // The interval is also the sample's timeout, so it must allow for a busy machine.
+        put("    every: 10s\n", &format!("    every: 2s\n    max_lag: {}\n", setting.max_lag))?;
         put("mode: observe\n", &format!("mode: {}\n", setting.automatic))?;
         put("for: 30s", "for: 1s")?;
         put("grace: 1m", "grace: 1s")?;

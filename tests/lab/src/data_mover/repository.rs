@@ -63,13 +63,14 @@ impl Repository {
         server.run("make the database", &format!("create database {DATABASE} owner {USER}")).await?;
         let tables = "create table job(number bigint primary key, payload text not null, host text not null, epoch bigint not null, at_ns bigint not null);
                       create table setting(name text primary key, value text not null);
+                      create table event(id serial primary key, note text not null);
                       insert into setting values ('version', '20.01'), ('owner', 'the lab')";
         Ok(self.endpoint().run("make the tables", tables).await?)
     }
 
     /// Replicates everything that `from` takes from now on. Both must be empty.
     pub async fn subscribe_to(&self, from: &Self, superuser: &str) -> Result<()> {
-        let publish = format!("create publication {PUBLICATION} for table job, setting");
+        let publish = format!("create publication {PUBLICATION} for table job, setting, event");
         from.administrator(superuser).run("publish", &publish).await?;
         let (host, port) = (from.address.ip(), from.address.port());
         let source = format!("host={host} port={port} dbname={DATABASE} user={REPLICATOR} password={}", from.password);
@@ -77,6 +78,13 @@ impl Repository {
             "create subscription {SUBSCRIPTION} connection '{source}' publication {PUBLICATION} with (copy_data = false)"
         );
         Ok(self.administrator(superuser).run("subscribe", &subscribe).await?)
+    }
+
+    /// Inserts a row whose key comes from a sequence, and returns the key. Logical replication does not carry sequences.
+    pub async fn add_event(&self, note: &str) -> Result<i32> {
+        let client = self.endpoint().connect().await?;
+        let row = client.query_one("insert into event(note) values ($1) returning id", &[&note]).await;
+        Ok(row.with_context(|| format!("insert an event into {self:?}"))?.get(0))
     }
 
     /// Every job, by number.

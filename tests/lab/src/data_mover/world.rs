@@ -120,6 +120,9 @@ impl World {
             repositories[side].create(&superuser).await?;
         }
         repositories[&Side::Secondary].subscribe_to(&repositories[&Side::Primary], &superuser).await?;
+        for note in ["installed", "configured"] {
+            repositories[&Side::Primary].add_event(note).await?;
+        }
         let administrators = repositories.iter().map(|(side, one)| (*side, one.administrator(&superuser))).collect();
         Ok(Self { fleet, servers, repositories, administrators })
     }
@@ -225,13 +228,14 @@ impl World {
 
     /// Kills all processes of a side's database server with SIGKILL. Returns how many died.
     pub fn kill_repository(&self, side: Side) -> Result<usize> {
-        let machine = self.fleet.machine(side.server());
-        let data = data(machine);
-        let servers = || -> Vec<Process> {
-            let members = self.fleet.registry().members_on(side.server(), &data).unwrap_or_default();
-            members.into_iter().filter(|process| process.name == "postgres").collect()
-        };
-        Ok(kill_until_gone(servers, Duration::from_secs(10))?)
+        Ok(kill_until_gone(|| self.repository_processes(side), Duration::from_secs(10))?)
+    }
+
+    /// All processes of a side's database server.
+    pub fn repository_processes(&self, side: Side) -> Vec<Process> {
+        let data = data(self.fleet.machine(side.server()));
+        let members = self.fleet.registry().members_on(side.server(), &data).unwrap_or_default();
+        members.into_iter().filter(|process| process.name == "postgres").collect()
     }
 
     /// Starts a side's database server again. It recovers from its crash.

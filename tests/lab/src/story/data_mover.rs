@@ -1,6 +1,7 @@
-//! The Data Mover story: the group is configured, a main component dies, the role fails over, an old component is
-//! started by hand, a second component dies, and the role moves back. The checks use the client's record, the
-//! repositories' rows and the services' own journals.
+//! The Data Mover story: replication stops and a main component dies, so an operator must accept the data loss of the
+//! failover. An old component is started by hand, a second component dies, and the role moves back. Then the repository
+//! dies, and Baton fails over by itself. The checks use the client's record, the repositories' rows and the services'
+//! own journals.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +17,7 @@ use crate::{
     data_mover::{
         Client, Fault, Installation, Side,
         client::Record,
-        installation::NAME,
+        installation::{ACCEPT_DATA_LOSS, NAME},
         judge,
         side::{AGENT, BROKER, COPIES, DAEMON, DSA, PROPERTIES, REST, SYNC},
     },
@@ -34,7 +35,7 @@ pub async fn tell(lab: &mut Installation, teller: &mut Teller, show: Show) -> Re
 
     teller.chapter("Synchronization dies, and a moment later the daemon on dm1");
     unsynchronized(lab, teller, &client).await?;
-    fails_over(lab, teller, show, Fault::Daemon)?;
+    fails_over_after_acceptance(lab, teller, show, Fault::Daemon)?;
     let lost = failed_over(lab, teller, &client, 2).await?;
     limited(lab, teller)?;
 
@@ -47,21 +48,19 @@ pub async fn tell(lab: &mut Installation, teller: &mut Teller, show: Show) -> Re
     switched_back(lab, teller, show, &client, &lost, 3).await?;
     synchronized(lab, teller, &client, Side::Primary).await?;
 
-    teller.chapter("Armed again: the REST service on dm1 dies");
-    let limited = command::group(&lab.cluster, NAME)?["automatic"]["limited"].clone();
-    teller.check(
-        "the group is not limited any more",
-        limited.is_null(),
-        if limited.is_null() { "nothing limits it".to_owned() } else { limited.to_string() },
-    );
-    fails_over(lab, teller, show, Fault::Rest)?;
+    teller.chapter("Armed again: the repository on dm1 dies");
+    fails_over(lab, teller, show, Fault::Repository)?;
     failed_over(lab, teller, &client, 4).await?;
+    let limited = command::group(&lab.cluster, NAME)?["automatic"]["limited"].clone();
+    let seen = format!("by {}: {}", limited["by"], limited["why"]);
+    teller.check("automatic failover is off until the next switchback", limited["by"].is_string(), seen);
     verdict(teller, &client.stop().await?, 4);
     Ok(())
 }
 
 /// Kills a component of the active primary side, and waits until Baton fails over by itself.
 pub fn fails_over(lab: &Installation, teller: &mut Teller, show: Show, fault: Fault) -> Result<()> {
+    lab.wait_for_standby("ready", "")?;
     let before = command::newest_run(&lab.cluster, NAME)?;
     lab.world.strike(Side::Primary, fault)?;
     teller.say(&format!("SIGKILL: {}", fault.words()));
@@ -71,17 +70,26 @@ pub fn fails_over(lab: &Installation, teller: &mut Teller, show: Show, fault: Fa
     Ok(())
 }
 
-/// Checks that `baton status` calls the group limited, since when and why.
+/// Kills a component of the primary side while replication is cut. Baton must leave the decision to an operator.
+fn fails_over_after_acceptance(lab: &Installation, teller: &mut Teller, show: Show, fault: Fault) -> Result<()> {
+    let reason = lab.wait_for_standby("not_ready", "with the primary up")?;
+    teller.say(&format!("baton status: the secondary repository is not ready: {reason}"));
+    let before = command::newest_run(&lab.cluster, NAME)?;
+    lab.world.strike(Side::Primary, fault)?;
+    teller.say(&format!("SIGKILL: {}", fault.words()));
+    let alert = lab.wait_for_missed_failover("not ready")?;
+    teller.check("no automatic failover, and an alert", command::newest_run(&lab.cluster, NAME)? == before, alert);
+    let arguments = ["failover", NAME, ACCEPT_DATA_LOSS, "--reason", "the last jobs can be submitted again"];
+    command::run(&lab.cluster, teller, show, &arguments).map(drop)
+}
+
+/// Checks that `baton status` calls the group limited.
 fn limited(lab: &Installation, teller: &mut Teller) -> Result<()> {
     let said = command::look(&lab.cluster, teller, Show::Quiet, &["status", NAME])?;
     let lines: Vec<&str> = said.lines().filter(|line| line.starts_with('!')).collect();
     lines.iter().for_each(|line| teller.say(&format!("  {line}")));
-    let limited = command::group(&lab.cluster, NAME)?["automatic"]["limited"].clone();
-    teller.check(
-        "the group is limited",
-        limited["by"].is_string() && lines.iter().any(|line| line.contains("limited")),
-        format!("by {}: {}", limited["by"], limited["why"]),
-    );
+    let is_limited = lines.iter().any(|line| line.contains("limited"));
+    teller.check("the group is limited", is_limited, format!("{} alerts in status", lines.len()));
     Ok(())
 }
 
@@ -277,6 +285,10 @@ pub async fn failed_over(
     let outage = judge::outage(&record.acknowledged, epoch as i64).context("both sides have served")?;
     teller.outage("failover to dm2", outage);
     verdict(teller, &record, epoch);
+    let key = lab.world.repository(side).add_event("failed over").await;
+    let seen = key.as_ref().map_or_else(|error| format!("{error:#}"), |key| format!("key {key}"));
+    teller.check("the first insert with a serial key succeeds on dm2", key.is_ok(), seen);
+    no_synchronization_alert(lab, teller)?;
     let kept = judge::kept(&record.acknowledged, &lab.world.repository(side).jobs().await?);
     let of_before = record.acknowledged.iter().filter(|one| one.epoch == epoch as i64 - 1);
     let lost: BTreeSet<i64> = of_before.map(|one| one.number).filter(|number| kept.missing.contains(number)).collect();
@@ -291,6 +303,22 @@ pub async fn failed_over(
         ),
     );
     Ok(lost)
+}
+
+/// The vendor's procedure leaves synchronization off after a failover, so that is no alert.
+fn no_synchronization_alert(lab: &Installation, teller: &mut Teller) -> Result<()> {
+    until(WITHIN, "failed probe of sync on dm2", || {
+        let group = command::group(&lab.cluster, NAME)?;
+        let mut components = group["components"].as_array().into_iter().flatten();
+        let has_failed =
+            components.any(|one| one["component"] == "sync" && one["host"] == "dm2" && one["health"] == "failed");
+        ensure!(has_failed, "{}", group["components"]);
+        Ok(())
+    })?;
+    let is_false = |key: &String| ["/sync", "/replication", "/standby", "/drift"].iter().any(|part| key.contains(part));
+    let alerts: Vec<String> = lab.alerts()?.into_keys().collect();
+    teller.check("no alert about synchronization", !alerts.iter().any(is_false), alerts.join(", "));
+    Ok(())
 }
 
 /// Checks from the client's record that one side was active at a time.

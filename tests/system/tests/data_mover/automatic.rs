@@ -7,7 +7,7 @@ use baton_lab::{
     data_mover::{Client, Fault, Installation, Side, installation::NAME, judge},
     story::{
         Show, Teller, command,
-        data_mover::{configured, failed_over, fails_over, switched_back, synchronized, unsynchronized},
+        data_mover::{configured, failed_over, fails_over, switched_back, synchronized},
     },
 };
 
@@ -27,7 +27,6 @@ async fn in_use(directory: &std::path::Path, teller: &mut Teller) -> (Installati
 async fn fails_over_and_back(fault: Fault) {
     let (directory, mut teller) = (driver::folder(), Teller::new("teradata-data-mover"));
     let (lab, client) = in_use(directory.path(), &mut teller).await;
-    unsynchronized(&lab, &mut teller, &client).await.expect("jobs that only dm1 has");
     fails_over(&lab, &mut teller, Show::Quiet, fault).expect("a failover by itself");
     let lost = failed_over(&lab, &mut teller, &client, 2).await.expect("dm2 serves");
     if fault == Fault::Repository {

@@ -127,7 +127,7 @@ async fn configure_survives(victim: Victim) {
     let directory = driver::folder();
     let mut lab = world(directory.path()).await;
     let client = lab.start_client().expect("a client");
-    disturbed(&mut lab, victim, &CONFIGURE, 33).await;
+    disturbed(&mut lab, victim, &CONFIGURE, 34).await;
     // This counts from the beginning, when everything was started once. Services on the secondary side are stopped by
     // their agents or by the run.
     let sync = [(Side::Primary, (0, 0)), (Side::Secondary, (0, 1))];
@@ -146,7 +146,7 @@ async fn failover_survives(victim: Victim) {
     let client = lab.start_client().expect("a client");
     client.has_written("dm1", 5, WITHIN).await.expect("dm1 serves");
     let noted = lab.world.effects().expect("journals").len();
-    disturbed(&mut lab, victim, &FAILOVER, 24).await;
+    disturbed(&mut lab, victim, &FAILOVER, 27).await;
     let sync = [(Side::Primary, (0, 1))];
     assert_eq!(effects(&lab, noted), expected(&[Side::Primary], Side::Secondary, &sync));
     ended(&lab, client, Side::Secondary, 2).await;
@@ -161,7 +161,7 @@ async fn switchback_survives(victim: Victim) {
     undisturbed(&mut lab, &FAILOVER).await;
     client.has_written("dm2", 5, WITHIN).await.expect("dm2 serves");
     let noted = lab.world.effects().expect("journals").len();
-    disturbed(&mut lab, victim, &SWITCHBACK, 46).await;
+    disturbed(&mut lab, victim, &SWITCHBACK, 48).await;
     let sync = [(Side::Primary, (1, 0))];
     assert_eq!(effects(&lab, noted), expected(&[Side::Secondary], Side::Primary, &sync));
     let record = client.record();

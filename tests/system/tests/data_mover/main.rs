@@ -7,4 +7,5 @@ mod driver;
 mod judge;
 mod still_runs;
 mod story;
+mod unfit_standby;
 mod way_back;

@@ -1,4 +1,4 @@
-//! The way back, when it first fails: a copy that is not equal moves nothing, kept files stay, and an abort starts the
+//! The way back, when it first fails: a copy that is not equal moves nothing, kept files stay, and the rollback starts the
 //! active side again. Also the power cut of a whole side.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -6,7 +6,12 @@ use std::{collections::BTreeSet, time::Duration};
 use anyhow::ensure;
 use baton_lab::{
     cluster::until,
-    data_mover::{Client, Installation, Side, installation::NAME, judge, side::COPIES},
+    data_mover::{
+        Client, Installation, Side,
+        installation::{ACCEPT_DATA_LOSS, NAME},
+        judge,
+        side::COPIES,
+    },
     story::command,
 };
 use serde_json::Value;
@@ -50,11 +55,11 @@ fn end(lab: &Installation, run: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_that_is_not_equal_moves_nothing_and_an_abort_starts_the_active_side_again() {
+async fn failed_switchback_rolls_back_and_keeps_every_dump() {
     let directory = driver::folder();
     let (mut lab, client) = in_use(directory.path(), &Setting::by_hand()).await;
     unsynchronized(&lab, &client).await;
-    drive(&mut lab, &["failover", NAME], async |_, _| {}).await;
+    drive(&mut lab, &["failover", NAME, ACCEPT_DATA_LOSS], async |_, _| {}).await;
     // From now on the old repository could send its own jobs again. Nobody asks for them, and they stay lost.
     lab.world.mend_replication().await.expect("dm1 lets dm2 in");
     client.has_written("dm2", 5, WITHIN).await.expect("dm2 serves");
@@ -70,21 +75,11 @@ async fn a_copy_that_is_not_equal_moves_nothing_and_an_abort_starts_the_active_s
         lab.cluster.baton(&["run", NAME, "switchback", "--yes", "--detach", "--reason", "a test"]).expect("run baton");
     let run = String::from_utf8_lossy(&said.stdout).trim().to_owned();
     let view = end(&lab, &run);
-    assert_eq!(view["phase"], "halted", "{view:#}");
+    assert_eq!(view["phase"], "aborted", "the copy stays where it was put: {view:#}");
     let failed = view["steps"].as_array().into_iter().flatten().find(|step| step["state"] == "failed");
     assert_eq!(failed.expect("a step")["name"], "The repository of the original server holds the same", "{view:#}");
     let group = command::group(&lab.cluster, NAME).expect("status");
     assert_eq!((&group["primary"], &group["epoch"]), (&"secondary".into(), &2.into()), "{group:#}");
-
-    lab.cluster.json(&["abort", &run, "--reason", "not like this"]).expect("aborted");
-    let view = until(WITHIN, "end", || {
-        let view = lab.cluster.json(&["show", &run])?;
-        ensure!(view["over"] == true, "{}", view["phase"]);
-        Ok(view)
-    })
-    .expect("an end");
-    assert_eq!(view["phase"], "aborted", "the copy stays where it was put: {view:#}");
-    assert!(view["why"].to_string().contains("Put the copy in the place of"), "{}", view["why"]);
     client.has_written("dm2", 5, WITHIN).await.expect("dm2 serves again");
     assert_eq!(lab.world.running_on(Side::Primary), [""; 0]);
 
@@ -95,6 +90,7 @@ async fn a_copy_that_is_not_equal_moves_nothing_and_an_abort_starts_the_active_s
     drive(&mut lab, &["run", NAME, "switchback"], async |_, _| {}).await;
     client.has_written("dm1", 5, WITHIN).await.expect("dm1 serves");
     assert_eq!(std::fs::read(&copy).expect("a file"), kept, "what was kept is not written over");
+    assert!(copy.with_file_name("2-kept-again.dump").exists(), "the second run keeps its dump too");
     assert_eq!(missing(&lab, &client, Side::Primary).await, lost);
     let verdict = judge::judge(&client.stop().await.expect("a record").acknowledged);
     assert_eq!(verdict.faults, [""; 0], "{}", verdict.summary());
@@ -119,7 +115,7 @@ async fn a_whole_side_that_loses_its_power_is_failed_over_from_and_returned_to()
         Ok(())
     })
     .expect("nobody reaches the primary side");
-    drive(&mut lab, &["failover", NAME], async |_, _| {}).await;
+    drive(&mut lab, &["failover", NAME, ACCEPT_DATA_LOSS], async |_, _| {}).await;
     client.has_written("dm2", 5, WITHIN).await.expect("dm2 serves");
     let lost = missing(&lab, &client, Side::Secondary).await;
     assert!(lost.len() >= 10, "{lost:?}");
