@@ -26,6 +26,19 @@ vars:
   dumps: /var/lib
   # Where av_setup leaves a line once it has run; the vendor's leaves none.
   av_setup_done: null
+  # For a tenant: the hosts of its role "provider". The provider's own group has no such role, so "on" cannot name it.
+  provider_hosts: []
+  # The role of a provider appliance's fdb, read from the catalogue because the Slony schema may be missing. "promoted": a failover
+  # made it writable, and no standby has subscribed since. The capabilities do not show the role: a switchover leaves them unchanged.
+  provider_query: >-
+    select case
+      when exists (select 1 from pg_trigger where tgrelid = 'appliance'::regclass and tgname::text = $1::text || '_denyaccess' and tgenabled <> 'D') then 'subscriber'
+      when exists (select 1 from pg_class c join pg_namespace n on n.oid = relnamespace where nspname::text = $1::text and relname = 'sl_subscribe' and pg_relation_size(c.oid) > 0) then 'origin'
+      when exists (select 1 from pg_trigger where tgrelid = 'appliance'::regclass and tgname::text = $1::text || '_logtrigger') then 'promoted'
+      when exists (select 1 from pg_class c join pg_namespace n on n.oid = relnamespace where nspname = 'baton' and relname = 'sequence_advance') then 'promoted'
+      else 'standalone' end as role,
+    exists (select 1 from pg_stat_activity where datname = current_database() and application_name like 'slon.node%') as has_peer,
+    (select count(*) from appliance where name in ($2, $3) and organization_id <> (select organization_id from appliance where name = $4)) as tenant_appliances
 defaults:
   service.start: { manager: sysv }
   service.stop: { manager: sysv }
@@ -63,6 +76,7 @@ require:
 prechecks:
   - name: The secondary is a subscriber of every database
     on: new.appliance
+    when: "!accepted_data_loss"
     slony.origin: { is: false }
   # How long ago the primary made what the secondary has: all later rows are lost, until the primary is back.
   - name: How far the secondary has come
@@ -105,6 +119,28 @@ prechecks:
     on: new.appliance
     when: input.copy_database
     host.room: { path: "${vars.dumps}", free: "${held.rows[0].bytes}" }
+  - name: Check that ${input.provider} is the provider's primary and knows both appliances
+    on: "host:${input.provider}"
+    when: "input.permanent && input.provider != null && ('edb' in vars.databases || input.provider != new.appliance.name)"
+    sql.query:
+      connection: fdb
+      sql: "${vars.provider_query}"
+      params: ["_${vars.cluster}", "${old.appliance.name}", "${new.appliance.name}", "${host.name}"]
+      expect: "rows[0].role in ['origin', 'promoted'] && rows[0].tenant_appliances == 2"
+    register: provider_state
+    refuse: "Give the provider's present primary as -i provider=HOST: \"baton status\" shows it. Hosts must be named as in table appliance"
+    guard: provider
+  # A former primary that has returned is an origin too. It would accept the update, and lose it when it rejoins.
+  - name: Check that no failover has replaced ${input.provider}
+    on: "host:${item}"
+    for: "${input.permanent ? vars.provider_hosts.filter(name, name != input.provider) : []}"
+    when: "provider_state != null && provider_state.rows[0].role == 'origin' && !provider_state.rows[0].has_peer"
+    unreachable: skip
+    sql.query:
+      connection: fdb
+      sql: "${vars.provider_query}"
+      params: ["_${vars.cluster}", "${old.appliance.name}", "${new.appliance.name}", "${host.name}"]
+      expect: "rows[0].role != 'promoted' || '${host.name}' == '${input.provider}'"
   - name: Table appliance knows both appliances
     on: "host:${input.provider == null ? new.appliance.name : input.provider}"
     when: input.permanent
@@ -226,6 +262,8 @@ steps:
   - name: Back up the primary's databases, copy them to the secondary and restore them there
     on: new.appliance
     when: input.copy_database
+    overwrites_data: true
+    saved_to: a dump of the replaced tables in runs/${group.name}/saved of its agent's state directory
     slony.copy:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"

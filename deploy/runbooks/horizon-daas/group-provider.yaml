@@ -39,16 +39,30 @@ vars:
   # av_setup_done: /var/lib/baton/av-setup.done
 connections:
   fdb: { host: "${host.address}", database: fdb, user: slony, password: "${secret('slony')}" }
-components:
-  # Watched, and never stopped: a secondary that is two minutes behind, or does not replicate, stands in "baton status".
+samples:
+  # Role, state and lag in "baton status". A standby that is not ready, and a second primary, raise an alert.
   replication:
     on: appliance
-    every: 30s
-    probe:
-      sql:
-        connection: fdb
-        sql: "select coalesce(extract(epoch from max(now() - ev_timestamp)), 0)::float8 as behind from _slony.sl_setsync join _slony.sl_set on set_id = ssy_setid join _slony.sl_event on ev_origin = ssy_origin and ev_seqno = ssy_seqno where set_origin <> (select last_value from _slony.sl_local_node_id)"
-        expect: rows[0].behind < 120
+    every: 10s
+    action:
+      slony.state:
+        cluster: "${has(vars.cluster) ? vars.cluster : 'slony'}"
+        databases: "${vars.databases}"
+        server:
+          name: "${host.name}"
+          address: "${host.address}"
+          port: "${has(vars.port) ? vars.port : 5432}"
+          user: "${has(vars.slony_user) ? vars.slony_user : 'slony'}"
+          password: "${secret('slony')}"
+components:
+  database:
+    on: appliance
+    every: 10s
+    probe: { sql: { connection: fdb, sql: "select 1 as one", expect: "rows[0].one == 1" } }
+  dtService:
+    on: appliance
+    every: 10s
+    probe: { service: { name: dtService, manager: sysv } }
 runbooks:
   failover: enable-writes.yaml
   promote: promote-provider.yaml

@@ -42,12 +42,13 @@ require:
   - expect: size(members) == 2
     because: "${group.name} has ${size(group.members)} members, ${group.members.map(name, name)}, and this is for the primary and the failed appliance. Leave ${group.primary} and the failed appliance in the group, apply it and ask again"
 prechecks:
+  # The slon of a former primary keeps trying to connect. That is no replication if this database has no Slony schema.
   - name: No other appliance replicates from the primary
     on: old.appliance
     holds: later
     sql.query:
       connection: fdb
-      sql: "select count(*) as others from pg_stat_activity where application_name like 'slon.node%'"
+      sql: "select count(*) as others from pg_stat_activity where application_name like 'slon.node%' and exists (select 1 from pg_namespace where nspname = '_${vars.cluster}')"
       expect: rows[0].others == 0
     refuse: "${group.name} is a healthy pair, with nothing to promote. Its role moves with \"baton switchover ${group.name}\""
     guard: replicates

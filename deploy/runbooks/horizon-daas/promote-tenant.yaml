@@ -13,6 +13,17 @@ vars:
   pages: {}
   release: /usr/local/desktone/release/active
   properties: { fdb: conf/fdb.properties }
+  # The role of a provider appliance's fdb, read from the catalogue because the Slony schema may be missing. "promoted": a failover
+  # made it writable, and no standby has subscribed since. The capabilities do not show the role: a switchover leaves them unchanged.
+  provider_query: >-
+    select case
+      when exists (select 1 from pg_trigger where tgrelid = 'appliance'::regclass and tgname::text = $1::text || '_denyaccess' and tgenabled <> 'D') then 'subscriber'
+      when exists (select 1 from pg_class c join pg_namespace n on n.oid = relnamespace where nspname::text = $1::text and relname = 'sl_subscribe' and pg_relation_size(c.oid) > 0) then 'origin'
+      when exists (select 1 from pg_trigger where tgrelid = 'appliance'::regclass and tgname::text = $1::text || '_logtrigger') then 'promoted'
+      when exists (select 1 from pg_class c join pg_namespace n on n.oid = relnamespace where nspname = 'baton' and relname = 'sequence_advance') then 'promoted'
+      else 'standalone' end as role,
+    exists (select 1 from pg_stat_activity where datname = current_database() and application_name like 'slon.node%') as has_peer,
+    (select count(*) from appliance where name in ($2, $3) and organization_id <> (select organization_id from appliance where name = $4)) as tenant_appliances
 defaults:
   service.start: { manager: sysv }
   service.stop: { manager: sysv }
@@ -45,26 +56,36 @@ require:
   - expect: size(members) == 2
     because: "${group.name} has ${size(group.members)} members, ${group.members.map(name, name)}, and this is for the primary and the failed appliance. Leave ${group.primary} and the failed appliance in the group, apply it and ask again"
 prechecks:
+  # The slon of a former primary keeps trying to connect. That is no replication if this database has no Slony schema.
   - name: No other appliance replicates from the primary
     on: old.appliance
     holds: later
     sql.query:
       connection: fdb
-      sql: "select count(*) as others from pg_stat_activity where application_name like 'slon.node%'"
+      sql: "select count(*) as others from pg_stat_activity where application_name like 'slon.node%' and exists (select 1 from pg_namespace where nspname = '_${vars.cluster}')"
       expect: rows[0].others == 0
     refuse: "${group.name} is a healthy pair, with nothing to promote. Its role moves with \"baton switchover ${group.name}\""
     guard: replicates
-  # A provider's old primary that is back still takes the change, and loses it when it rejoins.
-  - name: Every provider appliance that can be asked has ${input.provider} as the primary, and knows both of ours
+  - name: Check that ${input.provider} is the provider's primary and knows both appliances
+    on: "host:${input.provider}"
+    sql.query:
+      connection: provider
+      sql: "${vars.provider_query}"
+      params: ["_${vars.cluster}", "${group.others[0].appliance.name}", "${old.appliance.name}", "${host.name}"]
+      expect: "rows[0].role in ['origin', 'promoted'] && rows[0].tenant_appliances == 2"
+    register: provider_state
+    refuse: "Give the provider's present primary as -i provider=HOST: \"baton status\" shows it. Hosts must be named as in table appliance"
+    guard: provider
+  # A former primary that has returned is an origin too. It would accept the update, and lose it when it rejoins.
+  - name: Check that no failover has replaced ${input.provider}
     on: provider
+    when: "provider_state != null && provider_state.rows[0].role == 'origin' && !provider_state.rows[0].has_peer"
     unreachable: skip
     sql.query:
       connection: provider
-      sql: "select name, (select count(*) from appliance where name in ($1, $2)) as known from appliance where capabilities & 192 = 192 and organization_id = (select organization_id from appliance where name = $3)"
-      params: ["${group.others[0].appliance.name}", "${old.appliance.name}", "${input.provider}"]
-      expect: "size(rows) == 1 && rows[0].name == '${input.provider}' && rows[0].known == 2"
-    refuse: "Promote the service provider first, name its present primary, and let its old one rejoin. Hosts are named as in table appliance"
-    guard: provider
+      sql: "${vars.provider_query}"
+      params: ["_${vars.cluster}", "${group.others[0].appliance.name}", "${old.appliance.name}", "${host.name}"]
+      expect: "rows[0].role != 'promoted' || '${host.name}' == '${input.provider}'"
 steps:
   # An abort must not start it on the failed appliance, whose databases may take writes.
   - together:

@@ -81,6 +81,7 @@ steps:
   # Beyond the vendor's page: its replication log is the only record of what was lost, and the next steps destroy it.
   - name: List the rows that only it has
     on: input.member.appliance
+    when: has(facts.evidence)
     slony.lost_rows:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"
@@ -88,17 +89,29 @@ steps:
       evidence: "${facts.evidence}"
     register: lost
   - name: A person has seen what is lost
-    when: "lost.rows > 0"
-    confirm: "${input.member.name} has rows that the new primary never got: see \"baton lost-rows RUN\". They are saved as SQL and CSV. Its data is replaced next."
+    when: "lost != null && lost.rows > 0"
+    confirm: "${input.member.name} has rows that were never replicated: see \"baton lost-rows RUN\". They are saved as SQL and CSV. Its databases are dumped and then replaced."
+  # The group has never failed over, or an operator has skipped the list.
+  - name: Confirm the rejoin without a list of lost rows
+    when: "lost == null"
+    confirm: "There is no list of the rows that only ${input.member.name} has. Its databases are dumped and then replaced."
 
   - name: Drop the old replication schema
     on: input.member.appliance
+    when: "lost != null"
     slony.drop:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
       # Only what was listed above may go.
       evidence: "${lost}"
+  - name: Drop the old replication schema without a list
+    on: input.member.appliance
+    when: "lost == null"
+    slony.drop:
+      cluster: "${vars.cluster}"
+      databases: "${vars.databases}"
+      server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
   # Beyond: a slon that has been running alone looks for a new node only after ten seconds, and one that saw its provider
   # die after sixty. Clients go on writing meanwhile.
   - name: Stop the primary's slony daemons too, so that they start with the new paths
@@ -117,13 +130,16 @@ steps:
   - name: Start the slony daemons on both appliances
     on: [old.appliance, input.member.appliance]
     slony.start: {}
+  # The action dumps each database first. It runs on the returning appliance, so that the dumps cannot fill the primary's disk.
   - name: Subscribe it, and wait until the copy is complete
-    on: old.appliance
+    on: input.member.appliance
+    overwrites_data: true
+    saved_to: a dump of each database in runs/${group.name}/saved of its agent's state directory
     slony.subscribe:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"
-      origin: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
-      subscriber: { name: "${input.member.appliance.name}", address: "${input.member.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
+      origin: { name: "${old.appliance.name}", address: "${old.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
+      subscriber: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
       primary: "${old.appliance.name}"
     timeout: 30m
   - name: Replication is proven, with a fresh row across

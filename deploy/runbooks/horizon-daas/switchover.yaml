@@ -3,6 +3,7 @@
 runbook: switchover
 description: Move the primary role to the other appliance while both are alive; nothing is lost
 kind: planned
+on_failure: rollback
 vars:
   cluster: slony
   port: 5432
@@ -55,6 +56,7 @@ prechecks:
           databases: "${vars.databases}"
           server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
         refuse: See how the databases replicate; they can be moved only from their origin
+  # Also fails for a table or sequence outside the set, and for a column that the standby lacks.
   - name: The standby has everything
     on: old.appliance
     slony.caught_up:
@@ -70,7 +72,7 @@ steps:
     timeout: 2m
     undo: { service.start: { name: "${item}" } }
 
-  # A file that is not there halts the run here, where the way back is still open. All are written at once, because
+  # A file that is not there rolls the run back here, where the way back is still open. All are written at once, because
   # nobody is served now.
   - together:
       - name: Put the addresses in order in ${item}.properties

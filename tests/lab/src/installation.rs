@@ -33,6 +33,9 @@ const SHIPPED: &[(&str, &str)] = &[
     ("switchover.yaml", include_str!("../../../deploy/runbooks/horizon-daas/switchover.yaml")),
 ];
 
+/// The shipped provider group. The lab's groups take their samples and components from it.
+const SHIPPED_GROUP: &str = include_str!("../../../deploy/runbooks/horizon-daas/group-provider.yaml");
+
 /// The shipped program that runs `av-setup` once for each failover.
 const AV_SETUP_ONCE: &str = include_str!("../../../deploy/runbooks/horizon-daas/av-setup-once");
 
@@ -113,7 +116,8 @@ impl Installation {
         organizations
     }
 
-    fn group_file(&self, organization: Organization) -> PathBuf {
+    /// The applied group file. Its runbooks are in the same directory.
+    pub fn group_file(&self, organization: Organization) -> PathBuf {
         self.files.join(match organization {
             Organization::Provider => "group-provider.yaml",
             Organization::Tenant => "group-tenant.yaml",
@@ -139,12 +143,12 @@ impl Installation {
         };
         // The provider's group goes on by itself after a crash. The tenant's has only the vendor's program, like most
         // installations. The provider's also checks a console's page, which redirects.
-        let av_setup = match organization {
+        let own_vars = match organization {
             Organization::Provider => {
                 "  av_setup: /usr/local/lib/baton/av-setup-once\n  av_setup_done: /var/lib/baton/av-setup.done\n  \
                  pages: { dtService: { scheme: http, port: 8080, path: /console, status: 302 } }\n"
             }
-            Organization::Tenant => "",
+            Organization::Tenant => "  provider_hosts: [sp-a, sp-b]\n",
         };
         let of = |side| self.world.appliance(organization, side);
         let (a, b) = (of(Side::A), of(Side::B));
@@ -177,11 +181,12 @@ impl Installation {
         let connection = format!(
             "{{ host: \"${{host.address}}\", port: {port}, database: fdb, user: slony, password: \"${{secret('slony')}}\" }}"
         );
+        let monitoring = monitoring();
         format!(
             "group: {group}\ndescription: appliances of the lab\nproduct: horizon-daas\nprimary: a\nmembers:\n  \
              a: {{ site: dc1, hosts: {{ appliance: {} }} }}\n  b: {{ site: dc1, hosts: {{ appliance: {} }} }}\n{roles}hosts:\n{hosts}vars:\n  \
-             databases: {databases}\n  av_database: {av}\n  port: {port}\n  watchdogs: [slon_watchdog]\n{av_setup}  \
-             ports: {{ {} }}\nconnections:\n  fdb: {connection}\n  provider: {connection}\n\
+             databases: {databases}\n  av_database: {av}\n  port: {port}\n  watchdogs: [slon_watchdog]\n{own_vars}  \
+             ports: {{ {} }}\nconnections:\n  fdb: {connection}\n  provider: {connection}\n{monitoring}\
              runbooks:\n  failover: enable-writes.yaml\n  promote: {promote}\n  rejoin: rejoin.yaml\n  switchover: switchover.yaml\n\
              automatic: {{ manual_only: \"the vendor's procedure is a person's decision\" }}\n",
             a.name,
@@ -265,6 +270,12 @@ impl Installation {
         }
         Ok(files)
     }
+}
+
+/// The samples and components of the shipped groups, with a shorter sample interval.
+fn monitoring() -> String {
+    let position = |key| SHIPPED_GROUP.find(key).expect("the shipped group has this key") + 1;
+    SHIPPED_GROUP[position("\nsamples:")..position("\nrunbooks:")].replacen("every: 10s", "every: 2s", 1)
 }
 
 /// The name of a replicated database in the ledger.

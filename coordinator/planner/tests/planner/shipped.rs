@@ -80,7 +80,7 @@ fn no_appliance_that_is_well_is_promoted_from_or_replaced() {
     let tenant = appliances("group-tenant.yaml", false);
     let cases: [(&str, &Group, Inputs<'_>, &str); 2] = [
         ("promote-provider.yaml", &provider, &[], "as table appliance does"),
-        ("promote-tenant.yaml", &tenant, &[("provider", "sp-a")], "Promote the service provider first"),
+        ("promote-tenant.yaml", &tenant, &[("provider", "sp-a")], "the provider's present primary"),
     ];
     for (runbook, group, inputs, wrong_names) in cases {
         let plan = planned(runbook, group, inputs).expect("a plan");
@@ -255,6 +255,20 @@ fn a_failover_for_good_changes_the_capabilities_where_they_are_kept() {
             plan.tasks().filter(|task| task.action == "sql.exec").map(|task| task.host.as_str()).collect();
         assert_eq!(hosts, expected, "{inputs:?}");
     }
+}
+
+/// The two runbooks change the same rows, so they must accept the same provider.
+#[test]
+fn promotion_and_permanent_failover_check_the_provider_alike() {
+    let tenant = appliances("group-tenant.yaml", false);
+    let checks = |runbook: &str, inputs: Inputs<'_>| -> Vec<String> {
+        let plan = planned(runbook, &tenant, inputs).expect("a plan");
+        let queries = plan.tasks().filter(|task| task.params["sql"].to_string().contains("'promoted'"));
+        queries.map(|task| format!("{} {}", task.params["sql"], task.params["expect"])).collect()
+    };
+    // The third query asks the named provider again, and always holds.
+    let promotion = checks("promote-tenant.yaml", &[("provider", "sp-b")]);
+    assert_eq!(checks("enable-writes.yaml", &[("permanent", "true"), ("provider", "sp-b")]), promotion[..2]);
 }
 
 /// The vendor's program leaves no mark. A check for one would fail when the role has moved and

@@ -3,6 +3,7 @@
 //! Effects are counted by the appliances' own scripts, by what the databases hold, and by the files.
 
 use std::{
+    fs,
     path::Path,
     time::{Duration, Instant},
 };
@@ -74,7 +75,9 @@ pub async fn build(runbook: &'static str, directory: &Path, programs: &Programs)
     let size = Size { tenant, thousands: 1 };
     let mut lab = Installation::build(directory, installed, helper, binaries, size, |_| {}).await?;
     let group = lab.group(organization);
-    if runbook != "switchover" {
+    if runbook == "switchover" {
+        disable_rollback(&lab, organization)?;
+    } else {
         let a = lab.world.appliance(organization, Side::A).clone();
         lab.world.crash(&a, &[])?;
         lab.cluster.kill_agent(&a.name);
@@ -95,6 +98,14 @@ pub async fn build(runbook: &'static str, directory: &Path, programs: &Programs)
     let mut horizon = HorizonDaas { lab, runbook, organization, journals: [0, 0] };
     horizon.begins(runbook)?;
     Ok(Box::new(horizon))
+}
+
+/// The matrix retries a step that failed, and compares the end with that of an undisturbed run.
+fn disable_rollback(lab: &Installation, organization: Organization) -> Result<()> {
+    let group = lab.group_file(organization);
+    let runbook = group.with_file_name("switchover.yaml");
+    fs::write(&runbook, fs::read_to_string(&runbook)?.replace("on_failure: rollback", "on_failure: halt"))?;
+    lab.cluster.json(&["apply", &group.display().to_string(), "--reason", "halt instead of rolling back"]).map(drop)
 }
 
 /// The appliance that was lost runs again, with everything on it.

@@ -3,10 +3,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use futures::future::join_all;
 
 use crate::{
+    cluster::until,
     horizon::{Database, Organization, Side, power::Boot, verification},
     installation::{Installation, place},
     ledger::{self, Writer},
@@ -64,6 +65,7 @@ async fn tell_round(
     let mut given_up = Missing::new();
     for organization in &organizations {
         capabilities(installation, teller, *organization, beginning.promoted).await?;
+        expect_ready_standby(installation, teller, installation.group(*organization), "b");
         // Rows that earlier rounds lost.
         given_up.extend(missing_on(installation, *organization, Side::A).await?);
     }
@@ -124,6 +126,7 @@ async fn tell_round(
         installation.cluster.start_agent(installation.world.registry(), &appliance.name)?;
         installation.cluster.wait_for_agents(&[&appliance.name], WITHIN)?;
         teller.say(&format!("{} runs again, with everything that it ran before", appliance.name));
+        expect_split_brain_alert(installation, teller, group);
         let mut lost = missing(installation, *organization).await?;
         for (place, keys) in &mut lost {
             keys.retain(|key| !given_up.get(place).is_some_and(|before| before.contains(key)));
@@ -142,6 +145,7 @@ async fn tell_round(
     for organization in &organizations {
         let group = installation.group(*organization);
         teller.chapter(&format!("A planned switchover of {group} goes home"));
+        expect_ready_standby(installation, teller, group, "a");
         let lost_before = missing(installation, *organization).await?;
         moved_ms.push((*organization, now_ms()));
         let clients = installation.follow_services(*organization, Side::A);
@@ -208,6 +212,26 @@ fn expect_primary(
     let ok = view["primary"] == wanted && view["epoch"] == epoch;
     teller.check(&format!("{group}: the role"), ok, format!("{} in epoch {}", view["primary"], view["epoch"]));
     Ok(())
+}
+
+fn expect_ready_standby(installation: &Installation, teller: &mut Teller, group: &str, member: &str) {
+    let ready = until(WITHIN, "ready standby", || {
+        let view = command::group(&installation.cluster, group)?;
+        let mut members = view["members"].as_array().into_iter().flatten();
+        let replication = &members.find(|view| view["name"] == member).context("no such member")?["replication"];
+        ensure!(replication["assessment"] == "ready", "{replication}");
+        Ok(format!("{member} is ready"))
+    });
+    teller.check(&format!("{group}: the standby"), ready.is_ok(), ready.unwrap_or_else(|error| format!("{error:#}")));
+}
+
+fn expect_split_brain_alert(installation: &Installation, teller: &mut Teller, group: &str) {
+    let alert = until(WITHIN, "split-brain alert", || {
+        let status = installation.cluster.json(&["status", group])?;
+        let mut texts = status["matters"].as_array().into_iter().flatten().filter_map(|alert| alert["says"].as_str());
+        texts.find(|text| text.contains("TWO ACTIVE")).map(str::to_owned).context("status has no such alert")
+    });
+    teller.check(&format!("{group}: split brain"), alert.is_ok(), alert.unwrap_or_else(|error| format!("{error:#}")));
 }
 
 async fn services(

@@ -119,6 +119,7 @@ async fn lag(session: &Session, node: &Node, view: &View) -> Result<Option<Span>
 }
 
 /// One object that stands for all replicated columns of a database. A list of them would not fit into a sample.
+/// The text appears only if the standby has other columns than the primary.
 async fn describe_columns(session: &Session, node: &Node) -> Result<String, Fault> {
     let sql = format!(
         "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname) || '.' || quote_ident(a.attname)
@@ -132,8 +133,13 @@ async fn describe_columns(session: &Session, node: &Node) -> Result<String, Faul
     // Sorted here, because the servers may have different collations.
     let mut columns: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
     columns.sort();
-    let checksum: String = Digest::of(&columns).to_string().chars().take(8).collect();
-    Ok(format!("the same {} replicated columns in {} (checksum {checksum})", columns.len(), node.database))
+    let checksum = Digest::of(&columns);
+    Ok(format!(
+        "a schema change in {} (the primary has {} columns, checksum {})",
+        node.database,
+        columns.len(),
+        checksum.short()
+    ))
 }
 
 /// Combines the statuses of a server's databases. One origin makes the server a primary, because it accepts writes.

@@ -1,0 +1,5 @@
+//! Horizon DaaS with an unfit standby, on real PostgreSQL and Slony-I: status, admission, rollback and rejoin.
+
+mod lab;
+mod moves;
+mod unfit;

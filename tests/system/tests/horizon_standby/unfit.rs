@@ -1,0 +1,195 @@
+//! Every way in which a Slony subscriber can be unfit. The product has no automatic failover.
+
+use std::fs;
+
+use baton_lab::{
+    horizon::Organization,
+    processes::{Process, kill_until_gone, signal},
+};
+use rustix::process::Signal;
+
+use crate::lab::{Lab, PROVIDER, WITHIN};
+
+const PRIMARY: &str = "sp-a";
+const STANDBY: &str = "sp-b";
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    /// Statements on these appliances, and those that revert them.
+    Sql(&'static [&'static str], &'static str, &'static str),
+    SlonStopped(&'static str),
+    SlonFrozen,
+    /// A session on the standby locks a table that has changes to apply.
+    TableLocked,
+    /// The standby has a row whose key the primary then inserts.
+    ConflictingRow,
+    ServerStopped,
+    /// Statements on the standby whose effect only a rejoin repairs.
+    NeedsRejoin(&'static str),
+}
+
+const NEW_TABLE: &str = "create table upgrade (id int primary key)";
+
+/// The fault, the assessment, and a part of the status.
+const CASES: [(Fault, &str, &str); 16] = [
+    (Fault::SlonStopped(STANDBY), "not_ready", "no slon is running for fdb"),
+    (Fault::SlonStopped(PRIMARY), "not_ready", "with the primary up: the origin's slon is not connected"),
+    (Fault::SlonFrozen, "lagging", ""),
+    (Fault::TableLocked, "lagging", ""),
+    (Fault::ConflictingRow, "lagging", ""),
+    (Fault::Sql(&[PRIMARY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
+    (Fault::Sql(&[STANDBY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
+    (Fault::Sql(&[PRIMARY, STANDBY], "create sequence s", "drop sequence s"), "not_ready", "sequence fdb.public.s"),
+    (Fault::Sql(&[PRIMARY], "create table keyless as select 1", "drop table keyless"), "not_ready", "public.keyless"),
+    (
+        Fault::Sql(
+            &[PRIMARY],
+            "alter table session disable trigger _slony_logtrigger",
+            "alter table session enable trigger _slony_logtrigger",
+        ),
+        "not_ready",
+        "table fdb.public.session",
+    ),
+    (
+        Fault::Sql(&[PRIMARY], "alter table session add note text", "alter table session drop note"),
+        "not_ready",
+        "a schema change in fdb",
+    ),
+    (
+        Fault::Sql(&[STANDBY], "alter table session rename to gone", "alter table gone rename to session"),
+        "not_ready",
+        "fdb lacks public.session",
+    ),
+    (
+        Fault::Sql(
+            &[STANDBY],
+            "alter table session disable trigger _slony_denyaccess",
+            "alter table session enable trigger _slony_denyaccess",
+        ),
+        "not_ready",
+        "may have diverged",
+    ),
+    (
+        Fault::Sql(
+            &[STANDBY],
+            "update _slony.sl_subscribe set sub_active = false",
+            "update _slony.sl_subscribe set sub_active = true",
+        ),
+        "not_ready",
+        "subscription of fdb is not active",
+    ),
+    (Fault::ServerStopped, "unknown", ""),
+    (Fault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
+];
+
+fn processes(lab: &Lab, appliance: &str, is_wanted: impl Fn(&Process) -> bool) -> Vec<Process> {
+    let running = lab.installation.world.running_on(&lab.appliance(appliance)).expect("its processes");
+    running.into_iter().filter(is_wanted).collect()
+}
+
+fn signal_standby_slons(lab: &Lab, which: Signal) {
+    for slon in processes(lab, STANDBY, |process| process.name == "slon") {
+        signal(slon.id, which);
+    }
+}
+
+/// A slon that has met an error waits ten seconds or more before it tries again.
+async fn restart_slons(lab: &Lab, appliance: &str) {
+    let (world, appliance) = (&lab.installation.world, lab.appliance(appliance));
+    world.stop_slons(&appliance).expect("stopped");
+    world.start_slons(&appliance).await.expect("started");
+}
+
+impl Fault {
+    /// Returns the session that maintains the fault, if it needs one.
+    async fn inject(self, lab: &Lab) -> Option<tokio_postgres::Client> {
+        let world = &lab.installation.world;
+        match self {
+            Self::Sql(appliances, statements, _) => {
+                for appliance in appliances {
+                    lab.sql(appliance, statements).await;
+                }
+            }
+            Self::SlonStopped(appliance) => drop(world.stop_slons(&lab.appliance(appliance)).expect("stopped")),
+            Self::SlonFrozen => signal_standby_slons(lab, Signal::STOP),
+            Self::TableLocked => {
+                let session = lab.connect(STANDBY).await;
+                session.batch_execute("begin; lock table canary").await.expect("locked");
+                lab.sql(PRIMARY, "insert into canary values ('blocked')").await;
+                return Some(session);
+            }
+            Self::ConflictingRow => {
+                lab.sql(STANDBY, "set session_replication_role = replica; insert into canary values ('twice')").await;
+                lab.sql(PRIMARY, "insert into canary values ('twice')").await;
+            }
+            Self::ServerStopped => world.server(&lab.appliance(STANDBY)).stop().await.expect("stopped"),
+            Self::NeedsRejoin(statements) => {
+                world.stop_slons(&lab.appliance(STANDBY)).expect("stopped");
+                world.stop_slons(&lab.appliance(PRIMARY)).expect("stopped");
+                lab.sql(STANDBY, statements).await;
+            }
+        }
+        None
+    }
+
+    async fn repair(self, lab: &Lab) {
+        match self {
+            Self::Sql(appliances, _, statements) => {
+                for appliance in appliances {
+                    lab.sql(appliance, statements).await;
+                }
+            }
+            Self::SlonStopped(appliance) => restart_slons(lab, appliance).await,
+            Self::SlonFrozen => signal_standby_slons(lab, Signal::CONT),
+            Self::TableLocked => {}
+            Self::ConflictingRow => {
+                lab.sql(STANDBY, "set session_replication_role = replica; delete from canary where id = 'twice'").await;
+                restart_slons(lab, STANDBY).await;
+            }
+            Self::ServerStopped => {
+                lab.installation.world.server(&lab.appliance(STANDBY)).start().await.expect("started");
+                restart_slons(lab, STANDBY).await;
+                restart_slons(lab, PRIMARY).await;
+            }
+            Self::NeedsRejoin(_) => drop(lab.run(&["run", PROVIDER, "rejoin", "-i", "member=b"])),
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unfit_standby_is_reported_and_not_promoted() {
+    let mut lab = Lab::build(false).await;
+    let file = lab.installation.group_file(Organization::Provider);
+    let group = fs::read_to_string(&file).expect("the group");
+    fs::write(&file, group.replace("    every: 2s\n", "    every: 1s\n    max_lag: 3s\n")).expect("written");
+    lab.installation.cluster.json(&["apply", &file.display().to_string(), "--reason", "test"]).expect("applied");
+    // The watchdogs would restart a stopped slon.
+    for appliance in [PRIMARY, STANDBY] {
+        let is_watchdog = |process: &Process| process.command.iter().any(|word| word.ends_with("/slon_watchdog"));
+        kill_until_gone(|| processes(&lab, appliance, is_watchdog), WITHIN).expect("killed");
+    }
+
+    for (fault, assessment, text) in CASES {
+        eprintln!("{fault:?}");
+        lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+        let session = fault.inject(&lab).await;
+        lab.wait_for_standby(PROVIDER, "b", assessment, text);
+        let is_writable = matches!(fault, Fault::NeedsRejoin(_));
+        lab.wait_for_alert(PROVIDER, "standby/b");
+        let refusal = lab.assert_refused(&["switchover", PROVIDER]);
+        assert!(refusal.contains("BTN-0262") && refusal.contains(text), "{refusal}");
+        let refusal = lab.assert_refused(&["failover", PROVIDER]);
+        let remedy = if is_writable { "--override standby" } else { "--accept-data-loss" };
+        assert!(refusal.contains(remedy), "{refusal}");
+        drop(session);
+        fault.repair(&lab).await;
+    }
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    lab.assert_serves(PRIMARY).await;
+
+    // An operator can force a failover even to a standby that has left the replication.
+    Fault::NeedsRejoin("drop schema _slony cascade").inject(&lab).await;
+    lab.crash(PRIMARY);
+    lab.run(&["failover", PROVIDER, "--override", "standby=test", "--accept-data-loss=desktone-provider"]);
+    lab.assert_serves(STANDBY).await;
+}
