@@ -116,7 +116,7 @@ fn bills_plans_and_runs_that_lose_data() {
     insta::assert_snapshot!("bill_seen_by_the_other", bill::render(&seen, &look()));
     insta::assert_snapshot!("bill_nothing_known", bill::render(&bill_of(vec![]), &look()));
     let drawn = plan::render(&plan_view(), &look());
-    let (_, shown) = drawn.split_once("what this would lose").expect("the bill stands in the plan");
+    let (_, shown) = drawn.split_once("data-loss estimate").expect("the bill stands in the plan");
     assert!(shown.contains("SQL1 had") && shown.trim_end().ends_with("clients of db1 are cut off."), "{drawn}");
     let accepted = RunView {
         accepted_loss: Some(Acceptance { typed: "pom".into(), bill: mixed() }),

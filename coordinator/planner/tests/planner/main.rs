@@ -267,7 +267,7 @@ fn what_a_step_says_of_a_member_is_resolved_and_said_before_it_starts() {
     let planned = planned.unwrap_or_else(|fault| panic!("{fault}"));
     assert_eq!(
         consequence::sentence(&planned),
-        "The primary role of pom moves from db1 to db2 (epoch 4 to 5). Nothing may be lost on the way. db1 is left detached until it has rejoined: data movement paused on pomdb1."
+        "The primary role of pom moves from db1 to db2 (epoch 4 to 5). No data loss is expected. db1 is left detached until it has rejoined: data movement paused on pomdb1."
     );
     assert_eq!(
         json!(planned.stages[1].steps[0].work),

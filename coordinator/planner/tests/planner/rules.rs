@@ -66,7 +66,7 @@ fn a_target_in_another_site_is_refused_with_every_candidate_and_why_it_is_out() 
     assert_eq!(
         told,
         format!(
-            "BTN-0133 db3 cannot become primary: the database moves inside one data centre; db3 is in west, db1 in east; candidates: db1 (out: it is primary already (epoch 4)), db2 (fit), {out}, {unsited}. Choose another member with --to."
+            "BTN-0133 db3 cannot become primary: the database moves inside one data centre; db3 is in west, db1 in east; candidates: db1 (out: it is primary already (epoch 4)), db2 (eligible), {out}, {unsited}. Choose another member with --to."
         )
     );
     // Only one of the four members is left, so the operator need not name it.
@@ -106,7 +106,7 @@ fn a_rule_is_overridden_by_its_name_with_a_reason_and_one_without_a_name_never()
     // The guard belongs to this runbook. A runbook that does not define it does not accept the override.
     assert_eq!(
         asked(&inside(), to(&[("other-site", "hurry")])),
-        "BTN-0138 there is no guard \"other-site\" to override (there are window, detached, lease, moved, moves). Override with --override GUARD=REASON."
+        "BTN-0138 there is no guard \"other-site\" to override (there are window, detached, lease, moved, standby, moves). Override with --override GUARD=REASON."
     );
 }
 

@@ -1,6 +1,7 @@
 //! Stories of real coordinators, agents and the `baton` command as processes, and what an installation must keep in
 //! each.
 
+mod admission;
 mod crashes;
 mod damage;
 mod first_step;

@@ -22,7 +22,7 @@ pub fn refusals(lab: &Installation, teller: &mut Teller) -> Result<()> {
         let (shown, error) = (String::from_utf8_lossy(&said.stdout), String::from_utf8_lossy(&said.stderr));
         let last = error.lines().rfind(|line| line.contains("BTN-")).unwrap_or_default().trim().to_owned();
         let all = format!("{shown}{error}");
-        let shows = all.contains("what this would lose") && all.contains("NOT SENT");
+        let shows = all.contains("data-loss estimate") && all.contains("NOT SENT");
         teller.check(what, said.status.code() == Some(5) && last.contains(code) && shows, last);
     }
     let after = lab.cluster.json(&["runs", NAME])?;
