@@ -45,7 +45,9 @@ fn expect_rollback(
     fault()?;
     cluster.lab.cluster.json(&["confirm", &id, "--reason", "test"])?;
     let run = cluster.wait_for_run_after(previous.as_deref())?;
-    ensure!(run["phase"] == "rolled back", "{runbook} is {}: {}", run["phase"], run["why"]);
+    // A run is only "aborted" if it leaves something behind, such as the packages that patch has installed.
+    let phase = if runbook == "patch" { "aborted" } else { "rolled back" };
+    ensure!(run["phase"] == phase, "{runbook} is {}: {}", run["phase"], run["why"]);
     ensure!(run.to_string().contains(reason), "{runbook} does not mention {reason:?}");
     // A synchronous standby may still be unfit.
     cluster.sql(0, "SET synchronous_commit = local; INSERT INTO orders DEFAULT VALUES")?;
