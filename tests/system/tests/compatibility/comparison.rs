@@ -16,8 +16,11 @@ pub enum By {
     Value,
 }
 
-/// Keys whose values change by themselves: the leader, the time, the connected hosts.
-const MOVES: [&str; 11] = [
+/// Keys whose values change by themselves: the leader, the time, the connected hosts. A later release also raises the
+/// feature level, which adds a line to the audit trail.
+const MOVES: [&str; 13] = [
+    "level",
+    "audit",
     "now",
     "applied",
     "term",
@@ -31,7 +34,9 @@ const MOVES: [&str; 11] = [
     "warnings",
 ];
 /// Keys with sentences, which may be reworded.
-const SENTENCES: [&str; 12] = [
+const SENTENCES: [&str; 14] = [
+    "says",
+    "command",
     "why",
     "why_not",
     "what",
@@ -113,7 +118,14 @@ fn values(path: &str, then: &Value, now: &Value, lines: &mut Vec<String>) {
         }
         (Value::Array(then), Value::Array(now)) => {
             for (number, then) in then.iter().enumerate() {
-                values(&format!("{path}[{number}]"), then, now.get(number).unwrap_or(&Value::Null), lines);
+                // Alerts are matched by their key, because a later release may add others between them.
+                let now = match then.get("key") {
+                    // The key of a warning is made from the first words of its sentence.
+                    Some(Value::String(key)) if key.contains("/warning/") => continue,
+                    Some(key) => now.iter().find(|now| now.get("key") == Some(key)),
+                    None => now.get(number),
+                };
+                values(&format!("{path}[{number}]"), then, now.unwrap_or(&Value::Null), lines);
             }
         }
         (then, now) if then != now => lines.push(format!("{path}: {then} then, {now} now")),
@@ -126,6 +138,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn alerts_may_be_added_and_reworded_but_not_removed() {
+        let alert = |key: &str, says: &str| json!({ "key": key, "grade": "warning", "says": says });
+        let then = json!({ "matters": [alert("shop/run", "halted")] });
+        let more = json!({ "matters": [alert("shop/standby/b", "paused"), alert("shop/run", "is halted")] });
+        assert_eq!(missing(By::Value, &then, &more), Vec::<String>::new());
+        assert_eq!(missing(By::Value, &then, &json!({ "matters": [alert("shop/standby/b", "paused")] })).len(), 1);
+    }
 
     #[test]
     fn more_is_no_difference_and_less_is() {

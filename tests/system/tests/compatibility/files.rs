@@ -2,6 +2,7 @@
 //! here.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -36,12 +37,15 @@ fn every_group_and_runbook_of_every_release_is_right() {
         let root = release.unpacked();
         let files = [below(&root.path().join("deploy"), ".yaml"), below(&root.path().join("groups"), ".yaml")].concat();
         assert!(files.len() > 20, "only {} files", files.len());
-        // All files are checked in one call, so each wrong one is named, and a runbook is planned only
-        // for its own groups.
-        let files: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
-        let words: Vec<&str> = ["check"].into_iter().chain(files.iter().map(String::as_str)).collect();
-        let said = run(&programs.baton, &words, root.path());
-        assert_eq!(said.code, 0, "{}{}", said.stdout, said.stderr);
+        // One call for each folder, because groups in different folders may have the same name. The files in
+        // `monitoring` are for Prometheus.
+        let folders: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).collect();
+        for folder in folders.into_iter().filter(|folder| !folder.ends_with("monitoring")) {
+            let own = files.iter().filter(|file| file.parent() == Some(folder)).filter_map(|file| file.to_str());
+            let words: Vec<&str> = ["check"].into_iter().chain(own).collect();
+            let said = run(&programs.baton, &words, root.path());
+            assert_eq!(said.code, 0, "{}{}", said.stdout, said.stderr);
+        }
     }
 }
 

@@ -11,15 +11,16 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use baton_lab::{
-    cluster::{Binaries, Cluster, Ground, OPERATOR},
+    cluster::{Binaries, Cluster, Ground, OPERATOR, until},
     horizon::Network,
+    namespaces::clocks::{Clocks, Leftovers},
     processes::Registry,
 };
-use baton_system_tests::{Said, eventually};
+use baton_system_tests::Said;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -29,12 +30,15 @@ pub const NETWORK: [u8; 2] = [55, 1];
 pub const PAGES_PORT: u16 = 7410;
 /// The hosts with an agent, in the order of their addresses.
 pub const HOSTS: [&str; 3] = ["db1", "db2", "app1"];
+/// All records use the same addresses, so a test may have to wait until another one has finished.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// See the module. When this is dropped, its processes are killed.
 pub struct Installation {
     // Dropped in this order: the processes, the claim of the addresses, the files.
     pub cluster: Cluster,
     pub registry: Registry,
+    _leftovers: Leftovers,
     _network: Network,
     programs: Binaries,
     root: TempDir,
@@ -43,11 +47,16 @@ pub struct Installation {
 impl Installation {
     /// Takes over the folder `installation` in `root`. Nothing is started yet.
     pub fn take_up(root: TempDir, programs: Binaries) -> Self {
+        Self::take_up_at(root, programs, None)
+    }
+
+    /// The same, with the clocks of coordinators and agents set to this Unix time.
+    pub fn take_up_at(root: TempDir, programs: Binaries, time: Option<u64>) -> Self {
         baton_platform::tls::install_crypto_provider();
         let (registry, _) = Registry::kept(root.path()).expect("a registry");
         let [x, y] = NETWORK;
-        let network =
-            eventually("the addresses of the record", || Network::claim(x, y).map_err(|error| error.to_string()));
+        let network = until(CLAIM_TIMEOUT, "the addresses of the record", || Ok(Network::claim(x, y)?)).expect("free");
+        let clocks = time.map(|time| shifted_clocks(root.path(), time));
         let directory = root.path().join("installation");
         for host in HOSTS {
             let files = root.path().join("files").join(host);
@@ -60,10 +69,13 @@ impl Installation {
         let ground = Ground::at(Ground::loopback(NETWORK).coordinators, String::new(), move |place, program| {
             let mut command = Command::new(program);
             command.current_dir(if place == OPERATOR { places.clone() } else { places.join(place) });
+            if let Some(clocks) = clocks.as_ref().filter(|_| place != OPERATOR) {
+                clocks.apply("all", &mut command);
+            }
             command
         });
         let cluster = Cluster::inherited(ground, &directory, &HOSTS, programs.clone()).expect("its authority");
-        Self { cluster, registry, _network: network, programs, root }
+        Self { cluster, registry, _leftovers: Leftovers, _network: network, programs, root }
     }
 
     pub fn root(&self) -> &Path {
@@ -91,9 +103,23 @@ impl Installation {
     pub fn baton(&self, words: &[&str]) -> Said {
         let mut command = Command::new(&self.programs.baton);
         command.args(words).current_dir(self.cluster.directory()).stdin(Stdio::null());
-        command.env("BATON_CONFIG", "operators/config.toml");
+        command.env("BATON_CONFIG", "operators/config.toml").env("TZ", "UTC");
         command.env_remove("BATON_COORDINATORS").env_remove("BATON_IDENTITY");
         Said::of(command.output().expect("baton runs"))
+    }
+
+    /// Runs `baton`, which must exit with 0.
+    pub fn succeed(&self, words: &[&str]) -> Said {
+        let said = self.baton(words);
+        assert_eq!(said.code, 0, "{words:?}: {said:?}");
+        said
+    }
+
+    /// Runs `baton-coordinator` in this coordinator's folder, and waits until it exits.
+    pub fn coordinator(&self, name: &str, words: &[&str]) -> Said {
+        let mut command = Command::new(&self.programs.coordinator);
+        command.args(words).current_dir(self.cluster.directory().join(name)).stdin(Stdio::null());
+        Said::of(command.output().expect("baton-coordinator runs"))
     }
 
     /// The output of `baton … -o json` and its exit code. An error is a document too. Text counts as no document.
@@ -119,6 +145,15 @@ impl Installation {
             Err(error) => json!({ "error": error.to_string() }),
         }
     }
+}
+
+fn shifted_clocks(root: &Path, time: u64) -> Clocks {
+    let folders = fs::read_dir("/usr/lib").expect("a machine with libraries").flatten();
+    let library = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1")).find(|path| path.is_file());
+    let clocks = Clocks::new(library.expect("libfaketime is installed; tests/run does so"), root.to_owned());
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("a time after 1970").as_secs();
+    clocks.set("all", &format!("+{}", time - now)).expect("written");
+    clocks
 }
 
 fn get(address: SocketAddr, path: &str) -> std::io::Result<Value> {

@@ -3,9 +3,10 @@
 //!
 //! Each folder `tests/compatibility/RELEASE` in the repository is the record of one release. `record.tar.gz` has the
 //! data of three coordinators and of agents that were killed during their work, identities, configurations, and the
-//! shipped files. `commands.txt` has command lines from scripts. `answers.json` and `descriptors.bin` have the answers
-//! of the release's own programs for that data. Each release adds a folder, and no folder is ever changed: if a test
-//! fails here, the product must be corrected.
+//! shipped files. From 8625b53a on it also has a backup, a cluster that was restored from it, and an export of the
+//! audit trail. `commands.txt` has command lines from scripts. `answers.json` and `descriptors.bin` have the answers of
+//! the release's own programs for that data. Each release adds a folder, and no folder is ever changed: if a test fails
+//! here, the product must be corrected.
 //!
 //! The keys in a record belong to an authority that nobody else trusts. Its certificates are valid for a hundred years.
 
@@ -18,7 +19,9 @@ mod installation;
 mod journals;
 mod logs;
 mod opening;
+mod operations;
 mod record;
+mod recovery;
 mod retelling;
 
 use std::{

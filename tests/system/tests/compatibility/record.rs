@@ -16,6 +16,7 @@ use crate::{
     commands::{self, Line},
     comparison::By,
     installation::{HOSTS, Installation, NETWORK, PAGES_PORT},
+    operations, recovery,
     retelling::{Hear, retell},
 };
 
@@ -46,6 +47,11 @@ fn record_a_release() {
     set_up(root.path(), &programs);
     let mut on = Installation::take_up(root, programs.clone());
     live(&mut on);
+    recovery::record_restored_cluster(&mut on);
+    for host in HOSTS {
+        // It is a path of this machine, and is written again wherever the record is opened.
+        fs::write(on.cluster.agent_directory(host).join("secrets/folder"), "").expect("written");
+    }
     let packed = release.archive();
     archive::pack(on.root(), &["installation", "groups", "deploy"], &["log"], &packed);
     drop(on);
@@ -80,6 +86,9 @@ fn set_up(root: &Path, programs: &Binaries) {
     ca(&["init", "ca", "--name", "recorded", "--days", authority_days]);
     ca(&["operator", "operator", "--role", "admin", "--out", "operators/operator", "--days", days]);
     ca(&["operator", "second", "--role", "approver", "--out", "operators/second", "--days", days]);
+    for name in ["shift", "former"] {
+        ca(&["operator", name, "--role", "admin", "--out", &format!("operators/{name}"), "--days", days]);
+    }
     let address = |number: usize| format!("127.{}.{}.{number}", NETWORK[0], NETWORK[1]);
     let coordinators: Vec<String> = (1..=3).map(|number| format!("\"{}:7400\"", address(200 + number))).collect();
     let coordinators = coordinators.join(", ");
@@ -116,6 +125,8 @@ fn set_up(root: &Path, programs: &Binaries) {
                 ("c1.example.org:7400", format!("{}:7400", address(201))),
                 ("c2.example.org:7400", format!("{}:7400", address(202))),
                 ("c3.example.org:7400", format!("{}:7400", address(203))),
+                ("# [notices]", "[notices]".to_owned()),
+                ("# programs = [\"/usr/local/bin/notify\"]", "programs = [\"/bin/sh\"]".to_owned()),
                 ("snapshot_every = 2000", format!("snapshot_every = {snapshot_every}")),
             ],
         );
@@ -193,16 +204,22 @@ fn live(on: &mut Installation) {
     // A forced failover whose loss was accepted, and a run that halts.
     books(on);
     done(on, 3, &["run", "books", "print", "--yes", "-r", "the year is over"]);
+    done(on, 3, &["retry", "books-2", "-r", "perhaps there is paper now", "--watch"]);
+
+    operations::record(on);
 
     // A run is aborted while a host works on it.
     done(on, 0, &["apply", "../groups/yard.yaml", "-r", "a pond"]);
     done(on, 0, &["run", "yard", "dig", "--yes", "--detach"]);
     begun(on, "app1", "dig.begun");
     done(on, 1, &["abort", "yard-1", "-r", "it rains", "--watch"]);
+    done(on, 0, &["auto", "rearm", "yard", "-r", "the hole is filled"]);
 
     done(on, 0, &["run", "shop", "tend", "--yes", "--detach", "-r", "every evening"]);
     begun(on, "app1", "sweep.begun");
     begun(on, "db1", "charge.begun");
+    operations::export_audit_trail(on);
+    recovery::record_backup(on);
     HOSTS.iter().for_each(|host| on.cluster.kill_agent(host));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(on.cluster.stop_coordinator(0));

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::{
     comparison::By,
     installation::{HOSTS, Installation},
+    operations, recovery,
 };
 
 /// Takes a question and a function that asks it.
@@ -19,18 +20,29 @@ pub type Hear<'a> = &'a mut dyn FnMut(By, String, &dyn Fn() -> Value);
 
 /// Goes through everything. `shipped` are plans of the release's own runbooks, as command lines.
 pub fn retell(on: &mut Installation, pool: &DescriptorPool, shipped: &[Vec<String>], hear: Hear<'_>) {
+    let has_operations = operations::is_recorded(on);
+    if has_operations {
+        operations::prepare(on);
+    }
     what_an_agent_knows_alone(on, hear);
     on.start_coordinators();
     what_the_log_holds(on, hear);
+    if has_operations {
+        operations::check_stored(on, hear);
+    }
     open_tasks_are_taken_up(on, hear);
     what_people_ask(on, hear);
     what_programs_ask(on, pool, hear);
     open_runs_are_carried_to_their_end(on, hear);
     the_role_moves_again(on, hear);
     what_was_shipped_is_planned(on, shipped, hear);
+    if has_operations {
+        operations::check_changes(on, hear);
+        recovery::check(on, hear);
+    }
 }
 
-fn document(on: &Installation, by: By, line: &str, hear: Hear<'_>) {
+pub fn document(on: &Installation, by: By, line: &str, hear: Hear<'_>) {
     let words: Vec<&str> = line.split(' ').collect();
     hear(by, format!("baton {line}"), &|| on.document(&words));
 }
@@ -271,7 +283,8 @@ fn what_was_shipped_is_planned(on: &Installation, shipped: &[Vec<String>], hear:
     assert!(!groups.is_empty(), "the release came with groups");
     for group in &groups {
         let name = group.rsplit("deploy/").next().expect("it lies there").to_owned();
-        hear(By::Type, format!("baton apply {name}"), &|| on.document(&["apply", group, "-r", "shipped"]));
+        let path = format!("../deploy/{name}");
+        hear(By::Type, format!("baton apply {name}"), &|| on.document(&["apply", &path, "-r", "shipped"]));
     }
     for words in shipped {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();

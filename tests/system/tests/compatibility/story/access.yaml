@@ -1,0 +1,6 @@
+access:
+  operator: { role: admin }
+  second: { role: approver }
+  second-laptop: { role: approver, same_as: second }
+  shift: { role: operator, groups: ["kio*", stall], runbooks: [switchover], person: false }
+others: viewer
