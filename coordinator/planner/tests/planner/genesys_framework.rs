@@ -254,10 +254,10 @@ fn nothing_waits_for_the_port_of_a_backup_configuration_server() {
             let is_it = |name: &str| name.starts_with("Launch ") && name.contains(which);
             let step = plan.steps().find(|step| is_it(&step.name)).unwrap_or_else(|| panic!("{runbook}: no {which}"));
             let Work::Act { tasks } = &step.work else { panic!("{} asks nobody", step.name) };
-            (tasks[0].params["ready"].is_null(), step.on_failure)
+            (tasks[0].params["ready"].is_null(), step.on_failure == OnFailure::Continue)
         };
-        assert_eq!(launched("Configuration Server, primary"), (false, OnFailure::Halt), "{runbook}");
-        assert_eq!(launched("Configuration Server, backup"), (true, OnFailure::Continue), "{runbook}");
+        assert_eq!(launched("Configuration Server, primary"), (false, false), "{runbook}");
+        assert_eq!(launched("Configuration Server, backup"), (true, true), "{runbook}");
     }
 }
 
