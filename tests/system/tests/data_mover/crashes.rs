@@ -127,7 +127,7 @@ async fn configure_survives(victim: Victim) {
     let directory = driver::folder();
     let mut lab = world(directory.path()).await;
     let client = lab.start_client().expect("a client");
-    disturbed(&mut lab, victim, &CONFIGURE, 34).await;
+    disturbed(&mut lab, victim, &CONFIGURE, 36).await;
     // This counts from the beginning, when everything was started once. Services on the secondary side are stopped by
     // their agents or by the run.
     let sync = [(Side::Primary, (0, 0)), (Side::Secondary, (0, 1))];
