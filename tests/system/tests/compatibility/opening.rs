@@ -54,7 +54,11 @@ impl Drop for Differences {
 fn every_releases_installation_goes_on_and_answers_as_it_did() {
     for release in Release::recorded() {
         let text = fs::read_to_string(release.answers()).expect("its answers");
-        let recorded: Vec<Value> = serde_json::from_str(&text).expect("JSON");
+        let mut recorded: Vec<Value> = serde_json::from_str(&text).expect("JSON");
+        // The only warning of shop is about an old sample, and disappears with the next one. The warnings of books stay.
+        for then in recorded.iter_mut().filter(|then| then["question"] == "baton status shop") {
+            then["answer"]["stdout"].as_object_mut().expect("a status").remove("warnings");
+        }
         // The answers are compared in the order of the record. Questions that only later releases ask are also asked,
         // and compared with nothing.
         let mut recorded = recorded.iter().peekable();
