@@ -1,30 +1,78 @@
-# The old primary is back. Its databases are replaced by the new primary's.
+# Makes a member a replica again. Its databases are saved to a file, and then replaced by the primary's.
 runbook: rejoin
 inputs: { member: { type: member, required: true, description: the member that comes back } }
 require:
   - { expect: input.member.name != group.primary, because: "${input.member.name} is primary, and cannot follow itself" }
 defaults:
   exec.run: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: { MYSQL_PWD: "${secret('mariadb')}" }, repeatable: true }
+  exec.check: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: { MYSQL_PWD: "${secret('mariadb')}" } }
   wait.until: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: { MYSQL_PWD: "${secret('mariadb')}" } }
 steps:
-  - name: A copy of the primary
+  - name: Dump the primary
     on: input.member.db
     timeout: 4h
     exec.run:
-      argv: [/usr/bin/mariadb-dump, -h, "${old.db.address}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys, --add-drop-database, --routines, --events, --single-transaction, --master-data=1, --gtid, "--result-file=${vars.dump}"]
+      argv: [/usr/bin/mariadb-dump, -h, "${old.db.address}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
+        --routines, --events, --single-transaction, --max-allowed-packet=1G, --master-data=1, --gtid, "--result-file=${vars.dump}"]
       environment: { MYSQL_PWD: "${secret('mariadb')}" }
       repeatable: true
-  - name: It takes the copy, and follows the primary
+  - { name: Make the member read-only, on: input.member.db, exec.run: { argv: [-e, SET GLOBAL read_only = 1] } }
+  # Each run writes a new file. A second run would otherwise replace the only copy with what the first one has restored.
+  - name: Choose a file name
+    on: input.member.db
+    exec.check: { argv: [-Ne, "SELECT DATE_FORMAT(UTC_TIMESTAMP(6), '%Y%m%dT%H%i%s.%fZ')"] }
+    register: time
+  - name: Save the member's own data
+    on: input.member.db
+    timeout: 4h
+    exec.run:
+      argv: [/usr/bin/mariadb-dump, -h, "${host.address}", -u, baton, --all-databases, --ignore-database=mysql, --ignore-database=sys,
+        --routines, --events, --single-transaction, --max-allowed-packet=1G, "--result-file=${vars.dump}.saved-${time.output}"]
+      environment: { MYSQL_PWD: "${secret('mariadb')}" }
+      repeatable: true
+  # Without --abort-source-on-error the client goes on after an error in the dump, and exits with 0.
+  # The primary may have tables that only innodb_strict_mode = 0 accepts.
+  - name: Replace its data with the primary's dump
+    on: input.member.db
+    timeout: 4h
+    overwrites_data: true
+    saved_to: ${vars.dump}.saved-TIME
+    exec.run:
+      argv: [--abort-source-on-error, --max-allowed-packet=1G]
+      stdin: |
+        STOP SLAVE; RESET SLAVE ALL; RESET MASTER;
+        SET sql_log_bin = 0, innodb_strict_mode = 0, foreign_key_checks = 0;
+        DELIMITER //
+        FOR db IN (SELECT schema_name AS name FROM information_schema.schemata
+                   WHERE schema_name NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys') AND schema_name NOT LIKE '#mysql50#%')
+        DO EXECUTE IMMEDIATE CONCAT('DROP DATABASE `', REPLACE(db.name, '`', '``'), '`'); END FOR//
+        DELIMITER ;
+        SOURCE ${vars.dump}
+  - name: Start replication
     on: input.member.db
     exec.run:
       stdin: |
-        SET GLOBAL read_only = 1; STOP SLAVE; RESET SLAVE ALL; RESET MASTER; SET sql_log_bin = 0;
-        SOURCE ${vars.dump}
-        CHANGE MASTER TO MASTER_HOST='${old.db.address}', MASTER_USER='baton', MASTER_PASSWORD='${secret('mariadb')}', MASTER_USE_GTID=slave_pos; START SLAVE;
-    timeout: 4h
-  - name: It has caught up
+        STOP SLAVE;
+        CHANGE MASTER TO MASTER_HOST='${old.db.address}', MASTER_USER='baton', MASTER_PASSWORD='${secret('mariadb')}',
+          MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos;
+        START SLAVE;
+  - name: Wait until it has caught up
     on: input.member.db
     timeout: 1h
     wait.until: { argv: [-e, 'SHOW SLAVE STATUS\G'], expect: "output.contains('Slave_IO_Running: Yes') && output.matches('Seconds_Behind_Master: [0-9][^0-9]')" }
+  # The same query on the member and then on the primary: the number of columns, and a checksum of their names.
+  - name: Verify that it has the primary's tables
+    on: input.member.db
+    timeout: 1m
+    wait.until:
+      argv: [-N]
+      every: 2s
+      stdin: |
+        SELECT COUNT(*), SUM(CRC32(CONCAT_WS('.', table_schema, table_name, column_name))) FROM information_schema.columns
+          WHERE table_schema NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys');
+        CONNECT information_schema ${old.db.address};
+        SELECT COUNT(*), SUM(CRC32(CONCAT_WS('.', table_schema, table_name, column_name))) FROM information_schema.columns
+          WHERE table_schema NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys');
+      expect: size(lines) == 2 && lines[0] == lines[1]
   - role.rejoined: { member: "${input.member}" }
   - automatic.rearm: {}

@@ -1,23 +1,34 @@
-# Both servers run. No write is lost.
+# Both servers run. No write is lost. If a step fails before the role transfer, the old primary accepts writes again.
 runbook: switchover
+on_failure: rollback
 defaults:
   exec.run: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: { MYSQL_PWD: "${secret('mariadb')}" }, repeatable: true }
   exec.check: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: { MYSQL_PWD: "${secret('mariadb')}" } }
   wait.until: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: { MYSQL_PWD: "${secret('mariadb')}" } }
 prechecks:
-  - name: The new primary follows the old one, and is less than 10 s behind
+  - name: Check that the replica is replicating
     on: new.db
-    exec.check: { argv: [-e, 'SHOW SLAVE STATUS\G'], expect: "output.contains('Slave_IO_Running: Yes') && output.matches('Seconds_Behind_Master: [0-9][^0-9]')" }
-    refuse: Look at SHOW SLAVE STATUS on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
+    exec.check:
+      argv: [--connect-timeout=3, -e, 'SHOW SLAVE STATUS\G']
+      expect: "output.contains('Slave_IO_Running: Yes') && output.contains('Slave_SQL_Running: Yes')"
+    refuse: Check SHOW SLAVE STATUS on ${new.name}, or run "baton run ${group.name} rejoin -i member=${new.name}"
 steps:
-  - name: The old primary refuses writes
+  # This waits for running writes and table locks, and blocks new writes meanwhile.
+  - name: Make the old primary read-only
     on: old.db
-    exec.run: { argv: [-e, SET GLOBAL read_only = 1] }
+    exec.run: { argv: [-e, SET lock_wait_timeout = 5; SET GLOBAL read_only = 1] }
     undo: { exec.run: { argv: [-e, SET GLOBAL read_only = 0] } }
-  - { name: Its last write, on: old.db, exec.check: { argv: [-Ne, SELECT @@gtid_binlog_pos] }, register: last }
-  - { name: The replica has every write, on: new.db, timeout: 30s, wait.until: { argv: [-Ne, "SELECT MASTER_GTID_WAIT('${last.output}', 5)"], expect: output == '0' } }
+  - { name: Read its last GTID, on: old.db, exec.check: { argv: [-Ne, SELECT @@gtid_binlog_pos] }, register: last }
+  - name: Wait until the replica has applied it
+    on: new.db
+    exec.check: { argv: [-Ne, "SELECT MASTER_GTID_WAIT('${last.output}', 30)"], expect: output == '0' }
   - role.transfer: {}
-  - { name: The new primary takes writes, on: new.db, exec.run: { argv: [-e, STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0] } }
-  - name: The old one follows it
+  - { name: Promote the replica, on: new.db, exec.run: { argv: [-e, STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0] } }
+  - name: Make the old primary a replica
     on: old.db
-    exec.run: { stdin: "STOP SLAVE; CHANGE MASTER TO MASTER_HOST='${new.db.address}', MASTER_USER='baton', MASTER_PASSWORD='${secret('mariadb')}', MASTER_USE_GTID=slave_pos, MASTER_DEMOTE_TO_SLAVE=1; START SLAVE" }
+    exec.run:
+      stdin: |
+        STOP SLAVE;
+        CHANGE MASTER TO MASTER_HOST='${new.db.address}', MASTER_USER='baton', MASTER_PASSWORD='${secret('mariadb')}',
+          MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos, MASTER_DEMOTE_TO_SLAVE=1;
+        START SLAVE;

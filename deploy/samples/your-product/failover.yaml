@@ -8,6 +8,8 @@ prechecks:
   - name: The replica answers, and has a whole copy
     on: new.redis
     exec.check: { expect: "lines[0] == 'slave' && lines[3] != 'sync'" }
+    refuse: Start Redis on ${new.name}. If it runs, check "redis-cli ROLE" there, because its data may be incomplete
+    guard: replica
 steps:
   - name: The old primary refuses writes, or no Redis listens there
     on: old.redis

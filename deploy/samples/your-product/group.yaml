@@ -24,6 +24,22 @@ components:
         argv: [/usr/bin/redis-cli, -e, CONFIG, SET, min-replicas-to-write, "99"]
         environment: { REDISCLI_AUTH: "${secret('redis')}" }
         repeatable: true
+samples:
+  replication:
+    on: redis
+    every: 5s
+    action:
+      exec.check:
+        argv: [/usr/bin/redis-cli]
+        environment: { REDISCLI_AUTH: "${secret('redis')}" }
+        # A primary prints "master" and its offset. A replica prints "slave", host, port, link state and offset.
+        stdin: "ROLE\nCONFIG GET min-replicas-to-write\n"
+        expect: lines[0] in ['master', 'slave']
+    primary: lines[0] == 'master' && lines[size(lines) - 1] != '99'
+    healthy: lines[0] == 'slave' && lines[3] != 'sync'
+    connected: lines[0] == 'slave' && lines[3] == 'connected'
+    reason: "lines[0] == 'slave' ? 'its replication link is in state ' + lines[3] : 'it is not a replica; run the rejoin runbook'"
+    position: "lines[0] == 'master' ? int(lines[1]) : lines[3] == 'connected' ? int(lines[4]) : null"
 runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml }
 # Leave these two lines out until the rehearsals have gone well.
 lease: 15s

@@ -1,5 +1,6 @@
 # Both servers run. No write is lost.
 runbook: switchover
+on_failure: rollback
 defaults:
   exec.run: { argv: [/usr/bin/redis-cli, -e], environment: { REDISCLI_AUTH: "${secret('redis')}" }, repeatable: true }
   exec.check: { argv: [/usr/bin/redis-cli, ROLE], environment: { REDISCLI_AUTH: "${secret('redis')}" } }

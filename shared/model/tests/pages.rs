@@ -47,7 +47,7 @@ fn the_page_on_ones_own_product_shows_its_files_as_they_are_and_the_others_are_t
     let copied = ["group.yaml", "switchover.yaml", "failover.yaml", "rejoin.yaml"].map(read);
     let (shown, own): (Vec<&str>, Vec<&str>) =
         examples(&page).into_iter().partition(|text| copied.iter().any(|file| file.contains(*text)));
-    assert_eq!((shown.len(), own.len()), (3, 3), "{own:#?}");
+    assert_eq!((shown.len(), own.len()), (4, 3), "{own:#?}");
     let named = |text: &str| match text.lines().next().and_then(|line| line.strip_prefix("runbook: ")) {
         Some(runbook) => format!("{runbook}.yaml"),
         None => "group.yaml".to_owned(),

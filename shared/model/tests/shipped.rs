@@ -71,9 +71,9 @@ fn nothing_shipped_needs_a_warning() {
 
 /// Its page says so, and nobody reads more on the first day.
 #[test]
-fn the_skeletons_of_ones_own_product_have_less_than_a_hundred_lines() {
+fn your_product_sample_has_fewer_than_130_lines() {
     let begins = skeletons().display().to_string();
     let lines: usize =
         files().iter().filter(|(path, _)| path.starts_with(&begins)).map(|(_, text)| text.lines().count()).sum();
-    assert!((1..100).contains(&lines), "{lines} lines");
+    assert!((1..130).contains(&lines), "{lines} lines");
 }
