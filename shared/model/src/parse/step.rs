@@ -130,7 +130,7 @@ pub(super) fn read(
         timeout: options.timeout,
         retry,
         undo,
-        on_failure: options.on_failure.unwrap_or(if is_action { place.on_failure } else { OnFailure::Halt }),
+        on_failure: options.on_failure.unwrap_or(place.on_failure),
         register: options.register,
         keep: options.keep,
         window: options.window,
