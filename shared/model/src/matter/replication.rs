@@ -39,9 +39,14 @@ fn label(standby: &MemberReplication) -> Option<&'static str> {
 
 /// Detached and lost members have alerts of their own.
 fn unready_standbys(group: &GroupView) -> impl Iterator<Item = (&MemberView, &MemberReplication)> {
-    let standbys = group.members.iter().filter(|member| member.standing == "standby");
-    standbys
-        .filter_map(|member| Some((member, member.replication.as_ref().filter(|standby| standby.problem.is_some())?)))
+    let standbys = || {
+        let standbys = group.members.iter().filter(|member| member.standing == "standby");
+        standbys.filter_map(|member| Some((member, member.replication.as_ref()?)))
+    };
+    // A delay is intended, unless it leaves no standby that could take over.
+    let is_delayed = |standby: &MemberReplication| standby.problem == Some(StandbyProblem::Delayed);
+    let all_delayed = standbys().all(|(_, standby)| is_delayed(standby));
+    standbys().filter(move |(_, standby)| standby.problem.is_some() && (all_delayed || !is_delayed(standby)))
 }
 
 fn blocked_commits(group: &GroupView) -> Option<Matter> {
@@ -56,7 +61,7 @@ fn blocked_commits(group: &GroupView) -> Option<Matter> {
 fn synchronous_off(group: &GroupView) -> Option<Matter> {
     let since = group.synchronous_off_since?;
     let says = format!(
-        "synchronous replication on {} was turned off outside Baton: a failover without data loss needs the primary's host",
+        "synchronous replication on {} is no longer as Baton set it up: a failover without data loss needs the primary's host",
         group.primary
     );
     let alert = Matter::of(group, "synchronous", Grade::Warning, says).lasting(Some(since));

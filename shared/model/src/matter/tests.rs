@@ -49,9 +49,26 @@ fn told(group: &GroupView) -> (Vec<String>, String) {
 #[test]
 fn a_group_that_is_well_needs_nobody_and_neither_does_a_run_at_work() {
     assert_eq!(told(&group(json!({}))).0, Vec::<String>::new());
-    let stopped = json!([{ "component": "db", "host": "db1", "member": "a", "exclusive": true, "health": "failed" }]);
+    let mut stopped = json!([component("db1", "a", "failed")]);
+    stopped[0]["expected_down"] = "by_run".into();
     let at_work = group(json!({ "open_run": run("running", "", false), "components": stopped }));
     assert_eq!(told(&at_work).0, Vec::<String>::new(), "it has stopped the database itself");
+}
+
+#[test]
+fn outage_is_unresolved_until_a_probe_is_healthy() {
+    for (health, serving, is_unverified) in [
+        ("healthy", Some(true), false),
+        ("failed", Some(false), true),
+        ("stopped", Some(false), true),
+        ("unknown", None, true),
+    ] {
+        let mut components = json!([component("db1", "a", health), component("db2", "b", "stopped")]);
+        components[0]["expected_down"] = "by_run".into();
+        let moving = group(json!({ "open_run": run("running", "", false), "components": components }));
+        assert_eq!((told(&moving).0.len(), is_serving(&moving)), (0, serving), "{health}");
+        assert_eq!(unverified_keys(&moving).any(|key| key == "shop/serving/db"), is_unverified, "{health}");
+    }
 }
 
 #[test]

@@ -269,7 +269,7 @@ impl<'a> Assessor<'a> {
             primary.is_some_and(|primary| !primary.status.positions.is_empty()) && !status.positions.is_empty();
         let behind_for =
             sampled.progress.behind_since.map_or(Span(0), |since| without_outage(sampled.seen.since(since)));
-        reported.max(can_compare.then_some(behind_for))
+        reported.max(can_compare.then_some(behind_for)).max(sampled.progress.previous_lag)
     }
 
     fn problem(

@@ -166,8 +166,9 @@ fn divergence(standby: &ServerState, primary: &ServerState) -> Option<String> {
     if standby.system != primary.system {
         return Some(format!("its system identifier is {}, and the primary's is {}", standby.system, primary.system));
     }
-    // A standby that streams is on its way to the primary's timeline.
-    (standby.upstream.is_none() && standby.timeline != primary.timeline).then(|| {
+    // A standby that streams is on its way to the primary's timeline. So is a delayed one that is still replaying.
+    let is_delayed = standby.delay_ms.is_some_and(|delay| delay > 0) && standby.timeline < primary.timeline;
+    (standby.upstream.is_none() && !is_delayed && standby.timeline != primary.timeline).then(|| {
         format!("it is not streaming, and is on timeline {} instead of {}", standby.timeline, primary.timeline)
     })
 }
@@ -217,11 +218,14 @@ fn valid_proof(fact: &Value) -> Option<SynchronousProof> {
 pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, answer: &Value, seen: Moment) -> bool {
     let Some((proof, server)) = valid_proof(fact).zip(ServerState::parse(answer)) else { return false };
     let is_same_primary = server.role == "primary"
-        && (&server.system, server.timeline) == (&proof.system, proof.timeline)
-        && proof.host.is_none_or(|proven| proven == host.as_str());
+        && server.system == proof.system
+        && proof.host.as_ref().map_or(server.timeline == proof.timeline, |proven| proven == host.as_str())
+        && server.timeline >= proof.timeline;
     // Both times are from the same host's clock.
     let is_newer = proof.taken_ms.zip(server.taken_ms).is_none_or(|(proven, sampled)| sampled > proven);
-    let holds = proof.standbys.iter().all(|standby| server.always_waits_for(standby));
+    // A promotion of the same server ends the proof too.
+    let holds =
+        server.timeline == proof.timeline && proof.standbys.iter().all(|standby| server.always_waits_for(standby));
     let is_contradicted = is_same_primary && is_newer && !holds;
     if is_contradicted {
         fact["role"] = "primary".into();
@@ -264,6 +268,7 @@ mod tests {
             (primary("2 (pg2, *)", json!({})), true),
             (primary("2 (pg2, pg3)", json!({ "synchronous_commit": "local" })), true),
             (primary("", json!({ "taken_ms": 9 })), false),
+            (primary("2 (pg2, pg3)", json!({ "timeline": 3 })), true),
             (primary("", json!({ "timeline": 1 })), false),
             (primary("", json!({ "role": "dead" })), false),
         ] {

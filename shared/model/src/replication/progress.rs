@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{ReplicationRole, ReplicationState, ReplicationStatus};
-use crate::time::Moment;
+use crate::time::{Moment, Span};
 
 /// The leader's notes on a sample. They are stored with it, because the leader is often lost together with the primary.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -24,6 +24,10 @@ pub struct ReplicationProgress {
     /// Positions of the primary that the standby has not reached yet.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub awaited_positions: BTreeMap<String, u64>,
+    /// How long the standby has taken to reach the positions before these. Without it, the lag of a standby that is
+    /// constantly behind would start from zero each time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous_lag: Option<Span>,
 }
 
 impl ReplicationProgress {
@@ -35,21 +39,28 @@ impl ReplicationProgress {
         *self == Self::default()
     }
 
-    /// The notes on a standby's next sample, which arrived at `now`. `primary` is the primary's last status and its time.
+    /// The notes on a standby's next sample, which arrived at `now`. These notes are from `seen`. `primary` is the
+    /// primary's last status and its time.
     pub fn advance(
         &self,
+        seen: Moment,
         standby: &ReplicationStatus,
         primary: Option<(&ReplicationStatus, Moment)>,
         now: Moment,
     ) -> Self {
         let is_replicating = standby.role == ReplicationRole::Standby && standby.state == ReplicationState::Replicating;
         let interrupted_since = (!is_replicating).then(|| self.interrupted_since.unwrap_or(now));
-        let (behind_since, awaited_positions) = match primary {
-            _ if standby.is_behind(&self.awaited_positions) => (self.behind_since, self.awaited_positions.clone()),
-            Some((primary, seen)) if standby.is_behind(&primary.positions) => (Some(seen), primary.positions.clone()),
-            _ => (None, BTreeMap::new()),
-        };
-        Self { primary: false, interrupted_since, behind_since, awaited_positions }
+        match primary {
+            _ if standby.is_behind(&self.awaited_positions) => Self { interrupted_since, ..self.clone() },
+            Some((primary, primary_seen)) if standby.is_behind(&primary.positions) => Self {
+                primary: false,
+                interrupted_since,
+                behind_since: Some(primary_seen),
+                awaited_positions: primary.positions.clone(),
+                previous_lag: self.behind_since.map(|since| seen.since(since)),
+            },
+            _ => Self { interrupted_since, ..Self::default() },
+        }
     }
 }
 

@@ -22,6 +22,10 @@ pub enum ReplicationSource {
 impl ReplicationSource {
     /// `None` if the sample says nothing about replication.
     pub fn of(sample: &Sample) -> Option<Self> {
+        // The sampled database does not move with the group's role.
+        if sample.primary.as_deref().is_some_and(|primary| primary.trim() == "false") {
+            return None;
+        }
         if let Some(expressions) = StatusExpressions::of(sample) {
             return Some(Self::Expressions(Box::new(expressions)));
         }

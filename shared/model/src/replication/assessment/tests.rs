@@ -9,6 +9,15 @@ type Round = (u64, Value, Value);
 
 /// Plays the rounds as the leader does, and assesses the standby after the last one.
 fn assess_standby(source: &ReplicationSource, healthy: [&Value; 2], rounds: &[Round]) -> MemberReplication {
+    assess_with_limit(source, None, healthy, rounds)
+}
+
+fn assess_with_limit(
+    source: &ReplicationSource,
+    max_lag: Option<Span>,
+    healthy: [&Value; 2],
+    rounds: &[Round],
+) -> MemberReplication {
     let members = ["a", "b"].map(|name| MemberName::new(name).expect("a name"));
     let hosts = ["pg1", "pg2"].map(|name| HostName::new(name).expect("a name"));
     let silence = Fault::new("BTN-0141", "no answer", "");
@@ -24,10 +33,13 @@ fn assess_standby(source: &ReplicationSource, healthy: [&Value; 2], rounds: &[Ro
             let baseline = kept[0].as_ref().and_then(Kept::primary);
             let baseline =
                 baseline.map(|last| (source.read(&hosts[0], &last.data, None).expect("a status"), last.seen));
-            let before = kept[index].as_ref().map(|kept| kept.latest.progress.clone()).unwrap_or_default();
+            let (before, before_seen) =
+                kept[index].as_ref().map(|kept| (kept.latest.progress.clone(), kept.latest.seen)).unwrap_or_default();
             let progress = match status.role {
                 ReplicationRole::Primary => ReplicationProgress::of_primary(),
-                _ => before.advance(&status, baseline.as_ref().map(|(status, seen)| (status, *seen)), seen),
+                _ => {
+                    before.advance(before_seen, &status, baseline.as_ref().map(|(status, seen)| (status, *seen)), seen)
+                }
             };
             let sampled = Sampled { seen, data, progress };
             match &mut kept[index] {
@@ -44,7 +56,7 @@ fn assess_standby(source: &ReplicationSource, healthy: [&Value; 2], rounds: &[Ro
     };
     let name = SampleName::new("replication").expect("a name");
     let stale_after = Span::from_secs(30);
-    let evidence = SampleEvidence { name: &name, source, max_lag: None, stale_after, hosts: vec![host(0), host(1)] };
+    let evidence = SampleEvidence { name: &name, source, max_lag, stale_after, hosts: vec![host(0), host(1)] };
     let now = Moment(rounds.last().expect("a round").0 * 1000);
     assess(&[evidence], &members[0], Moment(0), now).remove(&members[1]).expect("the standby")
 }
@@ -56,7 +68,16 @@ fn postgresql_standby_is_judged_by_evidence_from_before_the_outage() {
     let standby = json!({ "role": "standby", "system": "7", "timeline": 2, "replayed": 100, "upstream": "pg1:5432" });
     let (same, silent, cut) = (|| json!({}), || Value::Null, || json!({ "upstream": null }));
     let (ahead, synchronous) = (|| json!({ "wal": 900 }), || json!({ "synchronous": "pg2" }));
-    let cases: [(&str, Vec<Round>, Option<StandbyProblem>); 14] = [
+    let cases: [(&str, Vec<Round>, Option<StandbyProblem>); 15] = [
+        (
+            "constantly behind",
+            vec![
+                (1, ahead(), same()),
+                (61, json!({ "wal": 2000 }), same()),
+                (71, json!({ "wal": 2100 }), json!({ "replayed": 900 })),
+            ],
+            Some(Lagging),
+        ),
         ("healthy", vec![(1, same(), same())], None),
         ("primary lost", vec![(1, same(), same()), (11, silent(), cut()), (500, silent(), cut())], None),
         ("primary crashed", vec![(1, same(), same()), (11, json!({ "role": "dead" }), cut())], None),
@@ -89,4 +110,33 @@ fn reported_lag_excludes_the_outage_and_objects_are_compared() {
     assert_eq!(assessed(&[(1, json!({}), json!({})), (601, Value::Null, standby("601s", &["table a"]))]).problem, None);
     assert_eq!(assessed(&[(1, json!({}), standby("601s", &["table a"]))]).problem, Some(StandbyProblem::Lagging));
     assert_eq!(assessed(&[(1, json!({}), standby("1s", &[]))]).status.reason, "not replicated: table a");
+}
+
+#[test]
+fn user_defined_sample_is_assessed_by_its_expressions() {
+    use StandbyProblem::*;
+    let sample: crate::group::Sample = serde_json::from_value(json!({
+        "on": "db", "action": { "exec.check": {} }, "max_lag": "5s",
+        "primary": "fields.role == 'primary'", "healthy": "fields.error == ''", "connected": "fields.link == 'up'",
+        "reason": "fields.error", "lag": "fields.lag", "position": "fields.at", "objects": "lines.filter(line, line.startsWith('table'))",
+    }))
+    .expect("a sample");
+    let source = ReplicationSource::of(&sample).expect("a replication sample");
+    let healthy = "role: standby\nerror:\nlink: up\nlag: 0\nat: 7\ntable a";
+    let primary = json!({ "output": healthy.replace("standby", "primary") });
+    for (from, to, problem, reason) in [
+        ("lag: 0", "lag: 4", None, ""),
+        ("lag: 0", "lag: 6", Some(Lagging), "limit is 5 s"),
+        ("lag: 0", "lag: NULL", Some(NoAnswer), "lag must be a number"),
+        ("error:", "error: duplicate key", Some(Broken), "duplicate key"),
+        ("link: up", "link: down", Some(Stale), "not connected"),
+        ("at: 7", "at: 6", Some(Lagging), "lag is 10 s"),
+        ("table a", "", Some(MissingObjects), "table a"),
+        ("link: up", "", Some(NoAnswer), "link"),
+    ] {
+        let standby = json!({ "output": healthy.replace(from, to) });
+        let rounds = [1, 11].map(|second| (second, json!({}), json!({})));
+        let member = assess_with_limit(&source, sample.max_lag, [&primary, &standby], &rounds);
+        assert!(member.problem == problem && member.status.reason.contains(reason), "{to}: {member:?}");
+    }
 }
