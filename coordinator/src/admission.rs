@@ -12,7 +12,7 @@ use baton_engine::{
 use baton_log::Log;
 use baton_model::{
     ids::MemberName,
-    plan::{Kind, Plan},
+    plan::{Kind, Plan, Step, Unreachable},
     replication::{MemberReplication, StandbyProblem},
     view::ObservedTask,
 };
@@ -131,6 +131,10 @@ impl Admission<'_> {
     fn evidence<'o>(&self, plan: &Plan, observations: &'o [ObservedTask]) -> Evidence<'o> {
         let drift = self.sampler.drift(&plan.group);
         let replication = self.sampler.replication(&plan.group);
+        let required =
+            plan.halting_after_transfer().filter(|step| step.unreachable == Unreachable::Fail).flat_map(Step::tasks);
+        let mut target_hosts = required.map(|task| &task.host).filter(|host| plan.member_of(host) == plan.new);
+        let unreachable_target_host = target_hosts.find(|host| self.sessions.session_of(host).is_none()).cloned();
         self.log.with(|replica| {
             let state = &replica.state;
             let may_hold_writes =
@@ -146,6 +150,7 @@ impl Admission<'_> {
                 continues_aborted_run: state.given_up(&plan.group).is_some_and(|run| run.plan.new == plan.new),
                 with_unreplicated_writes,
                 missed_catch_up: None,
+                unreachable_target_host,
                 observations,
                 replication: replication.clone(),
             }

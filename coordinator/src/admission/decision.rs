@@ -6,7 +6,7 @@ use std::{
 };
 
 use baton_model::{
-    ids::MemberName,
+    ids::{HostName, MemberName},
     outcome::Fault,
     plan::{Kind, OverwrittenMember, Plan, Work},
     replication::{MemberReplication, ReplicationMode, ReplicationRole, StandbyProblem},
@@ -43,6 +43,8 @@ pub(super) struct Evidence<'a> {
     pub with_unreplicated_writes: BTreeSet<MemberName>,
     /// The time within which the target did not reach the primary's position.
     pub missed_catch_up: Option<Duration>,
+    /// A host of the target that the run needs after the role transfer, and whose agent is not connected.
+    pub unreachable_target_host: Option<HostName>,
     /// Empty if no host was asked.
     pub observations: &'a [ObservedTask],
 }
@@ -90,7 +92,9 @@ pub(super) fn decide(plan: &Plan, trigger: Trigger, evidence: &Evidence<'_>) -> 
     if !evidence.observations.is_empty() {
         decision.blockers.extend(dry_run::refusal(plan, evidence.observations));
     }
-    let target = target_problem(plan, evidence);
+    // An operator sees an unreachable host in the plan. An automatic failover must not stop the primary for one.
+    let unreachable = || unreachable_target(plan, evidence).filter(|_| trigger == Trigger::Automatic);
+    let target = target_problem(plan, evidence).or_else(unreachable);
     decision.unready_target = target.as_ref().map(|target| target.refusal(plan, trigger));
     match target {
         Some(target) if trigger == Trigger::Operator && is_acceptable_loss(plan, &target) => {
@@ -140,6 +144,16 @@ impl UnreadyTarget<'_> {
     }
 }
 
+fn unreachable_target<'a>(plan: &'a Plan, evidence: &Evidence<'_>) -> Option<UnreadyTarget<'a>> {
+    let reason = format!("the agent on {} is not connected", evidence.unreachable_target_host.as_ref()?);
+    Some(UnreadyTarget {
+        member: plan.new.as_ref()?,
+        role: ReplicationRole::Unknown,
+        problem: StandbyProblem::NoAnswer,
+        reason,
+    })
+}
+
 fn target_problem<'a>(plan: &'a Plan, evidence: &Evidence<'_>) -> Option<UnreadyTarget<'a>> {
     let member = plan.new.as_ref().filter(|_| needs_ready_target(plan, evidence))?;
     let target = evidence.replication.get(member)?;
@@ -158,7 +172,11 @@ fn target_problem<'a>(plan: &'a Plan, evidence: &Evidence<'_>) -> Option<Unready
                 primary_role == Some(ReplicationRole::Down) || target.status.mode == Some(ReplicationMode::Synchronous);
             plan.kind == Kind::Forced && plan.verifies_no_loss() && is_available
         }
-        StandbyProblem::Writable => evidence.continues_aborted_run,
+        // The run completes a move that an aborted run or the product itself has begun.
+        StandbyProblem::Writable => {
+            evidence.continues_aborted_run
+                || (target.status.role, primary_role) == (ReplicationRole::Primary, Some(ReplicationRole::Standby))
+        }
         // The role goes back to a server that a halted switchover stopped.
         StandbyProblem::Down => {
             let starts_it = plan

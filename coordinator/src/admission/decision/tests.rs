@@ -65,6 +65,14 @@ fn switchover_is_refused_if_target_misses_fresh_position() {
 }
 
 #[test]
+fn automatic_failover_waits_for_an_unreachable_target() {
+    let (_, plan) = planned(&group_file(), FORCED);
+    let evidence = Evidence { unreachable_target_host: "db2".parse().ok(), ..Evidence::default() };
+    assert_eq!(outcome(&decide(&plan, Trigger::Automatic, &evidence)), "BTN-0262");
+    assert_eq!(outcome(&decide(&plan, Trigger::Operator, &evidence)), "starts");
+}
+
+#[test]
 fn failover_without_replication_sample_only_warns() {
     let (_, plan) = planned(&group_file(), FORCED);
     let decision = decide(&plan, Trigger::Operator, &Evidence::default());
