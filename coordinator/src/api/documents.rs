@@ -147,6 +147,7 @@ impl OperatorApi {
             member.follows = back.contains(&member.name);
             member.replication = replication.remove(&member.name);
         }
+        views::group::mark_runbooks_without_target(&mut view, group);
         Some(view)
     }
 

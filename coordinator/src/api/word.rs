@@ -254,6 +254,7 @@ mod tests {
     #[test]
     fn the_primary_is_not_said_to_be_where_nothing_runs_while_it_runs_elsewhere() {
         let view = |host: &str, member: &str, health: Health| ComponentView {
+            expected_down: None,
             component: "db".parse().expect("a name"),
             host: host.parse().expect("a name"),
             member: Some(member.parse().expect("a name")),

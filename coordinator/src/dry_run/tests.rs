@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use baton_model::{
     digest::Digest,
     ids::Epoch,
-    plan::{Kind, OnFailure, Retry, Stage},
+    plan::{Kind, OnFailure, Retry, Stage, Work},
     time::Span,
 };
 use serde_json::json;

@@ -74,3 +74,25 @@ fn may_stop(action: &str, params: &Value, watched: &Watched, moves_role: bool) -
         _ => moves_role && !only_looks(action) && !action.starts_with("file."),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{definitions::tests::stored, views::tests::group_file};
+
+    #[test]
+    fn component_raises_no_alert_while_its_condition_is_false() {
+        for (home, expected) in [("a", None), ("b", Some(ExpectedDown::Configured))] {
+            let file = group_file()
+                .replace("name: db } } }", &format!("name: db }} }}, alert_when: \"group.primary == '{home}'\" }}"));
+            let (definition, group) = stored(&file, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+            let failed =
+                json!([{ "component": "db", "host": "db1", "member": "a", "exclusive": false, "health": "failed" }]);
+            let mut components: Vec<ComponentView> = serde_json::from_value(failed).expect("components");
+            mark(&mut components, &definition, &group, None);
+            assert_eq!(components[0].expected_down, expected);
+        }
+    }
+}

@@ -7,8 +7,10 @@ use baton_model::{
     group::{Hosts, Objective},
     ids::{GroupName, HostName, MemberName, RunId, RunbookName},
     outage::Outage,
+    outcome::Fault,
     plan::SkippedWork,
-    replication::voided_proof_time,
+    readiness::Readiness,
+    replication::{StandbyProblem, voided_proof_time},
     runbook::{Runbook, WorkDefinition},
     time::{Moment, Span},
     view::{AutomaticView, GroupView, HostView, LimitedView, MemberView, PractisedView, RunbookView, SkippedHostView},
@@ -137,6 +139,25 @@ pub fn view(
         ends: group.ends.clone(),
         matters: Vec::new(),
         now,
+    }
+}
+
+/// The readiness check runs only every few minutes. Until its next run, a runbook that has no target is shown as not ready.
+pub fn mark_runbooks_without_target(view: &mut GroupView, group: &Group) {
+    let is_usable = |member: &MemberView| {
+        let problem = member.replication.as_ref().and_then(|standby| standby.problem);
+        member.standing == "standby" && problem.is_none_or(|problem| problem == StandbyProblem::NotSampled)
+    };
+    if view.open_run.is_some() || view.members.iter().any(is_usable) {
+        return;
+    }
+    for runbook in view.runbooks.iter_mut().filter(|runbook| runbook.transfers) {
+        let parsed = definitions::runbook_of(group, view.name.as_str(), &runbook.name);
+        let ready = runbook.ready.as_mut().filter(|ready| ready.readiness == Readiness::Ready);
+        if let Some(ready) = ready.filter(|_| parsed.is_ok_and(|parsed| !parsed.rejoins_target())) {
+            let because = Fault::new("BTN-0262", format!("no standby of {} is ready.", view.name), "");
+            (ready.readiness, ready.since) = (Readiness::NotReady { because }, view.now);
+        }
     }
 }
 
