@@ -55,9 +55,8 @@ fn may_provide(earlier: &Task, task: &Task) -> bool {
     if SERVER_FAMILIES.contains(&family(task)) {
         return family(earlier) == family(task) || (earlier.host == task.host && family(earlier) != "file");
     }
-    // These fail on a missing service or file themselves, and create none.
-    let needs_it_too = family(earlier) == "service" || matches!(&*earlier.action, "file.replace" | "file.backup");
-    earlier.host == task.host && !needs_it_too && mentions_resource(earlier, task)
+    // Stopping or starting a service does not install it.
+    earlier.host == task.host && family(earlier) != "service" && mentions_resource(earlier, task)
 }
 
 /// Whether the earlier task names the resource, or a directory that contains it.

@@ -109,7 +109,8 @@ fn the_record_follows_and_nothing_is_ordered_of_any_host() {
     // The state of the old primary is not known, and the new one was detached as far as Baton knew.
     let silent = adopted("PP--", Some("detached since pom-3"));
     let told = consequence::sentence(&silent);
-    let expected = " Transactions not yet replicated from db1 will be lost. db1 is left detached until it has rejoined.";
+    let expected =
+        " Transactions not yet replicated from db1 will be lost. db1 is left detached until it has rejoined.";
     assert!(told.ends_with(expected), "{told}");
     assert!(silent.rejoins_before_transfer(&"db2".parse().expect("a name")));
 }
