@@ -78,6 +78,8 @@ impl LostRows {
                 Stream::Stdout.write(lost_rows::tables(&all, &session.look).as_bytes())?;
                 let rows = all.iter().map(|lost| lost.rows.len()).sum();
                 session.talk(format!("{} in all, {whence}", text::count(rows, "row")))?;
+                // It says whether the list is complete.
+                session.talk(found.task.summary.clone())?;
             }
         }
         Ok(Exit::Done)

@@ -23,7 +23,7 @@ pub struct PlanArguments {
     /// Why, for the record
     #[arg(short, long, default_value = "", hide_default_value = true)]
     reason: String,
-    /// Lift a guard (window, detached, lease, moved, or one of the runbook's own) for this one run, with the reason; repeat it for
+    /// Lift a guard (window, detached, lease, moved, standby, or one of the runbook's own) for this one run, with the reason; repeat it for
     /// other guards
     #[arg(long = "override", value_name = "GUARD=REASON")]
     overrides: Vec<Assignment>,

@@ -118,7 +118,7 @@ fn wish(wanted: &Wanted, plan: Option<&Plan>, reader: &Reader) -> Markup {
                 }
                 label {
                     span { "Lift a guard" }
-                    input name="guard" placeholder="window, detached, lease, moved" autocomplete="off";
+                    input name="guard" placeholder="window, detached, lease, moved, standby" autocomplete="off";
                 }
                 label { span { "because" } input name="because" autocomplete="off"; }
                 p.do { button { "Show the plan" } }
