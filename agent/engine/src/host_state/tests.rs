@@ -239,6 +239,11 @@ fn what_does_not_stop_in_time_is_ended_by_force_where_nobody_waits_for_it() {
     yielding.confirmed("c1", 2, 14_000, &[], 15_000);
     assert!(!out(&yielding, 10_000, 15_000));
 
+    // A forced run does not wait beyond stop_within, although the leader hears the host.
+    let mut forced = state(Assignment { forced: true, ..assignment(Part::Yielding, 10) }, 0);
+    forced.confirmed("c1", 2, 10_000, &[], 10_000);
+    assert!(!out(&forced, 10_000, 11_999) && out(&forced, 10_000, 12_000));
+
     // The lease is valid, and the agent is told to stop.
     let mut ends = state(assignment(Part::Primary, 10), 0);
     ends.confirmed("c1", 2, 10_000, &[renewal(10)], 10_000);
