@@ -57,6 +57,10 @@ impl LostRows {
         let found = self.find(&mut client).await?;
         let databases = self.databases(&found)?;
         let whence = format!("as step {} of {} found on {}", found.step, found.run, found.task.host);
+        for database in databases.iter().filter(|database| found.task.data[database]["complete"] == false) {
+            session
+                .talk(format!("The list for {database} is incomplete. Keep the dump that slony.subscribe saves."))?;
+        }
         if self.format == As::Sql {
             session.talk(format!("{} {whence}", databases.join(", ")))?;
             for database in &databases {
@@ -78,8 +82,6 @@ impl LostRows {
                 Stream::Stdout.write(lost_rows::tables(&all, &session.look).as_bytes())?;
                 let rows = all.iter().map(|lost| lost.rows.len()).sum();
                 session.talk(format!("{} in all, {whence}", text::count(rows, "row")))?;
-                // It says whether the list is complete.
-                session.talk(found.task.summary.clone())?;
             }
         }
         Ok(Exit::Done)

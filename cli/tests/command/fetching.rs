@@ -63,6 +63,16 @@ fn lost_rows_of_a_failover_are_found_in_the_rejoin_after_it_and_not_after_the_ne
 }
 
 #[test]
+fn incomplete_list_of_lost_rows_is_reported() {
+    let world = World::new();
+    let (mut run, file) = rejoin(19, CSV);
+    run.steps[0].tasks[0].data = serde_json::json!({ "fdb": { "complete": false } });
+    let leader = Coordinator::start(&world, Script { runs: vec![run], files: [file].into(), ..Script::default() });
+    let listed = world.run(&[&leader], &["lost-rows", "pom-19", "--format", "csv"]).expect(0);
+    assert!(listed.stderr.contains("The list for fdb is incomplete"), "{}", listed.stderr);
+}
+
+#[test]
 fn of_an_old_run_whose_host_has_no_file_any_more_the_rest_is_printed_and_the_lack_is_told() {
     let world = World::new();
     let mut task = documents::task("db1", "exec.run", TaskWord::Changed, "exit code 0");

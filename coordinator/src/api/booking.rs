@@ -361,7 +361,7 @@ mod tests {
                 assert!(hindered.is_empty() && has_begun, "{hindered:?}");
                 continue;
             }
-            let told = "it would halt after the role has moved: step 2 ";
+            let told = "BTN-0264 it would halt after the role has moved: step 2 ";
             assert!(matches!(&hindered[..], [(_, why)] if why.starts_with(told)) && !has_begun, "{hindered:?}");
             let unbook = Command::Unbook { group: name.clone() };
             api.proposer.propose(ana.clone(), "", None, unbook).await.expect("it is booked no more");
