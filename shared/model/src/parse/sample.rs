@@ -136,8 +136,13 @@ fn check_replication_keys(sample: &Node, action: Option<&Entry>, faults: &mut Fa
     let name = action.and_then(|action| action.node.entries().first()).map_or("", |action| action.key.as_str());
     let is_built_in = ReplicationSource::of_action(name).is_some();
     let requirements = STATUS_KEYS[1..].iter().chain((!is_built_in).then_some(&"max_lag")).map(|key| (*key, "healthy"));
+    let is_never_primary = sample.get("primary").and_then(Node::text).is_some_and(|primary| primary.trim() == "false");
+    if let Some(entry) = sample.entry("healthy").filter(|_| is_never_primary) {
+        let remedy = "write an expression that is true on the primary, or remove healthy";
+        faults.add(entry.at, code::WRONG_VALUE, "\"healthy\" has no effect while \"primary\" is false", remedy);
+    }
     for (key, required) in requirements.chain([("healthy", "primary")]) {
-        if let Some(entry) = sample.entry(key).filter(|_| sample.entry(required).is_none()) {
+        if let Some(entry) = sample.entry(key).filter(|_| sample.get(required).is_none_or(Node::is_null)) {
             let remedy = format!("add {required}: EXPRESSION to the sample, or remove {key}");
             faults.add(entry.at, code::MISSING_KEY, format!("{key:?} has no effect without {required:?}"), remedy);
         }

@@ -149,8 +149,14 @@ pub fn assess(
         if let Some(host) = primary_host {
             members.entry(primary.clone()).or_insert_with(|| assessor.primary(host));
         }
+        let unreadable = primary_host.filter(|_| baseline.is_none()).and_then(|host| assessor.unreadable(host));
         for host in standbys {
-            let standby = assessor.standby(host, baseline.as_ref());
+            let mut standby = assessor.standby(host, baseline.as_ref());
+            if let Some(reason) = unreadable.as_ref().filter(|_| standby.problem.is_none()) {
+                standby.status.reason = format!("it cannot be compared with {primary}: {reason}");
+                standby.problem = Some(StandbyProblem::NoAnswer);
+                standby.assessment = Some(StandbyProblem::NoAnswer.assessment());
+            }
             if members.get(host.member).is_none_or(|known| known.problem < standby.problem) {
                 members.insert(host.member.clone(), standby);
             }
@@ -172,7 +178,10 @@ impl<'a> Assessor<'a> {
         let age = latest.map(|latest| self.now.since(latest.seen));
         match (host.failure, latest) {
             (Some(fault), _) => {
-                let problem = if fault.is_refusal() || fault.is_unsupported() {
+                // A built-in sample of very many databases exceeds Baton's size limit, which says nothing about them.
+                let is_too_large =
+                    fault.code == "BTN-0173" && !matches!(self.sample.source, ReplicationSource::Expressions(_));
+                let problem = if fault.is_refusal() || fault.is_unsupported() || is_too_large {
                     StandbyProblem::NotSampled
                 } else {
                     StandbyProblem::NoAnswer
@@ -194,6 +203,13 @@ impl<'a> Assessor<'a> {
         let status = self.sample.source.read(host.host, &sampled.data, None)?;
         let is_up = self.current(host).is_ok_and(|latest| latest.seen == sampled.seen);
         Some(PrimaryBaseline { sampled, status, is_up })
+    }
+
+    /// Why the expressions of a user-defined sample fail on the host's current answer.
+    fn unreadable(&self, host: &HostSample<'a>) -> Option<String> {
+        let ReplicationSource::Expressions(expressions) = self.sample.source else { return None };
+        let status = expressions.read(&self.current(host).ok()?.data);
+        (status.role == ReplicationRole::Unknown).then_some(status.reason)
     }
 
     fn member(&self, host: &HostSample<'_>, status: ReplicationStatus) -> MemberReplication {

@@ -50,10 +50,14 @@ impl StatusExpressions {
         })
     }
 
-    /// An expression that cannot be evaluated makes the status unknown.
+    /// A truncated answer, or an expression that cannot be evaluated, makes the status unknown.
     pub(super) fn read(&self, answer: &Value) -> ReplicationStatus {
-        self.evaluate(&output_scope(answer))
-            .unwrap_or_else(|reason| ReplicationStatus { reason, ..ReplicationStatus::default() })
+        let status = match answer["left_out"].as_u64() {
+            None | Some(0) => self.evaluate(&output_scope(answer)),
+            Some(_) if answer.get("rows").is_some() => Err("the sample has more rows than its rows_max".to_owned()),
+            Some(_) => Err("the sample's output is longer than 8 KiB".to_owned()),
+        };
+        status.unwrap_or_else(|reason| ReplicationStatus { reason, ..ReplicationStatus::default() })
     }
 
     fn evaluate(&self, scope: &Scope) -> Result<ReplicationStatus, String> {
@@ -62,7 +66,7 @@ impl StatusExpressions {
             Some(expression) => expression.evaluate(scope).map_err(|error| error.to_string()),
             None => Ok(Value::Null),
         };
-        let position = number::<u64>("position", &value(&self.position)?)?;
+        let position = number::<u64>("position", "a non-negative integer", &value(&self.position)?)?;
         let objects: Option<_> = serde_json::from_value(value(&self.objects)?)
             .map_err(|error| format!("objects must be a list of text: {error}"))?;
         let status = ReplicationStatus {
@@ -80,21 +84,34 @@ impl StatusExpressions {
             }
             (true, _) => (ReplicationState::Replicating, ""),
         };
-        let reason = match state {
-            ReplicationState::Replicating => Value::Null,
-            _ => value(&self.reason)?,
+        let reason = match (state, value(&self.reason)) {
+            (ReplicationState::Replicating, _) => String::new(),
+            (_, Ok(Value::String(reason))) if !reason.is_empty() => reason,
+            (_, Ok(_)) => default_reason.to_owned(),
+            (_, Err(error)) => format!("{default_reason} (reason cannot be evaluated: {error})"),
         };
-        let reason = reason.as_str().filter(|reason| !reason.is_empty()).unwrap_or(default_reason).to_owned();
-        let lag = number::<f64>("lag", &value(&self.lag)?)?.map(|seconds| Span((seconds.max(0.0) * 1000.0) as u64));
+        // A broken standby often has no lag to report, and is not ready in any case.
+        let lag = match value(&self.lag).and_then(|lag| parse_lag(&lag)) {
+            Err(_) if state == ReplicationState::Broken => None,
+            lag => lag?,
+        };
         Ok(ReplicationStatus { role: ReplicationRole::Standby, state, reason, lag, ..status })
     }
 }
 
+/// Clock skew can make a lag slightly negative, but -1 commonly means "unknown".
+fn parse_lag(value: &Value) -> Result<Option<Span>, String> {
+    match number::<f64>("lag", "a number", value)? {
+        Some(seconds) if !seconds.is_finite() || seconds <= -1.0 => Err(format!("the reported lag is {seconds}")),
+        seconds => Ok(seconds.map(|seconds| Span((seconds.max(0.0) * 1000.0) as u64))),
+    }
+}
+
 /// A number, also if it is written as text. Null is no number and no error.
-fn number<T: std::str::FromStr>(key: &str, value: &Value) -> Result<Option<T>, String> {
+fn number<T: std::str::FromStr>(key: &str, expected: &str, value: &Value) -> Result<Option<T>, String> {
     if value.is_null() {
         return Ok(None);
     }
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    text.trim().parse().map(Some).map_err(|_| format!("{key} must be a number or null, and is {value}"))
+    text.trim().parse().map(Some).map_err(|_| format!("{key} must be {expected} or null, and is {value}"))
 }

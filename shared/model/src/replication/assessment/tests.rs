@@ -128,6 +128,9 @@ fn user_defined_sample_is_assessed_by_its_expressions() {
         ("lag: 0", "lag: 4", None, ""),
         ("lag: 0", "lag: 6", Some(Lagging), "limit is 5 s"),
         ("lag: 0", "lag: NULL", Some(NoAnswer), "lag must be a number"),
+        ("lag: 0", "lag: -1", Some(NoAnswer), "lag is -1"),
+        ("lag: 0", "lag: NaN", Some(NoAnswer), "lag is NaN"),
+        ("error:\nlink: up\nlag: 0", "error: disk full\nlag:", Some(Broken), "disk full"),
         ("error:", "error: duplicate key", Some(Broken), "duplicate key"),
         ("link: up", "link: down", Some(Stale), "not connected"),
         ("at: 7", "at: 6", Some(Lagging), "lag is 10 s"),
@@ -138,5 +141,15 @@ fn user_defined_sample_is_assessed_by_its_expressions() {
         let rounds = [1, 11].map(|second| (second, json!({}), json!({})));
         let member = assess_with_limit(&source, sample.max_lag, [&primary, &standby], &rounds);
         assert!(member.problem == problem && member.status.reason.contains(reason), "{to}: {member:?}");
+    }
+    let standby = json!({ "output": healthy });
+    let without_position = json!({ "output": "role: primary" });
+    for (of_primary, of_standby, reason) in [
+        (without_position, json!({}), "cannot be compared with a"),
+        (json!({ "left_out": 9 }), json!({}), "cannot be compared with a: the sample's output is longer"),
+        (json!({}), json!({ "left_out": 9 }), "the sample's output is longer"),
+    ] {
+        let member = assess_standby(&source, [&primary, &standby], &[(1, of_primary, of_standby)]);
+        assert!(member.problem == Some(NoAnswer) && member.status.reason.contains(reason), "{member:?}");
     }
 }
