@@ -284,7 +284,10 @@ impl<'a> Binding<'a> {
             return Ok(None);
         }
         let saved_to = step.saved_to.as_ref().map(|place| self.sentence(step, place)).transpose()?;
-        Ok(Some(Overwrite { saved_to: saved_to.map(|place| place.text) }))
+        // An unset variable or `saved_to: false` means that nothing is saved.
+        let is_a_place =
+            |place: &String| !["", "false", "no", "null", "~"].contains(&place.trim().to_lowercase().as_str());
+        Ok(Some(Overwrite { saved_to: saved_to.map(|place| place.text).filter(is_a_place) }))
     }
 
     fn work(&mut self, step: &StepDefinition, hosts: &[HostName], left_out: bool) -> Result<Work, Wrong> {

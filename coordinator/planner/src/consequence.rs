@@ -1,6 +1,9 @@
 //! The summary that an operator confirms: what the plan's steps do to the role and to data.
 
-use baton_model::plan::{Condition, Kind, OverwrittenMember, Plan, Work};
+use baton_model::{
+    plan::{Condition, Kind, OverwrittenMember, Plan, Work},
+    runbook::STANDBY,
+};
 
 use crate::adoption;
 
@@ -18,6 +21,8 @@ pub fn sentence(plan: &Plan) -> String {
         format!(" Transactions not yet replicated from {} will be lost.", plan.old)
     } else if plan.kind == Kind::Forced {
         format!(" {new} is promoted only if it is proven to have every acknowledged commit.")
+    } else if plan.overrides.contains_key(STANDBY) {
+        format!(" {new} is not checked: writes that it has not received may be lost.")
     } else if only_records || !overwritten.is_empty() {
         String::new()
     } else {

@@ -88,6 +88,8 @@ fn overwriting_the_only_copy_needs_consent_unless_saved() {
         ("overwrites_data: true", Trigger::Operator, &Evidence::default(), "starts"),
         ("overwrites_data: 1 == 2", Trigger::Operator, &at_risk, "starts"),
         ("overwrites_data: true, saved_to: /backup", Trigger::Operator, &at_risk, "starts"),
+        ("overwrites_data: true, saved_to: false", Trigger::Automatic, &at_risk, "BTN-0170"),
+        ("overwrites_data: true, saved_to: ''", Trigger::Automatic, &at_risk, "BTN-0170"),
     ] {
         let steps = format!("steps:\n  - {{ on: 'host:db2', exec.run: {{ argv: [/bin/restore] }}, {keys} }}\n");
         let (_, plan) = planned(&group_file(), &steps);
