@@ -135,6 +135,10 @@ impl Admission<'_> {
             plan.halting_after_transfer().filter(|step| step.unreachable == Unreachable::Fail).flat_map(Step::tasks);
         let mut target_hosts = required.map(|task| &task.host).filter(|host| plan.member_of(host) == plan.new);
         let unreachable_target_host = target_hosts.find(|host| self.sessions.session_of(host).is_none()).cloned();
+        let can_stop_old_primary = plan.steps().flat_map(Step::tasks).any(|task| {
+            let is_on_old = plan.member_of(&task.host).as_ref() == Some(&plan.old);
+            task.action == "pg.stop" && is_on_old && self.sessions.session_of(&task.host).is_some()
+        });
         self.log.with(|replica| {
             let state = &replica.state;
             let may_hold_writes =
@@ -151,6 +155,7 @@ impl Admission<'_> {
                 with_unreplicated_writes,
                 missed_catch_up: None,
                 unreachable_target_host,
+                can_stop_old_primary,
                 observations,
                 replication: replication.clone(),
             }

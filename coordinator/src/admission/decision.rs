@@ -45,6 +45,8 @@ pub(super) struct Evidence<'a> {
     pub missed_catch_up: Option<Duration>,
     /// A host of the target that the run needs after the role transfer, and whose agent is not connected.
     pub unreachable_target_host: Option<HostName>,
+    /// The run can kill a hung primary and read its WAL, because the agent of its host is connected.
+    pub can_stop_old_primary: bool,
     /// Empty if no host was asked.
     pub observations: &'a [ObservedTask],
 }
@@ -168,8 +170,10 @@ fn target_problem<'a>(plan: &'a Plan, evidence: &Evidence<'_>) -> Option<Unready
         StandbyProblem::Disconnected => plan.kind == Kind::Forced,
         // The missing WAL is on the standby already, or can be read from the stopped primary, and the run proves that it arrives.
         StandbyProblem::Stale | StandbyProblem::Lagging => {
-            let is_available =
-                primary_role == Some(ReplicationRole::Down) || target.status.mode == Some(ReplicationMode::Synchronous);
+            let is_hung = primary_role == Some(ReplicationRole::Unknown) && evidence.can_stop_old_primary;
+            let is_available = is_hung
+                || primary_role == Some(ReplicationRole::Down)
+                || target.status.mode == Some(ReplicationMode::Synchronous);
             plan.kind == Kind::Forced && plan.verifies_no_loss() && is_available
         }
         // The run completes a move that an aborted run or the product itself has begun.

@@ -15,18 +15,18 @@ steps:
     pg.stop: { server: "${vars.server}", checkpoint: false, read_log: true }
     register: stopped
     undo: { pg.start: { server: "${vars.server}", role: primary } }
-  # As a rule a server that dies has sent everything. If it has not, this fails at once, and the next step mends it.
-  - name: One that has died has nothing in its log that the new primary lacks
-    when: stopped != null && stopped.role == 'dead' && stopped.wal != null
+  # This fails if the standby was disconnected when the old server stopped or crashed. One of the next two steps then sends the rest.
+  - name: Check that the new primary has all WAL of the old server
+    when: stopped != null && stopped.role in ['stopped', 'dead'] && stopped.wal != null
     on: new.database
     on_failure: continue
     timeout: 30s
     pg.ready: { server: "${vars.server}", proof: "${stopped}" }
     register: complete
   # A promotion in an undo leaves synchronous replication on.
-  - name: One that has died comes back for a moment, since the standbys have every commit
+  - name: Try to start the old server as a standby (replication was synchronous)
     when: >-
-      complete == null && (stopped == null || stopped.role != 'stopped')
+      complete == null
       && has(facts.synchronous) && [has(facts.waited) ? facts.waited : facts.synchronous].exists(one,
       one != null && !has(one.role) && size(one.standbys) > 0 && !(old.database.name in one.standbys)
       && (!has(one.host) || one.host == old.database.name))
@@ -40,9 +40,9 @@ steps:
       - pg.start: { server: "${vars.server}", role: standby }
       - pg.promote: { server: "${vars.server}", proof: "${rest != null ? rest : stopped}" }
   # It replays its log first, which takes minutes on a large server. There is no other proof, and so no reason to hurry.
-  - name: One that has died comes back to answer, and gives the rest of its log
+  - name: Start the old server as a standby, so that it sends the rest of its WAL
     when: >-
-      complete == null && (stopped == null || stopped.role != 'stopped')
+      complete == null
       && !(has(facts.synchronous) && [has(facts.waited) ? facts.waited : facts.synchronous].exists(one,
       one != null && !has(one.role) && size(one.standbys) > 0 && !(old.database.name in one.standbys)
       && (!has(one.host) || one.host == old.database.name)))

@@ -158,7 +158,8 @@ fn a_primary_that_has_died_is_started_only_where_the_standby_lacks_something() {
         (json!({ "stopped": dead, "complete": { "wal": 100 }, "rest": null }), vec![stop, ready], &dead),
         (json!({ "stopped": dead, "complete": null, "rest": rest }), vec![stop, ready, start, ready], &rest),
         (json!({ "stopped": unread, "complete": null, "rest": rest }), vec![stop, start, ready], &rest),
-        (json!({ "stopped": stopped, "complete": null, "rest": null }), vec![stop, ready], &stopped),
+        (json!({ "stopped": stopped, "complete": { "wal": 100 }, "rest": null }), vec![stop, ready], &stopped),
+        (json!({ "stopped": stopped, "complete": null, "rest": rest }), vec![stop, ready, start, ready], &rest),
         // Its host is lost, and there is no proof.
         (json!({ "stopped": null, "complete": null, "rest": null }), vec![stop, start, ready], &Value::Null),
     ];

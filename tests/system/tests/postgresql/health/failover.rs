@@ -32,6 +32,31 @@ fn hung_primary_is_killed_and_replaced() {
 }
 
 #[test]
+fn standby_that_was_down_gets_the_missing_wal_from_a_hung_or_stopped_primary() {
+    with_cluster(1, |cluster| {
+        for (old, new, is_hung) in [(0, 1, true), (1, 0, false)] {
+            cluster.wait_until_ready(new)?;
+            cluster.server(new).script("stop")?;
+            cluster.insert(old)?;
+            let rows = cluster.count_rows(old)?;
+            cluster.wait_for_member(new, "stopped standby", |replication| replication["role"] == "down")?;
+            if is_hung {
+                cluster.server(old).freeze_postmaster()?;
+            } else {
+                cluster.server(old).script("stop")?;
+            }
+            cluster.wait_for_member(old, "failed primary", |replication| replication["role"] != "primary")?;
+            cluster.server(new).boot()?;
+            cluster.wait_for_member(new, "running standby", |replication| replication["role"] == "standby")?;
+            cluster.run("failover", &[])?.expect(0, &[])?;
+            ensure!(cluster.count_rows(new)? == rows, "commits were lost");
+            cluster.rejoin(old, &[])?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn disabled_synchronous_replication_is_no_proof() {
     with_cluster(1, |cluster| {
         cluster.run("synchronous", &[])?.expect(0, &[])?;
