@@ -246,6 +246,8 @@ fn automatic(group: &GroupView) -> Vec<Matter> {
         .judged
         .last()
         .filter(|judged| !well && judged.at > group.primary_since && judged.what.starts_with(JudgedView::COULD_NOT));
+    // A run that has limited the group since then has dealt with that fault.
+    let missed = missed.filter(|judged| automatic.limited.as_ref().is_none_or(|limited| limited.since < judged.at));
     let missed = missed.map(|judged| {
         let matter = Matter::of(group, "automatic/missed", Grade::Critical, format!("it {}", judged.what));
         matter.lasting(Some(judged.at)).typed(way_out(group, None))

@@ -229,7 +229,10 @@ pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, answer: &Value
     let is_contradicted = is_same_primary && is_newer && !holds;
     if is_contradicted {
         fact["role"] = "primary".into();
-        fact[VOIDED_KEY] = seen.0.into();
+        // A promotion is no change of the configuration, and raises no alert.
+        if server.timeline == proof.timeline {
+            fact[VOIDED_KEY] = seen.0.into();
+        }
     }
     is_contradicted
 }
@@ -276,7 +279,8 @@ mod tests {
                 json!({ "host": "pg1", "system": "7", "timeline": 2, "standbys": ["pg2", "pg3"], "taken_ms": 10 });
             assert_eq!(void_contradicted_proof(&mut fact, &host, &answer, Moment(5)), is_voided, "{answer}");
             assert_eq!(valid_proof(&fact).is_none(), is_voided);
-            assert_eq!(voided_proof_time(&[("waited".to_owned(), fact)].into()), is_voided.then_some(Moment(5)));
+            let raises_alert = is_voided && answer["timeline"] == 2;
+            assert_eq!(voided_proof_time(&[("waited".to_owned(), fact)].into()), raises_alert.then_some(Moment(5)));
         }
     }
 
