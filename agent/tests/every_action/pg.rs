@@ -241,7 +241,8 @@ async fn a_standby_takes_over(promote: &'static str, force_promote: &'static str
     let left: Vec<String> = left.iter().map(|row| row.get(0)).collect();
     assert_eq!(left, ["barman"], "the backup tool's slot stays, and that of the former standby goes");
     let row = client.query_one("SELECT conninfo FROM pg_stat_wal_receiver", &[]).await.expect("it streams");
-    let used: String = row.get(0);
+    // PostgreSQL shows the string either as it was written or in normalized form.
+    let used = row.get::<_, String>(0).replace('\'', "");
     assert!(used.contains("keepalives_idle=7"), "it has lost an option of its connection: {used}");
     a_primary_that_went_on_alone_is_rewound(follow).await;
 }

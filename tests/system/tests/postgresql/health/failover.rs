@@ -32,7 +32,7 @@ fn hung_primary_is_killed_and_replaced() {
 }
 
 #[test]
-fn standby_that_was_down_gets_the_missing_wal_from_a_hung_or_stopped_primary() {
+fn missing_wal_is_fetched_from_a_hung_or_stopped_primary() {
     with_cluster(1, |cluster| {
         for (old, new, is_hung) in [(0, 1, true), (1, 0, false)] {
             cluster.wait_until_ready(new)?;
