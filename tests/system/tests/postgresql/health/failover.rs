@@ -1,5 +1,7 @@
 //! Automatic failover from a hung primary, and after synchronous replication was turned off outside Baton.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use anyhow::{Result, ensure};
 use baton_lab::cluster::until;
 
@@ -37,9 +39,14 @@ fn missing_wal_is_fetched_from_a_hung_or_stopped_primary() {
         for (old, new, is_hung) in [(0, 1, true), (1, 0, false)] {
             cluster.wait_until_ready(new)?;
             cluster.server(new).script("stop")?;
+            cluster.wait_for_member(new, "stopped standby", |replication| replication["role"] == "down")?;
             cluster.insert(old)?;
             let rows = cluster.count_rows(old)?;
-            cluster.wait_for_member(new, "stopped standby", |replication| replication["role"] == "down")?;
+            // The standby counts as stale only if the primary is sampled after it went down.
+            let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
+            cluster.wait_for_member(old, "newer sample", |replication| {
+                replication["seen"].as_u64().is_some_and(|seen| u128::from(seen) > now)
+            })?;
             if is_hung {
                 cluster.server(old).freeze_postmaster()?;
             } else {
@@ -47,7 +54,7 @@ fn missing_wal_is_fetched_from_a_hung_or_stopped_primary() {
             }
             cluster.wait_for_member(old, "failed primary", |replication| replication["role"] != "primary")?;
             cluster.server(new).boot()?;
-            cluster.wait_for_member(new, "running standby", |replication| replication["role"] == "standby")?;
+            cluster.wait_for_member(new, "stale standby", |replication| replication["problem"] == "stale")?;
             cluster.run("failover", &[])?.expect(0, &[])?;
             ensure!(cluster.count_rows(new)? == rows, "commits were lost");
             cluster.rejoin(old, &[])?;
