@@ -42,6 +42,11 @@ pub trait Perform: Send + Sync {
         Ok(())
     }
 
+    /// The program that the runbook names for this action to run. A dry run checks that it exists.
+    fn program_path(&self) -> Option<&str> {
+        None
+    }
+
     /// Brings the wanted state about. Must end soon after [`Context::cancelled`], together with everything that it
     /// started (programs, queries).
     async fn act(&self, context: &Context) -> Result<Effect, Failure>;

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     action::{Context, ContextOptions, Effect, Failure, Perform},
     clean::{clean_fault, clean_observation},
-    host::{Host, blocking},
+    host::{Host, blocking, program},
     policy::{Need, Policy, needs},
     secrets::Secrets,
 };
@@ -97,6 +97,9 @@ impl Performer {
             Observation::CannotTell { .. } => {}
         }
         self.has_secrets(action, left()).await?;
+        if let Some(path) = perform.program_path() {
+            program::check_executable(path, blocking::patience(left())).await?;
+        }
         Ok(seen)
     }
 

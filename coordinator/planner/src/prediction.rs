@@ -41,18 +41,19 @@ fn persists(plan: &Plan, step: &Step, task: &Task, fault: &Fault) -> bool {
     }
     let earlier = plan.stages.iter().take_while(|stage| stage.steps.iter().all(|other| other.id != step.id));
     let earlier = earlier.flat_map(|stage| &stage.steps).filter(|step| !matches!(step.condition, Condition::Never(_)));
-    !earlier.flat_map(Step::tasks).any(|earlier| may_provide(earlier, task))
+    !earlier.flat_map(Step::tasks).any(|earlier| may_provide(earlier, task, fault))
 }
 
 fn family(task: &Task) -> &str {
     task.action.split('.').next().unwrap_or_default()
 }
 
-fn may_provide(earlier: &Task, task: &Task) -> bool {
+fn may_provide(earlier: &Task, task: &Task, fault: &Fault) -> bool {
     if only_looks(&earlier.action) {
         return false;
     }
-    if SERVER_FAMILIES.contains(&family(task)) {
+    let lacks_program = fault.is_unstartable_program() && task.params.pointer("/argv/0").is_some();
+    if SERVER_FAMILIES.contains(&family(task)) && !lacks_program {
         return family(earlier) == family(task) || (earlier.host == task.host && family(earlier) != "file");
     }
     // Stopping or starting a service does not install it.

@@ -142,6 +142,10 @@ impl Fault {
     pub fn is_busy(&self) -> bool {
         self.code == "BTN-0438"
     }
+    /// A program is missing, or may not be executed.
+    pub fn is_unstartable_program(&self) -> bool {
+        self.code == "BTN-0441"
+    }
     /// The database server is too old for the action.
     pub fn is_unsupported(&self) -> bool {
         self.code == "BTN-0479"

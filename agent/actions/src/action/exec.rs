@@ -175,6 +175,10 @@ impl Perform for Run {
         })
     }
 
+    fn program_path(&self) -> Option<&str> {
+        self.argv.first().map(String::as_str)
+    }
+
     async fn act(&self, context: &Context) -> Result<Effect, Failure> {
         run_to_end(self, false, context).await
     }

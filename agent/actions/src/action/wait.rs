@@ -96,6 +96,13 @@ impl Perform for Waiting {
         })
     }
 
+    fn program_path(&self) -> Option<&str> {
+        match &self.question {
+            Question::Program(program) => program.program_path(),
+            Question::Probe(..) => None,
+        }
+    }
+
     async fn act(&self, context: &Context) -> Result<Effect, Failure> {
         let begun = tokio::time::Instant::now();
         let mut last = String::new();

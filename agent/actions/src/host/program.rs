@@ -341,8 +341,7 @@ impl Program {
 
     fn not_started(&self, error: io::Error) -> ProgramError {
         let program = self.argv.first().map(String::as_str).unwrap_or_default();
-        let message = format!("cannot start {program:?}: {error}");
-        ProgramError::NotStarted(Fault::new("BTN-0441", message, remedy_of(&error)))
+        ProgramError::NotStarted(cannot_start(program, &error))
     }
 
     fn command(&self, context: &Context, account: Option<User>) -> io::Result<tokio::process::Command> {
@@ -367,6 +366,23 @@ impl Program {
         launch::bind(&mut command, account, context)?;
         Ok(command)
     }
+}
+
+/// Fails if the program certainly cannot be started. A share that does not answer proves nothing.
+pub async fn check_executable(program: &str, patience: Duration) -> Result<(), Fault> {
+    let path = PathBuf::from(program);
+    let look = move |call: &Call| call.enter(&path).and_then(|()| launch::is_executable(&path));
+    match blocking::ask(patience, look).await {
+        Ok(Ok(false)) => Err(cannot_start(program, &io::Error::other("it is not an executable file"))),
+        Ok(Err(error)) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Err(cannot_start(program, &error))
+        }
+        Ok(Ok(true) | Err(_)) | Err(_) => Ok(()),
+    }
+}
+
+fn cannot_start(program: &str, error: &io::Error) -> Fault {
+    Fault::new("BTN-0441", format!("cannot start {program:?}: {error}"), remedy_of(error))
 }
 
 fn why_ended(context: &Context) -> &'static str {

@@ -61,6 +61,26 @@ fn failed_dry_run_counts_unless_an_earlier_step_provides_the_resource() {
 }
 
 #[test]
+fn missing_program_counts_unless_an_earlier_step_creates_it() {
+    for action in ["exec.run", "exec.check", "wait.until"] {
+        for (earlier, is_predicted) in [
+            ("service.start: { name: db }", true),
+            ("exec.run: { argv: [/bin/promote] }", true),
+            ("file.copy: { from: /srv/hook, to: /opt/app/hook }", false),
+            ("exec.run: { argv: [/bin/mount, /opt/app] }", false),
+        ] {
+            let later = format!("{action}: {{ argv: [/opt/app/hook] }}");
+            let steps = format!(
+                "steps:\n  - role.transfer: {{}}\n  - {{ on: new.database, {earlier} }}\n  - {{ on: new.database, {later} }}\n"
+            );
+            let (_, plan) = planned(&group_file(), &steps);
+            let failures = failures_after_transfer(&plan, &[said("3", "db2", None, Some("BTN-0441"))]);
+            assert_eq!(!failures.is_empty(), is_predicted, "{earlier}, then {later}");
+        }
+    }
+}
+
+#[test]
 fn windows_that_never_meet_refuse_nothing_and_are_told() {
     let windows = "windows:
   saturday: { days: [sat], from: '20:00', to: '22:00', time_zone: UTC }

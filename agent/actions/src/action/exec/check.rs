@@ -131,6 +131,10 @@ impl Perform for Question {
         })
     }
 
+    fn program_path(&self) -> Option<&str> {
+        self.check.argv.first().map(String::as_str)
+    }
+
     async fn act(&self, context: &Context) -> Result<Effect, Failure> {
         match self.ask(context).await {
             Said::Expected { seen, data } => Ok(Effect { summary: seen, data, changed: Some(false) }),

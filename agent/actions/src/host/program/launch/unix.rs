@@ -1,6 +1,12 @@
 //! What happens between fork and exec: a new session, another user, and the bond to the agent's life.
 
-use std::{borrow::Cow, io, os::unix::process::ExitStatusExt, process::ExitStatus};
+use std::{
+    borrow::Cow,
+    io,
+    os::unix::{fs::PermissionsExt, process::ExitStatusExt},
+    path::Path,
+    process::ExitStatus,
+};
 
 use tokio::process::Command;
 
@@ -74,6 +80,12 @@ pub fn set_apart(command: &mut Command, user: Option<&User>) {
         command.uid(user.uid).gid(user.gid);
     }
     command.process_group(0);
+}
+
+/// Whether the path is a file that some user may execute.
+pub fn is_executable(path: &Path) -> io::Result<bool> {
+    let metadata = path.metadata()?;
+    Ok(metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
 /// The signal that ended a program.

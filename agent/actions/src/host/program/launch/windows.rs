@@ -10,6 +10,7 @@ use std::{
         ffi::OsStringExt,
         io::{AsRawHandle, FromRawHandle, OwnedHandle},
     },
+    path::Path,
     process::ExitStatus,
     ptr,
 };
@@ -93,6 +94,13 @@ pub fn bind_to_agent(command: &mut Command, context: &Context) {
 /// Prepares a command that outlives the agent.
 pub fn set_apart(command: &mut Command, _: Option<&User>) {
     command.creation_flags(CREATE_NO_WINDOW | CREATE_NEW_PROCESS_GROUP);
+}
+
+/// Whether the path is a file. As at the start of a program, `.exe` may be left out.
+pub fn is_executable(path: &Path) -> io::Result<bool> {
+    let mut with_extension = path.as_os_str().to_owned();
+    with_extension.push(".exe");
+    Ok(Path::new(&with_extension).is_file() || path.metadata()?.is_file())
 }
 
 /// The signal that ended a program. Windows has none: every program has an exit code.
