@@ -24,7 +24,7 @@ pub fn render(view: &PlanView, look: &Look) -> String {
     lines.extend(too_late(view, look));
     let id_width = plan.steps().map(|step| text::width(&step.id.0)).max().unwrap_or(1);
     let observed = view.observations.iter().map(|seen| ((&seen.step, &seen.host), seen)).collect();
-    let overwriting = plan.overwritten_members().into_iter().map(|overwritten| &overwritten.step.id).collect();
+    let overwriting = plan.overwritten_data().into_iter().map(|overwritten| &overwritten.step.id).collect();
     let picture = Picture { plan, observed, overwriting, id_width, indent: id_width + 3, look };
     let mut section = "";
     for stage in &plan.stages {

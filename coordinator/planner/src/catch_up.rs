@@ -8,7 +8,9 @@ use baton_model::{
     ids::{HostName, StepId},
     outcome::Fault,
     parse::parse_runbook,
-    plan::{Condition, OnFailure, Plan, Retry, SkippedTask, SkippedWork, Stage, Step, Task, Unreachable, Work},
+    plan::{
+        Condition, OnFailure, Overwrite, Plan, Retry, SkippedTask, SkippedWork, Stage, Step, Task, Unreachable, Work,
+    },
     time::Span,
 };
 
@@ -63,7 +65,7 @@ fn step(number: u32, host: &HostName, skipped: &SkippedTask) -> Step {
         window: None,
         refusal: None,
         undo: Vec::new(),
-        overwrite: None,
+        overwrite: skipped.overwrites_data.then_some(Overwrite { saved_to: None }),
         depends_on_earlier_steps: false,
     }
 }

@@ -1,7 +1,7 @@
 //! The summary that an operator confirms: what the plan's steps do to the role and to data.
 
 use baton_model::{
-    plan::{Condition, Kind, OverwrittenMember, Plan, Work},
+    plan::{Condition, Kind, OverwrittenData, Plan, Work},
     runbook::STANDBY,
 };
 
@@ -46,25 +46,24 @@ pub fn sentence(plan: &Plan) -> String {
     }
 }
 
-/// One sentence for each member whose data a step destroys.
+/// One sentence for each member or shared host whose data a step destroys.
 fn overwritten(plan: &Plan) -> String {
-    let mut members = plan.overwritten_members();
+    let mut data = plan.overwritten_data();
     // A step without a saved copy decides the sentence.
-    let is_saved =
-        |one: &OverwrittenMember<'_>| one.step.overwrite.as_ref().map(|declared| declared.saved_to.is_some());
-    members.sort_by_key(|one| (one.member.clone(), is_saved(one).is_none(), is_saved(one)));
-    members.dedup_by_key(|one| one.member.clone());
-    let sentence = |OverwrittenMember { member, step }: &OverwrittenMember<'_>| match step
+    let is_saved = |one: &OverwrittenData<'_>| one.step.overwrite.as_ref().map(|declared| declared.saved_to.is_some());
+    data.sort_by_key(|one| (one.owner.clone(), is_saved(one).is_none(), is_saved(one)));
+    data.dedup_by_key(|one| one.owner.clone());
+    let sentence = |OverwrittenData { owner, step }: &OverwrittenData<'_>| match step
         .overwrite
         .as_ref()
         .and_then(|declared| declared.saved_to.as_ref())
     {
-        Some(place) => format!(" Step {} overwrites the data of {member}, which is saved first: {place}.", step.id),
+        Some(place) => format!(" Step {} overwrites the data of {owner}, which is saved first: {place}.", step.id),
         None => {
-            format!(" Step {} overwrites the data of {member}: writes that only {member} has will be lost.", step.id)
+            format!(" Step {} overwrites the data of {owner}: writes that only {owner} has will be lost.", step.id)
         }
     };
-    members.iter().map(sentence).collect()
+    data.iter().map(sentence).collect()
 }
 
 /// The members that `role.detached` leaves detached.

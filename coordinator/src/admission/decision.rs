@@ -8,9 +8,9 @@ use std::{
 use baton_model::{
     ids::{HostName, MemberName},
     outcome::Fault,
-    plan::{Kind, OverwrittenMember, Plan, Work},
+    plan::{DataOwner, Kind, OverwrittenData, Plan, Work},
     replication::{MemberReplication, ReplicationMode, ReplicationRole, StandbyProblem},
-    runbook::{ADOPT, MOVED, STANDBY},
+    runbook::{ADOPT, CATCH_UP, MOVED, STANDBY},
     view::ObservedTask,
 };
 use baton_planner::prediction::failures_after_transfer;
@@ -220,17 +220,23 @@ fn old_primary_refusal(plan: &Plan, evidence: &Evidence<'_>) -> Option<Fault> {
 }
 
 fn unsaved_overwrites(plan: &Plan, evidence: &Evidence<'_>) -> Vec<String> {
-    let is_at_risk = |OverwrittenMember { member, step }: &OverwrittenMember<'_>| {
-        let is_unsaved = step.overwrite.as_ref().is_some_and(|declared| declared.saved_to.is_none());
-        is_unsaved && evidence.with_unreplicated_writes.contains(member)
+    let risk = |owner: &DataOwner| match owner {
+        DataOwner::Member(member) if evidence.with_unreplicated_writes.contains(member) => {
+            Some(format!("which may hold the only copy of writes that {} lacks", plan.old))
+        }
+        // The step was planned for an earlier state of the member, which may even be the primary by now.
+        DataOwner::Member(_) if plan.runbook.as_str() == CATCH_UP => {
+            Some("whose data may have changed since the step was skipped".to_owned())
+        }
+        DataOwner::Member(_) => None,
+        DataOwner::SharedHost(_) => Some("whose data has no known copy".to_owned()),
     };
-    let mut members = plan.overwritten_members();
-    members.retain(is_at_risk);
-    members.dedup_by_key(|overwritten| overwritten.member.clone());
-    let describe = |OverwrittenMember { member, step }| {
-        format!("step {} overwrites {member}, which may hold the only copy of writes that {} lacks", step.id, plan.old)
-    };
-    members.into_iter().map(describe).collect()
+    let mut unsaved = plan.overwritten_data();
+    unsaved.retain(|data| data.step.overwrite.as_ref().is_some_and(|declared| declared.saved_to.is_none()));
+    unsaved.dedup_by_key(|data| data.owner.clone());
+    let describe =
+        |OverwrittenData { owner, step }| Some(format!("step {} overwrites {owner}, {}", step.id, risk(&owner)?));
+    unsaved.into_iter().filter_map(describe).collect()
 }
 
 fn warnings(plan: &Plan, evidence: &Evidence<'_>) -> Vec<String> {

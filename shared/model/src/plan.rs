@@ -18,7 +18,7 @@ mod skipped;
 mod stdin;
 mod window;
 
-pub use data_loss::OverwrittenMember;
+pub use data_loss::{DataOwner, OverwrittenData};
 pub use skipped::{SkippedTask, SkippedWork};
 pub use stdin::Stdin;
 pub use window::{OPENINGS_MAX, Opening, StepWindow};

@@ -90,6 +90,7 @@ fn skipped_tasks(run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
                 params: task.params.clone(),
                 timeout: task.timeout,
                 may_fail: step.on_failure == OnFailure::Continue,
+                overwrites_data: step.overwrite.is_some(),
             });
         }
     }

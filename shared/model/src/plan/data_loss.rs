@@ -1,6 +1,6 @@
-//! What the steps of a plan can do to data: lose acknowledged writes in a role transfer, or overwrite a member.
+//! What the steps of a plan can do to data: lose acknowledged writes in a role transfer, or overwrite a copy.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt};
 
 use serde_json::Value;
 
@@ -11,11 +11,27 @@ use crate::{
     runbook::ADOPT,
 };
 
-/// A member whose data a step destroys.
+/// Data that a step destroys.
 #[derive(Debug, Clone, PartialEq)]
-pub struct OverwrittenMember<'a> {
-    pub member: MemberName,
+pub struct OverwrittenData<'a> {
+    pub owner: DataOwner,
     pub step: &'a Step,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DataOwner {
+    Member(MemberName),
+    /// A host that belongs to no member.
+    SharedHost(HostName),
+}
+
+impl fmt::Display for DataOwner {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Member(member) => write!(formatter, "{member}"),
+            Self::SharedHost(host) => write!(formatter, "host {host}"),
+        }
+    }
 }
 
 impl Plan {
@@ -39,15 +55,15 @@ impl Plan {
         !self.loses_data && tasks().any(|action| action == "pg.promote") && !tasks().any(changes_other_database)
     }
 
-    /// The members that steps overwrite, by their own declaration or by their built-in action.
-    pub fn overwritten_members(&self) -> Vec<OverwrittenMember<'_>> {
+    /// The data that steps overwrite, by their own declaration or by their built-in action.
+    pub fn overwritten_data(&self) -> Vec<OverwrittenData<'_>> {
         let steps = self.steps().filter(|step| !matches!(step.condition, Condition::Never(_)));
-        let members =
-            |step| self.members_overwritten_by(step).into_iter().map(move |member| OverwrittenMember { member, step });
-        steps.flat_map(members).collect()
+        let data =
+            |step| self.owners_overwritten_by(step).into_iter().map(move |owner| OverwrittenData { owner, step });
+        steps.flat_map(data).collect()
     }
 
-    fn members_overwritten_by(&self, step: &Step) -> BTreeSet<MemberName> {
+    fn owners_overwritten_by(&self, step: &Step) -> BTreeSet<DataOwner> {
         // Resuming data movement on a former primary discards what it has beyond the new one.
         let rejoins =
             |task: &Task| self.member_of(&task.host).is_some_and(|member| self.rejoins_before_transfer(&member));
@@ -55,7 +71,9 @@ impl Plan {
             |task: &Task| task.action == "mssql.ag.resume" && self.transfer_stage().is_some() && rejoins(task);
         let tasks =
             step.tasks().iter().filter(|task| step.overwrite.is_some() || overwrites_data(task) || discards(task));
-        tasks.filter_map(|task| self.member_of(&task.host)).collect()
+        // On a shared host, a built-in action changes the server that it connects to, and not the host's own data.
+        let shared = |task: &Task| step.overwrite.is_some().then(|| DataOwner::SharedHost(task.host.clone()));
+        tasks.filter_map(|task| self.member_of(&task.host).map(DataOwner::Member).or_else(|| shared(task))).collect()
     }
 
     /// `None` for a host of a shared role.

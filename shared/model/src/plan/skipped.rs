@@ -32,4 +32,7 @@ pub struct SkippedTask {
     pub timeout: Span,
     /// Its step had `on_failure: continue`.
     pub may_fail: bool,
+    /// Its step had `overwrites_data`. `saved_to` is not kept, because that copy may be outdated when the host is back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overwrites_data: bool,
 }
