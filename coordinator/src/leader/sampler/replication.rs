@@ -43,7 +43,8 @@ pub(super) fn progress(
     let primary_status = primary.and_then(|(host, last)| Some((source.read(host, &last.data, None)?, last.seen)));
     let status = source.read(&question.host, &answer.data, primary.map(|(_, last)| &last.data))?;
     let before = kept(question).map(|kept| &kept.latest).filter(|latest| latest.seen >= times.last_success);
-    let (before, before_seen) = before.map(|latest| (latest.progress.clone(), latest.seen)).unwrap_or_default();
+    let before_seen = before.map_or(times.last_success.max(times.primary_since), |latest| latest.seen);
+    let before = before.map(|latest| latest.progress.clone()).unwrap_or_default();
     Some(before.advance(before_seen, &status, primary_status.as_ref().map(|(status, seen)| (status, *seen)), now))
 }
 

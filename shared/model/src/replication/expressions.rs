@@ -95,6 +95,14 @@ impl StatusExpressions {
             Err(_) if state == ReplicationState::Broken => None,
             lag => lag?,
         };
+        // A server commonly reports null while it has no connection, which counts only if the primary is up.
+        let is_measured = self.lag.is_some() || self.position.is_some();
+        let (state, reason) = match (state, lag, position) {
+            (ReplicationState::Replicating, None, None) if is_measured => {
+                (ReplicationState::Disconnected, "its sample has neither a lag nor a position".to_owned())
+            }
+            _ => (state, reason),
+        };
         Ok(ReplicationStatus { role: ReplicationRole::Standby, state, reason, lag, ..status })
     }
 }

@@ -52,13 +52,17 @@ impl ReplicationProgress {
         let interrupted_since = (!is_replicating).then(|| self.interrupted_since.unwrap_or(now));
         match primary {
             _ if standby.is_behind(&self.awaited_positions) => Self { interrupted_since, ..self.clone() },
-            Some((primary, primary_seen)) if standby.is_behind(&primary.positions) => Self {
-                primary: false,
-                interrupted_since,
-                behind_since: Some(primary_seen),
-                awaited_positions: primary.positions.clone(),
-                previous_lag: self.behind_since.map(|since| seen.since(since)),
-            },
+            Some((primary, primary_seen)) if standby.is_behind(&primary.positions) => {
+                // A standby that was down has no samples. It may lack everything that the primary wrote meanwhile.
+                let unobserved = (!is_replicating).then(|| primary_seen.since(seen));
+                Self {
+                    primary: false,
+                    interrupted_since,
+                    behind_since: Some(primary_seen),
+                    awaited_positions: primary.positions.clone(),
+                    previous_lag: self.behind_since.map(|since| seen.since(since)).max(unobserved),
+                }
+            }
             _ => Self { interrupted_since, ..Self::default() },
         }
     }

@@ -68,7 +68,7 @@ fn postgresql_standby_is_judged_by_evidence_from_before_the_outage() {
     let standby = json!({ "role": "standby", "system": "7", "timeline": 2, "replayed": 100, "upstream": "pg1:5432" });
     let (same, silent, cut) = (|| json!({}), || Value::Null, || json!({ "upstream": null }));
     let (ahead, synchronous) = (|| json!({ "wal": 900 }), || json!({ "synchronous": "pg2" }));
-    let cases: [(&str, Vec<Round>, Option<StandbyProblem>); 15] = [
+    let cases: [(&str, Vec<Round>, Option<StandbyProblem>); 17] = [
         (
             "constantly behind",
             vec![
@@ -77,6 +77,16 @@ fn postgresql_standby_is_judged_by_evidence_from_before_the_outage() {
                 (71, json!({ "wal": 2100 }), json!({ "replayed": 900 })),
             ],
             Some(Lagging),
+        ),
+        (
+            "back after the primary was lost",
+            vec![(1, same(), same()), (61, ahead(), silent()), (71, silent(), cut()), (81, silent(), cut())],
+            Some(Lagging),
+        ),
+        (
+            "back without missing a write",
+            vec![(1, same(), same()), (61, same(), silent()), (71, silent(), cut())],
+            None,
         ),
         ("healthy", vec![(1, same(), same())], None),
         ("primary lost", vec![(1, same(), same()), (11, silent(), cut()), (500, silent(), cut())], None),
@@ -151,5 +161,25 @@ fn user_defined_sample_is_assessed_by_its_expressions() {
     ] {
         let member = assess_standby(&source, [&primary, &standby], &[(1, of_primary, of_standby)]);
         assert!(member.problem == Some(NoAnswer) && member.status.reason.contains(reason), "{member:?}");
+    }
+}
+
+#[test]
+fn null_lag_and_position_count_only_while_the_primary_is_up() {
+    let sample: crate::group::Sample = serde_json::from_value(json!({
+        "on": "db", "action": { "exec.check": {} }, "primary": "writable", "healthy": "true", "lag": "lag", "position": "at",
+    }))
+    .expect("a sample");
+    let source = ReplicationSource::of(&sample).expect("a replication sample");
+    let [primary, standby] = [true, false].map(|writable| json!({ "writable": writable, "lag": 0, "at": 7 }));
+    let (same, nulls) = (|| json!({}), || json!({ "lag": null, "at": null }));
+    for (rounds, expected) in [
+        (vec![(1, same(), json!({ "lag": null }))], None),
+        (vec![(1, same(), json!({ "at": null }))], None),
+        (vec![(1, same(), nulls())], Some(StandbyProblem::Disconnected)),
+        (vec![(1, same(), same()), (11, Value::Null, nulls())], None),
+        (vec![(1, same(), nulls()), (11, same(), nulls()), (21, Value::Null, nulls())], Some(StandbyProblem::Stale)),
+    ] {
+        assert_eq!(assess_standby(&source, [&primary, &standby], &rounds).problem, expected, "{rounds:?}");
     }
 }
