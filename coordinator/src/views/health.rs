@@ -138,6 +138,10 @@ pub fn automatic(state: &State, group: &state::Group, definition: &Group) -> Opt
             (mode.to_owned(), format!("{} when {condition} for {}", policy.runbook, policy.holds_for), watches)
         }
     };
+    let watches_any = match &definition.automatic {
+        Some(Automatic::Policy(policy)) => policy.condition.any.clone(),
+        Some(Automatic::ManualOnly(_)) | None => Vec::new(),
+    };
     Some(AutomaticView {
         mode,
         what,
@@ -151,6 +155,7 @@ pub fn automatic(state: &State, group: &state::Group, definition: &Group) -> Opt
         }),
         judged: remembered.judged.iter().map(|one| JudgedView { at: one.at, what: one.what.clone() }).collect(),
         watches,
+        watches_any,
     })
 }
 

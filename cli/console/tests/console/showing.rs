@@ -186,6 +186,7 @@ fn a_wall_names_nobody_and_quotes_nothing() {
         limited: None,
         judged: vec![],
         watches: vec![],
+        watches_any: vec![],
     });
     let mut alone = group.clone();
     (alone.name, alone.open_run) = ("alone".parse().unwrap(), None);

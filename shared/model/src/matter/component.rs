@@ -76,6 +76,28 @@ fn by_component(group: &GroupView) -> BTreeMap<&ComponentName, Vec<&ComponentVie
 
 /// Whether the probes show the service up. `None` if they cannot tell.
 pub fn is_serving(group: &GroupView) -> Option<bool> {
+    let has_failed = by_component(group).values().any(|views| primary_has_failed(group, views));
+    if has_failed { Some(false) } else { all_exclusive_are_up(group) }
+}
+
+/// Whether the component is down on the whole primary, and is a reason for automatic failover in whatever mode. That is
+/// an outage even while the exclusive components run, as those of a hung server do.
+fn primary_has_failed(group: &GroupView, views: &[&ComponentView]) -> bool {
+    let is_watched = |view: &ComponentView| {
+        group.automatic.as_ref().is_some_and(|automatic| automatic.watches_any.contains(&view.component))
+    };
+    let mut required = views.iter().filter(|view| view.member.is_none() || is_of_primary(group, view)).peekable();
+    // Another member may serve instead, which is an alert of its own.
+    group.dual_active.is_empty()
+        && required.peek().is_some()
+        && required.all(|view| is_watched(view) && is_unexpectedly_down(view))
+}
+
+fn is_unexpectedly_down(view: &ComponentView) -> bool {
+    view.health == Some(Health::Failed) && view.expected_down.is_none()
+}
+
+fn all_exclusive_are_up(group: &GroupView) -> Option<bool> {
     let components = by_component(group).into_values();
     let exclusive = components.filter(|views| views.iter().any(|view| view.exclusive));
     exclusive.filter_map(|views| exclusive_is_up(group, &views)).min()
@@ -107,13 +129,16 @@ pub(super) fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String>
 
 /// One component, on every host that has it.
 fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Matter> {
-    let is_down = |view: &&ComponentView| view.health == Some(Health::Failed) && view.expected_down.is_none();
-    let down: Vec<&ComponentView> = views.iter().copied().filter(is_down).collect();
+    let down: Vec<&ComponentView> = views.iter().copied().filter(|view| is_unexpectedly_down(view)).collect();
     let component = views.first()?;
-    // If another member has it running, that member serves, or may serve. That is a matter of its own.
-    let is_outage = component.exclusive
-        && exclusive_is_up(group, views) == Some(false)
-        && (is_failing_over(group) || down.iter().any(|view| is_of_primary(group, view)));
+    let is_outage = if component.exclusive {
+        // If another member has it running, that member serves, or may serve. That is a matter of its own.
+        exclusive_is_up(group, views) == Some(false)
+            && (is_failing_over(group) || down.iter().any(|view| is_of_primary(group, view)))
+    } else {
+        // An exclusive component that is down reports the same outage.
+        primary_has_failed(group, views) && all_exclusive_are_up(group) != Some(false)
+    };
     let what = match down.first() {
         Some(first) => {
             let hosts = named(down.iter().map(|view| view.host.as_str()).collect());

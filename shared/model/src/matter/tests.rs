@@ -72,6 +72,24 @@ fn outage_is_unresolved_until_a_probe_is_healthy() {
 }
 
 #[test]
+fn failed_watched_component_of_the_primary_is_one_outage() {
+    for (db, host, member, watched, critical, serving) in [
+        ("healthy", "db1", "a", "answers", vec!["shop/serving/answers"], false),
+        ("failed", "db1", "a", "answers", vec!["shop/serving/db"], false),
+        ("healthy", "db2", "b", "answers", vec![], true),
+        ("healthy", "db1", "a", "db", vec![], true),
+    ] {
+        let answers =
+            json!({ "component": "answers", "host": host, "member": member, "exclusive": false, "health": "failed" });
+        let automatic = json!({ "mode": "observe", "what": "", "watches": [watched], "watches_any": [watched] });
+        let view = group(json!({ "components": [component("db1", "a", db), answers], "automatic": automatic }));
+        let alerts = of_group(&view).into_iter().filter(|alert| alert.grade == Grade::Critical);
+        assert_eq!(alerts.map(|alert| alert.key).collect::<Vec<_>>(), critical, "{db} {host} {watched}");
+        assert_eq!(is_serving(&view), Some(serving), "{db} {host} {watched}");
+    }
+}
+
+#[test]
 fn each_thing_that_would_spoil_the_night_is_told_with_its_gravity_and_what_to_type() {
     let component = |host: &str, member: &str, health: &str| {
         json!({

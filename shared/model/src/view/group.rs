@@ -219,6 +219,9 @@ pub struct AutomaticView {
     /// Components whose failure starts it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watches: Vec<ComponentName>,
+    /// Those of `watches` whose failure alone is enough.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub watches_any: Vec<ComponentName>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

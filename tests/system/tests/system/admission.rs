@@ -45,6 +45,12 @@ const EDIT: &str = r#"  - name: Point the application at it
     unreachable: skip
     file.replace: { path: "${vars.files}/app.conf", find: "${old.database.name}", with: "${new.database.name}" }
 "#;
+const RESTORE: &str = r#"  - name: Restore the dump
+    on: TARGET
+    unreachable: skip
+    overwrites_data: true
+    exec.run: { argv: [/bin/sh, -c, 'echo restored > "$0"', "${vars.files}/data"], repeatable: true }
+"#;
 
 fn runbook(name: &str, head: &str, steps: &[&str]) -> String {
     format!("runbook: {name}\n{head}steps:\n{}", steps.concat())
@@ -153,6 +159,102 @@ fn skipped_host_stays_an_alert_until_it_catches_up() {
     world.ends(&world.begin(&["run", "shop", "catch-up"]), "succeeded");
     assert_eq!(world.read("app.conf"), "host = db2\n");
     assert_eq!(alert(&world.json(&["status", "shop"]), "shop/skipped"), None);
+}
+
+#[test]
+fn catch_up_overwrites_data_only_with_consent() {
+    let restore = RESTORE.replace("TARGET", "host:db2\n    saved_to: yesterday's backup");
+    let mut world = start_world("", &[("restore", &runbook("restore", "", &[&restore]))]);
+    world.cluster.kill_agent("db2");
+    world.ends(&world.begin(&["run", "shop", "restore"]), "succeeded");
+    world.write("data", "the only copy\n");
+    world.cluster.start_agent(&world.registry, "db2").expect("started");
+    world.ready(&HOSTS);
+    wait_for_alert(&world, "shop/skipped");
+
+    let refused = world.baton(&["run", "shop", "catch-up", "--yes"]);
+    assert_eq!(world.read("data"), "the only copy\n");
+    refused.is_refused("BTN-0170", &["--accept-data-loss=shop"]);
+    world.ends(&world.begin(&["run", "shop", "catch-up", "--accept-data-loss=shop"]), "succeeded");
+    assert_eq!(world.read("data"), "restored\n");
+}
+
+#[test]
+fn shared_host_is_overwritten_only_if_saved_or_accepted() {
+    let unsaved = runbook("unsaved", "", &[&RESTORE.replace("TARGET", "app")]);
+    let saved = runbook("saved", "", &[&RESTORE.replace("TARGET", "app\n    saved_to: /backup")]);
+    let world = start_world("", &[("unsaved", &unsaved), ("saved", &saved)]);
+    world.write("data", "the only copy\n");
+    let refused = world.baton(&["run", "shop", "unsaved", "--yes"]);
+    assert_eq!(world.read("data"), "the only copy\n");
+    refused.is_refused("BTN-0170", &["--accept-data-loss=shop"]);
+    world.ends(&world.begin(&["run", "shop", "unsaved", "--accept-data-loss=shop"]), "succeeded");
+
+    let consequence = world.json(&["plan", "shop", "saved"])["consequence"].to_string();
+    assert!(consequence.contains("overwrites the data of host app1, which is saved first: /backup"), "{consequence}");
+    world.ends(&world.begin(&["run", "shop", "saved"]), "succeeded");
+}
+
+#[test]
+fn missing_program_after_transfer_refuses_switchover() {
+    let step = |action: &str| format!("  - {{ on: new.database, {action}: {{ argv: [\"${{vars.files}}/hook\"] }} }}\n");
+    let install = r#"  - on: new.database
+    exec.run: { argv: [/bin/sh, -c, 'ln -sf /bin/true "$0"', "${vars.files}/hook"], repeatable: true }
+"#;
+    let runbooks = [
+        ("run", runbook("run", "", &[STOP, TRANSFER, START, &step("exec.run")])),
+        ("check", runbook("check", "", &[STOP, TRANSFER, START, &step("exec.check")])),
+        ("wait", runbook("wait", "", &[STOP, TRANSFER, START, &step("wait.until")])),
+        ("install", runbook("install", "", &[STOP, TRANSFER, START, install, &step("exec.run")])),
+    ];
+    let world = start_world("", &runbooks.each_ref().map(|(name, text)| (*name, text.as_str())));
+    let programs = format!("programs = ['/bin/sh', '{}']", world.path("hook").display());
+    let path = world.cluster.agent_directory("db2").join("policy.toml");
+    let policy = fs::read_to_string(&path).expect("the policy");
+    fs::write(&path, policy.replace("programs = ['/bin/sh']", &programs)).expect("written");
+    assert!(world.cluster.signal_agent("db2", Signal::HUP));
+    eventually("the policy allows the program", || {
+        let plan = world.json(&["plan", "shop", "run"])["observations"].to_string();
+        if plan.contains("BTN-0403") { Err(plan) } else { Ok(()) }
+    });
+
+    for name in ["run", "check", "wait"] {
+        world.baton(&["run", "shop", name, "--yes"]).is_refused("BTN-0818", &["hook", "BTN-0441"]);
+    }
+    world.write("hook", "not executable");
+    world.baton(&["run", "shop", "run", "--yes"]).is_refused("BTN-0818", &["not an executable file"]);
+    assert!(world.path("db1.up").exists());
+    world.ends(&world.begin(&["run", "shop", "install"]), "succeeded");
+}
+
+#[test]
+fn standby_without_lag_and_position_is_not_ready() {
+    let position = "position: \"fields.position == '0' ? null : fields.position\"\n    lag: \"null\"";
+    let switchover = runbook("switchover", "", &[STOP, TRANSFER, START]);
+    let world = start_world(&SAMPLE.replace("position: fields.position", position), &[("switchover", &switchover)]);
+    set_state(&world, "db2", "standby", "", 0);
+    world.baton(&["switchover", "shop", "--yes"]).is_refused("BTN-0262", &["neither a lag nor a position"]);
+}
+
+#[test]
+fn standby_that_was_down_needs_consent_after_the_primary_is_lost() {
+    let sample = format!("{SAMPLE}    connected: fields.role == 'standby'\n    max_lag: 2s\n");
+    let failover = runbook("failover", "kind: forced\n", &[STOP, TRANSFER, START]);
+    let world = start_world(&sample, &[("failover", &failover)]);
+    let replication = |status: &Value, member: usize| status["members"][member]["replication"].clone();
+    let seen = |status: &Value, member| replication(status, member)["seen"].as_u64().unwrap_or_default();
+    wait_for(&world, "the standby is ready", |status| replication(status, 1)["assessment"] == "ready");
+
+    fs::remove_file(world.path("db2.state")).expect("removed");
+    wait_for(&world, "the standby is down", |status| replication(status, 1)["assessment"] == "unknown");
+    set_state(&world, "db1", "primary", "", 900);
+    wait_for(&world, "the primary has run alone for longer than max_lag", |status| {
+        seen(status, 0) > seen(status, 1) + 4000
+    });
+    fs::remove_file(world.path("db1.state")).expect("removed");
+    wait_for(&world, "the primary is lost", |status| replication(status, 0)["role"] != "primary");
+    set_state(&world, "db2", "disconnected", "", 5);
+    world.baton(&["failover", "shop", "--yes"]).is_refused("BTN-0170", &["--accept-data-loss=shop"]);
 }
 
 #[test]
