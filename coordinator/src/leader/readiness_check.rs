@@ -47,6 +47,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const SETTLES: Span = Span::from_secs(30);
 /// Shortest time between two checks of a group. A runbook that was not ready is checked again after it.
 const PAUSE: Span = Span::from_secs(60);
+/// Time after a run until the extra check of a group with a runbook that is not ready.
+const RECHECK_DELAY: Span = Span::from_secs(3);
 /// Groups that are checked at the same time.
 const GROUPS_MAX: usize = 4;
 /// Questions at the same time, for all groups.
@@ -85,6 +87,8 @@ struct Watched {
     /// Time between two checks according to the group's file. `None` if it wants none.
     every: Option<Span>,
     next: Moment,
+    /// An extra check, which does not replace the next one.
+    recheck: Option<Moment>,
     looked: Moment,
     busy: bool,
     known: BTreeMap<RunbookName, Known>,
@@ -117,6 +121,7 @@ impl Watched {
             stands: Standing::default(),
             every: None,
             next: Moment(u64::MAX),
+            recheck: None,
             looked: Moment::default(),
             busy: false,
             known: BTreeMap::new(),
@@ -126,7 +131,13 @@ impl Watched {
 
     fn is_due(&self, now: Moment) -> bool {
         let (_, _, is_open) = self.stands;
-        self.every.is_some() && !self.busy && !is_open && self.next <= now
+        self.every.is_some() && !self.busy && !is_open && (self.next <= now || self.recheck.is_some_and(|at| at <= now))
+    }
+
+    /// A run such as a rejoin may have repaired the cause of an alert, which should not stay until the next check.
+    fn recheck_if_not_ready(&mut self, now: Moment) {
+        let is_not_ready = |known: &Known| matches!(known.verdict.readiness, Readiness::NotReady { .. });
+        self.recheck = self.known.values().any(is_not_ready).then(|| now.plus(RECHECK_DELAY));
     }
 
     /// The group has changed, so it is checked soon, but not at once again. A check that a run has
@@ -231,6 +242,7 @@ impl ReadinessCheck {
                         known.soon(now);
                     }
                     if !is_same {
+                        known.recheck_if_not_ready(now);
                         changed.push((name.clone(), group.clone()));
                     }
                 }
@@ -267,7 +279,10 @@ impl ReadinessCheck {
         due.sort_by_key(|(_, watched)| watched.next);
         due.truncate(free);
         let begin = |(name, watched): (&GroupName, &mut Watched)| {
-            watched.next = turn(name, watched.every?, now);
+            if watched.next <= now {
+                watched.next = turn(name, watched.every?, now);
+            }
+            watched.recheck = None;
             watched.busy = true;
             Some(name.clone())
         };

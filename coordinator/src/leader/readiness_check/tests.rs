@@ -67,6 +67,18 @@ fn not_ready(why: &str) -> Readiness {
 }
 
 #[test]
+fn group_is_rechecked_after_a_run_only_if_not_ready() {
+    for (readiness, is_due) in [(not_ready("a login."), true), (Readiness::Ready, false)] {
+        let mut watched = Watched { every: Some(EVERY), next: NOW.plus(EVERY), looked: NOW, ..Watched::new() };
+        let known = Known { verdict: Verdict { since: NOW, readiness }, left_out: Vec::new() };
+        watched.known.insert(named("switchover"), known);
+        watched.soon(NOW);
+        watched.recheck_if_not_ready(NOW);
+        assert_eq!((watched.is_due(NOW.plus(RECHECK_DELAY)), watched.next), (is_due, NOW.plus(PAUSE)));
+    }
+}
+
+#[test]
 fn a_runbook_is_not_ready_when_two_looks_in_a_row_say_so_and_ready_at_once() {
     let runbook: RunbookName = named("switchover");
     let mut recorded = BTreeMap::new();
