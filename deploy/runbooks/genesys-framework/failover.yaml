@@ -27,6 +27,20 @@ prechecks:
       Start SQL Server on ${new.database.vars.instance}, or restart it if it hangs.
       If it has joined no database of ${vars.ag}, restore them from backups
     guard: sql-server
+  # SQL Server cannot fail over to such a copy, which would otherwise show only after Site 1 is stopped.
+  - name: Check that Node 2 has no damaged database
+    on: new.database
+    unreachable: skip
+    mssql.ag.role:
+      group: "${vars.ag}"
+      connection: "${host.vars.connection}"
+      expect: >-
+        replicas.all(r, !has(replicas[r].databases) || replicas[r].databases.all(d,
+        !has(replicas[r].databases[d].state) || !(replicas[r].databases[d].state in ['SUSPECT', 'EMERGENCY', 'OFFLINE'])))
+    refuse: >-
+      Remove the damaged database from ${vars.ag} on ${new.database.vars.instance} first, with ALTER DATABASE … SET HADR OFF.
+      The failover then proceeds without it
+    guard: damaged-database
   # A secondary says CONNECTED for its session timeout after its primary died: it is waited for. Node 2 may be Primary already, by a run
   # that was aborted before the role had moved.
   - name: Availability Groups status, Node 1 has the question mark and the databases of Node 2 are Not Synchronizing

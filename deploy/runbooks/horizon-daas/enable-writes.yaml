@@ -74,6 +74,14 @@ require:
   - expect: "!input.permanent || input.provider != null || !('edb' in vars.databases)"
     because: "the capabilities of a tenant's appliances are in the service provider's fdb: name its primary appliance, -i provider=HOST"
 prechecks:
+  - name: Check that the secondary's database is running
+    on: new.appliance
+    when: accepted_data_loss
+    # Its agent may still be reconnecting after the loss of a coordinator. The other prechecks wait for it.
+    unreachable: skip
+    sql.query: { connection: fdb, sql: select 1 as one, expect: "rows[0].one == 1" }
+    refuse: Start PostgreSQL on ${new.appliance.name} first, or restart it if it hangs
+    guard: database
   - name: The secondary is a subscriber of every database
     on: new.appliance
     when: "!accepted_data_loss"
@@ -256,6 +264,8 @@ steps:
       databases: "${vars.databases}"
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
       evidence: "${evidence}"
+      # The services are stopped, so a session that holds a lock is a report or a backup. It must not prolong the outage.
+      end_blockers: true
 
   # Its services and slons were stopped above; everything that it has is newer than what was replicated, and what it has of the
   # replication stays behind. A database that has the same already is left alone.

@@ -50,7 +50,9 @@ prechecks:
   - name: Baton's login is sysadmin on the backup's SQL Server, as log shipping wants it
     on: new.database
     sql.query: { connection: sql, sql: SELECT IS_SRVROLEMEMBER('sysadmin') AS sysadmin, expect: "rows[0].sysadmin == 1" }
-    refuse: "Add the login of the connection sql to the role sysadmin on ${new.database.name}"
+    refuse: >-
+      Start SQL Server on ${new.database.name}, or restart it if it hangs.
+      If it responds, add the login of the connection sql to the role sysadmin there
   # After a disaster test, for example. Such a copy has no log backup left to apply, and so looks complete.
   - name: Check that the backup mgc was not recovered by hand
     when: "!input.use_recovered_copy"

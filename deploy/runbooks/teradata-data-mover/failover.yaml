@@ -11,6 +11,30 @@ vars:
   # What carries the active repository's changes to the other one. A group without it has its sync service alone.
   replication: { connection: repository, subscription: "", slot: "", publication: "", behind_max: 0 }
 prechecks:
+  # An accepted loss of data gets past an unfit secondary repository. In these two states it could not serve at all.
+  - name: Check that the secondary repository is running
+    when: accepted_data_loss
+    on: new.repository
+    unreachable: skip
+    sql.query: { connection: repository, sql: select 1 as one, expect: "rows[0].one == 1", wait: true }
+    timeout: 1m
+    refuse: The repository on ${new.repository.name} does not respond. Start it first, or restart it if it hangs
+    guard: repository
+  - name: Check that no lock blocks the subscription
+    when: vars.replication.subscription != '' && accepted_data_loss
+    on: new.repository
+    unreachable: skip
+    sql.query:
+      connection: "${vars.replication.connection}"
+      sql: select unnest(pg_blocking_pids(pid)) as blocking_pid from pg_stat_subscription where subname = $1
+      params: ["${vars.replication.subscription}"]
+      expect: size(rows) == 0
+      wait: true
+    timeout: 1m
+    refuse: >-
+      End the session that holds the lock on ${new.repository.name} first:
+      select pg_terminate_backend(unnest(pg_blocking_pids(pid))) from pg_stat_subscription
+    guard: lock
   # Stopping the one side is of no use where the other cannot start.
   - name: The repository answers on the secondary server
     on: new.repository

@@ -68,6 +68,8 @@ const NO_JOBS: &str = "size(vars.jobs.argv) > 0";
 const NO_BROKERS: &str = "size(vars.brokers) > 0";
 const NO_REPLICATION: &str = "vars.replication.subscription != ''";
 const NO_REPLICATION_CHECK: &str = "vars.replication.subscription != '' && !accepted_data_loss";
+const NO_ACCEPTED_LOSS: &str = "accepted_data_loss";
+const NO_LOCK_CHECK: &str = "vars.replication.subscription != '' && accepted_data_loss";
 
 #[test]
 fn a_group_that_names_nothing_new_does_what_it_did() {
@@ -78,7 +80,7 @@ fn a_group_that_names_nothing_new_does_what_it_did() {
     before.connections.remove("replication").expect("the sample has it");
     for (runbook, expected) in [
         ("configure", BTreeSet::from([NO_JOBS, NO_BROKERS, NO_REPLICATION])),
-        ("failover", BTreeSet::from([NO_REPLICATION, NO_REPLICATION_CHECK])),
+        ("failover", BTreeSet::from([NO_REPLICATION, NO_REPLICATION_CHECK, NO_ACCEPTED_LOSS, NO_LOCK_CHECK])),
         ("switchback", BTreeSet::from([NO_JOBS, NO_REPLICATION])),
     ] {
         assert_eq!(left_out(&planned(&before, runbook)), expected, "{runbook}");
