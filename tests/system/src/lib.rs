@@ -10,6 +10,7 @@ pub mod search;
 pub mod small_disk;
 pub mod stand_in;
 pub mod stricken;
+mod table;
 pub mod world;
 
 pub use world::{PATIENCE, Said, World, eventually};

@@ -13,6 +13,7 @@ use baton_lab::{
     horizon,
     sqlserver::{SERVICE, Writer, world::group::ClusterType, writer},
 };
+use baton_system_tests::table_tests;
 use serde_json::Value;
 
 use crate::{
@@ -23,6 +24,19 @@ use crate::{
 const FAILOVER: [&str; 3] = ["failover", NAME, ACCEPT];
 const SWITCHBACK: [&str; 3] = ["run", NAME, "switchback"];
 const RESEED: [&str; 3] = ["run", NAME, "reseed"];
+
+table_tests! {
+    /// The fault, and what an accepted failover says to do first, if it is refused.
+    const CASES: (Fault, Option<&str>);
+    mod forced_failover => check_forced_failover;
+    suspended: (Fault::Suspended, None),
+    send_stalled: (Fault::SendStalled, None),
+    disconnected: (Fault::Disconnected, None),
+    suspect: (Fault::Suspect, Some("SET HADR OFF")),
+    frozen: (Fault::Frozen, Some("restart it if it hangs")),
+    not_joined: (Fault::NotJoined, None),
+    stopped: (Fault::Stopped, Some("Start SQL Server")),
+}
 
 /// Installs Framework and starts it at site 1.
 async fn install(directory: &Path) -> Installation {
@@ -60,20 +74,52 @@ fn abort_switchback_at(lab: &Installation, name: &str) {
     operator(lab).abort(&run);
 }
 
+/// Installs Framework with a load on `logs1`, and with limits that make a fault show within seconds.
+async fn install_with_load(directory: &Path) -> Installation {
+    let lab = install(directory).await;
+    lab.edit("group.yaml", "every: 1s", "every: 1s, max_lag: 4s").expect("a lower threshold");
+    lab.edit("group.yaml", "tls: trust", "tls: trust, connect_timeout: 3s").expect("a shorter timeout");
+    lab.world.instances.control().set_load("logs1", 5).expect("a load");
+    lab
+}
+
+/// The failover works once the loss is accepted, or after the operator has done what its refusal says.
+async fn check_forced_failover((fault, remedy): (Fault, Option<&str>)) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let lab = install_with_load(directory.path()).await;
+    let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
+    operator.wait_for_assessment("site2", "ready", "");
+    secondary.inject(fault);
+    let (assessment, reason) = fault.expected_status();
+    operator.wait_for_assessment("site2", assessment, reason);
+    lab.world.fleet.kill("node1", SERVICE).expect("killed");
+
+    if let Some(remedy) = remedy {
+        operator.assert_refused(&FAILOVER, remedy);
+        match fault {
+            Fault::Suspect => secondary.inject(Fault::NotJoined),
+            _ => secondary.repair(fault).await,
+        }
+        until(WITHIN, "plan without a refusal", || {
+            let warnings = lab.cluster.json(&["plan", NAME, "failover"])?["warnings"].to_string();
+            ensure!(!warnings.contains("BTN-0106"), "{warnings}");
+            Ok(())
+        })
+        .expect("the repair takes effect");
+    }
+    operator.run_to(&FAILOVER, "succeeded");
+    assert_serving(&lab, Site::Two);
+}
+
 /// The runbook `switchback` moves the role in either direction, and is the only planned move of this product.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfit_secondary_shows_in_status_and_switchback_stops_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
-    let lab = install(directory.path()).await;
-    lab.edit("group.yaml", "every: 1s", "every: 1s, max_lag: 4s").expect("a lower threshold");
-    lab.edit("group.yaml", "tls: trust", "tls: trust, connect_timeout: 3s").expect("a shorter timeout");
-    lab.world.instances.control().set_load("logs1", 5).expect("a load");
+    let lab = install_with_load(directory.path()).await;
     let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
     let stops = || lab.world.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
 
-    for fault in
-        [Fault::SendStalled, Fault::Disconnected, Fault::Suspect, Fault::Frozen, Fault::NotJoined, Fault::Stopped]
-    {
+    for &(fault, _) in CASES {
         eprintln!("{fault:?}");
         operator.wait_for_assessment("site2", "ready", "");
         secondary.inject(fault);
@@ -88,7 +134,9 @@ async fn unfit_secondary_shows_in_status_and_switchback_stops_nothing() {
             Fault::Suspect | Fault::NotJoined => operator.assert_refused(&SWITCHBACK, "baton run framework reseed"),
             // A switchback would start the instance.
             Fault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
-            Fault::RedoStalled | Fault::Suspended => unreachable!("not in this table"),
+            // See below.
+            Fault::Suspended => {}
+            Fault::RedoStalled => unreachable!("not in this table"),
         }
         assert_eq!(stops(), 0);
         assert_serving(&lab, Site::One);

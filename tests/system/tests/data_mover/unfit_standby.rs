@@ -14,6 +14,7 @@ use baton_lab::{
     processes::signal,
     story::command,
 };
+use baton_system_tests::table_tests;
 use rustix::process::Signal;
 
 use crate::driver::{self, Setting, drive};
@@ -33,18 +34,20 @@ enum Defect {
     Stopped,
 }
 
-/// The defect, the assessment, and a part of its reason.
-const CASES: [(Defect, &str, &str); 9] = [
-    (Defect::Paused, "not_ready", "datamover_sub is disabled"),
-    (Defect::Disconnected, "not_ready", "receives nothing"),
-    (Defect::Conflict, "not_ready", "keeps failing"),
-    (Defect::UnpublishedTable, "not_ready", "table public.audit"),
-    (Defect::Lagging, "lagging", "replication lag is"),
-    (Defect::UnsubscribedTable, "not_ready", "table public.audit"),
-    (Defect::IncompleteCopy, "not_ready", "initial copy is not complete"),
-    (Defect::Frozen, "unknown", "sample replication failed"),
-    (Defect::Stopped, "not_ready", "Start it first"),
-];
+table_tests! {
+    /// The defect, the assessment, and a part of its reason.
+    const CASES: (Defect, &str, &str);
+    mod forced_failover => check_forced_failover;
+    paused: (Defect::Paused, "not_ready", "datamover_sub is disabled"),
+    disconnected: (Defect::Disconnected, "not_ready", "receives nothing"),
+    conflict: (Defect::Conflict, "not_ready", "keeps failing"),
+    unpublished_table: (Defect::UnpublishedTable, "not_ready", "table public.audit"),
+    lagging: (Defect::Lagging, "lagging", "replication lag is"),
+    unsubscribed_table: (Defect::UnsubscribedTable, "not_ready", "table public.audit"),
+    incomplete_copy: (Defect::IncompleteCopy, "not_ready", "initial copy is not complete"),
+    frozen: (Defect::Frozen, "unknown", "sample replication failed"),
+    stopped: (Defect::Stopped, "not_ready", "Start it first"),
+}
 
 const CREATE_AUDIT: &str = "create table audit(id int primary key); insert into audit values (1)";
 const PUBLISH_AUDIT: &str = "alter publication datamover_pub add table audit";
@@ -158,12 +161,38 @@ async fn force_failover(lab: &mut Installation) {
     client.has_written("dm2", 5, WITHIN).await.expect("dm2 serves");
 }
 
+/// The failover works once the loss is accepted, or after the operator has done what its refusal says.
+async fn check_forced_failover((defect, assessment, reason): (Defect, &str, &str)) {
+    let directory = driver::folder();
+    let mut lab = driver::build(directory.path(), &Setting { every: "1s", max_lag: "3s", ..Setting::by_hand() }).await;
+    drive(&mut lab, &["run", NAME, "configure"], async |_, _| {}).await;
+    lab.wait_for_standby("ready", "").expect("an idle subscriber is ready");
+    let session = lab.world.administrator(Side::Secondary).connect().await.expect("a session");
+    defect.inject(&lab, &session).await.expect("the defect");
+    lab.wait_for_standby(assessment, reason).expect("status names the defect");
+    lab.world.strike(Side::Primary, Fault::Repository).expect("the primary repository dies");
+
+    let remedy = match defect {
+        Defect::Lagging => Some("End the session that holds the lock"),
+        Defect::Frozen => Some("restart it if it hangs"),
+        Defect::Stopped => Some("Start it first"),
+        _ => None,
+    };
+    if let Some(remedy) = remedy {
+        let last_run = command::newest_run(&lab.cluster, NAME).expect("the runs");
+        check_failover_refused(&lab, &[ACCEPT_DATA_LOSS], remedy).expect("a refusal");
+        assert_eq!(command::newest_run(&lab.cluster, NAME).expect("the runs"), last_run);
+        defect.repair(&lab, &session).await.expect("the repair");
+    }
+    force_failover(&mut lab).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfit_secondary_is_promoted_only_with_accepted_data_loss() {
     let directory = driver::folder();
     let mut lab = armed_lab(directory.path()).await;
     lab.wait_for_standby("ready", "").expect("an idle subscriber is ready");
-    for (defect, assessment, reason) in CASES {
+    for &(defect, assessment, reason) in CASES {
         check_case(&lab, defect, assessment, reason).await.unwrap_or_else(|error| panic!("{defect:?}: {error:#}"));
     }
 

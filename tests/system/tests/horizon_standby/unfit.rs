@@ -6,6 +6,7 @@ use baton_lab::{
     horizon::Organization,
     processes::{Process, kill_until_gone, signal},
 };
+use baton_system_tests::table_tests;
 use rustix::process::Signal;
 
 use crate::lab::{Lab, PROVIDER, WITHIN};
@@ -30,18 +31,25 @@ enum Fault {
 
 const NEW_TABLE: &str = "create table upgrade (id int primary key)";
 
-/// The fault, the assessment, and a part of the status.
-const CASES: [(Fault, &str, &str); 16] = [
-    (Fault::SlonStopped(STANDBY), "not_ready", "no slon is running for fdb"),
-    (Fault::SlonStopped(PRIMARY), "not_ready", "with the primary up: the origin's slon is not connected"),
-    (Fault::SlonFrozen, "lagging", ""),
-    (Fault::TableLocked, "lagging", ""),
-    (Fault::ConflictingRow, "lagging", ""),
-    (Fault::Sql(&[PRIMARY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
-    (Fault::Sql(&[STANDBY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
-    (Fault::Sql(&[PRIMARY, STANDBY], "create sequence s", "drop sequence s"), "not_ready", "sequence fdb.public.s"),
-    (Fault::Sql(&[PRIMARY], "create table keyless as select 1", "drop table keyless"), "not_ready", "public.keyless"),
-    (
+table_tests! {
+    /// The fault, the assessment, and a part of the status.
+    const CASES: (Fault, &str, &str);
+    mod forced_failover => check_forced_failover;
+    standby_slon_stopped: (Fault::SlonStopped(STANDBY), "not_ready", "no slon is running for fdb"),
+    origin_slon_stopped:
+        (Fault::SlonStopped(PRIMARY), "not_ready", "with the primary up: the origin's slon is not connected"),
+    slon_frozen: (Fault::SlonFrozen, "lagging", ""),
+    table_locked: (Fault::TableLocked, "lagging", ""),
+    conflicting_row: (Fault::ConflictingRow, "lagging", ""),
+    new_table_on_primary:
+        (Fault::Sql(&[PRIMARY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
+    new_table_on_standby:
+        (Fault::Sql(&[STANDBY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
+    new_sequence:
+        (Fault::Sql(&[PRIMARY, STANDBY], "create sequence s", "drop sequence s"), "not_ready", "sequence fdb.public.s"),
+    keyless_table:
+        (Fault::Sql(&[PRIMARY], "create table keyless as select 1", "drop table keyless"), "not_ready", "public.keyless"),
+    log_trigger_disabled: (
         Fault::Sql(
             &[PRIMARY],
             "alter table session disable trigger _slony_logtrigger",
@@ -50,17 +58,17 @@ const CASES: [(Fault, &str, &str); 16] = [
         "not_ready",
         "table fdb.public.session",
     ),
-    (
+    new_column: (
         Fault::Sql(&[PRIMARY], "alter table session add note text", "alter table session drop note"),
         "not_ready",
         "a schema change in fdb",
     ),
-    (
+    missing_table: (
         Fault::Sql(&[STANDBY], "alter table session rename to gone", "alter table gone rename to session"),
         "not_ready",
         "fdb lacks public.session",
     ),
-    (
+    writable_standby: (
         Fault::Sql(
             &[STANDBY],
             "alter table session disable trigger _slony_denyaccess",
@@ -69,7 +77,7 @@ const CASES: [(Fault, &str, &str); 16] = [
         "not_ready",
         "may have diverged",
     ),
-    (
+    inactive_subscription: (
         Fault::Sql(
             &[STANDBY],
             "update _slony.sl_subscribe set sub_active = false",
@@ -78,9 +86,9 @@ const CASES: [(Fault, &str, &str); 16] = [
         "not_ready",
         "subscription of fdb is not active",
     ),
-    (Fault::ServerStopped, "unknown", ""),
-    (Fault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
-];
+    server_stopped: (Fault::ServerStopped, "unknown", ""),
+    schema_dropped: (Fault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
+}
 
 fn processes(lab: &Lab, appliance: &str, is_wanted: impl Fn(&Process) -> bool) -> Vec<Process> {
     let running = lab.installation.world.running_on(&lab.appliance(appliance)).expect("its processes");
@@ -156,9 +164,8 @@ impl Fault {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unfit_standby_is_reported_and_not_promoted() {
-    let mut lab = Lab::build(false).await;
+async fn build_lab() -> Lab {
+    let lab = Lab::build(false).await;
     let file = lab.installation.group_file(Organization::Provider);
     let group = fs::read_to_string(&file).expect("the group");
     fs::write(&file, group.replace("    every: 2s\n", "    every: 1s\n    max_lag: 3s\n")).expect("written");
@@ -168,8 +175,13 @@ async fn unfit_standby_is_reported_and_not_promoted() {
         let is_watchdog = |process: &Process| process.command.iter().any(|word| word.ends_with("/slon_watchdog"));
         kill_until_gone(|| processes(&lab, appliance, is_watchdog), WITHIN).expect("killed");
     }
+    lab
+}
 
-    for (fault, assessment, text) in CASES {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unfit_standby_is_reported_and_not_promoted() {
+    let lab = build_lab().await;
+    for &(fault, assessment, text) in CASES {
         eprintln!("{fault:?}");
         lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
         let session = fault.inject(&lab).await;
@@ -186,10 +198,31 @@ async fn unfit_standby_is_reported_and_not_promoted() {
     }
     lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
     lab.assert_serves(PRIMARY).await;
+}
 
-    // An operator can force a failover even to a standby that has left the replication.
-    Fault::NeedsRejoin("drop schema _slony cascade").inject(&lab).await;
+/// The failover works once the loss is accepted, or after the operator has done what its refusal says.
+async fn check_forced_failover((fault, assessment, text): (Fault, &str, &str)) {
+    let mut lab = build_lab().await;
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    let _session = fault.inject(&lab).await;
+    lab.wait_for_standby(PROVIDER, "b", assessment, text);
     lab.crash(PRIMARY);
-    lab.run(&["failover", PROVIDER, "--override", "standby=test", "--accept-data-loss=desktone-provider"]);
+
+    let mut failover = vec!["failover", PROVIDER, "--accept-data-loss=desktone-provider"];
+    match fault {
+        Fault::ServerStopped => {
+            let refusal = lab.assert_refused(&failover);
+            assert!(refusal.contains("Start PostgreSQL on sp-b"), "{refusal}");
+            lab.installation.world.server(&lab.appliance(STANDBY)).start().await.expect("started");
+        }
+        Fault::NeedsRejoin(_) => {
+            let refusal = lab.assert_refused(&failover);
+            assert!(refusal.contains("--override standby"), "{refusal}");
+            failover.extend(["--override", "standby=test"]);
+        }
+        _ => {}
+    }
+    lab.run(&failover);
     lab.assert_serves(STANDBY).await;
+    lab.sql(STANDBY, "insert into canary values ('after the failover')").await;
 }

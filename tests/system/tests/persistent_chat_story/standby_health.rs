@@ -16,6 +16,7 @@ use baton_lab::{
         persistent_chat::{alerts, begin, first_failure, follow, wait_for_alert},
     },
 };
+use baton_system_tests::table_tests;
 use serde_json::Value;
 
 use super::{PAUSE, WITHIN, build, succeeds};
@@ -41,6 +42,24 @@ enum Defect {
     Missing,
     Stopped,
     Frozen,
+}
+
+table_tests! {
+    /// The defect, the assessment, a part of its reason, and what a failover says to do first, if it is refused.
+    const CASES: (Defect, &str, &str, Option<&str>);
+    mod forced_failover => check_forced_failover;
+    backup_job_disabled: (Defect::BackupJobDisabled, "not_ready", "LSBackup_mgc is disabled", None),
+    copy_job_disabled: (Defect::CopyJobDisabled, "not_ready", "LSCopy_ATL-SQL-1_mgc is disabled", None),
+    restore_job_disabled: (Defect::RestoreJobDisabled, "not_ready", "LSRestore_ATL-SQL-1_mgc is disabled", None),
+    agent_stopped: (Defect::AgentStopped, "not_ready", "SQL Server Agent", None),
+    lagging: (Defect::Lagging, "lagging", "", None),
+    gap: (Defect::Gap, "not_ready", "4305", None),
+    unconfigured: (Defect::Unconfigured, "not_ready", "not configured", None),
+    recovered: (Defect::Recovered, "not_ready", "recovered by hand", Some("from a full backup")),
+    suspect: (Defect::Suspect, "not_ready", "SUSPECT", Some("from a full backup")),
+    missing: (Defect::Missing, "not_ready", "does not exist", Some("from a full backup")),
+    stopped: (Defect::Stopped, "unknown", "", Some("Start SQL Server")),
+    frozen: (Defect::Frozen, "unknown", "", Some("restart it if it hangs")),
 }
 
 impl Defect {
@@ -118,6 +137,26 @@ fn crash_atlanta(chat: &mut Installation) -> Result<()> {
     chat.crash(&[ATLANTA.database(), one, two]).map(drop)
 }
 
+/// The failover works once the loss is accepted, or its refusal says what to do first.
+async fn check_forced_failover((defect, assessment, reason, remedy): (Defect, &str, &str, Option<&str>)) {
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut chat = build(directory.path(), false).await;
+    let teller = Teller::new(GROUP);
+    let shipped = write_rows(&chat, ATLANTA, 0, 3).await.expect("rows");
+    chat.ship(ATLANTA, DALLAS).expect("shipped");
+    wait_for_assessment(&chat, "ready", "");
+    defect.cause(&chat).await.expect("the defect");
+    wait_for_assessment(&chat, assessment, reason);
+    crash_atlanta(&mut chat).expect("the power cut");
+
+    if let Some(remedy) = remedy {
+        return assert_refused(&chat, &FAILOVER, &[ACCEPT], &[remedy]);
+    }
+    succeeds(&chat, &teller, &begin(&chat, &teller, &[&FAILOVER[..], &[ACCEPT]].concat()).expect("a run"));
+    assert!(shipped.is_subset(&chat.rows(DALLAS).expect("the rows")));
+    write_rows(&chat, DALLAS, 1000, 1).await.expect("Dallas accepts writes");
+}
+
 /// The product has neither a switchover nor an automatic failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfit_secondary_is_reported_and_needs_consent() -> Result<()> {
@@ -126,26 +165,13 @@ async fn unfit_secondary_is_reported_and_needs_consent() -> Result<()> {
     let teller = Teller::new(GROUP);
     chat.ship(ATLANTA, DALLAS)?;
     let healthy = chat.control().world()?.servers[&DALLAS.instance()].clone();
-    for (defect, assessment, reason, refusal) in [
-        (Defect::BackupJobDisabled, "not_ready", "LSBackup_mgc is disabled", "BTN-0170"),
-        (Defect::CopyJobDisabled, "not_ready", "LSCopy_ATL-SQL-1_mgc is disabled", "BTN-0170"),
-        (Defect::RestoreJobDisabled, "not_ready", "LSRestore_ATL-SQL-1_mgc is disabled", "BTN-0170"),
-        (Defect::AgentStopped, "not_ready", "SQL Server Agent", "BTN-0170"),
-        (Defect::Lagging, "lagging", "", "BTN-0170"),
-        (Defect::Gap, "not_ready", "4305", "BTN-0170"),
-        (Defect::Unconfigured, "not_ready", "not configured", "BTN-0170"),
-        (Defect::Recovered, "not_ready", "recovered by hand", "from a full backup"),
-        (Defect::Suspect, "not_ready", "SUSPECT", "from a full backup"),
-        (Defect::Missing, "not_ready", "does not exist", "from a full backup"),
-        (Defect::Stopped, "unknown", "", "BTN-0"),
-        (Defect::Frozen, "unknown", "", "BTN-0"),
-    ] {
+    for &(defect, assessment, reason, remedy) in CASES {
         eprintln!("{defect:?}");
         wait_for_assessment(&chat, "ready", "");
         defect.cause(&chat).await?;
         wait_for_assessment(&chat, assessment, reason);
         wait_for_alert(&chat, "standby/dallas")?;
-        assert_refused(&chat, &FAILOVER, &[], &[refusal]);
+        assert_refused(&chat, &FAILOVER, &[], &[remedy.unwrap_or("BTN-0170")]);
         assert!(chat.endpoint(ATLANTA).is_writable().await?, "{defect:?}");
 
         chat.control().heal()?;

@@ -45,71 +45,97 @@ fn assert_moves_are_refused(db: &MariaDb, primary: usize, assessment: &str, reas
     assert!(db.order(primary, "after the refusals"), "the primary still accepts writes");
 }
 
-fn force_failover_and_rejoin(db: &MariaDb, old: usize) {
+/// Kills the primary. The automatic failover must raise an alert instead of starting a run.
+fn assert_no_automatic_failover(db: &mut MariaDb, primary: usize) {
+    // Only the time until the primary is lost counts as lag. This is `max_lag` and two sample intervals.
+    let seen = || db.group.status()["members"][primary]["replication"]["seen"].as_u64().expect("a sample");
+    if db.group.status()["members"][1 - primary]["replication"]["assessment"] != "not_ready" {
+        let enough = seen() + 5000;
+        eventually("the primary is ahead for longer than max_lag", || match seen() {
+            seen if seen >= enough => Ok(()),
+            seen => Err(seen.to_string()),
+        });
+    }
+    let last_run = db.group.newest_run();
+    db.servers[primary].kill();
+    db.group.wait_for_alert("automatic/missed");
+    assert_eq!((db.group.primary(), db.group.newest_run()), (primary, last_run), "no run has started");
+}
+
+fn force_failover_and_rejoin(db: &mut MariaDb, old: usize) {
     assert_exit(&db.group.failover_accepting_loss(), 0);
+    db.restart(old);
     assert!(db.order(1 - old, "after the failover") && !db.order(old, "split brain"));
     assert_exit(&db.group.rejoin(old), 0);
+}
+
+/// The forced failover is refused with `remedy` in its message, and works after `repair`.
+fn check_case_with_remedy(db: &mut MariaDb, assessment: &str, remedy: &str, repair: impl FnOnce(&mut MariaDb)) {
+    let primary = db.group.primary();
+    assert_moves_are_refused(db, primary, assessment, "");
+    assert_no_automatic_failover(db, primary);
+    db.group.failover_accepting_loss().is_refused("BTN-0106", &[remedy]);
+    // The repair can make the replica ready, and the automatic failover would then start first.
+    assert_exit(&db.group.world.baton(&["auto", "pause", "shopdb", "--reason", "a test"]), 0);
+    repair(db);
+    force_failover_and_rejoin(db, primary);
+    assert_exit(&db.group.world.baton(&["auto", "resume", "shopdb", "--reason", "a test"]), 0);
     db.group.wait_until_healthy();
+}
+
+fn start_with_automatic_failover() -> MariaDb {
+    let db = MariaDb::start();
+    let automatic = "automatic: { mode: on, any: [writes], for: 1s, grace: 1s, cooldown: 1s, runbook: failover }";
+    db.apply(&[("runbooks:", &format!("lease: 60s\n{automatic}\nrunbooks:"))]);
+    db.group.wait_until_healthy();
+    db
 }
 
 #[test]
 fn unfit_replica_is_promoted_only_with_consent() {
-    let mut db = MariaDb::start();
+    let mut db = start_with_automatic_failover();
     db.sql(0, "CREATE TABLE shop.customers (id SERIAL)");
     for (name, statements, assessment, reason) in UNFIT_BY_SQL {
         eprintln!("case: {name}");
         let (primary, replica) = roles(&db);
         db.sql(replica, statements);
         assert_moves_are_refused(&db, primary, assessment, reason);
-        force_failover_and_rejoin(&db, primary);
+        assert_no_automatic_failover(&mut db, primary);
+        force_failover_and_rejoin(&mut db, primary);
+        db.group.wait_until_healthy();
         db.sql(replica, "SET GLOBAL replicate_ignore_table = ''");
     }
-
-    eprintln!("case: blocked by a lock");
-    let (primary, replica) = roles(&db);
-    let session = db.lock(replica, "LOCK TABLES shop.orders READ");
-    assert_moves_are_refused(&db, primary, "lagging", "");
-    db.group.failover_accepting_loss().is_refused("BTN-0106", &["KILL"]);
-    db.unlock(replica, session);
-    db.group.wait_until_healthy();
-
-    eprintln!("case: frozen");
-    db.servers[replica].signal(Signal::STOP);
-    assert_moves_are_refused(&db, primary, "unknown", "");
-    db.group.failover_accepting_loss().is_refused("BTN-0106", &["Start MariaDB"]);
-
-    eprintln!("case: down");
-    db.servers[replica].kill();
-    assert_moves_are_refused(&db, primary, "unknown", "");
-    db.group.failover_accepting_loss().is_refused("BTN-0106", &["Start MariaDB"]);
-    db.restart(replica);
-    db.group.wait_until_healthy();
-
-    automatic_failover_leaves_a_paused_replica_to_the_operator(&mut db);
 }
 
-fn automatic_failover_leaves_a_paused_replica_to_the_operator(db: &mut MariaDb) {
-    let automatic =
-        "lease: 60s\nautomatic: { mode: on, any: [writes], for: 1s, grace: 1s, runbook: failover }\nrunbooks:";
-    db.apply(&[("runbooks:", automatic)]);
-    let (primary, replica) = roles(db);
-    db.sql(replica, "STOP SLAVE SQL_THREAD");
-    db.group.wait_for_assessment(replica, "not_ready", "SQL thread is stopped");
-    let runs = || db.group.world.json(&["runs", "shopdb"])[0]["id"].take();
-    let last_run = runs();
-    db.servers[primary].signal(Signal::KILL);
-    db.group.wait_for_alert("automatic/missed");
-    assert_eq!((db.group.primary(), runs()), (primary, last_run), "no run has started");
+#[test]
+fn unresponsive_replica_is_promoted_only_after_repair() {
+    let mut db = start_with_automatic_failover();
 
-    assert_exit(&db.group.failover_accepting_loss(), 0);
-    assert!(db.order(replica, "promoted"));
+    eprintln!("case: blocked by a lock");
+    let (_, replica) = roles(&db);
+    let session = db.lock(replica, "LOCK TABLES shop.orders READ");
+    check_case_with_remedy(&mut db, "lagging", "KILL", |db| db.unlock(replica, session));
+
+    eprintln!("case: frozen");
+    let (_, replica) = roles(&db);
+    db.servers[replica].signal(Signal::STOP);
+    check_case_with_remedy(&mut db, "unknown", "Start MariaDB", |db| {
+        db.servers[replica].signal(Signal::CONT);
+    });
+
+    eprintln!("case: down");
+    let (_, replica) = roles(&db);
+    db.servers[replica].kill();
+    check_case_with_remedy(&mut db, "unknown", "Start MariaDB", |db| {
+        db.restart(replica);
+        db.group.wait_for_assessment(replica, "lagging", "");
+    });
 }
 
 #[test]
 fn moves_and_rejoins_lose_no_data() {
     let mut db = MariaDb::start();
     rejoin_restores_a_table_that_strict_mode_refuses(&db);
-    lost_writes_survive_failed_and_repeated_rejoins(&mut db);
     failed_switchover_rolls_back(&db);
     failover_applies_transactions_queued_for_workers(&mut db);
     restarted_primary_accepts_writes_after_start(&mut db);
@@ -133,8 +159,10 @@ fn rejoin_restores_a_table_that_strict_mode_refuses(db: &MariaDb) {
     db.group.wait_until_healthy();
 }
 
-fn lost_writes_survive_failed_and_repeated_rejoins(db: &mut MariaDb) {
-    let (old, new) = roles(db);
+#[test]
+fn lost_writes_survive_failed_and_repeated_rejoins() {
+    let mut db = MariaDb::start();
+    let (old, new) = roles(&db);
     db.sql(new, "STOP SLAVE IO_THREAD");
     assert!(db.order(old, "the only copy"));
     db.group.wait_for_assessment(new, "not_ready", "I/O thread");
@@ -146,7 +174,10 @@ fn lost_writes_survive_failed_and_repeated_rejoins(db: &mut MariaDb) {
     // This row is too large for the returning server, so the restore fails halfway.
     db.sql(new, "CREATE TABLE shop.blobs (data LONGTEXT); INSERT INTO shop.blobs VALUES (REPEAT('x', 2000000))");
     db.sql(old, "SET GLOBAL max_allowed_packet = 1048576");
-    assert_exit(&db.group.rejoin(old), 3);
+    let failed = db.group.rejoin(old);
+    let saved = db.group.saved_files("rejoin.sql.saved-");
+    assert!(saved.iter().any(|dump| dump.contains("the only copy")), "the lost write was not saved: {failed:?}");
+    assert_exit(&failed, 3);
     let run = db.group.status()["open_run"]["id"].take();
     db.group.world.baton(&["abort", run.as_str().expect("a halted run"), "-r", "the restore failed", "--watch"]);
     assert_exit(&db.group.switchover(), 5);

@@ -70,6 +70,10 @@ impl SampleGroup {
         self.members.iter().position(|member| status["primary"] == *member).expect("a member")
     }
 
+    pub fn newest_run(&self) -> Value {
+        self.world.json(&["runs", self.name])[0]["id"].clone()
+    }
+
     /// Waits until status shows this assessment of the member, with these words in the reason.
     pub fn wait_for_assessment(&self, member: usize, assessment: &str, reason: &str) {
         eventually(&format!("{} is {assessment}: {reason}", self.members[member]), || {

@@ -2,8 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Result, ensure};
-use baton_lab::cluster::until;
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::{cluster::until, postgresql::NAME};
+use serde_json::Value;
 
 use super::{TIMEOUT, TestCluster, replace, with_cluster};
 
@@ -30,6 +31,24 @@ fn hung_primary_is_killed_and_replaced() {
         replace_hung_primary(cluster, 0, 1)?;
         cluster.run("synchronous", &[])?.expect(0, &[])?;
         replace_hung_primary(cluster, 1, 0)
+    });
+}
+
+#[test]
+fn hung_primary_raises_the_outage_alert() {
+    with_cluster(1, |cluster| {
+        cluster.wait_until_ready(1)?;
+        cluster.server(0).freeze_postmaster()?;
+        let alert = until(TIMEOUT, "alert about the hung server", || {
+            let status = cluster.lab.cluster.baton(&["status", NAME, "-o", "json"])?;
+            let alerts = serde_json::from_slice::<Value>(&status.stdout)?["matters"].take();
+            let alert = alerts.as_array().into_iter().flatten().find(|alert| alert["key"] == "orders/serving/answers");
+            alert.cloned().with_context(|| alerts.to_string())
+        });
+        cluster.server(0).thaw();
+        let alert = alert?;
+        ensure!(alert["grade"] == "critical", "{alert}");
+        cluster.wait_for_alert("serving/answers", false)
     });
 }
 
@@ -82,7 +101,8 @@ fn disabled_synchronous_replication_is_no_proof() {
         until(TIMEOUT, "failover without a proof", || {
             let result = cluster.run("failover", &["--override", "standby=test"])?;
             let run = cluster.lab.cluster.json(&["show", &cluster.newest_run()?.unwrap_or_default()])?;
-            ensure!(run["over"] == true && run.to_string().contains("BTN-0833"), "{}", result.text);
+            let has_ended = run["over"] == true && run.to_string().contains("BTN-0833");
+            ensure!(has_ended || cluster.query(1, "pg_is_in_recovery()")? == "false", "{}", result.text);
             Ok(())
         })?;
         ensure!(cluster.query(1, "pg_is_in_recovery()")? == "true", "the standby was promoted without the last commit");

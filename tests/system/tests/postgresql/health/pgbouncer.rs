@@ -19,11 +19,11 @@ use tokio_postgres::{Config, NoTls};
 
 use super::{TIMEOUT, TestCluster, replace, with_cluster};
 
-const MANUAL: &str = include_str!("../../../../../docs/postgresql.md");
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/postgresql.md");
 
 /// The code blocks of the manual's section on PgBouncer.
-fn recipe() -> Vec<&'static str> {
-    let section = MANUAL.split("\n### PgBouncer\n").nth(1).expect("the manual has this section");
+fn recipe(manual: &str) -> Vec<&str> {
+    let section = manual.split("\n### PgBouncer\n").nth(1).expect("the manual has this section");
     let section = section.split("\n##").next().unwrap_or(section);
     let blocks = section.split("```").skip(1).step_by(2);
     blocks.map(|block| block.split_once('\n').map_or(block, |(_language, code)| code)).collect()
@@ -35,9 +35,10 @@ fn install(cluster: &mut TestCluster) -> Result<(Daemon, Config)> {
     let (primary, folder) = (cluster.server(0).clone(), home.display().to_string());
     let localize = |text: &&str| {
         let text = text.replace("/etc/pgbouncer", &folder).replace("/var/run/postgresql", &folder);
-        text.replace("10.0.0.11", &primary.address).replace("port=5432", &format!("port={}", primary.port))
+        let text = text.replace("10.0.0.11", &primary.address).replace("10.0.0.12", &cluster.server(1).address);
+        text.replace("port=5432", &format!("port={}", primary.port))
     };
-    let blocks: Vec<String> = recipe().iter().map(localize).collect();
+    let blocks: Vec<String> = recipe(&fs::read_to_string(MANUAL)?).iter().map(localize).collect();
     let [settings, policy, role, pause, resume] = blocks.try_into().ok().context("the recipe has five blocks")?;
 
     fs::create_dir(&home)?;

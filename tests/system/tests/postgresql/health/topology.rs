@@ -1,4 +1,4 @@
-//! Groups of three servers: delayed and cascading standbys, logical slots, and standbys at different positions.
+//! Delayed and cascading standbys, logical slots, and standbys at different positions.
 
 use anyhow::{Result, ensure};
 use baton_lab::postgresql::NAME;
@@ -29,31 +29,32 @@ fn delayed_standby_keeps_its_delay_across_a_switchover() {
 }
 
 #[test]
-fn plans_warn_about_slots_settings_and_better_standbys() {
-    with_cluster(2, |cluster| {
-        let plan = |runbook: &str| cluster.baton(&["plan", NAME, runbook, "--to", "a2"]).map(|result| result.text);
-
-        cluster.sql(0, "ALTER SYSTEM SET hot_standby = off")?;
-        cluster.run("switchover", &["--to", "a2"])?.expect(5, &["hot_standby"])?;
-        cluster.sql(0, "ALTER SYSTEM RESET hot_standby")?;
-
+fn switchover_plan_names_logical_slots() {
+    with_cluster(1, |cluster| {
         cluster.sql(0, "ALTER SYSTEM SET wal_level = logical")?;
         cluster.server(0).script("stop")?;
         cluster.server(0).script("start")?;
         cluster.sql(0, "SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')")?;
-        cluster.wait_for_member(0, "warning about the slot", |status| {
-            status["warnings"].to_string().contains("debezium")
-        })?;
-        let text = plan("switchover")?;
-        ensure!(text.contains("debezium"), "{text}");
+        let text = cluster.baton(&["plan", NAME, "switchover"])?.text;
+        ensure!(text.contains("debezium"), "the plan does not name the slot: {text}");
+        cluster
+            .wait_for_member(0, "warning about the slot", |status| status["warnings"].to_string().contains("debezium"))
+    });
+}
 
-        cluster.wait_for_replay(0, 2)?;
+#[test]
+fn plans_warn_about_better_standbys_and_settings() {
+    with_cluster(2, |cluster| {
         cluster.set(1, "primary_conninfo", "")?;
         cluster.wait_for_sql(1, "NOT EXISTS (SELECT FROM pg_stat_wal_receiver)")?;
         cluster.insert(0)?;
         cluster.wait_for_replay(0, 1)?;
-        let text = plan("force")?;
-        ensure!(text.contains("a3 has applied more than a2"), "{text}");
+        let text = cluster.baton(&["plan", NAME, "force", "--to", "a2"])?.text;
+        ensure!(text.contains("a3 has applied more than a2"), "the plan does not name the better standby: {text}");
+
+        cluster.sql(0, "ALTER SYSTEM SET hot_standby = off")?;
+        cluster.run("switchover", &["--to", "a3"])?.expect(5, &["hot_standby"])?;
+        cluster.sql(0, "ALTER SYSTEM RESET hot_standby")?;
 
         // Commits cannot wait for a cascading standby.
         let upstream = cluster.server(2);

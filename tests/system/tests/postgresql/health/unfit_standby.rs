@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
+use baton_lab::postgresql::NAME;
 
 use super::{ACCEPT_DATA_LOSS, TestCluster, with_cluster};
 
@@ -76,7 +77,16 @@ fn check_case(cluster: &mut TestCluster, case: (Problem, &str, &str), primary: u
         cluster.wait_until_primary(standby)?;
         ensure!(cluster.count_rows(standby)? == rows, "commits were lost");
         cluster.rejoin(primary, &[])?;
-        return Ok(standby);
+
+        // The same in the other direction, forced by an operator.
+        cluster.baton(&["auto", "pause", NAME, "--reason", "test"])?.expect(0, &[])?;
+        cluster.wait_until_ready(primary)?;
+        inject(cluster, problem, standby, primary)?;
+        cluster.wait_for_member(primary, "lagging standby", |replication| replication["assessment"] == assessment)?;
+        cluster.server(standby).cut()?;
+        force_failover_and_rejoin(cluster, standby, primary)?;
+        cluster.baton(&["auto", "resume", NAME, "--reason", "test"])?.expect(0, &[])?;
+        return Ok(primary);
     }
     cluster.wait_for_alert("automatic/missed", true)?;
     ensure!(cluster.newest_run()? == last_run, "a run has started");
@@ -94,6 +104,11 @@ fn check_case(cluster: &mut TestCluster, case: (Problem, &str, &str), primary: u
         cluster.wait_for_replay(primary, 1)?;
         return Ok(primary);
     }
+    force_failover_and_rejoin(cluster, primary, standby)?;
+    Ok(standby)
+}
+
+fn force_failover_and_rejoin(cluster: &TestCluster, primary: usize, standby: usize) -> Result<()> {
     cluster.run("force", &[])?.expect(5, &["--accept-data-loss"])?;
     cluster.run("force", &[ACCEPT_DATA_LOSS])?.expect(0, &[])?;
     cluster.insert(standby)?;
@@ -103,8 +118,7 @@ fn check_case(cluster: &mut TestCluster, case: (Problem, &str, &str), primary: u
     let input = format!("member={}", super::member(primary));
     cluster.run("rejoin", &["-i", &input])?.expect(5, &["--accept-data-loss"])?;
     cluster.rejoin(primary, &[ACCEPT_DATA_LOSS])?;
-    cluster.wait_for_replay(standby, 1)?;
-    Ok(standby)
+    cluster.wait_for_replay(standby, 1)
 }
 
 #[test]
