@@ -70,6 +70,12 @@ pub fn stopped(name: &str, data: &Path, failure: &Failure) -> String {
             "This coordinator ends; while a majority of them is up the cluster goes on. See that the disk has room and no errors: \
              started again, it goes on where it was.",
         ),
+        Failure::Panicked => Fault::new(
+            "BTN-0164",
+            format!("the Raft core of {name} panicked. Its log is in {}.", file.display()),
+            "This coordinator exits, and continues from its log when it is restarted. This is a bug in Baton: report it with \
+             the panic message above.",
+        ),
     };
     fault.to_string()
 }

@@ -50,6 +50,8 @@ pub enum Error {
 pub enum Failure {
     /// Its storage failed, or the application panicked.
     Broken(String),
+    /// openraft's core task panicked.
+    Panicked,
     /// The application does not know an entry or a snapshot. The text is its own.
     NotUnderstood(String),
 }

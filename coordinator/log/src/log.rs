@@ -268,25 +268,23 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
     /// its process should end and be started again.
     pub async fn failed(&self) -> Failure {
         let mut metrics = self.inner.raft.metrics();
-        loop {
-            match metrics.borrow_watched().running_state.as_ref() {
-                Ok(()) => {}
-                Err(Fatal::Stopped) => break,
-                Err(fatal) => {
-                    let broken = || Failure::Broken(fatal.to_string());
-                    return self
-                        .inner
-                        .machine
-                        .refusal()
-                        .map_or_else(broken, |why| Failure::NotUnderstood(why.to_owned()));
-                }
+        let fatal = loop {
+            let running_state = metrics.borrow_watched().running_state.clone();
+            if let Err(fatal) = running_state {
+                break fatal;
             }
             if metrics.changed().await.is_err() {
-                break;
+                // A core that panics publishes no final metrics. Any call to it returns the reason.
+                break self.inner.raft.is_initialized().await.err().unwrap_or(Fatal::Panicked);
             }
+        };
+        match (fatal, self.inner.machine.refusal()) {
+            // The node was asked to stop, or its whole runtime has ended.
+            (Fatal::Stopped, _) => std::future::pending().await,
+            (_, Some(why)) => Failure::NotUnderstood(why.to_owned()),
+            (Fatal::Panicked, None) => Failure::Panicked,
+            (fatal, None) => Failure::Broken(fatal.to_string()),
         }
-        // The node was asked to stop, or its whole runtime has ended.
-        std::future::pending().await
     }
 
     /// The present state of this node.

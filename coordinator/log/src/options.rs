@@ -79,6 +79,10 @@ impl Options {
             replication_lag_threshold: self.snapshot_every + self.keep_entries,
             install_snapshot_timeout: self.snapshot_deadline_ms,
             enable_pre_vote: Some(true),
+            // A leader without a quorum pauses its heartbeats for this long. Otherwise the followers that it still
+            // reaches would never vote for another node. The pause covers a follower's leader lease and its election
+            // timeout, and leaves as much again for the election itself.
+            quorum_loss_probe_interval: Some(self.election_max_ms.saturating_mul(3)),
             // A restarted leader stands for election again instead of resuming its term. Otherwise one term could
             // stand for two processes, and what the first one still had on its way would carry a valid fence.
             enable_leader_restore: Some(false),

@@ -81,6 +81,20 @@ async fn an_application_that_panics_stops_the_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn panic_in_raft_core_is_reported_as_failure() {
+    // openraft's core calls the connector when it starts to replicate to a new member.
+    let connector = |_: u64, _: &Node| panic!("a bug in the Raft core");
+    let storage = Storage::backend(Disk::default().open());
+    let log = Log::open(Options::new(1, "c1"), storage, Fragile::default(), connector).await.expect("a new node opens");
+    let node = |name: &str| Node { name: name.to_owned(), address: "nowhere:1".to_owned() };
+    log.initialize([(1, node("c1"))].into()).await.expect("a new cluster");
+    log.leadership().wait_for(|l| l.ready).await.expect("it leads");
+    log.add_learner(2, node("c2"), LONG).await.expect_err("the core panics");
+    let failure = tokio::time::timeout(LONG, log.failed()).await.expect("the failure is reported");
+    assert_eq!(failure, Failure::Panicked);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn anothers_disk_is_refused() {
     let disk = Disk::default();
     lonely(&disk).await.shutdown().await;

@@ -11,5 +11,6 @@ mod cluster;
 mod damage;
 mod disks;
 mod failure;
+mod partition;
 mod runtime;
 mod snapshot;

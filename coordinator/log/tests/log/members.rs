@@ -1,7 +1,7 @@
 //! A cluster in one process. Each node has its own tokio runtime, its own disk, and a real gRPC server on
 //! loopback. If its runtime is dropped, every task of the node ends where it is, as when a process is killed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener as Listener};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -145,11 +145,20 @@ fn free_address() -> String {
 
 /// The addresses of nodes. Clones share them.
 #[derive(Clone, Default)]
-pub struct Book(Arc<Mutex<BTreeMap<u64, Node>>>);
+pub struct Book {
+    nodes: Arc<Mutex<BTreeMap<u64, Node>>>,
+    /// The nodes that cannot be called.
+    blocked: Arc<Mutex<BTreeSet<u64>>>,
+}
 
 impl Book {
     pub fn write(&self, nodes: BTreeMap<u64, Node>) {
-        *self.0.lock().expect("no panic") = nodes;
+        *self.nodes.lock().expect("no panic") = nodes;
+    }
+
+    /// Makes every further call to this node fail.
+    pub fn block(&self, id: u64) {
+        self.blocked.lock().expect("no panic").insert(id);
     }
 }
 
@@ -160,7 +169,10 @@ impl PeerConnector for Book {
     }
 
     fn places(&self, id: u64, node: &Node) -> Vec<Node> {
-        self.0.lock().expect("no panic").get(&id).into_iter().chain([node]).cloned().collect()
+        if self.blocked.lock().expect("no panic").contains(&id) {
+            return vec![Node { address: "not an address".to_owned(), ..node.clone() }];
+        }
+        self.nodes.lock().expect("no panic").get(&id).into_iter().chain([node]).cloned().collect()
     }
 }
 
