@@ -99,7 +99,7 @@ impl Told {
 }
 
 /// Starts the guard on threads of its own. It ends with the token. A stop that has not finished is taken up when the
-/// agent starts again.
+/// agent starts again. If the guard fails, it cancels the token itself.
 pub fn start(
     options: Options,
     host_state: SharedHostState,
@@ -107,10 +107,16 @@ pub fn start(
 ) -> std::io::Result<thread::JoinHandle<()>> {
     let component_guards =
         runtime::Builder::new_multi_thread().worker_threads(THREADS).thread_name("sentry").enable_all().build()?;
-    component_guards.spawn(pauses::watch(host_state.clone(), options.clock.clone(), stop.clone()));
+    let pauses = component_guards.spawn(pauses::watch(host_state.clone(), options.clock.clone(), stop.clone()));
     let clock = runtime::Builder::new_current_thread().enable_time().build()?;
     thread::Builder::new().name("guard".to_owned()).spawn(move || {
-        clock.block_on(run_on(options, host_state, stop, component_guards.handle().clone()));
+        let _ended = stop.clone().drop_guard();
+        clock.block_on(async {
+            tokio::select! {
+                () = run_on(options, host_state, stop, component_guards.handle().clone()) => {}
+                Err(error) = pauses => tracing::error!(%error, "pauses of this machine are no longer detected"),
+            }
+        });
         component_guards.shutdown_background();
     })
 }

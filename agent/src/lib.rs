@@ -19,6 +19,7 @@ pub mod conditions;
 pub mod permits;
 pub mod witnesses;
 pub mod session;
+pub mod supervision;
 pub mod watchdog;
 
 pub mod confirmations;

@@ -32,6 +32,7 @@ use baton_agent::{
         directory::{self, Directory},
     },
     shared_state::SharedHostState,
+    supervision,
     watchdog::Watchdog,
     witnesses::ProbeWitnesses,
 };
@@ -49,12 +50,12 @@ use baton_platform::{
     named_files, private,
     random::Random,
     shutdown::Signals,
+    supervisor::{FailureCause, Supervisor, TaskFailure},
     system, systems,
     telemetry::{self, LogOptions},
     tls::{self, ConnectOptions, Connector, RELOAD_PERIOD_DEFAULT, ReloadableTls},
 };
 use clap::{Args, Parser, Subcommand, builder::PossibleValuesParser};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// How long sessions may take to end. Tasks that still run are in the journal, and the next agent takes them up.
@@ -205,13 +206,17 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     };
     let told_to_end = CancellationToken::new();
     let _signals = Signals::listen(told_to_end.clone(), reload).context("listen for signals")?;
-    tokio::spawn(material.clone().watch(RELOAD_PERIOD_DEFAULT, stop.clone()));
+    let tasks = Supervisor::new(stop.clone());
+    tasks.spawn("certificate reload", material.clone().watch(RELOAD_PERIOD_DEFAULT, stop.clone()));
     let connector = Connector::new(Arc::new(TcpDial), material.clone(), ConnectOptions::default());
     let directory = Directory::default();
     let (known, file) = (directory.clone(), configuration.coordinators.clone());
     let coordinators = move || known.all(&file);
     let every = enrolment::RENEW_EVERY;
-    tokio::spawn(enrolment::keep(material.clone(), connector.clone(), coordinators, every, stop.clone()));
+    tasks.spawn(
+        "certificate renewal",
+        enrolment::keep(material.clone(), connector.clone(), coordinators, every, stop.clone()),
+    );
 
     let clock = Arc::new(SystemClock::new());
     journal
@@ -221,7 +226,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     doubts.iter().for_each(|doubt| tracing::warn!("{doubt}"));
     let host_state = SharedHostState::new(clock.clone(), journal.ledger());
     let reporter = host_state.clone();
-    tokio::spawn(async move {
+    tasks.spawn("policy reload", async move {
         while policy_errors.changed().await.is_ok() {
             reporter.set_policy_error(policy_errors.borrow_and_update().clone());
         }
@@ -264,12 +269,12 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         let metrics = http.metrics.then(|| Metrics::new(material.clone(), path.clone(), clock.now_unix_ms()));
         let pages =
             HttpStatus::new(host_state.clone(), host_name.clone(), confirmations.clone(), clock.clone(), metrics);
-        tokio::spawn(baton_web::serve(listener, pages, stop.clone()));
+        tasks.spawn("HTTP server", baton_web::serve(listener, pages, stop.clone()));
     }
     let watchdog = Watchdog::new(configuration.watchdog);
-    tokio::spawn(end(told_to_end, configuration.on_stop, host_state.clone(), stop.clone()));
-    tokio::spawn(conditions::keep(options.clone(), permits.clone(), stop.clone()));
-    tokio::spawn(serving::keep(host_state.clone(), state.clone(), stop.clone()));
+    tasks.spawn("shutdown", end(told_to_end, configuration.on_stop, host_state.clone(), stop.clone()));
+    tasks.spawn("start conditions", conditions::keep(options.clone(), permits.clone(), stop.clone()));
+    tasks.spawn("restart status", serving::keep(host_state.clone(), state.clone(), stop.clone()));
     let (executor, handle) = Executor::new(options, journal);
     let guard = guard::Options {
         host_name: host_name.clone(),
@@ -298,28 +303,48 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         directory,
         distrust: Distrust::new(configuration.coordinators.len()),
     };
-    let mut sessions = JoinSet::new();
+    let mut sessions = Vec::new();
     for address in &configuration.coordinators {
-        sessions.spawn(session::hold(session_options.clone(), address.clone(), handle.clone(), stop.clone()));
+        let session = session::hold(session_options.clone(), address.clone(), handle.clone(), stop.clone());
+        sessions.push(tasks.spawn("session", session));
     }
     let file = configuration.coordinators.clone();
-    sessions.spawn(directory::keep(session_options, file, handle, stop.clone()));
+    sessions.push(tasks.spawn("coordinator discovery", directory::keep(session_options, file, handle, stop.clone())));
     tracing::info!(host = %host_name, coordinators = configuration.coordinators.len(), "agent started");
 
     // Without its journal the agent must not act, so the process ends with the executor.
-    let ended = executor.run(stop.clone()).await;
-    stop.cancel();
-    let _ = tokio::time::timeout(STOP_PATIENCE, async { while sessions.join_next().await.is_some() {} }).await;
-    // Without sessions no lease is renewed. The agent stays until its exclusive components have stopped, because nobody
-    // would stop them afterwards.
-    if ended.is_err() {
-        tracing::error!("the journal is broken; the agent ends when nothing exclusive runs here any more");
-        guard::until_harmless(&host_state).await;
-    }
+    let executing = async {
+        let _stops = stop.clone().drop_guard();
+        executor.run(stop.clone()).await.with_context(|| format!("write the journal {}", path.display()))
+    };
+    let supervising = async {
+        let _stops = stop.clone().drop_guard();
+        stop.run_until_cancelled(supervision::failed_and_safe_to_exit(&tasks, &host_state)).await
+    };
+    let running = async {
+        let (executed, failure) = tokio::join!(executing, supervising);
+        let ended = failure.map_or(executed, |failure| Err(failure.into()));
+        let deadline = tokio::time::Instant::now() + STOP_PATIENCE;
+        for session in sessions {
+            let _ = tokio::time::timeout_at(deadline, session).await;
+        }
+        // Without sessions no lease is renewed. The agent stays until its exclusive components have stopped, because
+        // nobody would stop them afterwards.
+        if let Err(error) = &ended {
+            tracing::error!("the agent ends when nothing exclusive runs here any more: {error:#}");
+            guard::until_harmless(&host_state).await;
+        }
+        ended
+    };
+    let ended = tokio::select! {
+        ended = running => ended,
+        // Waiting would not help: only a new process can enforce leases again. The watchdog stays armed.
+        () = guard_stop.cancelled() => bail!(TaskFailure { task: "guard", cause: FailureCause::Ended }),
+    };
     guard_stop.cancel();
     let _ = guard.join();
     tracing::info!("agent ended");
-    ended.with_context(|| format!("write the journal {}", path.display()))
+    ended
 }
 
 fn doors(configuration: &Configuration) -> Host {

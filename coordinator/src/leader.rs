@@ -3,6 +3,8 @@
 //! leases, starts automatic failovers and booked runs, and sends notices. It raises the cluster's level,
 //! keeps the list of coordinators true, and hands over to a coordinator that reaches more hosts.
 
+pub mod task;
+
 pub mod assigner;
 pub mod booker;
 pub mod comparer;
@@ -25,16 +27,17 @@ pub mod automatic_failover;
 
 pub use assigner::Assigner;
 pub use automatic_failover::AutomaticFailover;
-pub use booker::Booker;
+pub use booker::{Booker, BookerTask};
 pub use comparer::Comparer;
 pub use dispatcher::{Dispatcher, Means};
 pub use fellow::{Fellow, Fellows};
 pub use handover::Handover;
 pub use lease_renewal::LeaseRenewal;
 pub use leveller::Leveller;
-pub use notifier::Notifier;
+pub use notifier::{Notifier, NotifierTask};
 pub use peer_checks::PeerChecks;
 pub use reachability::Reachability;
 pub use readiness_check::ReadinessCheck;
 pub use sampler::Sampler;
 pub use steward::Steward;
+pub use task::{Activation, ActivationReason, LeaderTask, LeaderTaskDriver};

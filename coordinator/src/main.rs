@@ -24,6 +24,7 @@ use baton_platform::{
     listen::TcpListen,
     named_files, private,
     shutdown::Signals,
+    supervisor::Supervisor,
     systems,
     telemetry::{self, LogOptions},
     tls::{self, ConnectOptions, Connector, ReloadableTls},
@@ -170,7 +171,11 @@ async fn serve(config: &Config, tls: &Arc<ReloadableTls>, makes_cluster: bool) -
     let coordinators: Vec<Address> = addresses.collect();
     let coordinators = move || coordinators.clone();
     let every = enrolment::RENEW_EVERY;
-    tokio::spawn(enrolment::keep(tls.clone(), connector.clone(), coordinators, every, stop.clone()));
+    let tasks = Supervisor::new(stop.clone());
+    tasks.spawn(
+        "certificate renewal",
+        enrolment::keep(tls.clone(), connector.clone(), coordinators, every, stop.clone()),
+    );
     let world = World {
         pages,
         clock: Arc::new(SystemClock::new()),
@@ -182,7 +187,10 @@ async fn serve(config: &Config, tls: &Arc<ReloadableTls>, makes_cluster: bool) -
         tls: tls.clone(),
         observer: None,
     };
-    node::run(config.clone(), world, makes_cluster, stop).await
+    tokio::select! {
+        ended = node::run(config.clone(), world, makes_cluster, stop) => ended,
+        failure = tasks.failed() => Err(failure.into()),
+    }
 }
 
 /// The identity goes to the place in the configuration file, or beside that file if it does not exist yet.

@@ -20,6 +20,7 @@ use baton_platform::{
     listen::Listen,
     named_files,
     private::UserId,
+    supervisor::Supervisor,
     tls::{AcceptOptions, Connector, Incoming, ReloadableTls},
 };
 use baton_proto::v1::{
@@ -43,8 +44,8 @@ use crate::{
     greetings::{Greetings, Introduction},
     http_status::HttpStatus,
     leader::{
-        AutomaticFailover, Booker, Comparer, Dispatcher, Fellows, Handover, LeaseRenewal, Leveller, Means, Notifier,
-        Reachability, ReadinessCheck, Sampler, Steward,
+        AutomaticFailover, Booker, BookerTask, Comparer, Dispatcher, Fellows, Handover, LeaderTaskDriver, LeaseRenewal,
+        Leveller, Means, Notifier, NotifierTask, Reachability, ReadinessCheck, Sampler, Steward,
     },
     log_failure,
     metrics::Metrics,
@@ -65,6 +66,8 @@ const RELOAD_EVERY: Duration = Duration::from_secs(10);
 const HEALTH_EVERY: Duration = Duration::from_secs(1);
 /// How long connections may take to end after their sessions were ended.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+/// Tasks fail when the log does. It gets this long to report its own failure, which names the cause.
+const LOG_FAILURE_GRACE: Duration = Duration::from_millis(250);
 
 /// Everything that comes from outside. It is injected, so that the same node runs in a simulation.
 pub struct World<L: Listen> {
@@ -133,7 +136,7 @@ pub async fn run<L: Listen>(
     let fellows = Fellows::new(log.clone(), world.connector.clone());
     let reachability = reachability.certified(world.tls.clone()).among(fellows.clone());
     let proposer = Proposer::new(log.clone(), world.clock.clone(), name.clone(), reachability.clone());
-    let (lease_renewal, beats) = LeaseRenewal::new(log.clone(), sessions.clone(), world.clock.clone());
+    let (lease_renewal, lease_renewal_task) = LeaseRenewal::new(log.clone(), sessions.clone(), world.clock.clone());
     let sampler = Sampler::new(log.clone(), proposer.clone(), sessions.clone());
     let automatic_failover = AutomaticFailover::new(
         log.clone(),
@@ -154,22 +157,26 @@ pub async fn run<L: Listen>(
     };
     let dispatcher = Dispatcher::new(means, events, Span(config.delivery.unreachable_after_ms));
     let background = CancellationToken::new();
-    let dispatching = tokio::spawn(dispatcher.run(background.clone()));
+    let tasks = Supervisor::new(stop.clone());
+    let leader_tasks =
+        LeaderTaskDriver { supervisor: tasks.clone(), leadership: log.leadership(), stop: background.clone() };
+    leader_tasks.start(dispatcher);
     let comparer = Comparer::new(log.clone(), proposer.clone(), sessions.clone());
     let readiness =
         ReadinessCheck::new(log.clone(), proposer.clone(), sessions.clone(), sampler.clone(), comparer.clone());
-    tokio::spawn(lease_renewal.clone().run(beats, background.clone()));
-    tokio::spawn(automatic_failover.run(background.clone()));
+    leader_tasks.start(lease_renewal_task);
+    leader_tasks.start(automatic_failover);
     let handover = Handover {
         log: log.clone(),
         sessions: sessions.clone(),
         reachability: reachability.clone(),
         itself: name.to_owned(),
         heartbeat: Duration::from_millis(config.delivery.heartbeat_ms),
+        last_attempt: None,
     };
-    tokio::spawn(handover.run(background.clone()));
+    leader_tasks.start(handover);
     let leveller = Leveller { log: log.clone(), proposer: proposer.clone() };
-    tokio::spawn(leveller.run(background.clone()));
+    leader_tasks.start(leveller);
     let itself = Introduction {
         log: log.clone(),
         cluster: config.cluster.clone(),
@@ -182,17 +189,23 @@ pub async fn run<L: Listen>(
         connector: world.connector.clone(),
         itself: itself.clone(),
     };
-    tokio::spawn(steward.run(background.clone()));
+    leader_tasks.start(steward);
     let greets = itself.clone().run(world.connector.clone(), members.clone(), greetings.clone(), background.clone());
-    tokio::spawn(greets);
+    tasks.spawn("peer discovery", greets);
     if makes_cluster {
-        tokio::spawn(bootstrap::make(log.clone(), config.cluster.clone(), members, background.clone()));
+        tasks.spawn_finite(
+            "bootstrap",
+            bootstrap::make(log.clone(), config.cluster.clone(), members, background.clone()),
+        );
     }
-    tokio::spawn(bootstrap::remind(log.clone(), background.clone()));
+    tasks.spawn_finite("bootstrap reminder", bootstrap::remind(log.clone(), background.clone()));
     if let Some(data) = &world.data {
-        tokio::spawn(backup::keep(log.clone(), world.clock.clone(), data.join("backups"), background.clone()));
+        tasks.spawn(
+            "daily backup",
+            backup::keep(log.clone(), world.clock.clone(), data.join("backups"), background.clone()),
+        );
     }
-    tokio::spawn(estranged::tell(log.clone(), (config.id, name.clone()), background.clone()));
+    tasks.spawn("quarantine warnings", estranged::tell(log.clone(), (config.id, name.clone()), background.clone()));
     let booker = Booker {
         log: log.clone(),
         proposer: proposer.clone(),
@@ -200,13 +213,12 @@ pub async fn run<L: Listen>(
         sampler: sampler.clone(),
         sessions: sessions.clone(),
     };
-    let stopwatch = Stopwatch { log: log.clone(), proposer: proposer.clone(), sessions: sessions.clone() };
-    tokio::spawn(stopwatch.run(background.clone()));
-    tokio::spawn(sampler.clone().run(background.clone()));
-    tokio::spawn(comparer.clone().run(background.clone()));
-    tokio::spawn(readiness.clone().run(background.clone()));
-    tokio::spawn(world.tls.clone().watch(RELOAD_EVERY, background.clone()));
-    tokio::spawn(revocation::follow(log.clone(), world.tls.clone(), background.clone()));
+    leader_tasks.start(Stopwatch::new(log.clone(), proposer.clone(), sessions.clone()));
+    leader_tasks.start(sampler.clone());
+    leader_tasks.start(comparer.clone());
+    leader_tasks.start(readiness.clone());
+    tasks.spawn("certificate reload", world.tls.clone().watch(RELOAD_EVERY, background.clone()));
+    tasks.spawn("revocation", revocation::follow(log.clone(), world.tls.clone(), background.clone()));
 
     let accept = AcceptOptions::default();
     // This is not `stop`: while its connections end, the server no longer looks at anything else,
@@ -241,20 +253,20 @@ pub async fn run<L: Listen>(
         election_max: Span(config.raft.election_max_ms),
         home: anew::Home { data: world.data.clone(), stop: stop.clone() },
     };
-    tokio::spawn(notifier.run(Arc::new(operators.clone()), background.clone()));
-    tokio::spawn(booker.run(Arc::new(operators.clone()), background.clone()));
+    leader_tasks.start(NotifierTask { notifier, watch: Arc::new(operators.clone()) });
+    leader_tasks.start(BookerTask { booker, watch: Arc::new(operators.clone()) });
     let metrics = config.http.filter(|http| http.metrics);
     let metrics = metrics.map(|_| Metrics::new(operators.clone(), world.tls.clone(), world.clock.now_unix_ms()));
     if let Some(metrics) = &metrics {
-        tokio::spawn(metrics.clone().run(background.clone()));
+        tasks.spawn("metrics", metrics.clone().run(background.clone()));
     }
     let pages = HttpStatus::new(log.clone(), sessions.clone(), world.clock.clone(), metrics);
     if let Some(listener) = world.pages {
-        tokio::spawn(baton_web::serve(listener, pages.clone(), background.clone()));
+        tasks.spawn("HTTP server", baton_web::serve(listener, pages.clone(), background.clone()));
     }
     let (health_reporter, health) = tonic_health::server::health_reporter();
     health_reporter.set_service_status("", ServingStatus::NotServing).await;
-    tokio::spawn(report_health(pages, health_reporter, background.clone()));
+    tasks.spawn("gRPC health", report_health(pages, health_reporter, background.clone()));
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(baton_proto::DESCRIPTORS)
         .build_v1()
@@ -303,24 +315,35 @@ pub async fn run<L: Listen>(
             closed.cancelled().await;
             tokio::time::sleep(CLOSE_PATIENCE).await;
         } => tracing::info!("connections that did not end are cut"),
-        why = is_none_any_more(&log, &name, &config, world.data.as_deref()) => {
+        why = is_none_any_more(&log, &tasks, &name, &config, world.data.as_deref()) => {
             background.cancel();
             sessions.end_all();
             bail!(why);
         }
     }
     background.cancel();
-    let _ = dispatching.await;
     Ok(())
 }
 
 /// Resolves when this process is no longer a coordinator, and cannot become one again: its log has
-/// stopped, or the cluster has begun anew without it.
-async fn is_none_any_more(log: &Log<Replica>, name: &str, config: &Config, data: Option<&Path>) -> String {
+/// stopped, a background task has failed, or the cluster has begun anew without it.
+async fn is_none_any_more(
+    log: &Log<Replica>,
+    tasks: &Supervisor,
+    name: &str,
+    config: &Config,
+    data: Option<&Path>,
+) -> String {
+    let task_failed = async {
+        let failure = tasks.failed().await;
+        tokio::time::sleep(LOG_FAILURE_GRACE).await;
+        failure
+    };
     tokio::select! {
         biased;
         failure = log.failed() => log_failure::stopped(name, &config.data, &failure),
         why = estranged::left_behind(log, (config.id, name), data) => why,
+        failure = task_failed => failure.to_string(),
     }
 }
 

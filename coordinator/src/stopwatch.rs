@@ -21,16 +21,22 @@ use baton_model::{
     time::{Moment, Span},
 };
 use baton_planner::assign::hosts_of_components;
-use tokio_util::sync::CancellationToken;
 
-use crate::{aside, definitions, proposer::Proposer, replica::Replica, sessions::Sessions};
+use crate::{
+    aside, definitions,
+    leader::{Activation, LeaderTask},
+    proposer::Proposer,
+    replica::Replica,
+    sessions::Sessions,
+};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 pub struct Stopwatch {
-    pub log: Log<Replica>,
-    pub proposer: Proposer,
-    pub sessions: Sessions,
+    log: Log<Replica>,
+    proposer: Proposer,
+    sessions: Sessions,
+    watched: BTreeMap<GroupName, Watched>,
 }
 
 struct Watched {
@@ -67,29 +73,34 @@ struct Answered {
     last: Moment,
 }
 
-impl Stopwatch {
-    /// Runs until `stop`.
-    pub async fn run(self, stop: CancellationToken) {
-        let leadership = self.log.leadership();
-        let mut watched = BTreeMap::new();
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            self.look(&mut watched);
-            let leads = leadership.borrow().ready;
-            let news = if leads { self.news(&watched) } else { Vec::new() };
-            for command in news {
-                // If this fails, the next look repeats it.
-                if let Err(error) = self.proposer.propose(self.proposer.itself(), "", None, command).await {
-                    tracing::debug!(%error, "how long nobody was served was not recorded");
-                }
+impl LeaderTask for Stopwatch {
+    const NAME: &'static str = "downtime measurement";
+    const INTERVAL: Duration = LOOK_EVERY;
+    type TermState = ();
+
+    async fn tick(&mut self, _: Activation, _: &mut ()) -> Duration {
+        self.look();
+        for command in self.news(&self.watched) {
+            // If this fails, the next look repeats it.
+            if let Err(error) = self.proposer.propose(self.proposer.itself(), "", None, command).await {
+                tracing::debug!(%error, "how long nobody was served was not recorded");
             }
         }
+        Self::INTERVAL
     }
 
-    fn look(&self, watched: &mut BTreeMap<GroupName, Watched>) {
+    fn tick_as_follower(&mut self) {
+        self.look();
+    }
+}
+
+impl Stopwatch {
+    pub fn new(log: Log<Replica>, proposer: Proposer, sessions: Sessions) -> Self {
+        Self { log, proposer, sessions, watched: BTreeMap::new() }
+    }
+
+    fn look(&mut self) {
+        let watched = &mut self.watched;
         let stands: Vec<Stand> = self.log.with(|replica| {
             let groups = &replica.state.groups;
             watched.retain(|name, _| groups.contains_key(name));

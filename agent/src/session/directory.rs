@@ -18,6 +18,7 @@ use std::{
 use baton_platform::{
     address::Address,
     atomic_file::{self, WriteOptions},
+    supervisor::spawn_child,
     tls::Connector,
 };
 use tokio::{sync::Notify, time::Instant};
@@ -141,7 +142,7 @@ pub async fn keep(options: Options, file: Vec<Address>, executor: Handle, stop: 
         for address in beyond.into_iter().filter(|address| !held.contains_key(address)).collect::<Vec<_>>() {
             tracing::info!(%address, "the coordinators name another one");
             let session = stop.child_token();
-            tokio::spawn(hold(options.clone(), address.clone(), executor.clone(), session.clone()));
+            spawn_child(hold(options.clone(), address.clone(), executor.clone(), session.clone()));
             held.insert(address, session);
         }
         tokio::select! {

@@ -25,11 +25,10 @@ use baton_model::{
     time::{Moment, Span},
     view::JudgedView,
 };
-use baton_platform::clock::Clock;
+use baton_platform::{clock::Clock, supervisor::spawn_child};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use super::{Reachability, Sampler, reachability::Survey};
+use super::{Activation, ActivationReason, LeaderTask, Reachability, Sampler, reachability::Survey};
 use crate::{
     admission::{Admission, Trigger},
     aside, automatic, definitions,
@@ -66,7 +65,6 @@ pub struct AutomaticFailover {
 /// What is remembered in one leader term.
 #[derive(Default)]
 struct Memory {
-    term: u64,
     watched: BTreeMap<GroupName, Watched>,
     /// Groups for which a run is being started.
     acting: BTreeSet<GroupName>,
@@ -94,6 +92,35 @@ struct Watch {
     hosts: BTreeMap<ComponentName, Vec<HostName>>,
 }
 
+impl LeaderTask for AutomaticFailover {
+    const NAME: &'static str = "automatic failover";
+    const INTERVAL: Duration = Duration::from_millis(LOOK_EVERY.0);
+    type TermState = Option<Pace>;
+
+    async fn tick(&mut self, activation: Activation, pace: &mut Option<Pace>) -> Duration {
+        if activation.reason == ActivationReason::Event {
+            *pace = None;
+        }
+        if !self.refresh() {
+            return Self::INTERVAL;
+        }
+        let begun = Instant::now();
+        let wait = self.look(pace.get_or_insert_with(|| Pace::new(LOOK_EVERY))).await;
+        let next = Instant::now() + wait.to_std();
+        tokio::time::sleep(begun.elapsed().min(REST_MAX)).await;
+        next.saturating_duration_since(Instant::now())
+    }
+
+    async fn next_event(&mut self) {
+        // The agent reports to the other coordinators too, so they know of it now or in a moment.
+        self.sessions.alarmed().await;
+    }
+
+    fn reset(&mut self, _: Option<u64>) {
+        *self.lock() = Memory::default();
+    }
+}
+
 impl AutomaticFailover {
     pub fn new(
         log: Log<Replica>,
@@ -111,45 +138,16 @@ impl AutomaticFailover {
         self.memory.lock().expect("nothing panics while it holds the memory")
     }
 
-    /// Runs until `stop`. Watches while this node leads.
-    pub async fn run(self, stop: CancellationToken) {
-        let leadership = self.log.leadership();
-        let (mut pace, mut next) = (Pace::new(LOOK_EVERY), Instant::now());
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                // The agent reports to the other coordinators too, so they know of it now or in a moment.
-                () = self.sessions.alarmed() => pace = Pace::new(LOOK_EVERY),
-                () = tokio::time::sleep_until(next) => {}
-            }
-            next = Instant::now() + LOOK_EVERY.to_std();
-            let leading = leadership.borrow().clone();
-            if !leading.ready {
-                *self.lock() = Memory::default();
-                continue;
-            }
-            if self.refresh(leading.term) {
-                let begun = Instant::now();
-                let wait = self.look(&mut pace).await;
-                next = Instant::now() + wait.to_std();
-                tokio::time::sleep(begun.elapsed().min(REST_MAX)).await;
-            }
-        }
-    }
-
     /// The present moment, from a clock that does not jump.
     fn now(&self) -> Moment {
         Moment(self.clock.monotonic_ms())
     }
 
     /// Takes over the present groups. Returns whether any of them is watched.
-    fn refresh(&self, term: u64) -> bool {
+    fn refresh(&self) -> bool {
         let now = self.now();
         let changed: Vec<(GroupName, state::Group)> = {
             let mut memory = self.lock();
-            if memory.term != term {
-                *memory = Memory { term, ..Memory::default() };
-            }
             self.log.with(|replica| {
                 let groups = &replica.state.groups;
                 memory.watched.retain(|name, _| groups.contains_key(name));
@@ -230,7 +228,7 @@ impl AutomaticFailover {
                 // This runs outside of the loop, so that a slow host of one group does not hold up the others.
                 let automatic_failover = self.clone();
                 let held = now.since(since);
-                tokio::spawn(async move {
+                spawn_child(async move {
                     automatic_failover.act(&name, &watch, &what, held).await;
                     automatic_failover.lock().acting.remove(&name);
                 });
@@ -364,7 +362,7 @@ impl AutomaticFailover {
             return;
         }
         let (automatic_failover, run) = (self.clone(), run.clone());
-        tokio::spawn(async move {
+        spawn_child(async move {
             automatic_failover.judge_again(&run).await;
             automatic_failover.lock().rechecking.remove(&run);
         });

@@ -31,9 +31,8 @@ use baton_model::{
 };
 use baton_planner::Request;
 use futures::{StreamExt as _, stream};
-use tokio_util::sync::CancellationToken;
 
-use super::{Reachability, Sampler, notifier::Watch, reachability::Survey};
+use super::{Activation, LeaderTask, Reachability, Sampler, notifier::Watch, reachability::Survey};
 use crate::{
     admission::{Admission, Trigger},
     api::rights::{About, Call, refusal},
@@ -81,55 +80,61 @@ enum Hindered {
     ForGood(String),
 }
 
-impl Booker {
-    /// Runs until `stop`. Starts runs while this node leads.
-    pub async fn run(self, watch: Arc<dyn Watch>, stop: CancellationToken) {
-        let leadership = self.log.leadership();
-        // For each booking that was tried: when it is tried again, and why it did not start.
-        let mut tried: BTreeMap<u64, (Moment, String)> = BTreeMap::new();
-        let mut looks: u64 = 0;
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            if !leadership.borrow().ready {
-                tried.clear();
-                looks = 0;
-                continue;
-            }
-            let now = self.proposer.now();
-            if looks.is_multiple_of(DRILLS_EVERY) {
-                self.book_drills(now).await;
-            }
-            looks += 1;
-            let due = self.log.with(|replica| due(&replica.state, now));
-            // Only this clock has been asked so far, and it may be wrong.
-            let survey = if due.is_empty() { Survey::default() } else { self.reachability.survey_soon().await };
-            let due: Vec<_> = due.into_iter().filter(|(_, booking)| survey.is_past(booking.at)).collect();
-            let numbers: BTreeSet<u64> = due.iter().map(|(_, booking)| booking.number).collect();
-            tried.retain(|number, _| numbers.contains(number));
-            let is_tried =
-                |(_, booking): &(GroupName, Booking)| tried.get(&booking.number).is_none_or(|(again, _)| *again <= now);
-            // Computed once for all bookings, because it reads every group.
-            let is_any = due.iter().any(is_tried);
-            let matters = if is_any { watch.matters().await } else { Vec::new() };
-            let mut starting = Vec::new();
-            for (name, booking) in due {
-                let before = tried.get(&booking.number);
-                if survey.is_past(booking.at.plus(LATE_MAX)) {
-                    let why = before.map_or("no coordinator could start it in time", |(_, why)| why.as_str());
-                    self.miss(&name, &booking, why.to_owned()).await;
-                } else if before.is_none_or(|(again, _)| *again <= now) {
-                    starting.push((name, booking));
-                }
-            }
-            for (number, why) in self.start_all(&starting, &matters).await {
-                tried.insert(number, (now.plus(AGAIN_AFTER), why));
+/// Starts scheduled runs and schedules drills while this coordinator leads.
+pub struct BookerTask {
+    pub booker: Booker,
+    pub watch: Arc<dyn Watch>,
+}
+
+/// The progress of the schedule in one leader term.
+#[derive(Default)]
+pub struct ScheduleProgress {
+    /// For each booking that was tried: when it is tried again, and why it did not start.
+    tried: BTreeMap<u64, (Moment, String)>,
+    ticks: u64,
+}
+
+impl LeaderTask for BookerTask {
+    const NAME: &'static str = "scheduled runs";
+    const INTERVAL: Duration = LOOK_EVERY;
+    type TermState = ScheduleProgress;
+
+    async fn tick(&mut self, _: Activation, progress: &mut ScheduleProgress) -> Duration {
+        let (booker, ScheduleProgress { tried, ticks }) = (&self.booker, progress);
+        let now = booker.proposer.now();
+        if ticks.is_multiple_of(DRILLS_EVERY) {
+            booker.book_drills(now).await;
+        }
+        *ticks += 1;
+        let due = booker.log.with(|replica| due(&replica.state, now));
+        // Only this clock has been asked so far, and it may be wrong.
+        let survey = if due.is_empty() { Survey::default() } else { booker.reachability.survey_soon().await };
+        let due: Vec<_> = due.into_iter().filter(|(_, booking)| survey.is_past(booking.at)).collect();
+        let numbers: BTreeSet<u64> = due.iter().map(|(_, booking)| booking.number).collect();
+        tried.retain(|number, _| numbers.contains(number));
+        let is_tried =
+            |(_, booking): &(GroupName, Booking)| tried.get(&booking.number).is_none_or(|(again, _)| *again <= now);
+        // Computed once for all bookings, because it reads every group.
+        let is_any = due.iter().any(is_tried);
+        let matters = if is_any { self.watch.matters().await } else { Vec::new() };
+        let mut starting = Vec::new();
+        for (name, booking) in due {
+            let before = tried.get(&booking.number);
+            if survey.is_past(booking.at.plus(LATE_MAX)) {
+                let why = before.map_or("no coordinator could start it in time", |(_, why)| why.as_str());
+                booker.miss(&name, &booking, why.to_owned()).await;
+            } else if before.is_none_or(|(again, _)| *again <= now) {
+                starting.push((name, booking));
             }
         }
+        for (number, why) in booker.start_all(&starting, &matters).await {
+            tried.insert(number, (now.plus(AGAIN_AFTER), why));
+        }
+        Self::INTERVAL
     }
+}
 
+impl Booker {
     /// Starts these runs side by side, so that a host which does not answer delays no other group's run. Returns the
     /// numbers of those that are to be tried again, and why.
     pub async fn start_all(&self, due: &[(GroupName, Booking)], matters: &[Matter]) -> Vec<(u64, String)> {

@@ -19,11 +19,11 @@ use baton_model::{
     view::LikenessView,
 };
 use baton_planner::sample::{Question, comparisons};
+use baton_platform::supervisor::spawn_child;
 use serde_json::Value;
 use tokio::{sync::Semaphore, time::Instant};
-use tokio_util::sync::CancellationToken;
 
-use super::roll::Roll;
+use super::{Activation, LeaderTask, roll::Roll};
 use crate::{proposer::Proposer, replica::Replica, sessions::Sessions};
 
 /// How often the next hosts to ask are looked for.
@@ -42,7 +42,6 @@ type Key = (GroupName, SampleName, HostName);
 /// A cheap handle.
 #[derive(Clone)]
 pub struct Comparer {
-    log: Log<Replica>,
     proposer: Proposer,
     sessions: Sessions,
     roll: Roll,
@@ -53,7 +52,6 @@ pub struct Comparer {
 /// What is remembered in one leader term.
 #[derive(Default)]
 struct Memory {
-    term: u64,
     asked: BTreeMap<Key, Asked>,
 }
 
@@ -85,38 +83,33 @@ fn read(answer: Result<Value, Fault>) -> Option<Result<Traits, String>> {
     }
 }
 
+impl LeaderTask for Comparer {
+    const NAME: &'static str = "configuration drift";
+    const INTERVAL: Duration = LOOK_EVERY;
+    type TermState = ();
+
+    async fn tick(&mut self, _: Activation, _: &mut ()) -> Duration {
+        for (key, question) in self.due() {
+            let comparer = self.clone();
+            spawn_child(async move { comparer.ask(key, &question).await });
+        }
+        Self::INTERVAL
+    }
+
+    fn reset(&mut self, _: Option<u64>) {
+        *self.lock() = Memory::default();
+        self.roll.forget();
+    }
+}
+
 impl Comparer {
     pub fn new(log: Log<Replica>, proposer: Proposer, sessions: Sessions) -> Self {
-        let (roll, asking) = (Roll::new(log.clone(), comparisons), Arc::new(Semaphore::new(ASKED_MAX)));
-        Self { log, proposer, sessions, roll, memory: Arc::default(), asking }
+        let (roll, asking) = (Roll::new(log, comparisons), Arc::new(Semaphore::new(ASKED_MAX)));
+        Self { proposer, sessions, roll, memory: Arc::default(), asking }
     }
 
     fn lock(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().expect("nothing panics while it holds the memory")
-    }
-
-    /// Runs until `stop`. Asks while this node leads.
-    pub async fn run(self, stop: CancellationToken) {
-        let leadership = self.log.leadership();
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            let leading = leadership.borrow().clone();
-            if !leading.ready {
-                *self.lock() = Memory::default();
-                continue;
-            }
-            if self.lock().term != leading.term {
-                *self.lock() = Memory { term: leading.term, ..Memory::default() };
-                self.roll.forget();
-            }
-            for (key, question) in self.due() {
-                let comparer = self.clone();
-                tokio::spawn(async move { comparer.ask(key, &question).await });
-            }
-        }
     }
 
     /// The questions that are due. They count as asked from now on.

@@ -21,14 +21,14 @@ use baton_model::{
     plan::Unreachable,
     time::Span,
 };
+use baton_platform::supervisor::spawn_child;
 use baton_proto::v1::{self, to_agent};
 use futures::future::join_all;
 use tokio::{
-    sync::{Semaphore, mpsc},
+    sync::{Semaphore, mpsc, watch},
     task::JoinHandle,
     time::Instant,
 };
-use tokio_util::sync::CancellationToken;
 
 use crate::{
     proposer::Proposer,
@@ -37,7 +37,7 @@ use crate::{
 };
 
 use super::{
-    Assigner, AutomaticFailover, LeaseRenewal, PeerChecks, Reachability,
+    Activation, ActivationReason, Assigner, AutomaticFailover, LeaderTask, LeaseRenewal, PeerChecks, Reachability,
     fences::Fences,
     old_primary::{OldPrimary, Sight, is_record},
     ordered::Ordered,
@@ -57,12 +57,16 @@ const RECORDED_AT_ONCE: usize = 256;
 /// Proposals of this leader's own that may be on their way at the same time.
 const PROPOSALS_MAX: usize = 64;
 
-/// Owned by one task; see [`Dispatcher::run`].
+/// Owned by one task.
 pub struct Dispatcher {
     log: Log<Replica>,
     proposer: Proposer,
     sessions: Sessions,
     events: mpsc::UnboundedReceiver<Event>,
+    applied: watch::Receiver<u64>,
+    /// Proposals report here when they have ended.
+    finished: mpsc::UnboundedSender<Settled>,
+    settled: mpsc::UnboundedReceiver<Settled>,
     reachability: Reachability,
     peer_checks: PeerChecks,
     lease_renewal: LeaseRenewal,
@@ -123,13 +127,51 @@ struct Announced {
     acknowledged: bool,
 }
 
+impl LeaderTask for Dispatcher {
+    const NAME: &'static str = "dispatcher";
+    const INTERVAL: Duration = LOOK_AGAIN;
+    const WAKES_ON_ELECTION: bool = true;
+    type TermState = ();
+
+    async fn tick(&mut self, activation: Activation, _: &mut ()) -> Duration {
+        if let Some(memory) = &mut self.memory {
+            memory.unannounced |= activation.reason == ActivationReason::Timer;
+        }
+        while let Ok(event) = self.events.try_recv() {
+            self.take(event);
+        }
+        // Thousands of hosts may have answered. One look is enough for all of them.
+        while let Ok(settled) = self.settled.try_recv() {
+            self.settle(settled);
+        }
+        self.applied.mark_unchanged();
+        self.turn(activation.term).await
+    }
+
+    async fn next_event(&mut self) {
+        tokio::select! {
+            Ok(()) = self.applied.changed() => {}
+            Some(event) = self.events.recv() => self.take(event),
+            Some(settled) = self.settled.recv() => self.settle(settled),
+        }
+    }
+
+    fn reset(&mut self, _: Option<u64>) {
+        self.memory = None;
+    }
+}
+
 impl Dispatcher {
     /// `events` must come from the same sessions.
     pub fn new(means: Means, events: mpsc::UnboundedReceiver<Event>, unreachable_after: Span) -> Self {
         let Means { log, proposer, sessions, reachability, lease_renewal, automatic_failover } = means;
         let proposals = Arc::new(Semaphore::new(PROPOSALS_MAX));
         let peer_checks = PeerChecks::new(log.clone(), proposer.clone(), reachability.clone());
+        let (finished, settled) = mpsc::unbounded_channel();
         Self {
+            applied: log.applied(),
+            finished,
+            settled,
             log,
             proposer,
             sessions,
@@ -145,46 +187,6 @@ impl Dispatcher {
         }
     }
 
-    /// Runs until `stop`.
-    pub async fn run(mut self, stop: CancellationToken) {
-        let mut leadership = self.log.leadership();
-        let mut applied = self.log.applied();
-        let (finished_sender, mut finished) = mpsc::unbounded_channel::<Settled>();
-        let mut wait = LOOK_AGAIN;
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                changed = leadership.changed() => if changed.is_err() { return },
-                changed = applied.changed() => if changed.is_err() { return },
-                event = self.events.recv() => match event {
-                    Some(event) => self.take(event, &finished_sender),
-                    None => return,
-                },
-                Some(settled) = finished.recv() => self.settle(settled),
-                () = tokio::time::sleep(wait) => {
-                    if let Some(memory) = &mut self.memory {
-                        memory.unannounced = true;
-                    }
-                }
-            }
-            while let Ok(event) = self.events.try_recv() {
-                self.take(event, &finished_sender);
-            }
-            // Thousands of hosts may have answered. One look is enough for all of them.
-            while let Ok(settled) = finished.try_recv() {
-                self.settle(settled);
-            }
-            let now_leading = leadership.borrow_and_update().clone();
-            applied.mark_unchanged();
-            if !now_leading.ready {
-                self.memory = None;
-                wait = LOOK_AGAIN;
-                continue;
-            }
-            wait = self.turn(now_leading.term, &finished_sender).await;
-        }
-    }
-
     fn settle(&mut self, settled: Settled) {
         let Some(memory) = &mut self.memory else { return };
         match settled {
@@ -193,7 +195,7 @@ impl Dispatcher {
         }
     }
 
-    fn take(&mut self, event: Event, finished: &mpsc::UnboundedSender<Settled>) {
+    fn take(&mut self, event: Event) {
         let Some(memory) = &mut self.memory else { return };
         match event {
             // `turn` announces the leader term to the new session.
@@ -233,7 +235,7 @@ impl Dispatcher {
                 } else if let Some(fence) = memory.fences.acknowledge(message.request, &host, session, message.index) {
                     let DueRaise { run, host, index } = fence;
                     tracing::info!(%host, %run, index, "fence acknowledged");
-                    let then = (vec![Settled::Fence(message.request)], finished.clone());
+                    let then = (vec![Settled::Fence(message.request)], self.finished.clone());
                     self.propose_detached(Command::AcknowledgeFence { run, host, index }, Some(then));
                 }
             }
@@ -241,7 +243,7 @@ impl Dispatcher {
     }
 
     /// Looks once at what is due. Returns the longest time until the next look.
-    async fn turn(&mut self, term: u64, finished: &mpsc::UnboundedSender<Settled>) -> Duration {
+    async fn turn(&mut self, term: u64) -> Duration {
         let now = self.proposer.now();
         let generation = self.log.with(|replica| replica.state.generation);
         let leader_term = LeaderTerm { generation, term };
@@ -268,7 +270,7 @@ impl Dispatcher {
         self.assign(leader_term);
         let wake = duties.wake;
         let raises = std::mem::take(&mut duties.raises);
-        self.expire(&duties, finished);
+        self.expire(&duties);
         for opening in std::mem::take(&mut duties.openings) {
             self.peer_checks.open_window(opening);
         }
@@ -283,10 +285,10 @@ impl Dispatcher {
         // Orders come before fences. So a host learns the newer authority of orders that are still
         // wanted, before the fence ends older ones.
         let Withheld { absent, unrecorded, left_out } = self.send(duties.orders);
-        self.record_dispatch(unrecorded, finished);
-        self.leave_out(left_out, finished);
+        self.record_dispatch(unrecorded);
+        self.leave_out(left_out);
         self.raise(&raises);
-        let ripe_in = self.skip_unreachable(absent, finished).await;
+        let ripe_in = self.skip_unreachable(absent).await;
         let until = wake.map_or(LOOK_AGAIN, |wake| Duration::from_millis(wake.since(now).as_millis().max(1)));
         // No event announces that a lease has expired, or that the next record about a holder can be proposed.
         let most = if leases.is_empty() && self.is_settled() { LOOK_AGAIN } else { LOOK_AT_LEASES };
@@ -326,7 +328,7 @@ impl Dispatcher {
         }
         let propose = |command| propose(self.proposer.clone(), self.proposals.clone(), command, None);
         let proposed = join_all(records.into_iter().map(propose));
-        self.records = Some(tokio::spawn(async move {
+        self.records = Some(spawn_child(async move {
             proposed.await;
         }));
     }
@@ -381,12 +383,12 @@ impl Dispatcher {
         }
     }
 
-    fn expire(&mut self, duties: &Duties, finished: &mpsc::UnboundedSender<Settled>) {
+    fn expire(&mut self, duties: &Duties) {
         for task in &duties.expired {
             let Some(state) = &mut self.memory else { return };
             if state.proposed.insert(task.clone()) {
                 let command = Command::ExpireTask { task: task.clone() };
-                self.propose_detached(command, Some((vec![Settled::Task(task.clone())], finished.clone())));
+                self.propose_detached(command, Some((vec![Settled::Task(task.clone())], self.finished.clone())));
             }
         }
     }
@@ -441,20 +443,20 @@ impl Dispatcher {
 
     /// This costs one more commit than other steps need, but one for all hosts. Without it a new
     /// leader could not tell which hosts may be at work.
-    fn record_dispatch(&mut self, tasks: Vec<TaskId>, finished: &mpsc::UnboundedSender<Settled>) {
+    fn record_dispatch(&mut self, tasks: Vec<TaskId>) {
         let Some(state) = &mut self.memory else { return };
         let tasks: Vec<TaskId> = tasks.into_iter().filter(|task| state.proposed.insert(task.clone())).collect();
         for tasks in tasks.chunks(RECORDED_AT_ONCE) {
             let command = Command::RecordDispatch { tasks: tasks.to_vec() };
             let settled = tasks.iter().cloned().map(Settled::Task).collect();
-            self.propose_detached(command, Some((settled, finished.clone())));
+            self.propose_detached(command, Some((settled, self.finished.clone())));
         }
     }
 
     /// Proposes outside of the loop, so that a slow commit does not hold up other orders. A failure
     /// does no harm, because the next look finds the same duty.
     fn propose_detached(&self, command: Command, then: Option<Then>) {
-        tokio::spawn(propose(self.proposer.clone(), self.proposals.clone(), command, then));
+        spawn_child(propose(self.proposer.clone(), self.proposals.clone(), command, then));
     }
 }
 

@@ -13,9 +13,8 @@ use std::{
 use baton_engine::assign;
 use baton_log::Log;
 use baton_model::ids::HostName;
-use tokio_util::sync::CancellationToken;
 
-use super::{Reachability, reachability::Survey};
+use super::{Activation, LeaderTask, Reachability, reachability::Survey};
 use crate::{replica::Replica, sessions::Sessions};
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -33,41 +32,36 @@ pub struct Handover {
     pub itself: String,
     /// Time between two heartbeats of an agent.
     pub heartbeat: Duration,
+    /// When this coordinator last tried to hand over. It outlasts the term, in case the leadership comes back.
+    pub last_attempt: Option<Instant>,
 }
 
-impl Handover {
-    /// Runs until `stop`. Looks while this node leads.
-    pub async fn run(self, stop: CancellationToken) {
-        let leadership = self.log.leadership();
-        let mut missing: BTreeMap<HostName, Instant> = BTreeMap::new();
-        let mut tried: Option<Instant> = None;
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            if !leadership.borrow().ready {
-                missing.clear();
-                continue;
-            }
-            let holders = self.holders();
-            let reached: BTreeSet<HostName> = self.sessions.hosts().into_iter().collect();
-            missing.retain(|host, _| holders.contains(host) && !reached.contains(host));
-            for host in holders.difference(&reached) {
-                missing.entry(host.clone()).or_insert_with(Instant::now);
-            }
-            let ripe = missing.values().any(|since| since.elapsed() >= self.patience() + SLACK);
-            if !ripe || tried.is_some_and(|at| at.elapsed() < AGAIN) {
-                continue;
-            }
+impl LeaderTask for Handover {
+    const NAME: &'static str = "leadership handover";
+    const INTERVAL: Duration = LOOK_EVERY;
+    /// Since when each lease holder has had no session.
+    type TermState = BTreeMap<HostName, Instant>;
+
+    async fn tick(&mut self, _: Activation, missing: &mut Self::TermState) -> Duration {
+        let holders = self.holders();
+        let reached: BTreeSet<HostName> = self.sessions.hosts().into_iter().collect();
+        missing.retain(|host, _| holders.contains(host) && !reached.contains(host));
+        for host in holders.difference(&reached) {
+            missing.entry(host.clone()).or_insert_with(Instant::now);
+        }
+        let ripe = missing.values().any(|since| since.elapsed() >= self.patience() + SLACK);
+        if ripe && self.last_attempt.is_none_or(|at| at.elapsed() >= AGAIN) {
             let survey = self.reachability.survey().await;
             if let Some(successor) = better_placed(&self.itself, &holders, &survey) {
-                tried = Some(Instant::now());
+                self.last_attempt = Some(Instant::now());
                 self.hand_over(&successor).await;
             }
         }
+        Self::INTERVAL
     }
+}
 
+impl Handover {
     /// How long a host must be missing. The other coordinators lose a dead host at about the same
     /// time. With a short lease there is less time.
     fn patience(&self) -> Duration {

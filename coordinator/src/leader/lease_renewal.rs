@@ -28,8 +28,8 @@ use baton_platform::clock::Clock;
 use baton_proto::v1::{HeartbeatReply, to_agent};
 use baton_wire::assignment::renewal;
 use tokio::sync::mpsc;
-use tokio_util::sync::CancellationToken;
 
+use super::{Activation, LeaderTask, task::leader_term};
 use crate::{
     confirmation,
     replica::Replica,
@@ -55,7 +55,7 @@ pub struct LeaseRenewal {
 
 /// A heartbeat that has arrived.
 #[derive(Debug, Clone)]
-pub struct Beat {
+struct Beat {
     host: HostName,
     session: SessionId,
     sequence: u64,
@@ -75,10 +75,56 @@ struct Memory {
     longest: BTreeMap<GroupName, Span>,
 }
 
+/// Answers the heartbeats that wait for a confirmation of the leadership.
+pub struct LeaseRenewalTask {
+    renewal: LeaseRenewal,
+    beats: mpsc::Receiver<Beat>,
+    batch: Vec<Beat>,
+}
+
+impl LeaderTask for LeaseRenewalTask {
+    const NAME: &'static str = "lease renewal";
+    const INTERVAL: Duration = LOOK_EVERY;
+    const WAKES_ON_ELECTION: bool = true;
+    type TermState = ();
+
+    async fn tick(&mut self, Activation { term, .. }: Activation, _: &mut ()) -> Duration {
+        let renewal = &self.renewal;
+        renewal.note_reign(Some(term));
+        if self.batch.is_empty() {
+            return Self::INTERVAL;
+        }
+        // Every heartbeat in the batch came before this question, so the answer is later than each of them.
+        let confirmed = renewal.log.read_index().await.is_ok();
+        let confirmed = confirmed && leader_term(&renewal.log.leadership().borrow()) == Some(term);
+        for beat in self.batch.drain(..) {
+            let renewals = if confirmed { renewal.renewals(&beat.host) } else { Vec::new() };
+            renewal.reply(&beat, if confirmed { term } else { 0 }, &renewals);
+        }
+        Self::INTERVAL
+    }
+
+    fn tick_as_follower(&mut self) {
+        for beat in self.batch.drain(..) {
+            self.renewal.reply(&beat, 0, &[]);
+        }
+    }
+
+    async fn next_event(&mut self) {
+        // The channel stays open, because `renewal` holds a sender.
+        self.beats.recv_many(&mut self.batch, WAITING_MAX).await;
+    }
+
+    fn reset(&mut self, term: Option<u64>) {
+        self.renewal.note_reign(term);
+    }
+}
+
 impl LeaseRenewal {
-    pub fn new(log: Log<Replica>, sessions: Sessions, clock: Arc<dyn Clock>) -> (Self, mpsc::Receiver<Beat>) {
+    pub fn new(log: Log<Replica>, sessions: Sessions, clock: Arc<dyn Clock>) -> (Self, LeaseRenewalTask) {
         let (waiting, beats) = mpsc::channel(WAITING_MAX);
-        (Self { log, sessions, clock, memory: Arc::default(), waiting }, beats)
+        let renewal = Self { log, sessions, clock, memory: Arc::default(), waiting };
+        (renewal.clone(), LeaseRenewalTask { renewal, beats, batch: Vec::new() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Memory> {
@@ -118,39 +164,6 @@ impl LeaseRenewal {
             revoked: self.log.with(|replica| revocation::coordinators(&replica.state.revoked)),
         };
         self.sessions.send(&beat.host, beat.session, to_agent::Message::HeartbeatReply(reply));
-    }
-
-    /// Runs until `stop`.
-    pub async fn run(self, mut beats: mpsc::Receiver<Beat>, stop: CancellationToken) {
-        let mut leadership = self.log.leadership();
-        loop {
-            let mut batch = Vec::new();
-            tokio::select! {
-                () = stop.cancelled() => return,
-                changed = leadership.changed() => if changed.is_err() { return },
-                beat = beats.recv() => match beat {
-                    Some(beat) => batch.push(beat),
-                    None => return,
-                },
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            let leading = leadership.borrow_and_update().clone();
-            self.note_reign(leading.ready.then_some(leading.term));
-            if batch.is_empty() {
-                continue;
-            }
-            while let Ok(beat) = beats.try_recv() {
-                batch.push(beat);
-            }
-            // Every heartbeat in the batch came before this question, so the answer is later than each of them.
-            let confirmed = leading.ready && self.log.read_index().await.is_ok();
-            let now = leadership.borrow_and_update().clone();
-            let confirmed = confirmed && now.ready && now.term == leading.term;
-            for beat in &batch {
-                let renewals = if confirmed { self.renewals(&beat.host) } else { Vec::new() };
-                self.reply(beat, if confirmed { leading.term } else { 0 }, &renewals);
-            }
-        }
     }
 
     /// Notes the leader term. Leases from earlier terms are covered by a wait for the whole length

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use baton_engine::level::Level;
 use baton_log::Log;
-use tokio_util::sync::CancellationToken;
 
+use super::{Activation, LeaderTask};
 use crate::{levels::Levels, proposer::Proposer, replica::Replica};
 
 /// Time between two questions at first. The other coordinators may have just started too.
@@ -22,31 +22,31 @@ pub struct Leveller {
     pub proposer: Proposer,
 }
 
-impl Leveller {
-    /// Runs until `stop`, or until the cluster has this program's level. The level never falls.
-    pub async fn run(self, stop: CancellationToken) {
-        let mut leadership = self.log.leadership();
-        let mut wait = ASK_FIRST;
-        let mut heard = Levels::default();
-        while self.log.with(|replica| replica.state.level) < Level::OURS {
-            if leadership.borrow_and_update().ready {
-                match self.proposer.raise_level().await {
-                    Ok(levels) if levels != heard => {
-                        tracing::info!(%levels, "coordinators know these levels");
-                        heard = levels;
-                    }
-                    Ok(_) => {}
-                    Err(error) => tracing::debug!(%error, "the level was not raised"),
+/// The polling of the other coordinators in one leader term.
+#[derive(Default)]
+pub struct LevelPolling {
+    delay: Duration,
+    logged: Levels,
+}
+
+impl LeaderTask for Leveller {
+    const NAME: &'static str = "feature level";
+    const INTERVAL: Duration = ASK_EVERY;
+    const WAKES_ON_ELECTION: bool = true;
+    type TermState = LevelPolling;
+
+    async fn tick(&mut self, _: Activation, polling: &mut LevelPolling) -> Duration {
+        if self.log.with(|replica| replica.state.level) < Level::OURS {
+            match self.proposer.raise_level().await {
+                Ok(levels) if levels != polling.logged => {
+                    tracing::info!(%levels, "coordinators know these levels");
+                    polling.logged = levels;
                 }
-            }
-            tokio::select! {
-                () = stop.cancelled() => return,
-                changed = leadership.changed() => match changed {
-                    Ok(()) => wait = ASK_FIRST,
-                    Err(_) => return,
-                },
-                () = tokio::time::sleep(wait) => wait = (wait * 2).min(ASK_EVERY),
+                Ok(_) => {}
+                Err(error) => tracing::debug!(%error, "the level was not raised"),
             }
         }
+        polling.delay = (polling.delay * 2).clamp(ASK_FIRST, ASK_EVERY);
+        polling.delay
     }
 }

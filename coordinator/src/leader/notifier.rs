@@ -25,13 +25,13 @@ use baton_model::{
     time::Moment,
     view::{AliveView, MuteView, TriedView},
 };
+use baton_platform::supervisor::spawn_child;
 use baton_proto::v1::{TryChannelRequest, coordinators_client::CoordinatorsClient};
 use futures::future::join_all;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use super::Fellows;
+use super::{Activation, Fellows, LeaderTask};
 use crate::{notices::Courier, proposer::Proposer, replica::Replica};
 
 /// How often each channel's notices are looked for.
@@ -111,6 +111,35 @@ struct Line {
     unrecorded: Vec<Taken>,
 }
 
+/// Records alerts and sends notifications while this coordinator leads.
+pub struct NotifierTask {
+    pub notifier: Notifier,
+    pub watch: Arc<dyn Watch>,
+}
+
+impl LeaderTask for NotifierTask {
+    const NAME: &'static str = "notifications";
+    const INTERVAL: Duration = TELL_EVERY;
+    type TermState = ();
+
+    async fn tick(&mut self, Activation { term, .. }: Activation, _: &mut ()) -> Duration {
+        let notifier = &self.notifier;
+        let Some(file) = notifier.file() else { return Self::INTERVAL };
+        if notifier.is_time_to_look() {
+            let begun = Instant::now();
+            notifier.note(&file, self.watch.as_ref()).await;
+            notifier.lock().looked = Some((Instant::now(), begun.elapsed()));
+        }
+        notifier.tell(term, &file);
+        notifier.give_sign(term, &file);
+        Self::INTERVAL
+    }
+
+    fn reset(&mut self, term: Option<u64>) {
+        *self.notifier.lock() = Memory { term: term.unwrap_or_default(), ..Memory::default() };
+    }
+}
+
 impl Notifier {
     pub fn new(log: Log<Replica>, proposer: Proposer, courier: Courier, itself: String) -> Self {
         Self { log, proposer, courier, itself, fellows: None, memory: Arc::default() }
@@ -123,33 +152,6 @@ impl Notifier {
 
     fn lock(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().expect("nothing panics while it holds the memory")
-    }
-
-    /// Runs until `stop`. Sends notices while this node leads.
-    pub async fn run(self, watch: Arc<dyn Watch>, stop: CancellationToken) {
-        let leadership = self.log.leadership();
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(TELL_EVERY) => {}
-            }
-            let leading = leadership.borrow().clone();
-            if !leading.ready {
-                *self.lock() = Memory::default();
-                continue;
-            }
-            if self.lock().term != leading.term {
-                *self.lock() = Memory { term: leading.term, ..Memory::default() };
-            }
-            let Some(file) = self.file() else { continue };
-            if self.is_time_to_look() {
-                let begun = Instant::now();
-                self.note(&file, watch.as_ref()).await;
-                self.lock().looked = Some((Instant::now(), begun.elapsed()));
-            }
-            self.tell(leading.term, &file);
-            self.give_sign(leading.term, &file);
-        }
     }
 
     /// The file that was applied last. `None` if there are no notices.
@@ -226,14 +228,14 @@ impl Notifier {
             let (notifier, file, name) = (self.clone(), file.clone(), name.clone());
             if owed.is_empty() {
                 let taken: Vec<Taken> = taken.into_iter().map(|owed| owed.taken).collect();
-                tokio::spawn(async move { notifier.record_again(term, &file, &name, taken).await });
+                spawn_child(async move { notifier.record_again(term, &file, &name, taken).await });
                 continue;
             }
             // A notice that is refused must not block the others, so a failure moves on to the next one.
             let first = failed as usize % owed.len();
             let most = if channel.takes_several() { SEVERAL_MAX } else { 1 };
             let owed: Vec<Owed> = owed.into_iter().skip(first).take(most).collect();
-            tokio::spawn(async move { notifier.send(term, &file, &name, owed).await });
+            spawn_child(async move { notifier.send(term, &file, &name, owed).await });
         }
     }
 
@@ -298,7 +300,7 @@ impl Notifier {
         }
         memory.sign_at = Some(Instant::now() + every);
         let (notifier, file) = (self.clone(), file.clone());
-        tokio::spawn(async move {
+        spawn_child(async move {
             let Some(alive) = &file.alive else { return };
             let given = notifier.courier.give_sign(&alive.url).await;
             let now = notifier.proposer.now();

@@ -15,6 +15,7 @@ use baton_engine::{
 };
 use baton_log::Log;
 use baton_model::ids::{RunId, StepId};
+use baton_platform::supervisor::spawn_child;
 
 use super::Reachability;
 use crate::{
@@ -60,7 +61,7 @@ impl PeerChecks {
     pub fn open_window(&self, due: DueOpening) {
         let Some(under_way) = self.begin(Question::Clocks(due.run.clone())) else { return };
         let questions = self.clone();
-        tokio::spawn(async move {
+        spawn_child(async move {
             let _under_way = under_way;
             let survey = questions.reachability.survey().await;
             let coordinators = u32::try_from(survey.coordinators).unwrap_or(u32::MAX);
@@ -88,7 +89,7 @@ impl PeerChecks {
         let question = Question::Connections(due.run.clone(), due.step.clone(), due.index);
         let Some(under_way) = self.begin(question) else { return };
         let questions = self.clone();
-        tokio::spawn(async move {
+        spawn_child(async move {
             let _under_way = under_way;
             let (sightings, coordinators) = questions.reachability.sightings(&due.endpoints, due.timeout).await;
             let DueProbe { run, step, index, .. } = due;

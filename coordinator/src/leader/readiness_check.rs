@@ -26,12 +26,12 @@ use baton_model::{
     time::{Moment, Span},
     view::{ReadinessView, RunbookView},
 };
+use baton_platform::supervisor::spawn_child;
 use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
 
-use super::{Comparer, Sampler};
+use super::{Activation, Comparer, LeaderTask, Sampler};
 use crate::{
     admission::{Admission, Trigger},
     aside, definitions,
@@ -73,7 +73,7 @@ pub struct ReadinessCheck {
 /// What is remembered in one leader term.
 #[derive(Default)]
 struct Memory {
-    term: u64,
+    has_begun: bool,
     groups: BTreeMap<GroupName, Watched>,
     /// Agents that were connected at the last look.
     there: BTreeMap<HostName, SessionId>,
@@ -179,6 +179,26 @@ impl Watched {
     }
 }
 
+impl LeaderTask for ReadinessCheck {
+    const NAME: &'static str = "readiness check";
+    const INTERVAL: Duration = LOOK_EVERY;
+    type TermState = ();
+
+    async fn tick(&mut self, _: Activation, _: &mut ()) -> Duration {
+        let now = self.proposer.now();
+        self.refresh(now);
+        for name in self.due(now) {
+            let check = self.clone();
+            spawn_child(async move { check.look(&name).await });
+        }
+        Self::INTERVAL
+    }
+
+    fn reset(&mut self, _: Option<u64>) {
+        *self.lock() = Memory::default();
+    }
+}
+
 impl ReadinessCheck {
     pub fn new(
         log: Log<Replica>,
@@ -195,36 +215,14 @@ impl ReadinessCheck {
         self.memory.lock().expect("nothing panics while it holds the memory")
     }
 
-    /// Runs until `stop`. Looks while this node leads.
-    pub async fn run(self, stop: CancellationToken) {
-        let leadership = self.log.leadership();
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            let leading = leadership.borrow().clone();
-            if !leading.ready {
-                *self.lock() = Memory::default();
-                continue;
-            }
-            let now = self.proposer.now();
-            self.refresh(leading.term, now);
-            for name in self.due(now) {
-                let check = self.clone();
-                tokio::spawn(async move { check.look(&name).await });
-            }
-        }
-    }
-
     /// Takes over the present groups and agents.
-    fn refresh(&self, term: u64, now: Moment) {
+    fn refresh(&self, now: Moment) {
         let there: BTreeMap<HostName, SessionId> = self.sessions.all().into_iter().collect();
         let (begins, changed) = {
             let mut memory = self.lock();
-            let begins = memory.term != term;
+            let begins = !std::mem::replace(&mut memory.has_begun, true);
             if begins {
-                *memory = Memory { term, there: there.clone(), ..Memory::default() };
+                memory.there.clone_from(&there);
             }
             let before = std::mem::replace(&mut memory.there, there);
             let back = memory.there.iter().filter(|(host, id)| before.get(*host) != Some(*id));
@@ -401,8 +399,7 @@ impl ReadinessCheck {
 impl ReadinessCheck {
     /// Checks the group as if it were its turn.
     pub async fn takes_a_turn(&self, name: &GroupName) {
-        let term = self.log.leadership().borrow().term;
-        self.refresh(term, self.proposer.now());
+        self.refresh(self.proposer.now());
         self.look(name).await;
     }
 }

@@ -31,11 +31,11 @@ use baton_planner::{
     drift::{Drift, Heard, back, drift},
     sample::{Question, questions},
 };
+use baton_platform::supervisor::spawn_child;
 use futures::future::join_all;
 use tokio::{sync::Semaphore, time::Instant};
-use tokio_util::sync::CancellationToken;
 
-use super::roll::Roll;
+use super::{Activation, LeaderTask, roll::Roll};
 use crate::{definitions, proposer::Proposer, replica::Replica, sessions::Sessions};
 
 mod replication;
@@ -73,7 +73,6 @@ pub struct Sampler {
 /// What is remembered in one leader term.
 #[derive(Default)]
 struct Memory {
-    term: u64,
     /// By group, because a status reads one group after the other.
     asked: BTreeMap<GroupName, BTreeMap<(SampleName, HostName), Asked>>,
 }
@@ -136,6 +135,25 @@ fn is_news(answer: &Sampled, committed: Option<&Sampled>) -> bool {
         .is_none_or(|committed| !answer.says_the_same(committed) || answer.seen.since(committed.seen) >= CONFIRM_EVERY)
 }
 
+impl LeaderTask for Sampler {
+    const NAME: &'static str = "sampling";
+    const INTERVAL: Duration = LOOK_EVERY;
+    type TermState = ();
+
+    async fn tick(&mut self, _: Activation, _: &mut ()) -> Duration {
+        for (key, question) in self.due() {
+            let sampler = self.clone();
+            spawn_child(async move { sampler.ask(key, &question, PATIENCE).await });
+        }
+        Self::INTERVAL
+    }
+
+    fn reset(&mut self, _: Option<u64>) {
+        *self.lock() = Memory::default();
+        self.roll.forget();
+    }
+}
+
 impl Sampler {
     pub fn new(log: Log<Replica>, proposer: Proposer, sessions: Sessions) -> Self {
         let (roll, asking) = (Roll::new(log.clone(), questions), Arc::new(Semaphore::new(ASKED_MAX)));
@@ -144,36 +162,6 @@ impl Sampler {
 
     fn lock(&self) -> MutexGuard<'_, Memory> {
         self.memory.lock().expect("nothing panics while it holds the memory")
-    }
-
-    /// Runs until `stop`. Asks while this node leads.
-    pub async fn run(self, stop: CancellationToken) {
-        let leadership = self.log.leadership();
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            let leading = leadership.borrow().clone();
-            if !leading.ready {
-                *self.lock() = Memory::default();
-                continue;
-            }
-            self.begin_reign(leading.term);
-            for (key, question) in self.due() {
-                let sampler = self.clone();
-                tokio::spawn(async move { sampler.ask(key, &question, PATIENCE).await });
-            }
-        }
-    }
-
-    /// Begins a leader term. What was remembered in an earlier one may be outdated.
-    fn begin_reign(&self, term: u64) {
-        let mut memory = self.lock();
-        if memory.term != term {
-            *memory = Memory { term, ..Memory::default() };
-            self.roll.forget();
-        }
     }
 
     /// The questions that are due. They count as asked from now on.
@@ -342,7 +330,7 @@ impl Sampler {
             let (sampler, question) = (self.clone(), question.clone());
             let key = (group.clone(), question.sample.clone(), question.host.clone());
             // The request goes on after the timeout, so that its result is still recorded.
-            tokio::spawn(async move { sampler.ask(key, &question, REFRESH_PATIENCE).await })
+            spawn_child(async move { sampler.ask(key, &question, REFRESH_PATIENCE).await })
         };
         let requests: Vec<_> = self.questions(group).iter().filter(|question| is_chosen(question)).map(ask).collect();
         if tokio::time::timeout(timeout, join_all(requests)).await.is_err() {

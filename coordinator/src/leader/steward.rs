@@ -9,8 +9,8 @@ use std::{collections::BTreeMap, time::Duration};
 use baton_log::{Log, Node};
 use baton_platform::tls::Connector;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
+use super::{Activation, LeaderTask};
 use crate::{
     greetings::{Greeted, Greetings, Introduction, who_is_at},
     replica::Replica,
@@ -28,40 +28,38 @@ pub struct Steward {
     pub itself: Introduction,
 }
 
-impl Steward {
-    /// Runs until `stop`. Looks while this node leads.
-    pub async fn run(self, stop: CancellationToken) {
-        let leadership = self.log.leadership();
-        // Each greeting is handled once.
-        let mut seen: BTreeMap<String, Instant> = BTreeMap::new();
-        let mut was_joint = false;
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
-            }
-            if !leadership.borrow().ready {
-                seen.clear();
-                was_joint = false;
-                continue;
-            }
-            // A change that is in progress takes less time than there is between two looks.
-            let is_joint = self.log.status().is_joint;
-            if std::mem::replace(&mut was_joint, is_joint) && is_joint {
-                tracing::warn!("a change of the coordinators was left half done: it is ended");
-                if let Err(error) = self.log.settle_members(PATIENCE).await {
-                    tracing::warn!(%error, "it is still half done");
-                }
-            }
-            for greeted in self.greetings.heard() {
-                if seen.insert(greeted.name.clone(), greeted.at) != Some(greeted.at) {
-                    self.take_over(&greeted).await;
-                }
+/// What the previous tick saw.
+#[derive(Default)]
+pub struct SeenMembership {
+    /// Each greeting is handled once.
+    greetings: BTreeMap<String, Instant>,
+    was_joint: bool,
+}
+
+impl LeaderTask for Steward {
+    const NAME: &'static str = "membership";
+    const INTERVAL: Duration = LOOK_EVERY;
+    type TermState = SeenMembership;
+
+    async fn tick(&mut self, _: Activation, seen: &mut SeenMembership) -> Duration {
+        // A change that is in progress takes less time than there is between two looks.
+        let is_joint = self.log.status().is_joint;
+        if std::mem::replace(&mut seen.was_joint, is_joint) && is_joint {
+            tracing::warn!("a change of the coordinators was left half done: it is ended");
+            if let Err(error) = self.log.settle_members(PATIENCE).await {
+                tracing::warn!(%error, "it is still half done");
             }
         }
+        for greeted in self.greetings.heard() {
+            if seen.greetings.insert(greeted.name.clone(), greeted.at) != Some(greeted.at) {
+                self.take_over(&greeted).await;
+            }
+        }
+        Self::INTERVAL
     }
+}
 
+impl Steward {
     /// Records a member's present address, if the log has another one.
     async fn take_over(&self, greeted: &Greeted) {
         let members = self.log.status().members;

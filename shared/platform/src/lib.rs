@@ -23,6 +23,7 @@ pub mod named_files;
 pub mod private;
 pub mod secrets;
 pub mod shutdown;
+pub mod supervisor;
 pub mod system;
 pub mod systems;
 pub mod telemetry;

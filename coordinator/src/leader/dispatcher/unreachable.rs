@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use baton_engine::{command::Command, due::DueOrder};
 use baton_model::{ids::TaskId, time::Span};
-use tokio::{sync::mpsc, time::Instant};
+use tokio::time::Instant;
 
 use super::{Dispatcher, Settled};
 use crate::leader::old_primary::Sight;
@@ -16,11 +16,7 @@ impl Dispatcher {
     /// Leaves out hosts if the step allows it, and if a majority has had no session with them for long enough.
     /// Returns after what time to look again, because no event announces that a lease has expired. `None` if
     /// time alone changes nothing.
-    pub(super) async fn skip_unreachable(
-        &mut self,
-        absent: Vec<DueOrder>,
-        finished: &mpsc::UnboundedSender<Settled>,
-    ) -> Option<Duration> {
+    pub(super) async fn skip_unreachable(&mut self, absent: Vec<DueOrder>) -> Option<Duration> {
         let state = self.memory.as_ref()?;
         let sight = Sight {
             log: &self.log,
@@ -62,19 +58,19 @@ impl Dispatcher {
                 state.left_out.insert(order.task.clone(), evidence.clone());
             }
             let command = Command::SkipUnreachable { task: order.task.clone(), evidence, at_rest };
-            self.propose_detached(command, Some((vec![Settled::Task(order.task)], finished.clone())));
+            self.propose_detached(command, Some((vec![Settled::Task(order.task)], self.finished.clone())));
         }
         next
     }
 
     /// These tasks were left out before, but the log could not be written. Their hosts are back, and their
     /// agents wait until they get the order again. As they do not get it, the tasks are still not at work.
-    pub(super) fn leave_out(&mut self, left_out: Vec<(TaskId, String)>, finished: &mpsc::UnboundedSender<Settled>) {
+    pub(super) fn leave_out(&mut self, left_out: Vec<(TaskId, String)>) {
         for (task, evidence) in left_out {
             let Some(state) = &mut self.memory else { return };
             if state.proposed.insert(task.clone()) {
                 let command = Command::SkipUnreachable { task: task.clone(), evidence, at_rest: true };
-                self.propose_detached(command, Some((vec![Settled::Task(task)], finished.clone())));
+                self.propose_detached(command, Some((vec![Settled::Task(task)], self.finished.clone())));
             }
         }
     }

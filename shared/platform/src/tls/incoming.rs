@@ -7,7 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::Stream;
@@ -81,7 +81,8 @@ pub type TlsConnection = Trusted<TlsStream<PeerIo>>;
 pub struct Incoming {
     connections: mpsc::Receiver<TlsConnection>,
     local_addr: Option<SocketAddr>,
-    _accepting: AbortOnDropHandle<()>,
+    /// `None` once it has ended.
+    accepting: Option<AbortOnDropHandle<()>>,
 }
 
 impl Incoming {
@@ -96,7 +97,7 @@ impl Incoming {
         let (sender, connections) = mpsc::channel(1);
         let local_addr = listener.local_addr().ok();
         let accepting = tokio::spawn(accept_all(Box::new(listener), tls, options, sender, stop));
-        Self { connections, local_addr, _accepting: AbortOnDropHandle::new(accepting) }
+        Self { connections, local_addr, accepting: Some(AbortOnDropHandle::new(accepting)) }
     }
 
     /// Where it listens.
@@ -109,7 +110,19 @@ impl Stream for Incoming {
     type Item = io::Result<TlsConnection>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.connections.poll_recv(cx).map(|connection| connection.map(Ok))
+        if let Some(accepting) = &mut self.accepting
+            && let Poll::Ready(ended) = Pin::new(accepting).poll(cx)
+        {
+            self.accepting = None;
+            // The server would take the end of the stream for a shutdown, and wait for its open connections.
+            if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
+                std::panic::resume_unwind(panic);
+            }
+        }
+        match ready!(self.connections.poll_recv(cx)) {
+            None if self.accepting.is_some() => Poll::Pending,
+            connection => Poll::Ready(connection.map(Ok)),
+        }
     }
 }
 
