@@ -31,6 +31,8 @@ pub mod code {
     pub const OUTPUT: &str = "BTN-0816";
     pub const ARGUMENT: &str = "BTN-0817";
     pub const HALTS_AFTER_MOVE: &str = "BTN-0818";
+    pub const AUDIT_START_MISSING: &str = "BTN-0819";
+    pub const BACKUP_LACKS_AUDIT_LINES: &str = "BTN-0820";
     pub const CHANGE_WAITS: &str = "BTN-0202";
     pub const NO_PORT: &str = "BTN-0285";
     pub const OLD_AUTHORITY: &str = "BTN-0340";

@@ -84,6 +84,7 @@ pub async fn restore(config: &Config, node: Node, file: &Path, clock: &dyn Clock
     }
     let mut replica = Replica::new(None, Trail::in_folder(Some(config.data.join("audit"))));
     replica.state = codec::decode_state(state).map_err(|error| unusable(error.to_string()))?;
+    crate::backup::restore_audit_trail(&content, &replica.audit)?;
     let (who, when) = (Actor::Coordinator(node.name.clone()), Moment(clock.now_unix_ms()));
     let author = Author { who, when, why: format!("restored from {}", file.display()) };
     let generation = generation_after(replica.state.generation, config.id, author.when);
@@ -223,7 +224,8 @@ mod tests {
         let head = Head { lines: 12, digest: Digest::of_bytes(b"the last line") };
         state.audit.trail = Some(head.clone());
         let file = directory.path().join("b.baton");
-        fs::write(&file, crate::backup::of("baton", vec!["0f".repeat(16)], &state, Moment(1))).expect("written");
+        fs::write(&file, crate::backup::of("baton", vec!["0f".repeat(16)], &state, &Trail::default(), Moment(1)))
+            .expect("written");
         let node = Node { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
         let clock = SystemClock::new();
         let told = restore(&config, node.clone(), &file, &clock).await.expect("it is restored");

@@ -3,6 +3,8 @@
 //! The log deletes the entries below its snapshot, so their lines are written to a file before the
 //! snapshot is on disk. Newer lines are only in memory, and after a restart they are computed from
 //! the log again. Files are replaced as a whole, so that a power cut leaves no half line.
+//!
+//! A coordinator that receives a snapshot instead of entries fetches their lines from its peers: see [`backfill`].
 
 use std::{
     collections::VecDeque,
@@ -17,6 +19,9 @@ use baton_model::{
     outcome::Fault,
 };
 use baton_platform::atomic_file::{self, AtomicFileError, WriteOptions};
+use tokio::sync::Notify;
+
+pub mod backfill;
 
 /// When a file reaches this size, the next one is begun, so that little is written with each snapshot.
 const FILE_BYTES_MAX: usize = 1 << 20;
@@ -33,6 +38,8 @@ pub struct Trail {
     folder: Option<PathBuf>,
     /// Held while a file is written.
     writing: Mutex<()>,
+    /// Wakes the backfill task.
+    may_have_gaps: Notify,
 }
 
 /// A part of the trail, for readers that fetch all of it.
@@ -99,6 +106,52 @@ impl Trail {
         }
         Ok(part)
     }
+
+    /// All lines that this coordinator has, up to and including line `last`.
+    pub fn read_through(&self, last: u64) -> Result<Vec<String>, Fault> {
+        let mut lines = self.read(1, usize::MAX)?.lines;
+        let end = lines.iter().rposition(|line| audit::number(line).is_some_and(|number| number <= last));
+        lines.truncate(end.map_or(0, |at| at + 1));
+        Ok(lines)
+    }
+
+    /// Stores lines from a peer or a backup in new files. No existing file is replaced.
+    pub fn import(&self, lines: &[String]) -> Result<(), Fault> {
+        let Some(folder) = &self.folder else { return Ok(()) };
+        let _writing = self.writing.lock().expect("nothing panics while it writes");
+        let create = |(first, text): (u64, String)| {
+            fs::create_dir_all(folder)?;
+            let path = file_path(folder, first);
+            if path.try_exists()? {
+                return Err(io::Error::other(format!("{} exists, but lacks line {first}", path.display())));
+            }
+            write_file(&path, &text)
+        };
+        split_into_files(lines).into_iter().try_for_each(create).map_err(|error| unusable(folder, &error))
+    }
+
+    /// The state was replaced by a snapshot, so lines may be missing.
+    pub fn request_backfill(&self) {
+        self.may_have_gaps.notify_one();
+    }
+}
+
+/// The first line number and the text of each file. A gap begins a new file, so that it can be filled later.
+fn split_into_files(lines: &[String]) -> Vec<(u64, String)> {
+    let (mut files, mut next): (Vec<(u64, String)>, u64) = (Vec::new(), 1);
+    for line in lines {
+        let number = audit::number(line).unwrap_or(next);
+        match files.last_mut() {
+            Some((_, text)) if number == next && text.len() < FILE_BYTES_MAX => text.extend([line.as_str(), "\n"]),
+            _ => files.push((number, format!("{line}\n"))),
+        }
+        next = number + 1;
+    }
+    files
+}
+
+fn file_path(folder: &Path, first: u64) -> PathBuf {
+    folder.join(format!("{first:012}.jsonl"))
 }
 
 impl Part {
@@ -135,15 +188,19 @@ fn write(folder: &Path, lines: &[Line]) -> io::Result<()> {
         Some(newest) if follows && text.len() < FILE_BYTES_MAX => newest,
         _ => {
             text.clear();
-            folder.join(format!("{:012}.jsonl", first.line))
+            file_path(folder, first.line)
         }
     };
     for line in new {
         text.push_str(&line.text());
         text.push('\n');
     }
+    write_file(&path, &text)
+}
+
+fn write_file(path: &Path, text: &str) -> io::Result<()> {
     let options = WriteOptions { mode: Some(0o600), ..WriteOptions::default() };
-    atomic_file::write(&path, text.as_bytes(), &options).map_err(|AtomicFileError { source, .. }| source)
+    atomic_file::write(path, text.as_bytes(), &options).map_err(|AtomicFileError { source, .. }| source)
 }
 
 fn tell_of_a_gap(folder: &Path, stored: u64, next: u64) {
@@ -193,7 +250,7 @@ mod tests {
     use super::*;
 
     /// Lines in the engine's form. The length of `why` sets their size.
-    fn lines(why: &str, count: u64) -> Vec<Line> {
+    pub(super) fn lines(why: &str, count: u64) -> Vec<Line> {
         let mut before = Digest::of_bytes(b"");
         let line = |number| {
             let line = Line {
@@ -212,12 +269,12 @@ mod tests {
         (1..=count).map(line).collect()
     }
 
-    fn add(trail: &Trail, lines: &[Line]) {
+    pub(super) fn add(trail: &Trail, lines: &[Line]) {
         lines.iter().for_each(|line| trail.add(line.clone()));
     }
 
     /// Reads everything in parts of so many bytes. Returns the last line's number, or the first fault.
-    fn check(trail: &Trail, bytes_max: usize) -> Result<u64, Broken> {
+    pub(super) fn check(trail: &Trail, bytes_max: usize) -> Result<u64, Broken> {
         let (mut check, mut from) = (Check::default(), 1);
         loop {
             let part = trail.read(from, bytes_max).expect("it is readable");
@@ -285,6 +342,18 @@ mod tests {
         let mut check = Check::default();
         let found = part.lines.iter().find_map(|line| check.read(line.as_bytes()).err());
         assert_eq!((part.lines.len(), found), (4, Some(Broken::Changed { line: 7 })));
+    }
+
+    #[test]
+    fn backup_copy_ends_at_given_line_and_is_importable() {
+        let (original, folder) = (Trail::default(), tempfile::tempdir().expect("a folder"));
+        add(&original, &lines(&"x".repeat(FILE_BYTES_MAX / 3), 6));
+        let restored = Trail::in_folder(Some(folder.path().join("audit")));
+        restored.import(&original.read_through(5).expect("it is readable")).expect("imported");
+        assert_eq!(check(&restored, 1), Ok(5));
+        assert_eq!(files(&folder.path().join("audit")).expect("they are listed").len(), 2);
+        let again = restored.import(&original.read_through(1).expect("it is readable"));
+        assert_eq!((again.expect_err("the file exists").code.as_str(), check(&restored, 1)), ("BTN-0222", Ok(5)));
     }
 
     #[test]

@@ -13,7 +13,8 @@ use std::{
 use baton_engine::{codec, state::State};
 use baton_log::Log;
 use baton_model::{
-    backup::{About, write},
+    backup::{About, read_audit_trail, write},
+    outcome::Fault,
     time::Moment,
 };
 use baton_platform::{
@@ -25,7 +26,7 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::{aside, replica::Replica};
+use crate::{aside, audit::Trail, replica::Replica};
 
 /// Number of days whose backups are kept.
 const DAYS: usize = 7;
@@ -36,7 +37,12 @@ const LOOK_EVERY: Duration = Duration::from_secs(300);
 const PART_BYTES: usize = 256 << 10;
 
 /// Makes a backup, which takes long if there are many runs. `coordinators` comes from [`Log::ids`].
-pub fn of(cluster: &str, coordinators: Vec<String>, state: &State, now: Moment) -> Vec<u8> {
+pub fn of(cluster: &str, coordinators: Vec<String>, state: &State, trail: &Trail, now: Moment) -> Vec<u8> {
+    // A backup without the trail still restores the cluster, and `baton cluster backup` reports what is missing.
+    let lines = trail.read_through(state.audit.trail.as_ref().map_or(0, |head| head.lines)).unwrap_or_else(|fault| {
+        tracing::error!("the backup does not contain the audit trail: {fault}");
+        Vec::new()
+    });
     let about = About {
         cluster: cluster.to_owned(),
         made: now,
@@ -48,7 +54,15 @@ pub fn of(cluster: &str, coordinators: Vec<String>, state: &State, now: Moment) 
         audit: state.audit.trail.clone(),
         coordinators,
     };
-    write(about, &codec::encode_state(state))
+    write(about, &codec::encode_state(state), lines)
+}
+
+/// Writes the audit trail of a backup file into `trail`, which must be empty.
+pub fn restore_audit_trail(file: &[u8], trail: &Trail) -> Result<(), Fault> {
+    let lines = read_audit_trail(file).map_err(|why| {
+        Fault::new("BTN-0290", format!("cannot restore the audit trail of the backup: {why}."), "Take another backup.")
+    })?;
+    trail.import(&lines)
 }
 
 /// The file in parts, as it is sent.
@@ -72,8 +86,8 @@ pub async fn keep(log: Log<Replica>, clock: Arc<dyn Clock>, folder: PathBuf, sto
         if log.is_empty() || path(&folder, now).exists() || !is_of_now(log.majority_ago()) {
             continue;
         }
-        let state = log.with(|replica| replica.state.clone());
-        let kept = aside::in_turn(|| keep_one(&folder, &of(log.cluster(), log.ids(), &state, now), now)).await;
+        let (state, trail) = log.with(|replica| (replica.state.clone(), replica.audit.clone()));
+        let kept = aside::in_turn(|| keep_one(&folder, &of(log.cluster(), log.ids(), &state, &trail, now), now)).await;
         let why = kept.err().map_or_else(String::new, |error| error.to_string());
         if !why.is_empty() && why != told {
             tracing::warn!(
@@ -132,7 +146,8 @@ mod tests {
         let day = |number: u64| Moment(1_795_309_200_000 + number * 86_400_000);
         for number in 0..9 {
             let state = State { index: number, ..State::default() };
-            keep_one(&folder, &of("shop", Vec::new(), &state, day(number)), day(number)).expect("it is written");
+            keep_one(&folder, &of("shop", Vec::new(), &state, &Trail::default(), day(number)), day(number))
+                .expect("it is written");
             fs::write(folder.join("notes"), "mine").expect("written");
         }
         let kept = fs::read_dir(&folder).expect("they are listed");

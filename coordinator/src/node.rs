@@ -37,7 +37,7 @@ use crate::{
     addresses::Addresses,
     anew,
     api::{agent::AgentApi, certificates::CertificatesApi, operator::OperatorApi, peer::PeerApi},
-    audit::Trail,
+    audit::{Trail, backfill},
     backup, bootstrap,
     config::Config,
     estranged,
@@ -204,6 +204,7 @@ pub async fn run<L: Listen>(
             "daily backup",
             backup::keep(log.clone(), world.clock.clone(), data.join("backups"), background.clone()),
         );
+        tasks.spawn("audit trail backfill", backfill::run(log.clone(), fellows.clone(), background.clone()));
     }
     tasks.spawn("quarantine warnings", estranged::tell(log.clone(), (config.id, name.clone()), background.clone()));
     let booker = Booker {

@@ -133,6 +133,7 @@ impl Application for Replica {
         self.audit.keep();
         self.state = codec::decode_state(snapshot).map_err(|error| not_understood("the snapshot", &error))?;
         self.changes = Changes::at(self.state.index);
+        self.audit.request_backfill();
         if let Some(observer) = &self.observer {
             observer.restored(&self.state);
         }

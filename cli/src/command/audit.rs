@@ -47,6 +47,9 @@ enum Verb {
         /// A head that was noted: shows whether the last lines are there, too
         #[arg(long, value_name = "HEAD")]
         head: Option<Head>,
+        /// The file is a partial export that begins with this line
+        #[arg(long, value_name = "LINE", default_value_t = 1)]
+        from: u64,
     },
 }
 
@@ -55,7 +58,7 @@ impl Audit {
         match &self.verb {
             Verb::Head => head(session).await,
             Verb::Export { from } => export(session, *from).await,
-            Verb::Verify { file, head } => verify(session, file, head.as_ref()),
+            Verb::Verify { file, head, from } => verify(session, file, head.as_ref(), *from),
         }
     }
 }
@@ -75,7 +78,7 @@ async fn head(session: &Session) -> Result<Exit, Failure> {
 async fn export(session: &Session, from: u64) -> Result<Exit, Failure> {
     let mut client = session.client()?;
     let (mut next, mut check, mut broken) = (from, Check::default(), None);
-    loop {
+    let last = loop {
         let view: AuditView = client.get("audit", &next.to_string()).await?;
         let mut text = String::new();
         for line in &view.lines {
@@ -85,21 +88,30 @@ async fn export(session: &Session, from: u64) -> Result<Exit, Failure> {
         Stream::Stdout.write(text.as_bytes())?;
         next = view.next;
         if view.lines.is_empty() || next > view.head.lines {
-            break;
+            break view.head.lines;
         }
-    }
-    if let Some(broken) = broken {
+    };
+    let (what, from) = ("the audit trail of the leading coordinator", from.max(1));
+    let exported = check.end().ok();
+    let end = exported.as_ref().map_or(from, |(_, head)| head.lines + 1);
+    if let Some(broken) = broken.or((end <= last).then_some(Broken::Missing { first: end, last })) {
         let remedy = "Another coordinator may have all of it: \"baton cluster transfer\" makes one the leader; then export it again.";
-        return Err(not_whole("the audit trail of the leading coordinator", &broken, remedy));
+        return Err(not_whole(what, &broken, remedy));
     }
-    match check.end() {
-        Ok((first, head)) => session.talk(format!("lines {first} to {}; the head is {head}", head.lines))?,
-        Err(_) => session.talk(format!("there is no line {from} yet"))?,
+    match exported {
+        Some((first, _)) if first > from => {
+            let remedy = format!(
+                "A new coordinator fetches them from the others, so try again. If they were archived or lost, export with --from {first}."
+            );
+            return Err(start_missing(what, from, first, &remedy));
+        }
+        Some((first, head)) => session.talk(format!("lines {first} to {}; the head is {head}", head.lines))?,
+        None => session.talk(format!("there is no line {from} yet"))?,
     }
     Ok(Exit::Done)
 }
 
-fn verify(session: &Session, file: &Path, noted: Option<&Head>) -> Result<Exit, Failure> {
+fn verify(session: &Session, file: &Path, noted: Option<&Head>, from: u64) -> Result<Exit, Failure> {
     let unreadable = |error: io::Error| {
         let message = format!("cannot read {}: {error}.", file.display());
         Failure::new(Exit::Usage, code::FILE, message, "Name a file with what \"baton audit export\" has printed.")
@@ -119,6 +131,12 @@ fn verify(session: &Session, file: &Path, noted: Option<&Head>) -> Result<Exit, 
         check.read(line.as_bytes()).map_err(broken)?;
     }
     let (first, head) = check.end().map_err(broken)?;
+    if first > from.max(1) {
+        let remedy = format!(
+            "If it is a partial export, verify it with --from {first}. Otherwise compare it with other copies."
+        );
+        return Err(start_missing(&file.display().to_string(), from.max(1), first, &remedy));
+    }
     let document = json!({ "first": first, "head": head });
     session.data(&document, || format!("lines {first} to {} are whole; the head is {head}\n", head.lines))?;
     if noted.is_none() {
@@ -131,4 +149,9 @@ fn verify(session: &Session, file: &Path, noted: Option<&Head>) -> Result<Exit, 
 
 fn not_whole(what: &str, broken: &impl Display, remedy: &str) -> Failure {
     Failure::new(Exit::Failed, code::NOT_WHOLE, format!("{what} is not whole: {broken}."), remedy)
+}
+
+fn start_missing(what: &str, expected: u64, first: u64, remedy: &str) -> Failure {
+    let message = format!("{what} begins with line {first}: lines {expected} to {} are missing.", first - 1);
+    Failure::new(Exit::Failed, code::AUDIT_START_MISSING, message, remedy)
 }

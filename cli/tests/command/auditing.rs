@@ -75,3 +75,39 @@ fn a_record_that_was_only_saved_in_another_way_is_whole() {
         assert_eq!(said, format!("lines 1 to 3 are whole; the head is {}\n", heads[2]), "{saved:?}");
     }
 }
+
+#[test]
+fn export_fails_when_first_lines_are_missing() {
+    let world = World::new();
+    let (lines, _) = record(5);
+    let leader = Coordinator::start(&world, Script { audit: lines, audit_lines_lost: 2, ..Script::default() });
+    let failed = world.run(&[&leader], &["audit", "export"]).expect(1);
+    assert_eq!(failed.stdout.lines().count(), 3, "the remaining lines are printed");
+    for part in ["BTN-0819 ", "lines 1 to 2 are missing", "--from 3"] {
+        assert!(failed.stderr.contains(part), "{}", failed.stderr);
+    }
+    assert_eq!(world.run(&[&leader], &["audit", "export", "--from", "3"]).expect(0).stdout, failed.stdout);
+}
+
+#[test]
+fn export_fails_when_all_lines_are_missing() {
+    let world = World::new();
+    let (lines, _) = record(5);
+    let leader = Coordinator::start(&world, Script { audit: lines, audit_lines_lost: 5, ..Script::default() });
+    let failed = world.run(&[&leader], &["audit", "export"]).expect(1).stderr;
+    assert!(failed.starts_with("BTN-0221 ") && failed.contains("missing from 1 to 5"), "{failed}");
+    let beyond = world.run(&[&leader], &["audit", "export", "--from", "6"]).expect(0);
+    assert_eq!(beyond.stderr, "there is no line 6 yet\n");
+}
+
+#[test]
+fn verify_accepts_missing_start_only_with_from() {
+    let world = World::new();
+    let (lines, heads) = record(5);
+    std::fs::write(world.path().join("part.jsonl"), lines[2..].join("\n")).unwrap();
+    let verify = |rest: &[&str]| run(world.path(), &[&["audit", "verify", "part.jsonl"][..], rest].concat());
+    let failed = verify(&["--head", &heads[4]]).expect(1).stderr;
+    assert!(failed.starts_with("BTN-0819 part.jsonl begins with line 3: lines 1 to 2 are missing"), "{failed}");
+    assert!(verify(&["--from", "3"]).expect(0).stdout.starts_with("lines 3 to 5 are whole"));
+    assert!(verify(&["--from", "2"]).expect(1).stderr.contains("lines 2 to 2 are missing"));
+}

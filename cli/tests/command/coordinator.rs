@@ -80,6 +80,8 @@ pub struct Script {
     pub revoked: BTreeMap<String, Moment>,
     /// Its audit trail, which it shows two lines at a time.
     pub audit: Vec<String>,
+    /// The coordinator lacks this many lines at the start of `audit`.
+    pub audit_lines_lost: usize,
     /// What it sends as a backup, whether it is one or not.
     pub backup: Vec<u8>,
 }
@@ -294,7 +296,7 @@ impl Operator for Api {
                 }
                 "group" => return Ok(Document { json: json(&crate::clusters::group_view()) }),
                 "audit" => {
-                    let from: usize = name.parse().unwrap();
+                    let from = name.parse::<usize>().unwrap().max(script.audit_lines_lost + 1);
                     let lines: Vec<String> = script.audit.iter().skip(from - 1).take(2).cloned().collect();
                     let head = Head { lines: script.audit.len() as u64, digest: Digest::of_bytes(b"") };
                     let next = (from + lines.len()) as u64;

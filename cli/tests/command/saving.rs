@@ -3,7 +3,9 @@
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use baton_model::{
+    audit::Head,
     backup::{About, write},
+    digest::Digest,
     time::Moment,
 };
 
@@ -12,10 +14,8 @@ use crate::{
     coordinator::{Coordinator, Script, World},
 };
 
-#[test]
-fn a_backup_is_written_for_its_owner_alone_and_checked_without_a_cluster() {
-    let world = World::new();
-    let about = About {
+fn about() -> About {
+    About {
         cluster: "baton".into(),
         made: Moment(1_795_309_200_000),
         entry: 4711,
@@ -25,8 +25,25 @@ fn a_backup_is_written_for_its_owner_alone_and_checked_without_a_cluster() {
         version: "1.0.0".into(),
         audit: None,
         coordinators: Vec::new(),
+    }
+}
+
+#[test]
+fn check_backup_warns_of_incomplete_audit_trail() {
+    let world = World::new();
+    let check = |lines: usize| {
+        let about = About { audit: Some(Head { lines: 3, digest: Digest::of_bytes(b"") }), ..about() };
+        fs::write(world.path().join("b.baton"), write(about, b"{}", vec!["a line".to_owned(); lines])).unwrap();
+        run(world.path(), &["cluster", "check-backup", "b.baton"]).expect(0).stderr
     };
-    let content = write(about, b"{\"state\": {}}");
+    assert_eq!(check(3), "");
+    assert!(check(1).starts_with("BTN-0820 b.baton contains only 1 of the 3 lines"), "{}", check(1));
+}
+
+#[test]
+fn a_backup_is_written_for_its_owner_alone_and_checked_without_a_cluster() {
+    let world = World::new();
+    let content = write(about(), b"{\"state\": {}}", Vec::new());
     let leader = Coordinator::start(&world, Script { backup: content.clone(), ..Script::default() });
     let path = world.path().join("b.baton");
     let written = world.run(&[&leader], &["cluster", "backup", "b.baton"]).expect(0).stdout;

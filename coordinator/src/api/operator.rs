@@ -427,8 +427,9 @@ impl Operator for OperatorApi {
         let who = self.caller(&request, Call::Backup.least())?;
         self.fresh().await?;
         self.allow(&who, Call::Backup, About::default())?;
-        let (state, now) = (self.log.with(|replica| replica.state.clone()), self.proposer.now());
-        let file = aside::in_turn(|| backup::of(self.log.cluster(), self.log.ids(), &state, now)).await;
+        let (state, trail) = self.log.with(|replica| (replica.state.clone(), replica.audit.clone()));
+        let now = self.proposer.now();
+        let file = aside::in_turn(|| backup::of(self.log.cluster(), self.log.ids(), &state, &trail, now)).await;
         Ok(Response::new(Box::pin(tokio_stream::iter(backup::parts(file)))))
     }
 }

@@ -7,13 +7,16 @@ use baton_model::time::{Moment, Span};
 use baton_planner::bind::ENDPOINTS_MAX;
 use baton_platform::{clock::Clock, identity::require_coordinator, tls::ReloadableTls};
 use baton_proto::v1::{
-    Greeting, ReachedReply, ReachedRequest, TryChannelReply, TryChannelRequest, TryConnectionsReply,
-    TryConnectionsRequest, coordinators_server::Coordinators,
+    Greeting, ReachedReply, ReachedRequest, ReadAuditTrailReply, ReadAuditTrailRequest, TryChannelReply,
+    TryChannelRequest, TryConnectionsReply, TryConnectionsRequest, coordinators_server::Coordinators,
 };
+use baton_wire::fault::to_status;
 use tonic::{Request, Response, Status};
 
 use crate::{
     api::documents::json,
+    aside,
+    audit::backfill,
     greetings::{Greetings, Introduction},
     notices::Courier,
     probes::{self, Probes},
@@ -75,6 +78,17 @@ impl Coordinators for PeerApi {
         }
         self.greetings.note(name.as_str(), said);
         Ok(Response::new(self.itself.greeting()))
+    }
+
+    async fn read_audit_trail(
+        &self,
+        request: Request<ReadAuditTrailRequest>,
+    ) -> Result<Response<ReadAuditTrailReply>, Status> {
+        require_coordinator(&request)?;
+        let (from, trail) = (request.into_inner().from, self.itself.log.with(|replica| replica.audit.clone()));
+        let part =
+            aside::in_turn(|| trail.read(from, backfill::REPLY_BYTES_MAX)).await.map_err(|fault| to_status(&fault))?;
+        Ok(Response::new(ReadAuditTrailReply { lines: part.lines, next: part.next }))
     }
 
     async fn try_channel(&self, request: Request<TryChannelRequest>) -> Result<Response<TryChannelReply>, Status> {

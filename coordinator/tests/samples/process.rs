@@ -108,7 +108,7 @@ async fn what_its_file_says_is_how_it_works() {
     let (made, coordinators) = (Moment(1), Vec::new());
     let about =
         About { cluster, made, entry: 0, generation: 0, groups: 0, level: 1, version, audit: None, coordinators };
-    let backup = backup::write(about, &codec::encode_state(&State::default()));
+    let backup = backup::write(about, &codec::encode_state(&State::default()), Vec::new());
     fs::write(place("b.baton"), backup).expect("written");
     let mut restore = Command::new(env!("CARGO_BIN_EXE_baton-coordinator"));
     // The backup comes through the standard input, because the coordinator's user may not be able

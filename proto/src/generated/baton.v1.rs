@@ -3053,6 +3053,21 @@ pub struct Greeting {
     #[prost(string, tag = "7")]
     pub version: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadAuditTrailRequest {
+    /// The number of the first line that is wanted.
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadAuditTrailReply {
+    /// The lines that this coordinator has from there on, as far as they fit into one reply. Empty at the end.
+    #[prost(string, repeated, tag = "1")]
+    pub lines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of the line after them.
+    #[prost(uint64, tag = "2")]
+    pub next: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TryChannelRequest {
     /// The file of notices, as the leader has it.
@@ -3252,6 +3267,31 @@ pub mod coordinators_client {
                 .insert(GrpcMethod::new("baton.v1.Coordinators", "TryChannel"));
             self.inner.unary(req, path, codec).await
         }
+        /// Reads this coordinator's audit trail, for a coordinator that received a snapshot instead of the entries.
+        pub async fn read_audit_trail(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadAuditTrailRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadAuditTrailReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/baton.v1.Coordinators/ReadAuditTrail",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("baton.v1.Coordinators", "ReadAuditTrail"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3290,6 +3330,14 @@ pub mod coordinators_server {
             &self,
             request: tonic::Request<super::TryChannelRequest>,
         ) -> std::result::Result<tonic::Response<super::TryChannelReply>, tonic::Status>;
+        /// Reads this coordinator's audit trail, for a coordinator that received a snapshot instead of the entries.
+        async fn read_audit_trail(
+            &self,
+            request: tonic::Request<super::ReadAuditTrailRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadAuditTrailReply>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct CoordinatorsServer<T> {
@@ -3530,6 +3578,51 @@ pub mod coordinators_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TryChannelSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/baton.v1.Coordinators/ReadAuditTrail" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadAuditTrailSvc<T: Coordinators>(pub Arc<T>);
+                    impl<
+                        T: Coordinators,
+                    > tonic::server::UnaryService<super::ReadAuditTrailRequest>
+                    for ReadAuditTrailSvc<T> {
+                        type Response = super::ReadAuditTrailReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadAuditTrailRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Coordinators>::read_audit_trail(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadAuditTrailSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,5 +1,7 @@
 //! A backup file: a line that describes it, then the coordinators' whole state as they store it.
 //!
+//! The audit trail is in the first line, where programs that do not know it ignore it.
+//!
 //! The command checks it without coordinators, and a later cluster can begin with it.
 
 use serde::{Deserialize, Serialize};
@@ -37,6 +39,19 @@ struct Header {
     /// The length of the state behind this line.
     bytes: usize,
     sha256: Digest,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    audit_trail: Option<StoredTrail>,
+}
+
+/// The lines of the audit trail. They have a checksum of their own, because their hash chain may have gaps.
+#[derive(Serialize, Deserialize)]
+struct StoredTrail {
+    sha256: Digest,
+    lines: Vec<String>,
+}
+
+fn digest_of_lines(lines: &[String]) -> Digest {
+    Digest::of_bytes(lines.join("\n").as_bytes())
 }
 
 /// What every form begins with.
@@ -59,8 +74,10 @@ pub enum Unusable {
 }
 
 /// The whole file.
-pub fn write(about: About, state: &[u8]) -> Vec<u8> {
-    let header = Header { backup: FORM, about, bytes: state.len(), sha256: Digest::of_bytes(state) };
+pub fn write(about: About, state: &[u8], audit_trail: Vec<String>) -> Vec<u8> {
+    let audit_trail =
+        (!audit_trail.is_empty()).then(|| StoredTrail { sha256: digest_of_lines(&audit_trail), lines: audit_trail });
+    let header = Header { backup: FORM, about, bytes: state.len(), sha256: Digest::of_bytes(state), audit_trail };
     let mut file = serde_json::to_vec(&header).expect("numbers and strings");
     file.push(b'\n');
     file.extend_from_slice(state);
@@ -69,6 +86,15 @@ pub fn write(about: About, state: &[u8]) -> Vec<u8> {
 
 /// Reads what a backup contains, and its state, if the file is complete.
 pub fn read(file: &[u8]) -> Result<(About, &[u8]), Unusable> {
+    parse(file).map(|(header, state)| (header.about, state))
+}
+
+/// The lines of the audit trail in a backup, if the file is complete. A backup of an older version has none.
+pub fn read_audit_trail(file: &[u8]) -> Result<Vec<String>, Unusable> {
+    parse(file).map(|(header, _)| header.audit_trail.map(|trail| trail.lines).unwrap_or_default())
+}
+
+fn parse(file: &[u8]) -> Result<(Header, &[u8]), Unusable> {
     let end = file.iter().position(|byte| *byte == b'\n').ok_or(Unusable::Foreign)?;
     let (line, state) = (&file[..end], &file[end + 1..]);
     let Beginning { backup: found } = serde_json::from_slice(line).map_err(|_| Unusable::Foreign)?;
@@ -79,19 +105,20 @@ pub fn read(file: &[u8]) -> Result<(About, &[u8]), Unusable> {
     if state.len() < header.bytes {
         return Err(Unusable::Cut { found: state.len(), expected: header.bytes });
     }
-    if Digest::of_bytes(state) != header.sha256 {
+    let is_trail_changed =
+        header.audit_trail.as_ref().is_some_and(|trail| digest_of_lines(&trail.lines) != trail.sha256);
+    if Digest::of_bytes(state) != header.sha256 || is_trail_changed {
         return Err(Unusable::Changed);
     }
-    Ok((header.about, state))
+    Ok((header, state))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn what_was_written_is_read_and_whatever_became_of_it_is_told() {
-        let about = About {
+    fn about() -> About {
+        About {
             cluster: "baton".to_owned(),
             made: Moment(1),
             entry: 4711,
@@ -101,9 +128,25 @@ mod tests {
             version: "1.0.0".to_owned(),
             audit: None,
             coordinators: vec!["0f".repeat(16)],
-        };
-        let state = b"{\"a\":\n1}";
-        let file = write(about.clone(), state);
+        }
+    }
+
+    #[test]
+    fn audit_trail_is_stored_in_the_header_and_checksummed() {
+        let lines = vec![r#"{"line":1,"who":"ana"}"#.to_owned(), r#"{"line":2}"#.to_owned()];
+        let file = write(about(), b"state", lines.clone());
+        assert_eq!(read_audit_trail(&file), Ok(lines));
+        let text = String::from_utf8(file).expect("UTF-8");
+        // Released programs take everything after the first line for the state.
+        assert!(text.starts_with("{\"backup\":1,") && text.split_once('\n').is_some_and(|(_, rest)| rest == "state"));
+        assert_eq!(read(text.replace("ana", "eva").as_bytes()), Err(Unusable::Changed));
+        assert_eq!(read_audit_trail(&write(about(), b"state", Vec::new())), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn what_was_written_is_read_and_whatever_became_of_it_is_told() {
+        let (about, state) = (about(), b"{\"a\":\n1}");
+        let file = write(about.clone(), state, Vec::new());
         assert!(file.starts_with(b"{\"backup\":1,"));
         assert_eq!(read(&file), Ok((about, &state[..])));
         assert_eq!(read(&file[..file.len() - 3]), Err(Unusable::Cut { found: 5, expected: 8 }));

@@ -35,6 +35,15 @@ pub fn check(session: &Session, path: &Path) -> Result<Exit, Failure> {
     let unusable = |why: Unusable| unusable(&path.display().to_string(), &why, remedy);
     let (about, _) = backup::read(&content).map_err(unusable)?;
     session.data(&about, || sentence(path, &about))?;
+    let stored = backup::read_audit_trail(&content).map_err(unusable)?.len() as u64;
+    if let Some(head) = about.audit.as_ref().filter(|head| stored < head.lines) {
+        session.talk(format!(
+            "{} {} contains only {stored} of the {} lines of the audit trail. It can be restored. Keep your exports of the other lines.",
+            code::BACKUP_LACKS_AUDIT_LINES,
+            path.display(),
+            head.lines
+        ))?;
+    }
     Ok(Exit::Done)
 }
 

@@ -131,7 +131,7 @@ pub fn check_stored(on: &Installation, hear: Hear<'_>) {
     let quarter = Command::new("date").args(["--utc", "+%Y-Q%q", "--reference"]).arg(on.root().join("groups")).output();
     let quarter = String::from_utf8(quarter.expect("date runs").stdout).expect("text");
     hear(By::Type, "baton report --quarter".to_owned(), &|| on.document(&["report", "--quarter", quarter.trim()]));
-    check_audit_trail(on);
+    check_audit_trail(on, false);
 
     let delivered = eventually("the pending notification is delivered", || {
         notifications(on, "pager").into_iter().next().ok_or_else(|| on.document(&["notices"]).to_string())
@@ -139,11 +139,13 @@ pub fn check_stored(on: &Installation, hear: Hear<'_>) {
     hear(By::Value, "the pending notification".to_owned(), &|| delivered.clone());
 }
 
-/// Checks that today's export continues the recorded one. A restored cluster exports only the lines after its backup.
-pub fn check_audit_trail(on: &Installation) {
+/// Checks that today's export continues the recorded one. A backup of a release may lack the audit trail.
+pub fn check_audit_trail(on: &Installation, may_lack_start: bool) {
     let read = |name: &str| fs::read_to_string(on.cluster.directory().join(name)).expect("a recorded file");
     let (head, recorded) = (read("audit.head"), read("audit.jsonl"));
-    let today = on.succeed(&["audit", "export"]).stdout;
+    let exported = on.baton(&["audit", "export"]);
+    assert!(exported.code == 0 || (may_lack_start && exported.stderr.starts_with("BTN-0819 ")), "{exported:?}");
+    let today = exported.stdout;
     let whole = format!("{recorded}{}", today.strip_prefix(&recorded).unwrap_or(&today));
     fs::write(on.cluster.directory().join("audit-today.jsonl"), whole).expect("written");
     on.succeed(&["audit", "verify", "audit-today.jsonl", "--head", head.trim()]);

@@ -47,7 +47,7 @@ pub fn check(on: &mut Installation, hear: Hear<'_>) {
     move_data_out(on, "original");
     restore_backup(on);
     check_restored_cluster(on, "the backup", hear);
-    operations::check_audit_trail(on);
+    operations::check_audit_trail(on, true);
 
     kill_all(on);
     move_data_out(on, "restored-today");

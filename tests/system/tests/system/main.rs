@@ -2,6 +2,7 @@
 //! each.
 
 mod admission;
+mod audit_trail;
 mod crashes;
 mod damage;
 mod first_step;
