@@ -37,6 +37,7 @@ mod cut_off;
 pub mod directories;
 mod assigning;
 mod handle;
+mod high_water_marks;
 mod outbox;
 mod questions;
 mod raises;
@@ -113,6 +114,7 @@ impl Executor {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         let (asks_sender, asks) = mpsc::channel(REQUESTS_MAX);
         let directories = Directories::new(options.state_directory.clone());
+        options.host_state.set_high_water_marks(high_water_marks::from_ledger(journal.ledger()));
         let executor = Self {
             options,
             journal,
@@ -153,7 +155,17 @@ impl Executor {
                 }
                 Some(_) = self.observing.join_next() => {}
                 Some(ask) = self.asks.recv() => self.answer(ask)?,
-                Some(request) = self.requests.recv() => self.handle(request)?,
+                Some(request) = self.requests.recv() => {
+                    let may_raise_marks = matches!(
+                        request,
+                        Request::AcceptLeader { .. } | Request::Assign { .. } | Request::Execute { .. }
+                    );
+                    self.handle(request)?;
+                    if may_raise_marks {
+                        let marks = high_water_marks::from_ledger(self.journal.ledger());
+                        self.options.host_state.set_high_water_marks(marks);
+                    }
+                }
                 _ = resend.tick() => {
                     self.journal.write_noted()?;
                     self.resend();
@@ -223,7 +235,12 @@ impl Executor {
 
     fn accept_leader(&mut self, from: &str, accession: wire::Accession) -> Result<(), JournalError> {
         let ledger = self.journal.ledger();
-        match decide::accept_leader(ledger, from, accession.term, &accession.marks, &accession.floors) {
+        let cluster = decide::accept_cluster(ledger, from, accession.term.generation, &accession.cluster_id);
+        let changes = cluster.and_then(|cluster| {
+            let leader = decide::accept_leader(ledger, from, accession.term, &accession.marks, &accession.floors)?;
+            Ok(leader.into_iter().chain(cluster).collect())
+        });
+        match changes {
             Err(fault) => {
                 // A refused leader gets no acknowledgement, so it cannot send orders.
                 tracing::warn!(%fault, "a reign is not acknowledged");

@@ -311,6 +311,7 @@ impl Session<'_> {
             tenures: lease_reports,
             certificate_ends_unix_s,
             hears,
+            high_water_marks: Some(self.options.host_state.high_water_marks()),
             ..Default::default()
         };
         let beat = room::tell(beat, self.options.gauge.read());

@@ -16,6 +16,7 @@ use baton_model::{
     time::{Moment, Span},
 };
 use baton_platform::clock::Clock;
+use baton_proto::v1::HighWaterMarks;
 use tokio::sync::{Notify, watch};
 
 use crate::{
@@ -60,6 +61,7 @@ struct Inner {
     /// Whether a run performs a task on this host.
     works: watch::Sender<bool>,
     tally: Mutex<Tally>,
+    high_water_marks: Mutex<HighWaterMarks>,
 }
 
 impl SharedHostState {
@@ -71,7 +73,8 @@ impl SharedHostState {
         let (pulse, _) = watch::channel(Pulse::default());
         let held = Mutex::new(Held { state, told: Vec::new(), seen: 0 });
         let (works, _) = watch::channel(false);
-        Self(Arc::new(Inner { clock, held, wake: Notify::new(), pulse, works, tally: Mutex::default() }))
+        let (tally, high_water_marks) = (Mutex::default(), Mutex::default());
+        Self(Arc::new(Inner { clock, held, wake: Notify::new(), pulse, works, tally, high_water_marks }))
     }
 
     /// Whether a run performs a task on this host.
@@ -90,6 +93,15 @@ impl SharedHostState {
 
     pub(crate) fn count(&self, count: impl FnOnce(&mut Tally)) {
         count(&mut self.0.tally.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    /// The newest cluster state in the journal.
+    pub fn high_water_marks(&self) -> HighWaterMarks {
+        self.0.high_water_marks.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_high_water_marks(&self, marks: HighWaterMarks) {
+        *self.0.high_water_marks.lock().unwrap_or_else(PoisonError::into_inner) = marks;
     }
 
     /// The clock that also counts while the machine sleeps.

@@ -2,11 +2,11 @@
 //! in this coordinator's file, then that in the log.
 //!
 //! A coordinator's address can change. So it proves nothing about who answers there: Raft checks
-//! number and disk with every call, and all others check the certificate.
+//! the node id with every call, and all others check the certificate.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use baton_log::{Node, PeerConnector};
+use baton_log::{Node, PeerConnector, node_id::member_number};
 use baton_platform::{address::Address, tls::Connector};
 use tonic::transport::Channel;
 
@@ -34,7 +34,7 @@ impl PeerConnector for Addresses {
     }
 
     fn places(&self, id: u64, node: &Node) -> Vec<Node> {
-        in_turn(node, self.greetings.address_of(&node.name), self.file.get(&id))
+        in_turn(node, self.greetings.address_of(&node.name), self.file.get(&member_number(id)))
     }
 }
 

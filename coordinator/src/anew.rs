@@ -1,8 +1,8 @@
 //! The cluster begins anew on one coordinator, from a backup or from the coordinator's own state
 //! when the majority is gone.
 //!
-//! This state lacks what hosts have seen meanwhile. So every number that they remember leaps above
-//! that. Otherwise they would refuse the new cluster and obey the old one.
+//! Both write a new log. A restored backup is provisional: the running coordinator takes over from the former cluster
+//! only after the checks in [`crate::recovery`].
 
 use std::{
     fs::{self, File},
@@ -15,7 +15,7 @@ use baton_engine::{
     command::{Answer, Command, Proposal},
     level::Level,
 };
-use baton_log::{Application as _, AppliedEntry, Archive, Beginning, Node, Storage, begin_anew};
+use baton_log::{Application as _, AppliedEntry, Archive, Beginning, Node, Storage, begin_anew, node_id};
 use baton_model::{
     author::{Actor, Author},
     backup,
@@ -24,7 +24,7 @@ use baton_model::{
 };
 use baton_platform::clock::Clock;
 
-use crate::{audit::Trail, config::Config, replica::Replica};
+use crate::{audit::Trail, config::Config, recovery::RecoveryTarget, replica::Replica};
 
 mod rescue;
 mod survivors;
@@ -37,10 +37,6 @@ const LOG: &str = "log.redb";
 /// Indexes of the log that may have been used without being known here. JSON's integers have room
 /// for several thousand such leaps.
 const INDEXES: u64 = 1 << 40;
-/// Runs that may have been started at once. For the rest, one is assumed for each second.
-const RUNS: u64 = 100;
-/// Coordinators whose ids differ by less than this never choose the same generation.
-const APART: u64 = 8;
 
 /// Reads the backup. `-` stands for the standard input, because the file may belong to a user whose
 /// files the coordinator's user cannot read.
@@ -84,14 +80,26 @@ pub async fn restore(config: &Config, node: Node, file: &Path, clock: &dyn Clock
     }
     let mut replica = Replica::new(None, Trail::in_folder(Some(config.data.join("audit"))));
     replica.state = codec::decode_state(state).map_err(|error| unusable(error.to_string()))?;
-    crate::backup::restore_audit_trail(&content, &replica.audit)?;
     let (who, when) = (Actor::Coordinator(node.name.clone()), Moment(clock.now_unix_ms()));
     let author = Author { who, when, why: format!("restored from {}", file.display()) };
-    let generation = generation_after(replica.state.generation, config.id, author.when);
-    begin(&mut replica, &author, generation, format!("with the backup of {}", about.made.utc())).map_err(unusable)?;
-    replica.audit.keep();
+    // The takeover applies this leap only if a host does not report its numbers.
+    let leap = RecoveryTarget::estimate_runs(&replica.state, author.when);
+    let target = RecoveryTarget { generation: replica.state.generation + 1, leap };
     let name = node.name.clone();
-    write(config, node, &replica, Left::Named(about.coordinators)).await?;
+    let written = async {
+        crate::backup::restore_audit_trail(&content, &replica.audit)?;
+        let what = format!("with the backup of {}", about.made.utc());
+        begin(&mut replica, &author, target, true, what).map_err(unusable)?;
+        replica.audit.keep();
+        write(config, node, &replica, Left::Named(about.coordinators)).await
+    };
+    if let Err(fault) = written.await {
+        // The folder was empty, and must be empty for the next attempt.
+        if let Err(error) = clear(&config.data) {
+            tracing::warn!(%error, folder = %config.data.display(), "cannot remove the files of the failed restore");
+        }
+        return Err(fault);
+    }
     Ok(format!(
         "{name} has what cluster {} knew at {}. Restore it nowhere else. Start {name}, without --bootstrap. Then say of each group who is \
          primary: \"baton status\" names them. The other coordinators join it with empty data folders: \"baton cluster add NAME --reason …\".",
@@ -100,21 +108,18 @@ pub async fn restore(config: &Config, node: Node, file: &Path, clock: &dyn Clock
     ))
 }
 
-/// A generation above the present one that no other coordinator chooses. If a backup is restored on
-/// all of them at once, as some other products demand, or two survivors that do not see each other
-/// both go on alone, there are several clusters, and hosts must obey only one.
-fn generation_after(generation: u64, id: u64, now: Moment) -> u64 {
-    let least = (generation + 1).max(now.0 / 1000);
-    least + id.wrapping_sub(least) % APART
-}
-
 /// Changes the replica's state into one with which a new cluster can begin. `what` names its origin.
-fn begin(replica: &mut Replica, author: &Author, generation: u64, what: String) -> Result<(), String> {
-    let state = &replica.state;
-    let unknown = author.when.since(state.latest).0 / 1000;
-    let first = state.index + INDEXES;
+fn begin(
+    replica: &mut Replica,
+    author: &Author,
+    target: RecoveryTarget,
+    provisional: bool,
+    what: String,
+) -> Result<(), String> {
+    let RecoveryTarget { generation, leap } = target;
+    let first = replica.state.index + INDEXES;
     let commands =
-        [Command::RaiseLevel { level: Level::OURS }, Command::BeginAnew { generation, leap: RUNS + unknown, what }];
+        [Command::RaiseLevel { level: Level::OURS }, Command::BeginAnew { generation, leap, what, provisional }];
     for (index, command) in (first..).zip(commands) {
         let payload = codec::encode_proposal(&Proposal { author: author.clone(), request: None, command });
         let answer = replica.apply(AppliedEntry { index, term: 1, payload: &payload })?;
@@ -143,7 +148,7 @@ async fn write(config: &Config, node: Node, replica: &Replica, left: Left<'_>) -
     };
     let beginning = Beginning {
         cluster: config.cluster.clone(),
-        node_id: config.id,
+        node_id: node_id::generate(config.id),
         node,
         index: replica.state.index,
         state: codec::encode_state(&replica.state),
@@ -165,6 +170,12 @@ fn gone(removed: io::Result<()>) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
+}
+
+/// Removes what a restore has written.
+fn clear(data: &Path) -> io::Result<()> {
+    gone(fs::remove_dir_all(data.join("audit")))?;
+    [LOG, "log.redb.new", "log.redb.new.creating"].iter().try_for_each(|file| gone(fs::remove_file(data.join(file))))
 }
 
 /// Whether the folder is empty. The folder that a file system has for recovered files does not count.
@@ -200,18 +211,6 @@ mod tests {
     use super::*;
     use crate::definitions::tests::{UNFENCED, stored};
 
-    #[test]
-    fn coordinators_that_begin_anew_in_the_same_second_are_told_apart() {
-        for second in [1_795_309_259, 1_795_309_260] {
-            let now = Moment(second * 1000);
-            let mut begun: Vec<u64> = (1..=5).map(|id| generation_after(3, id, now)).collect();
-            assert!(begun.iter().all(|generation| (second..second + APART).contains(generation)), "{begun:?}");
-            begun.sort_unstable();
-            begun.dedup();
-            assert_eq!(begun.len(), 5, "{begun:?}");
-        }
-    }
-
     #[tokio::test]
     async fn a_backup_becomes_a_cluster_of_one_that_knows_it_may_have_missed_something() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -240,8 +239,8 @@ mod tests {
         assert!(log.ids().contains(&"0f".repeat(16)), "whoever comes back with that is left behind");
         log.with(|replica| {
             let group = &replica.state.groups[&group.name];
-            assert!(group.unsettled.is_some() && group.last_run >= 1000);
-            assert!(replica.state.index >= INDEXES && replica.state.generation > 1_000_000_000);
+            assert!(group.unsettled.is_some() && replica.state.is_provisional());
+            assert!(replica.state.index >= INDEXES && replica.state.generation == 4);
             let mut check = Check::new(replica.state.audit.trail.clone());
             let part = replica.audit.read(head.lines + 1, 1 << 20).expect("it is readable");
             part.lines.iter().for_each(|line| check.read(line.as_bytes()).expect("it follows"));

@@ -13,6 +13,7 @@ mod question;
 mod documents;
 mod members;
 mod force;
+mod recover;
 mod bounds;
 mod permits;
 mod notices;

@@ -6,12 +6,18 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use baton_log::{Error, Log, Node, Objection};
+use baton_log::{Error, Log, Node, node_id::member_number};
 use baton_model::outcome::Fault;
+use baton_platform::tls::Connector;
+use baton_proto::v1::Greeting;
+use futures::future::join_all;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::replica::Replica;
+use crate::{
+    greetings::{Introduction, who_is_at},
+    replica::Replica,
+};
 
 /// Within this time a coordinator hears from the leader that takes it into a cluster, or has the
 /// answers of those that were started with it.
@@ -24,26 +30,46 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// In this time a leader calls every member several times, even one that was away.
 const ALONE: Duration = Duration::from_secs(3);
 
-/// Makes a cluster of these members when all of them answer and none has a log. Ends when there is one, whoever made it.
-pub async fn make(log: Log<Replica>, cluster: String, members: BTreeMap<u64, Node>, stop: CancellationToken) {
-    let begun = Instant::now();
-    let (mut wait, mut told) = (ASK_FIRST, String::new());
+/// Why no cluster can be created with a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Objection {
+    /// It belongs to a cluster already.
+    HasLog,
+    NoAnswer,
+}
+
+/// Creates a cluster of these members, by number, when all of them answer and none has a log. Ends when there is a
+/// cluster, whichever coordinator created it.
+pub async fn make(itself: Introduction, connector: Connector, members: BTreeMap<u64, Node>, stop: CancellationToken) {
+    let (log, begun) = (&itself.log, Instant::now());
+    let (mut wait, mut logged) = (ASK_FIRST, String::new());
     while log.status().members.is_empty() {
-        let objections = objections(&log, &members, begun.elapsed()).await;
-        if objections.as_ref().is_some_and(BTreeMap::is_empty) {
-            match log.initialize(members.clone()).await {
-                Ok(()) => tracing::info!(cluster, members = members.len(), "cluster made"),
-                Err(Error::AlreadyInitialized) => {}
-                Err(error) => tracing::error!(%error, "no cluster was made"),
+        let own_number = member_number(log.id());
+        let others = members.iter().filter(|(number, _)| member_number(**number) != own_number);
+        let greetings = others.map(|(number, node)| async {
+            (*number, who_is_at(&connector, &node.address, itself.greeting()).await.map(|(_, greeting)| greeting))
+        });
+        let greetings = join_all(greetings).await.into_iter().collect();
+        // A leader that calls this coordinator by the id of a lost disk proves that a cluster exists.
+        let is_missed = log.estranged().borrow().contains_key(&log.id());
+        match founding_members(&members, (!is_missed).then_some(log.id()), &greetings) {
+            // With no other member to ask, only that call can reveal a cluster that has grown since.
+            Ok(_) if members.len() == 1 && begun.elapsed() < ALONE => {}
+            Ok(founders) => {
+                match log.initialize(founders).await {
+                    Ok(()) => tracing::info!(cluster = itself.cluster, members = members.len(), "cluster made"),
+                    Err(Error::AlreadyInitialized) => {}
+                    Err(error) => tracing::error!(%error, "no cluster was made"),
+                }
+                return;
             }
-            return;
-        }
-        if let Some(fault) = objections.map(|objections| refusal(&members, &objections).to_string())
-            && begun.elapsed() >= PATIENCE
-            && told != fault
-        {
-            tracing::warn!("{fault}");
-            told = fault;
+            Err(objections) => {
+                let fault = refusal(&members, &objections).to_string();
+                if begun.elapsed() >= PATIENCE && logged != fault {
+                    tracing::warn!("{fault}");
+                    logged = fault;
+                }
+            }
         }
         // The order is fixed, so that waiting here does not change the course of a simulation.
         tokio::select! {
@@ -55,23 +81,28 @@ pub async fn make(log: Log<Replica>, cluster: String, members: BTreeMap<u64, Nod
     tracing::info!("--bootstrap: the cluster exists already");
 }
 
-/// Why no cluster can be made of these members. `None` if it is too early to tell. `waited` is the
-/// time since this coordinator was started.
-async fn objections(
-    log: &Log<Replica>,
+/// The members by their node ids, or the objections by member number. `greetings` has the answers of all other members.
+/// `own_id` is `None` if this coordinator belonged to a cluster that still exists.
+fn founding_members(
     members: &BTreeMap<u64, Node>,
-    waited: Duration,
-) -> Option<BTreeMap<u64, Objection>> {
-    if members.len() > 1 {
-        return Some(log.objections(members).await);
+    own_id: Option<u64>,
+    greetings: &BTreeMap<u64, Option<Greeting>>,
+) -> Result<BTreeMap<u64, Node>, BTreeMap<u64, Objection>> {
+    let (mut founders, mut objections) = (BTreeMap::new(), BTreeMap::new());
+    for (number, node) in members {
+        let id = match greetings.get(number) {
+            None => own_id.ok_or(Objection::HasLog),
+            Some(Some(greeting)) if member_number(greeting.number) == member_number(*number) => {
+                greeting.empty.then_some(greeting.number).ok_or(Objection::HasLog)
+            }
+            Some(_) => Err(Objection::NoAnswer),
+        };
+        match id {
+            Ok(id) => drop(founders.insert(id, node.clone())),
+            Err(objection) => objections.extend([(*number, objection)]),
+        }
     }
-    // The configuration names no other member that could be asked. Others may have joined the
-    // cluster anyway. Then their leader calls this node, and finds that its former disk is missing.
-    let itself = log.status().node_id;
-    if log.estranged().borrow().contains_key(&itself) {
-        return Some(BTreeMap::from([(itself, Objection::HasLog)]));
-    }
-    (waited >= ALONE).then(BTreeMap::new)
+    if objections.is_empty() { Ok(founders) } else { Err(objections) }
 }
 
 fn refusal(members: &BTreeMap<u64, Node>, objections: &BTreeMap<u64, Objection>) -> Fault {
@@ -118,39 +149,29 @@ pub async fn remind(log: Log<Replica>, stop: CancellationToken) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use baton_log::{Options, Storage};
-    use baton_proto::v1::{RaftRequest, RaftRoute, raft_peer_client::RaftPeerClient};
-    use tokio::net::TcpListener;
-    use tokio_stream::wrappers::TcpListenerStream;
-    use tonic::transport::Server;
+    use baton_log::node_id::generate;
 
     use super::*;
 
-    /// The coordinator was the first one of a cluster that has grown since. It has lost its disk,
-    /// and still has the flag from its first start.
-    #[tokio::test]
-    async fn who_names_nobody_else_hears_first_whether_a_leader_misses_its_disk() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let nobody = |_: u64, node: &Node| Err(format!("{node} is not there"));
-        let storage = Storage::file(directory.path().join("log.redb"));
-        let log = Log::open(Options::new(1, "c1"), storage, Replica::default(), nobody).await.expect("it opens");
-        let members = BTreeMap::from([(1, Node { name: "c1".to_owned(), address: String::new() })]);
-        assert_eq!(objections(&log, &members, Duration::ZERO).await, None, "it is too early to tell");
-        assert_eq!(objections(&log, &members, ALONE).await, Some(BTreeMap::new()));
-
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("an address");
-        let service = log.raft_service(Arc::new(|_| Ok(())));
-        tokio::spawn(Server::builder().add_service(service).serve_with_incoming(TcpListenerStream::new(listener)));
-        let mut leader = RaftPeerClient::connect(format!("http://{address}")).await.expect("it listens");
-        let to_disk = vec![9_u8; 16].into();
-        let route =
-            RaftRoute { format: 1, cluster: "baton".to_owned(), from: 2, to: 1, to_disk, ..RaftRoute::default() };
-        let append = RaftRequest { route: Some(route), ..RaftRequest::default() };
-        leader.append(append).await.expect_err("it has another disk");
-        assert_eq!(objections(&log, &members, ALONE).await, Some(BTreeMap::from([(1, Objection::HasLog)])));
+    #[test]
+    fn cluster_is_created_only_from_members_that_answer_and_are_empty() {
+        let members: BTreeMap<u64, Node> =
+            (1..=2).map(|number| (number, Node { name: format!("c{number}"), address: String::new() })).collect();
+        let (own, second) = (generate(1), generate(2));
+        let found = |own_id, greeting: Option<(u64, bool)>| {
+            let greeting = greeting.map(|(number, empty)| Greeting { number, empty, ..Greeting::default() });
+            founding_members(&members, own_id, &[(2, greeting)].into())
+                .map(|founders| Vec::from_iter(founders.into_keys()))
+        };
+        assert_eq!(found(Some(own), Some((second, true))), Ok(vec![own, second]));
+        assert_eq!(found(Some(own), Some((second, false))), Err([(2, Objection::HasLog)].into()));
+        assert_eq!(found(Some(own), None), Err([(2, Objection::NoAnswer)].into()));
+        assert_eq!(
+            found(Some(own), Some((generate(3), true))),
+            Err([(2, Objection::NoAnswer)].into()),
+            "wrong address"
+        );
+        assert_eq!(found(None, Some((second, true))), Err([(1, Objection::HasLog)].into()), "a leader misses its disk");
     }
 
     #[test]

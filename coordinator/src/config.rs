@@ -24,7 +24,7 @@ pub struct Config {
     /// The installation's name: nodes of another one are refused.
     #[serde(default = "cluster")]
     pub cluster: String,
-    /// This node's number in the cluster; never given to another disk.
+    /// This coordinator's key in `members`. Its Raft node id is generated from it for each new log.
     pub id: u64,
     /// Where agents, operators and the other coordinators connect.
     pub listen: SocketAddr,

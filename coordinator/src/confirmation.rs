@@ -36,9 +36,9 @@ pub fn of(log: &Log<Replica>, sessions: &Sessions, host: &HostName) -> Confirmat
 const LATELY: Duration = Duration::from_secs(15);
 
 /// The addresses of all coordinators, for agents whose configuration is older than the cluster.
-/// Empty if no majority has confirmed the state recently.
+/// Empty if no majority has confirmed the state recently, or if it is a restored backup that has not taken over.
 pub fn coordinators(log: &Log<Replica>) -> Vec<String> {
-    if log.majority_ago().is_none_or(|ago| ago > LATELY) {
+    if log.majority_ago().is_none_or(|ago| ago > LATELY) || log.with(|replica| replica.state.is_provisional()) {
         return Vec::new();
     }
     log.status().members.into_values().map(|member| member.node.address).collect()

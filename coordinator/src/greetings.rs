@@ -1,4 +1,4 @@
-//! Greetings, in which coordinators announce their number, address and disk. A coordinator greets
+//! Greetings, in which coordinators announce their node id and address. A coordinator greets
 //! all others that it can reach when its address has changed, and when it has no log.
 //!
 //! Raft itself calls only nodes whose right address is in its log. A greeting is not trusted:
@@ -11,7 +11,7 @@ use std::{
 };
 
 use baton_engine::level::Level;
-use baton_log::{Log, Node};
+use baton_log::{Log, Node, node_id::member_number};
 use baton_platform::{address::Address, tls::Connector};
 use baton_proto::v1::{Greeting, coordinators_client::CoordinatorsClient};
 use futures::future::join_all;
@@ -25,6 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Time between two greetings, as long as they are needed.
 const FIRST: Duration = Duration::from_millis(500);
 const EVERY: Duration = Duration::from_secs(30);
+/// The same without a log. `cluster add` and the checks of a recovery wait for these greetings.
+const EVERY_WHILE_EMPTY: Duration = Duration::from_secs(5);
 /// After this time without a greeting, a coordinator is gone or has nothing more to announce.
 const FRESH: Duration = Duration::from_secs(90);
 /// An installation has a handful of coordinators.
@@ -75,6 +77,7 @@ impl Greetings {
 pub struct Introduction {
     pub log: Log<Replica>,
     pub cluster: String,
+    /// Its node id.
     pub number: u64,
     /// Its name, and its address in its own file.
     pub node: Node,
@@ -106,8 +109,9 @@ impl Introduction {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(wait) => wait = (wait * 2).min(EVERY),
+                () = tokio::time::sleep(wait) => {}
             }
+            wait = (wait * 2).min(if self.log.is_empty() { EVERY_WHILE_EMPTY } else { EVERY });
             if self.is_known() {
                 continue;
             }
@@ -115,7 +119,9 @@ impl Introduction {
             own.note(&self.node.name, self.greeting());
             let members = self.log.status().members;
             let others = file.iter().chain(members.iter().map(|(id, member)| (id, &member.node)));
-            let others = others.filter(|(id, _)| **id != self.number).map(|(_, node)| node.address.as_str());
+            let others = others
+                .filter(|(id, _)| member_number(**id) != member_number(self.number))
+                .map(|(_, node)| node.address.as_str());
             let others: BTreeSet<Address> = others.filter_map(|address| address.parse().ok()).collect();
             join_all(others.iter().map(|address| greet(&connector, address, self.greeting()))).await;
         }

@@ -33,6 +33,7 @@ pub mod adoption;
 pub mod readiness;
 pub mod stopwatch;
 mod backup;
+pub mod recovery;
 pub mod anew;
 pub mod leader;
 pub mod views;

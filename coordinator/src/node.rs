@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use baton_log::{Log, Node, Options, Storage};
+use baton_log::{Log, Node, Options, Storage, node_id};
 use baton_model::{
     group::AGENT_BACK,
     time::{Moment, Span},
@@ -52,6 +52,7 @@ use crate::{
     notices::Courier,
     probes::Probes,
     proposer::Proposer,
+    recovery::Recovery,
     replica::{ApplyObserver, Replica},
     revocation,
     sessions::Sessions,
@@ -180,7 +181,7 @@ pub async fn run<L: Listen>(
     let itself = Introduction {
         log: log.clone(),
         cluster: config.cluster.clone(),
-        number: config.id,
+        number: log.id(),
         node: members.get(&config.id).context("look this coordinator up among the members")?.clone(),
     };
     let steward = Steward {
@@ -195,7 +196,7 @@ pub async fn run<L: Listen>(
     if makes_cluster {
         tasks.spawn_finite(
             "bootstrap",
-            bootstrap::make(log.clone(), config.cluster.clone(), members, background.clone()),
+            bootstrap::make(itself.clone(), world.connector.clone(), members, background.clone()),
         );
     }
     tasks.spawn_finite("bootstrap reminder", bootstrap::remind(log.clone(), background.clone()));
@@ -206,7 +207,14 @@ pub async fn run<L: Listen>(
         );
         tasks.spawn("audit trail backfill", backfill::run(log.clone(), fellows.clone(), background.clone()));
     }
-    tasks.spawn("quarantine warnings", estranged::tell(log.clone(), (config.id, name.clone()), background.clone()));
+    tasks.spawn("quarantine warnings", estranged::tell(log.clone(), (log.id(), name.clone()), background.clone()));
+    let recovery = Recovery {
+        log: log.clone(),
+        proposer: proposer.clone(),
+        sessions: sessions.clone(),
+        greetings: greetings.clone(),
+    };
+    leader_tasks.start(recovery);
     let booker = Booker {
         log: log.clone(),
         proposer: proposer.clone(),
@@ -343,7 +351,7 @@ async fn is_none_any_more(
     tokio::select! {
         biased;
         failure = log.failed() => log_failure::stopped(name, &config.data, &failure),
-        why = estranged::left_behind(log, (config.id, name), data) => why,
+        why = estranged::left_behind(log, (log.id(), name), data) => why,
         failure = task_failed => failure.to_string(),
     }
 }
@@ -356,7 +364,7 @@ fn options(config: &Config, name: &str) -> Options {
         election_min_ms: config.raft.election_min_ms,
         election_max_ms: config.raft.election_max_ms,
         snapshot_every: config.raft.snapshot_every,
-        ..Options::new(config.id, name)
+        ..Options::new(node_id::generate(config.id), name)
     }
 }
 
@@ -434,14 +442,16 @@ mod tests {
         ];
         let text = changed.iter().fold(sample.to_owned(), |text, (before, after)| text.replace(before, after));
         let config = baton_platform::config::parse(&text, Path::new("coordinator.toml")).expect("read");
+        let given = options(&config, "c2");
+        assert_eq!(node_id::member_number(given.node_id), 2);
         let wanted = Options {
             cluster: "shop".to_owned(),
             heartbeat_ms: 50,
             election_min_ms: 700,
             election_max_ms: 900,
             snapshot_every: 5,
-            ..Options::new(2, "c2")
+            ..Options::new(given.node_id, "c2")
         };
-        assert_eq!(options(&config, "c2"), wanted);
+        assert_eq!(given, wanted);
     }
 }

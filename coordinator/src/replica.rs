@@ -17,14 +17,17 @@ use baton_model::{
 use crate::{aside, audit::Trail};
 
 mod changes;
+mod digests;
 
 use changes::Changes;
+use digests::RecentDigests;
 
 /// This node's copy of the replicated state.
 #[derive(Default)]
 pub struct Replica {
     pub state: State,
     pub audit: Arc<Trail>,
+    pub digests: RecentDigests,
     changes: Changes,
     observer: Option<Arc<dyn ApplyObserver>>,
 }
@@ -108,7 +111,12 @@ impl Application for Replica {
             .map_err(|error| not_understood(&format!("entry {} of the log", entry.index), &error))?;
         let answer = self.watched_apply(position, &proposal);
         self.changes.note(position.index, &proposal.command);
+        self.digests.record(&self.state);
         Ok(codec::encode_answer(&answer))
+    }
+
+    fn is_provisional(&self) -> bool {
+        self.state.is_provisional()
     }
 
     fn snapshot(&self) -> Vec<u8> {
@@ -134,6 +142,8 @@ impl Application for Replica {
         self.state = codec::decode_state(snapshot).map_err(|error| not_understood("the snapshot", &error))?;
         self.changes = Changes::at(self.state.index);
         self.audit.request_backfill();
+        self.digests = RecentDigests::default();
+        self.digests.record(&self.state);
         if let Some(observer) = &self.observer {
             observer.restored(&self.state);
         }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_engine::level::Level;
-use baton_log::Node;
+use baton_log::{Node, node_id::member_number};
 use baton_model::outcome::Fault;
 
 /// Entries that a coordinator may lack when it gets a vote. It catches up on them within a moment.
@@ -34,6 +34,7 @@ pub struct Seat {
 /// A coordinator that runs without a log, and announces its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Newcomer {
+    /// Its node id.
     pub number: u64,
     pub address: String,
     pub level: Level,
@@ -109,7 +110,7 @@ impl Roster {
                         return Ok(step);
                     }
                 }
-                Ok(self.elect(&BTreeSet::new()))
+                Ok(self.elect(&BTreeSet::new(), names))
             }
             Wish::Replace { old, new } if old == new => self.replace_disk(old, begun),
             Wish::Replace { old, new } => {
@@ -119,7 +120,7 @@ impl Roster {
                 if let Some(step) = self.bring_in(new)? {
                     return Ok(step);
                 }
-                let step = self.part_with(&self.find(old).into_iter().collect());
+                let step = self.part_with(&self.find(old).into_iter().collect(), std::slice::from_ref(new));
                 if let Step::Vote(after) = &step {
                     // If the new one has had a vote before, nobody takes the place of the old one.
                     self.bears_no_less(after, 0).map_err(|fault| {
@@ -139,7 +140,7 @@ impl Roster {
                     return Err(self.nobody(unknown));
                 }
                 let leave: BTreeSet<u64> = names.iter().filter_map(|name| self.find(name)).collect();
-                let step = self.part_with(&leave);
+                let step = self.part_with(&leave, &[]);
                 if let Step::Vote(after) = &step {
                     self.bears_no_less(after, *down_to)?;
                 }
@@ -231,23 +232,25 @@ impl Roster {
                 "BTN-0195",
                 format!("{name} does not wait to be taken in."),
                 "Start it with an empty data folder, without --bootstrap, and with the addresses of the others under [members]; it greets them \
-                 within half a minute. \"baton cluster members\" shows who waits.",
+                 within five seconds. \"baton cluster members\" shows who waits.",
             ));
         };
-        if let Some(other) = self.seats.get(&newcomer.number) {
+        let number = member_number(newcomer.number);
+        if let Some((_, other)) = self.seats.iter().find(|(id, _)| member_number(**id) == number) {
             return Err(Fault::new(
                 "BTN-0197",
-                format!("{name} has the number {}, which is {}'s.", newcomer.number, other.name),
+                format!("{name} has the number {number}, which is {}'s.", other.name),
                 format!(
                     "Write another id into the coordinator.toml of {name}, also under [members], and start it again."
                 ),
             ));
         }
-        if newcomer.level < self.level {
+        // Before level 7 a new log reused the node id of its predecessor.
+        if newcomer.level < self.level.max(Level(7)) {
             return Err(Fault::new(
                 "BTN-0201",
-                format!("{name} is of an older version, and would not understand the log."),
-                "Install the version that the others have, and start it again.",
+                format!("{name} runs an older version than the leader."),
+                "Install the leader's version, and start it again.",
             ));
         }
         let node = Node { name: name.to_owned(), address: newcomer.address.clone() };
@@ -269,13 +272,13 @@ impl Roster {
             if !begun && self.find(name).is_none() && !self.waiting.contains_key(name) {
                 return Err(self.nobody(name));
             }
-            return Ok(self.bring_in(name)?.unwrap_or_else(|| self.elect(&BTreeSet::new())));
+            return Ok(self.bring_in(name)?.unwrap_or_else(|| self.elect(&BTreeSet::new(), &[name.to_owned()])));
         };
         if !self.waiting.contains_key(name) {
             return Err(Fault::new(
                 "BTN-0195",
                 format!("{name} came back with another disk, and has not said yet where it is."),
-                "Nothing was changed. Ask again in half a minute.",
+                "Nothing was changed. Try again in five seconds.",
             ));
         }
         if !self.seats[&id].votes {
@@ -286,7 +289,7 @@ impl Roster {
     }
 
     /// The next step to remove these members.
-    fn part_with(&self, leave: &BTreeSet<u64>) -> Step {
+    fn part_with(&self, leave: &BTreeSet<u64>, preferred: &[String]) -> Step {
         if let Some(spare) = leave.iter().find(|id| !self.seats[*id].votes) {
             return Step::Leave(*spare);
         }
@@ -295,29 +298,31 @@ impl Roster {
             Some((successor, _)) if leave.contains(&self.leader) => Step::HandOver(*successor),
             // The leader has the only vote. If it were removed, nobody would know the next leader.
             // So its successor gets a vote first, and leads then.
-            None if leave.contains(&self.leader) => match self.fit().first() {
+            None if leave.contains(&self.leader) => match self.fit(preferred).first() {
                 Some(spare) => Step::Vote(self.voters().into_iter().chain([*spare]).collect()),
-                None => self.elect(leave),
+                None => self.elect(leave, preferred),
             },
-            _ => self.elect(leave),
+            _ => self.elect(leave, preferred),
         }
     }
 
-    /// Members without a vote that could have one.
-    fn fit(&self) -> Vec<u64> {
+    /// Members without a vote that could have one, the preferred ones first.
+    fn fit(&self, preferred: &[String]) -> Vec<u64> {
         let fit = |seat: &Seat| {
             let is_far = seat.behind.is_some_and(|behind| behind <= BEHIND_MAX);
             !seat.votes && !seat.lost && seat.is_up && is_far && seat.out_of_reach.is_empty()
         };
-        self.seats.iter().filter(|(_, seat)| fit(seat)).map(|(id, _)| *id).collect()
+        let mut spares: Vec<u64> = self.seats.iter().filter(|(_, seat)| fit(seat)).map(|(id, _)| *id).collect();
+        spares.sort_by_key(|id| !preferred.contains(&self.seats[id].name));
+        spares
     }
 
     /// Gives a vote to every member that can have one, except for the last one if the number would
     /// be even: four voters tolerate no more failures than three.
-    fn elect(&self, without: &BTreeSet<u64>) -> Step {
+    fn elect(&self, without: &BTreeSet<u64>, preferred: &[String]) -> Step {
         let before = self.voters();
         let mut voters: BTreeSet<u64> = before.difference(without).copied().collect();
-        let mut spares = self.fit();
+        let mut spares = self.fit(preferred);
         let votes = voters.len() + spares.len();
         if votes.is_multiple_of(2) && votes > before.len() {
             spares.pop();

@@ -14,7 +14,7 @@ use baton_model::{
     time::Moment,
     view::{HostRoom, ProgressView},
 };
-use baton_proto::v1::{Acknowledged, Hello, ToAgent, to_agent};
+use baton_proto::v1::{Acknowledged, Hello, HighWaterMarks, ToAgent, to_agent};
 use baton_wire::length::check_to_agent;
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
@@ -92,6 +92,7 @@ pub struct About {
     pub room: Option<HostRoom>,
     /// The coordinators that are connected to it, including this one.
     pub hears: Vec<String>,
+    pub high_water_marks: Option<Arc<HighWaterMarks>>,
 }
 
 struct Session {
@@ -254,6 +255,13 @@ impl Sessions {
     /// What the agent of a connected host last reported about itself.
     pub fn about(&self, host: &HostName) -> About {
         self.lock().sessions.get(host).map_or_else(About::default, |session| session.about.clone())
+    }
+
+    /// The high-water marks of all connected agents that report them.
+    pub fn high_water_marks(&self) -> Vec<(HostName, Arc<HighWaterMarks>)> {
+        let inner = self.lock();
+        let sessions = inner.sessions.iter();
+        sessions.filter_map(|(host, session)| Some((host.clone(), session.about.high_water_marks.clone()?))).collect()
     }
 
     /// A number for a message that will be answered.

@@ -14,7 +14,7 @@ use baton_model::{
     time::Moment,
 };
 
-use crate::ledger::{Change, Entry, Leader, Ledger};
+use crate::ledger::{Change, ClusterIdentity, Entry, Leader, Ledger};
 
 /// At most so many tasks whose outcome the coordinators have not acknowledged. Further orders are refused.
 pub const TASKS_MAX: usize = 4096;
@@ -228,6 +228,20 @@ pub fn accept_leader(
     let floors = floors.into_iter().filter(|(group, number)| *number > ledger.floor(group));
     changes.extend(floors.map(|(group, number)| Change::Floor(group.clone(), number)));
     Ok(changes)
+}
+
+/// Refuses a leader of another cluster, for example one that was bootstrapped again: its terms, indexes and epochs
+/// cannot be compared with those in the journal. Returns the change that records a new cluster.
+pub fn accept_cluster(ledger: &Ledger, from: &str, generation: u64, id: &str) -> Result<Option<Change>, Fault> {
+    match ledger.cluster_id(generation) {
+        _ if id.is_empty() => Ok(None),
+        None => Ok(Some(Change::Cluster(ClusterIdentity { id: id.to_owned(), generation }))),
+        Some(known) if known == id => Ok(None),
+        Some(known) => {
+            let message = format!("{from} leads cluster {id}, and this host belongs to cluster {known}");
+            Err(Fault::new("BTN-0431", message, "\"baton status\" shows how to recover."))
+        }
+    }
 }
 
 /// After the coordinators have begun anew, they may not know runs whose orders are here. These orders must not begin

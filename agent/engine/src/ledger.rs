@@ -19,6 +19,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Ledger {
     pub leader: Leader,
+    /// The cluster that this host belongs to, if a leader has announced its id.
+    pub cluster: Option<ClusterIdentity>,
     /// For each run, the highest log index that this host has seen, in orders too. An unknown order with a lower index
     /// has arrived late.
     pub marks: BTreeMap<RunId, u64>,
@@ -76,6 +78,13 @@ pub struct Leader {
     pub coordinator: String,
 }
 
+/// A cluster's random id. Only a recovery, which raises the generation, can move a host to a cluster with another id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterIdentity {
+    pub id: String,
+    pub generation: u64,
+}
+
 /// The state of a task.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -109,6 +118,7 @@ impl Entry {
 #[expect(clippy::large_enum_variant, reason = "lives for one commit")]
 pub enum Change {
     Leader(Leader),
+    Cluster(ClusterIdentity),
     Mark(RunId, u64),
     Raised(RunId, u64),
     Floor(GroupName, u64),
@@ -133,6 +143,7 @@ impl Ledger {
                 assert!(leader.term >= self.leader.term, "a leader term never sinks");
                 self.leader = leader;
             }
+            Change::Cluster(cluster) => self.cluster = Some(cluster),
             Change::Mark(run, index) => {
                 let mark = self.marks.entry(run).or_default();
                 assert!(index >= *mark, "a mark never sinks");
@@ -181,6 +192,10 @@ impl Ledger {
         }
     }
 
+    /// The id of the cluster that this host belongs to in this generation, if it is known.
+    pub fn cluster_id(&self, generation: u64) -> Option<&str> {
+        self.cluster.as_ref().filter(|cluster| cluster.generation == generation).map(|cluster| cluster.id.as_str())
+    }
     pub fn mark(&self, run: &RunId) -> u64 {
         self.marks.get(run).copied().unwrap_or(0)
     }

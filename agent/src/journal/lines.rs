@@ -16,6 +16,7 @@ use crate::ledger::{Change, Ledger};
 pub(super) fn write(write: &WriteTransaction, change: &Change) -> Result<(), JournalError> {
     match change {
         Change::Leader(leader) => drop(write.open_table(LEADER)?.insert("ruler", bytes(leader).as_slice())?),
+        Change::Cluster(cluster) => drop(write.open_table(LEADER)?.insert("cluster", bytes(cluster).as_slice())?),
         Change::Mark(run, index) => drop(write.open_table(MARKS)?.insert(run.to_string().as_str(), index)?),
         Change::Raised(run, index) => drop(write.open_table(RAISED)?.insert(run.to_string().as_str(), index)?),
         Change::Floor(group, number) => drop(write.open_table(FLOORS)?.insert(group.as_str(), number)?),
@@ -57,6 +58,9 @@ pub(super) fn read(database: &Database) -> Result<Ledger, JournalError> {
     let mut ledger = Ledger::default();
     if let Some(value) = transaction.open_table(LEADER)?.get("ruler")? {
         ledger.leader = parse("ruler", value.value())?;
+    }
+    if let Some(value) = transaction.open_table(LEADER)?.get("cluster")? {
+        ledger.cluster = Some(parse("cluster", value.value())?);
     }
     for row in transaction.open_table(MARKS)?.iter()? {
         let (run, index) = row?;

@@ -126,7 +126,13 @@ async fn obey(told: &Told) -> Report {
     let running = tokio::spawn(executor.run(stop.clone()));
     let (up, mut messages) = mpsc::channel(UP_CAPACITY);
     let leader_term = LeaderTerm { generation: told.order.fence.generation, term: told.order.fence.term };
-    let accession = wire::Accession { request: 1, term: leader_term, marks: Vec::new(), floors: Vec::new() };
+    let accession = wire::Accession {
+        request: 1,
+        term: leader_term,
+        marks: Vec::new(),
+        floors: Vec::new(),
+        cluster_id: String::new(),
+    };
     handle.send(Request::Attach { coordinator: COORDINATOR.into(), up }).await;
     handle.send(Request::AcceptLeader { from: COORDINATOR.into(), accession }).await;
     let order = told.order.clone();

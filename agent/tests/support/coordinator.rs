@@ -111,6 +111,7 @@ impl AgentSessions for Service {
 fn accession(term: u64) -> Down {
     let leader_term = LeaderTerm { generation: 1, term };
     Down::Reign(wire::reign(&wire::Accession {
+        cluster_id: String::new(),
         request: term,
         term: leader_term,
         marks: Vec::new(),

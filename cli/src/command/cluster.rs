@@ -20,6 +20,7 @@ use crate::{
 mod backup;
 mod force;
 mod primary;
+mod recover;
 
 /// The time between two looks at what a change waits for.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
@@ -74,6 +75,8 @@ enum Verb {
     },
     /// Let one coordinator go on alone, because the disks of most are lost
     ForceQuorum(force::ForceQuorum),
+    /// Resume after the coordinators were rolled back, restored or bootstrapped again
+    Recover(recover::Recover),
     /// Say who is primary of a group, after the cluster has begun anew
     ConfirmPrimary(primary::ConfirmPrimary),
     /// Write all that the coordinators know into a file
@@ -102,6 +105,7 @@ impl Cluster {
     pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
         let view = match &self.verb {
             Verb::ForceQuorum(command) => return command.perform(session).await,
+            Verb::Recover(command) => return command.perform(session).await,
             Verb::ConfirmPrimary(command) => return command.perform(session).await,
             Verb::Backup { file } => return backup::write(session, file).await,
             Verb::CheckBackup { file } => return backup::check(session, file),

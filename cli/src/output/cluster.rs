@@ -24,6 +24,8 @@ pub fn members(view: &ClusterView, look: &Look) -> String {
         let (paint, part) = match member.apart {
             _ if member.leader => (Paint::Good, "leader"),
             _ if member.silent => (Paint::Bad, "does not answer"),
+            _ if member.rolled_back => (Paint::Bad, "was rolled back"),
+            _ if member.diverged => (Paint::Bad, "has diverged"),
             Some(why) => (Paint::Bad, why.as_str()),
             None if member.spare => (Paint::Plain, "no vote"),
             None => (Paint::Plain, "follower"),

@@ -46,7 +46,10 @@ pub fn status(view: &StatusView, look: &Look) -> String {
         let of_group = matters_of.remove(&Some(&group.name)).unwrap_or_default();
         table.row([
             (Paint::Bold, group.name.to_string()),
-            (Paint::Good, group.primary.to_string()),
+            match group.unsettled {
+                Some(_) => (Paint::Bad, format!("{} (unconfirmed)", group.primary)),
+                None => (Paint::Good, group.primary.to_string()),
+            },
             (Paint::Plain, time::minute(group.primary_since, &look.zone)),
             (Paint::Plain, others.join(", ")),
             reached(group),
@@ -74,9 +77,13 @@ pub fn group(view: &GroupView, look: &Look) -> String {
         .with(Paint::Plain, format!("  {}", text::one_line(&view.description)))
         .with(Paint::Plain, product);
     let since = time::stamp(view.primary_since, &look.zone);
+    let (paint, claim) = match view.unsettled {
+        Some(_) => (Paint::Bad, "is the last recorded primary (unconfirmed),"),
+        None => (Paint::Good, "is primary"),
+    };
     let primary = Line::new(0)
-        .with(Paint::Good, view.primary.as_str())
-        .with(Paint::Plain, format!(" is primary since {since}, in epoch {} (revision {})", view.epoch, view.revision));
+        .with(paint, view.primary.as_str())
+        .with(Paint::Plain, format!(" {claim} since {since}, in epoch {} (revision {})", view.epoch, view.revision));
     let mut lines = title.flow(2, look);
     lines.extend(primary.flow(2, look));
     let mut drawn = draw_all(&lines, look);

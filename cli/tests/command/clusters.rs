@@ -28,6 +28,8 @@ pub fn cluster_view() -> ClusterView {
         behind: None,
         silent: false,
         apart: None,
+        rolled_back: false,
+        diverged: false,
         certificate_ends: (name != "c3").then(|| documents::at(300 * DAY)),
     };
     ClusterView {
@@ -42,6 +44,8 @@ pub fn cluster_view() -> ClusterView {
         mute: Vec::new(),
         now: documents::at(83),
         revoked: Default::default(),
+        hosts_ahead: Default::default(),
+        restore_pending: None,
     }
 }
 
@@ -112,6 +116,7 @@ pub fn group_view() -> GroupView {
         dual_active: vec![],
         drift: None,
         unsettled: None,
+        disputed: None,
         components: vec![],
         lease: None,
         automatic: None,

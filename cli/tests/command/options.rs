@@ -239,6 +239,21 @@ fn who_goes_on_alone_goes_with_who_is_gone_and_with_the_typed_name() {
 }
 
 #[test]
+fn recover_sends_the_reason_and_the_cluster_name() {
+    let world = World::new();
+    let leader = Coordinator::start(&world, Script::default());
+    let recover = ["cluster", "recover", "--reason", "snapshots", "--unheard", "2"];
+    let unconfirmed = world.run(&[&leader], &recover).expect(5);
+    assert!(unconfirmed.stderr.contains("BTN-0807"), "{}", unconfirmed.stderr);
+    world.run(&[&leader], &[&recover[..], &["--cluster", "shop"]].concat()).expect(0);
+    let script = leader.script.lock().unwrap();
+    assert_eq!(script.changes.iter().map(|request| request.dry_run).collect::<Vec<_>>(), [true, true, false]);
+    let sent = &script.changes[2];
+    assert_eq!([&sent.verb, &sent.reason, &sent.typed].map(String::as_str), ["recover", "snapshots", "shop"]);
+    assert_eq!(sent.unheard, 2);
+}
+
+#[test]
 fn who_goes_on_alone_and_does_not_lead_yet_is_not_said_to_have_changed_nothing() {
     let world = World::new();
     let last = Coordinator::start(&world, Script { restarts: true, ..Script::default() });

@@ -197,7 +197,10 @@ fn dispatch(state: &mut State, context: &Context<'_>, command: &Command) -> Resu
         Command::NoteMatters { begun, ended, forgotten } => Ok(notices::note(state, context, begun, ended, forgotten)),
         Command::RecordTold { channel, taken } => Ok(notices::told(state, context, channel, taken)),
         Command::RaiseGeneration { generation } => raise_generation::raise(state, *generation),
-        Command::BeginAnew { generation, leap, .. } => begin_anew::begin(state, context, *generation, *leap),
+        Command::BeginAnew { generation, leap, provisional, .. } => {
+            begin_anew::begin(state, context, *generation, *leap, *provisional)
+        }
+        Command::DisputeGroup { group, evidence } => begin_anew::dispute(state, context, group, evidence),
         Command::ConfirmPrimary { group, member } => confirm_primary::confirm(state, context, group, member),
         Command::RaiseLevel { level } => Ok(raise_level::raise(state, *level)),
         Command::ChangeMembers { .. } => Ok(Answer::Done),

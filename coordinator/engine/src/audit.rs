@@ -72,6 +72,7 @@ fn is_told(proposal: &Proposal) -> bool {
             | Command::RecordDeeds { .. }
             | Command::RaiseGeneration { .. }
             | Command::BeginAnew { .. }
+            | Command::DisputeGroup { .. }
             | Command::RaiseLevel { .. }
     );
     by_itself || matches!(proposal.author.who, Actor::Operator(_))

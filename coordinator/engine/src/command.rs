@@ -423,6 +423,15 @@ pub enum Command {
         leap: u64,
         /// What the cluster begins with, and why.
         what: String,
+        /// The state comes from a backup, and the former cluster may still be running. Hosts are not contacted until
+        /// a second `BeginAnew` takes over from it.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        provisional: bool,
+    },
+    /// A host of the group has seen newer state than this. The group stops until its primary is confirmed.
+    DisputeGroup {
+        group: GroupName,
+        evidence: String,
     },
     /// An operator confirms who is primary of a group after the cluster has begun anew.
     ConfirmPrimary {

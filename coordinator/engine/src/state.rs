@@ -110,6 +110,9 @@ pub struct Anew {
     pub at: Moment,
     /// How many runs, epochs and revisions of a group this state may lack.
     pub leap: u64,
+    /// The state was restored from a backup and has not taken over from the former cluster yet. From level 7 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub provisional: bool,
 }
 
 /// Each entry's hash covers the one before, so a changed past shows.
@@ -184,6 +187,9 @@ pub struct Group {
     /// When the cluster began anew, if nobody has confirmed the group's primary since. From level 5 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
+    /// Evidence from a host that this state is outdated, if that is why the group is unsettled. From level 7 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disputed: Option<String>,
     /// The last run that undid itself, until a run succeeds or an operator acknowledges it. From level 7 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
@@ -203,7 +209,7 @@ impl Group {
     /// than the cluster's new beginning, and nobody has confirmed the primary since. No host ever
     /// knew a group that was defined afterwards.
     pub fn silences_hosts(&self, anew: Option<Anew>) -> bool {
-        self.unsettled.is_some_and(|since| anew.is_none_or(|anew| since <= anew.at))
+        self.disputed.is_some() || self.unsettled.is_some_and(|since| anew.is_none_or(|anew| since <= anew.at))
     }
 }
 
@@ -247,6 +253,11 @@ pub enum MemberCondition {
 }
 
 impl State {
+    /// See [`Anew::provisional`].
+    pub fn is_provisional(&self) -> bool {
+        self.anew.is_some_and(|anew| anew.provisional)
+    }
+
     /// The open run of a group.
     pub fn open_run(&self, group: &GroupName) -> Option<&Run> {
         self.groups.get(group)?.open_run.as_ref().and_then(|run| self.runs.get(run))

@@ -36,6 +36,12 @@ pub trait Application: Send + Sync + 'static {
         Box::new(|| snapshot)
     }
 
+    /// Whether this state was restored from a backup and has not replaced the former cluster yet. Until then the
+    /// former coordinators are not told to stop.
+    fn is_provisional(&self) -> bool {
+        false
+    }
+
     /// Replaces the state with one that [`Application::snapshot`] wrote, perhaps an older version of it.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String>;
 }

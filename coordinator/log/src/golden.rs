@@ -12,10 +12,9 @@ use openraft::Membership;
 use openraft::StoredMembership;
 use openraft::entry::RaftEntry;
 
-use crate::disks::Inventory;
 use crate::encoding::{decode, encode};
 use crate::raft::{CommittedLeaderId, Entry, EntryPayload, LogId, Node, Payload, SnapshotMeta, Vote};
-use crate::store::{OtherDisk, RandomId, SnapshotRecord};
+use crate::store::{RandomId, SnapshotRecord};
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)
@@ -62,10 +61,7 @@ fn what_is_on_disk_keeps_its_form() {
         shown("format", &1_u32),
         shown("owner", &("cluster".to_owned(), 2_u64)),
         shown("disk", &disk),
-        shown("disk of another", &OtherDisk { disk, has_left: true }),
-        shown("entry of its members", &300_u64),
         shown("disks that were left behind", &vec![disk]),
-        shown("disks as a leader tells them", &Inventory { members_index: Some(300), disks: vec![(2, disk)] }),
     ];
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/golden/format-1.txt");
     if std::env::var_os("BATON_GOLDEN").is_some() {

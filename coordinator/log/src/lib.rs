@@ -15,7 +15,7 @@
 //! - An entry is reported as durable only after the fsync that covers it; votes likewise.
 //! - One leader per term, and one term per leadership: the term alone fences.
 //! - The log below a snapshot is thrown away only after the snapshot is durable.
-//! - No call and no answer is used that comes from another disk than before.
+//! - A node id belongs to one log file, and is never used again.
 //! - Nothing here reads the wall clock. Connectors, storage and the runtime (time, randomness) are
 //!   injected. The time that the disk takes is measured, but decides nothing.
 
@@ -32,7 +32,6 @@ mod durability;
 mod golden;
 
 mod application;
-mod disks;
 mod encoding;
 mod error;
 mod leadership;
@@ -40,7 +39,9 @@ mod log;
 mod machine;
 mod majority;
 mod members;
+pub mod node_id;
 mod options;
+mod peer_guard;
 mod peers;
 mod raft;
 mod reads;
@@ -53,12 +54,11 @@ pub use openraft::AsyncRuntime;
 pub use redb::StorageBackend;
 
 pub use crate::application::{Application, AppliedEntry, Frozen};
-pub use crate::disks::Estranged;
 pub use crate::error::{Error, Failure, ProposeError};
 pub use crate::leadership::Leadership;
 pub use crate::log::{Log, Proposed};
 pub use crate::options::{Options, Storage};
-pub use crate::peers::Objection;
+pub use crate::peer_guard::Estranged;
 pub use crate::raft::{Node, Tokio};
 pub use crate::receiver::{Authorize, RaftServer, Receiver};
 pub use crate::status::{Member, Role, Status};

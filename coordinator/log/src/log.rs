@@ -16,13 +16,13 @@ use openraft::{AsyncRuntime, Instant, LinearizerOption, Raft, RaftNetworkFactory
 use tokio::sync::watch;
 
 use crate::application::Application;
-use crate::disks::{Disks, Estranged};
 use crate::error::{Error, Failure, ProposeError};
 use crate::leadership::{self, Leadership};
 use crate::machine::Machine;
 use crate::majority::{self, Majority};
 use crate::options::{Options, Storage};
-use crate::peers::{Objection, Peers};
+use crate::peer_guard::{Estranged, PeerGuard};
+use crate::peers::Peers;
 use crate::raft::{Node, Payload, Tokio, Types};
 use crate::reads::Reads;
 use crate::receiver::{Authorize, RaftServer, Receiver};
@@ -50,8 +50,8 @@ pub(crate) struct Inner<A: Application, R: AsyncRuntime> {
     options: Options,
     pub(crate) raft: Raft<Types<R>, Machine<A>>,
     machine: Machine<A>,
-    pub(crate) store: LogStore,
-    pub(crate) disks: Disks,
+    store: LogStore,
+    guard: PeerGuard,
     peers: Peers<R::Instant>,
     leadership: watch::Receiver<Leadership>,
     majority: Arc<Majority<R::Instant>>,
@@ -81,19 +81,20 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
     /// [`Log::open`] on a runtime of the caller's, for example openraft's deterministic one. Randomness (election
     /// timeouts) and time come from it.
     pub async fn open_on(
-        options: Options,
+        mut options: Options,
         storage: Storage,
         application: A,
         peers: impl PeerConnector,
     ) -> Result<Self, Error> {
         let config = Arc::new(options.raft_config()?);
         let store = LogStore::open(storage)?;
-        store.claim(&options.cluster, options.node_id, RandomId::new::<R>())?;
-        let disks = Disks::new(store.clone(), options.node_id);
+        options.node_id = store.claim(&options.cluster, options.node_id, RandomId::new::<R>())?;
         let machine = Machine::new(application, store.clone());
+        let state = machine.clone();
+        let guard = PeerGuard::new(store.clone(), options.node_id, move || state.with(A::is_provisional));
         let applied_term = machine.applied_term();
         let majority = Arc::new(Majority::new(machine.applied()));
-        let peers = Peers::new(Arc::new(peers), &options, disks.clone(), majority.clone());
+        let peers = Peers::new(Arc::new(peers), &options, guard.clone(), majority.clone());
         // The application's own reason comes before openraft's error.
         let explained = |error: Error| machine.refusal().map_or(error, |why| Error::NotUnderstood(why.to_owned()));
         let raft = Raft::new(options.node_id, config, peers.clone(), store.clone(), machine.clone())
@@ -107,7 +108,7 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
         drop(R::spawn(majority::watch(raft.clone(), applied_term.clone(), Arc::downgrade(&majority), every)));
         drop(R::spawn(leadership::watch(raft.clone(), applied_term, sender)));
         let reads = Reads::new();
-        Ok(Self { inner: Arc::new(Inner { options, raft, machine, store, disks, peers, leadership, majority, reads }) })
+        Ok(Self { inner: Arc::new(Inner { options, raft, machine, store, guard, peers, leadership, majority, reads }) })
     }
 
     /// Whether this node belongs to a cluster: it was initialized, or has heard from a leader.
@@ -115,16 +116,9 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
         self.inner.raft.is_initialized().await.map_err(Error::from_fatal)
     }
 
-    /// Why no cluster should be made of these members, by number. Empty if all others answer and
-    /// none has a log. One that has a log would lose it to the new cluster.
-    pub async fn objections(&self, members: &BTreeMap<u64, Node>) -> BTreeMap<u64, Objection> {
-        let others = members.iter().filter(|(id, _)| **id != self.inner.options.node_id);
-        let asked = others.map(|(id, node)| async move {
-            let mut peers = self.inner.peers.clone();
-            let mut peer = RaftNetworkFactory::<Types<R>>::new_client(&mut peers, *id, node).await;
-            Some((*id, peer.objection(self.inner.options.read_deadline()).await?))
-        });
-        join_all(asked).await.into_iter().flatten().collect()
+    /// This node's id.
+    pub fn id(&self) -> u64 {
+        self.inner.options.node_id
     }
 
     /// The term and the index that this node's own log ends with.
@@ -132,7 +126,7 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
         self.inner.store.end()
     }
 
-    /// The other members that answer now from the disks that they are known to have, by number.
+    /// The other members that answer now, by node id.
     /// Each comes with the term and the index at the end of its log.
     pub async fn ends(&self) -> BTreeMap<u64, (u64, u64)> {
         let members = self.status().members;
@@ -222,10 +216,10 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
         self.inner.majority.ago()
     }
 
-    /// The coordinators, by number, with which this one exchanges nothing, and why. This one is
+    /// The coordinators, by node id, with which this one exchanges nothing, and why. This one is
     /// included if the others refuse it.
     pub fn estranged(&self) -> watch::Receiver<BTreeMap<u64, Estranged>> {
-        self.inner.disks.estranged()
+        self.inner.guard.estranged()
     }
 
     /// The name of the cluster, as each of its nodes is configured.
@@ -235,18 +229,23 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
 
     /// The id of this node's disk: sixteen random bytes, which stay the same as long as its file exists.
     pub fn disk(&self) -> Bytes {
-        self.inner.disks.own()
+        self.inner.guard.disk()
     }
 
-    /// The ids of this cluster's disks and history, and of those that it has left behind. A cluster
+    /// The lineages of this cluster and of those that it has replaced. A cluster
     /// that begins anew from this one's state needs them as [`crate::Beginning::left`].
     pub fn ids(&self) -> Vec<String> {
         self.inner.store.ids().iter().map(ToString::to_string).collect()
     }
 
-    /// Whether this is the disk that node `id` is known to have.
-    pub fn knows(&self, id: u64, disk: &[u8]) -> bool {
-        self.inner.disks.knows(id, disk)
+    /// The random id of this cluster's history. `None` if the cluster predates lineages, or this node is in none.
+    pub fn lineage(&self) -> Option<String> {
+        self.inner.store.lineage().map(|lineage| lineage.to_string())
+    }
+
+    /// Whether a coordinator of the cluster that this one replaces has called within this time.
+    pub fn former_member_called_within(&self, window: Duration) -> bool {
+        self.inner.guard.former_member_called_within(window)
     }
 
     /// Whether nothing is in the log: this node belongs to no cluster, or has lost its disk.
@@ -374,7 +373,7 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
 
     /// The gRPC service that the other coordinators call. `authorize` must accept coordinators only.
     pub fn raft_service(&self, authorize: Authorize) -> RaftServer<A, R> {
-        let Inner { options, raft, store, disks, majority, .. } = &*self.inner;
-        Receiver::server(raft.clone(), authorize, options, majority.clone(), store.clone(), disks.clone())
+        let Inner { options, raft, store, guard, majority, .. } = &*self.inner;
+        Receiver::server(raft.clone(), authorize, options, majority.clone(), store.clone(), guard.clone())
     }
 }

@@ -108,7 +108,6 @@ impl<A: Application> Machine<A> {
 struct Applied<R: AsyncRuntime> {
     /// The last entry that is applied.
     last: Option<LogId>,
-    memberships: Vec<StoredMembership>,
     /// The proposers to answer, each with its answer.
     answers: Vec<(ApplyResponder<Types<R>>, Vec<u8>)>,
     /// The error that ended it early.
@@ -118,7 +117,7 @@ struct Applied<R: AsyncRuntime> {
 impl<A: Application> Machine<A> {
     /// Applies the entries under one lock. The proposers are answered afterwards, when the state can be seen.
     fn apply_chunk<R: AsyncRuntime>(&self, chunk: Vec<io::Result<EntryResponder<Types<R>>>>) -> Applied<R> {
-        let (mut memberships, mut answers) = (Vec::new(), Vec::with_capacity(chunk.len()));
+        let mut answers = Vec::with_capacity(chunk.len());
         let mut failure = None;
         let mut state = self.write();
         for entry in chunk {
@@ -129,7 +128,6 @@ impl<A: Application> Machine<A> {
                     break;
                 }
             };
-            let is_membership = matches!(entry.payload, EntryPayload::Membership(_));
             match state.apply(entry.log_id, entry.payload) {
                 Ok(answer) => answers.extend(responder.map(|r| (r, answer))),
                 Err(why) => {
@@ -137,11 +135,8 @@ impl<A: Application> Machine<A> {
                     break;
                 }
             }
-            if is_membership {
-                memberships.push(state.membership.clone());
-            }
         }
-        Applied { last: state.applied, memberships, answers, failure }
+        Applied { last: state.applied, answers, failure }
     }
 }
 
@@ -166,15 +161,10 @@ impl<A: Application, R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<A> 
     {
         let mut chunks = entries.ready_chunks(APPLY_CHUNK);
         while let Some(chunk) = chunks.next().await {
-            let Applied { last, memberships, answers, failure } = unwinding("apply", || self.apply_chunk(chunk))?;
+            let Applied { last, answers, failure } = unwinding("apply", || self.apply_chunk(chunk))?;
             self.announce(last);
             for (responder, answer) in answers {
                 responder.send(answer);
-            }
-            // This comes after the answers, which wait for no disk. Until it is written, a removed
-            // coordinator is refused with its next disk, and tries again.
-            for members in &memberships {
-                self.store.go_by(members, false).await?;
             }
             if let Some(failure) = failure {
                 return Err(failure);
@@ -197,7 +187,6 @@ impl<A: Application, R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<A> 
             state.membership = meta.last_membership.clone();
             io::Result::Ok(())
         })??;
-        self.store.go_by(&meta.last_membership, true).await?;
         self.announce(meta.last_log_id);
         Ok(())
     }

@@ -12,14 +12,12 @@ use openraft::{AsyncRuntime, ChangeMembers};
 use crate::application::Application;
 use crate::error::Error;
 use crate::log::Log;
-use crate::raft::{Node, StoredMembership};
+use crate::raft::Node;
 
 impl<A: Application, R: AsyncRuntime> Log<A, R> {
     /// Adds a node without a vote, which is the first step of adding a coordinator. The node gets
     /// the log from then on, and [`crate::Member::matched`] says how far it is.
     pub async fn add_learner(&self, id: u64, node: Node, deadline: Duration) -> Result<(), Error> {
-        // What was known about the node's former disk no longer counts.
-        self.inner.disks.reconcile(id);
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, node)])), deadline).await
     }
 
@@ -51,14 +49,7 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
         match tokio::time::timeout(deadline, self.inner.raft.change_membership(change, false)).await {
             Err(_) => Err(Error::Timeout("the membership change")),
             Ok(Err(error)) => Err(Error::from_change(error)),
-            Ok(Ok(written)) => {
-                // This is written before anything builds on it, because a node that has left may
-                // come back with another disk.
-                let Some(members) = written.membership else { return Ok(()) };
-                let members = StoredMembership::new(Some(written.log_id), members);
-                let noted = self.inner.store.go_by(&members, false).await;
-                noted.map_err(|error| Error::Storage(error.to_string()))
-            }
+            Ok(Ok(_)) => Ok(()),
         }
     }
 }

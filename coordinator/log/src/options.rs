@@ -13,7 +13,7 @@ use crate::error::Error;
 /// Everything that can be chosen about a node of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// This node. Never reuse the id of a node whose disk was lost: it may have promised something.
+    /// The id for this node if its log is new, from [`crate::node_id::generate`]. An existing log keeps its own.
     pub node_id: u64,
     /// The name in this node's certificate.
     pub name: String,

@@ -25,10 +25,10 @@ use serde::de::DeserializeOwned;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::disks::Disks;
 use crate::encoding::{decode, encode};
 use crate::majority::{Majority, NEVER_MS};
 use crate::options::Options;
+use crate::peer_guard::PeerGuard;
 use crate::raft::{LogId, Node, Snapshot, Types, Vote};
 use crate::ways::{PeerConnector, Ways};
 
@@ -51,7 +51,7 @@ pub(crate) struct Peers<I> {
     cluster: String,
     node_id: u64,
     append_deadline: Duration,
-    disks: Disks,
+    guard: PeerGuard,
     /// Sent with every append, so that followers know it too.
     majority: Arc<Majority<I>>,
 }
@@ -60,7 +60,7 @@ impl<I: Instant> Peers<I> {
     pub(crate) fn new(
         connector: Arc<dyn PeerConnector>,
         options: &Options,
-        disks: Disks,
+        guard: PeerGuard,
         majority: Arc<Majority<I>>,
     ) -> Self {
         Self {
@@ -68,7 +68,7 @@ impl<I: Instant> Peers<I> {
             cluster: options.cluster.clone(),
             node_id: options.node_id,
             append_deadline: Duration::from_millis(options.append_deadline_ms),
-            disks,
+            guard,
             majority,
         }
     }
@@ -96,15 +96,6 @@ impl<R: AsyncRuntime> RaftNetworkFactory<Types<R>> for Peers<R::Instant> {
     }
 }
 
-/// Why no cluster can be made with a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Objection {
-    /// The node has a log, so it belongs to a cluster already.
-    HasLog,
-    /// The node does not say whether it has a log.
-    NoAnswer,
-}
-
 /// One peer.
 pub(crate) struct Peer<R: AsyncRuntime> {
     peers: Peers<R::Instant>,
@@ -118,8 +109,8 @@ pub(crate) struct Peer<R: AsyncRuntime> {
 }
 
 impl<R: AsyncRuntime> Peer<R> {
-    fn route(&self) -> RaftRoute {
-        self.peers.disks.route(FORMAT, self.peers.cluster.clone(), self.target)
+    fn route(&self) -> Result<RaftRoute, Status> {
+        self.peers.guard.route(FORMAT, self.peers.cluster.clone(), self.target)
     }
 
     /// The peer's present address, and a client for it.
@@ -154,8 +145,8 @@ impl<R: AsyncRuntime> Peer<R> {
         let answered_ms = self.answered_ms;
         // With the first request, the peer could not tell how old this is.
         let majority_ago_ms = if answered_ms == 0 { NEVER_MS } else { self.peers.majority.ago_ms() };
-        let disks = if action == RPCTypes::AppendEntries { self.peers.disks.inventory() } else { Bytes::new() };
-        let message = RaftRequest { route: Some(self.route()), payload, majority_ago_ms, answered_ms, disks };
+        let route = Some(self.route().map_err(|e| unreachable(&e))?);
+        let message = RaftRequest { route, payload, majority_ago_ms, answered_ms, disks: Bytes::new() };
         let mut request = Request::new(message);
         // The receiver gets the deadline too, so that it stops working on a request for which nobody waits.
         request.set_timeout(deadline);
@@ -167,7 +158,7 @@ impl<R: AsyncRuntime> Peer<R> {
             }
             Ok(Err(status)) => {
                 self.missed(&place);
-                self.peers.disks.refused(self.target, &status);
+                self.peers.guard.refused(self.target, &status);
                 return Err(unreachable(&status).into());
             }
             Err(_) => {
@@ -175,7 +166,7 @@ impl<R: AsyncRuntime> Peer<R> {
                 return Err(self.timeout(action, deadline).into());
             }
         };
-        self.peers.disks.answered(self.target, &reply.disk).await.map_err(|e| unreachable(&e))?;
+        self.peers.guard.answered(self.target).map_err(|e| unreachable(&e))?;
         self.answered_ms = reply.answered_ms;
         decode(&reply.payload).map_err(|e| unreachable(&e).into())
     }
@@ -187,19 +178,6 @@ impl<R: AsyncRuntime> Peer<R> {
         let answer: Result<VoteResponse<Types<R>>, _> =
             self.call(RPCTypes::Vote, &asks, deadline, |mut c, r| async move { c.pre_vote(r).await }).await;
         answer.map(|answer| answer.last_log_id)
-    }
-
-    /// Why no cluster can be made with this peer, if there is a reason.
-    pub(crate) async fn objection(&mut self, deadline: Duration) -> Option<Objection> {
-        match self.end(deadline).await {
-            Ok(last) => last.map(|_| Objection::HasLog),
-            // The peer refuses this node, because it knows it by a disk that was lost.
-            Err(_) if self.peers.disks.is_estranged() => Some(Objection::HasLog),
-            Err(error) => {
-                tracing::debug!(peer = self.target, %error, "does not say whether it has a log");
-                Some(Objection::NoAnswer)
-            }
-        }
     }
 
     fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<Types<R>> {
@@ -227,15 +205,15 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Peer<R> {
             false => option.soft_ttl().max(self.peers.append_deadline),
         };
         let term = request.vote.leader_id.term;
-        let before = self.peers.disks.acknowledged(self.target, term);
+        let before = self.peers.guard.acknowledged(self.target, term);
         let response: AppendEntriesResponse<Types<R>> =
             self.call(RPCTypes::AppendEntries, &request, deadline, |mut c, r| async move { c.append(r).await }).await?;
         match (&response, request.entries.last(), &request.prev_log_id) {
             (AppendEntriesResponse::Success, Some(last), _) => {
-                self.peers.disks.acknowledge(self.target, term, last.log_id.index);
+                self.peers.guard.acknowledge(self.target, term, last.log_id.index);
             }
             (AppendEntriesResponse::Conflict, _, Some(lacks)) => {
-                self.peers.disks.lacks(self.target, lacks.index, before).map_err(|e| unreachable(&e))?;
+                self.peers.guard.lacks(self.target, lacks.index, before).map_err(|e| unreachable(&e))?;
             }
             _ => {}
         }
@@ -280,7 +258,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Peer<R> {
         let deadline = option.soft_ttl() + time_on_a_slow_line(snapshot.snapshot.len());
         let (place, mut client) = self.client().map_err(|e| unreachable(&e))?;
         let begin = RaftSnapshotBegin {
-            route: Some(self.route()),
+            route: Some(self.route().map_err(|e| unreachable(&e))?),
             vote: encode(&vote).into(),
             meta: encode(&snapshot.meta).into(),
             bytes: snapshot.snapshot.len() as u64,
@@ -297,12 +275,12 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Peer<R> {
             Err(_) => Err(self.timeout(RPCTypes::InstallSnapshot, deadline).into()),
             Ok(Err(status)) => {
                 self.missed(&place);
-                self.peers.disks.refused(self.target, &status);
+                self.peers.guard.refused(self.target, &status);
                 Err(unreachable(&status).into())
             }
             Ok(Ok(reply)) => {
                 let reply = reply.into_inner();
-                self.peers.disks.answered(self.target, &reply.disk).await.map_err(|e| unreachable(&e))?;
+                self.peers.guard.answered(self.target).map_err(|e| unreachable(&e))?;
                 decode(&reply.payload).map_err(|e| unreachable(&e).into())
             }
         }

@@ -12,6 +12,7 @@ use baton_proto::v1::raft_snapshot_part::Part;
 use baton_proto::v1::{RaftReply, RaftRequest, RaftRoute, RaftSnapshotPart};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{AsyncRuntime, Raft};
 use serde::Serialize;
@@ -19,11 +20,12 @@ use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::application::Application;
-use crate::disks::{Disks, Lesson};
 use crate::encoding::encode;
 use crate::machine::Machine;
 use crate::majority::Majority;
+use crate::node_id::member_number;
 use crate::options::Options;
+use crate::peer_guard::{Caller, PeerGuard};
 use crate::peers::{FORMAT, MESSAGE_BYTES_MAX};
 use crate::raft::{Snapshot, Types};
 use crate::store::LogStore;
@@ -44,7 +46,7 @@ pub struct Receiver<A: Application, R: AsyncRuntime> {
     snapshot_bytes_max: u64,
     majority: Arc<Majority<R::Instant>>,
     store: LogStore,
-    disks: Disks,
+    guard: PeerGuard,
 }
 
 impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
@@ -54,7 +56,7 @@ impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
         options: &Options,
         majority: Arc<Majority<R::Instant>>,
         store: LogStore,
-        disks: Disks,
+        guard: PeerGuard,
     ) -> RaftServer<A, R> {
         RaftPeerServer::new(Self {
             raft,
@@ -64,27 +66,29 @@ impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
             snapshot_bytes_max: options.snapshot_bytes_max,
             majority,
             store,
-            disks,
+            guard,
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Checks the caller and the route, and decodes the message.
-    async fn accept<Q: DeserializeOwned>(&self, request: Request<RaftRequest>, lesson: Lesson) -> Result<Q, Status> {
+    async fn accept<Q: DeserializeOwned>(&self, request: Request<RaftRequest>, caller: Caller) -> Result<Q, Status> {
         let message = self.authorized(request)?;
-        self.meant_for_us(message.route.as_ref(), lesson).await?;
+        self.meant_for_us(message.route.as_ref(), caller).await?;
         decode(&message.payload)
     }
 
     /// Accepts a candidate's question. A node without a log only votes for a cluster that is being
     /// made. It may have had a log before, and may have acknowledged entries that the candidate lacks.
-    async fn accept_vote(
-        &self,
-        request: Request<RaftRequest>,
-        lesson: Lesson,
-    ) -> Result<VoteRequest<Types<R>>, Status> {
-        let asked: VoteRequest<Types<R>> = self.accept(request, lesson).await?;
+    async fn accept_vote(&self, request: Request<RaftRequest>) -> Result<VoteRequest<Types<R>>, Status> {
+        let asked: VoteRequest<Types<R>> = self.accept(request, Caller::Other).await?;
+        // Such a candidate would not get the vote anyway. The refusal tells it why no leader calls it any more.
+        let members = self.raft.metrics().borrow_watched().membership_config.clone();
+        let missed_the_change = asked.last_log_id.is_some() && asked.last_log_id < *members.log_id();
+        if missed_the_change && members.get_node(&asked.vote.leader_id.voted_for).is_none() {
+            return Err(PeerGuard::refuse_removed());
+        }
         if self.store.is_empty() && asked.last_log_id.is_some_and(|last| last.index() > 0) {
             return Err(Status::failed_precondition("a node without a log has no vote in a cluster that has one"));
         }
@@ -97,25 +101,28 @@ impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
         Ok(message)
     }
 
-    async fn meant_for_us(&self, route: Option<&RaftRoute>, lesson: Lesson) -> Result<(), Status> {
+    async fn meant_for_us(&self, route: Option<&RaftRoute>, caller: Caller) -> Result<(), Status> {
         let route = route.ok_or_else(|| Status::invalid_argument("no route"))?;
         if route.format != FORMAT {
             let text = format!("raft format {}, this node speaks {FORMAT}", route.format);
             return Err(Status::failed_precondition(text));
         }
-        if route.cluster != self.cluster || route.to != self.node_id {
+        if route.cluster != self.cluster || member_number(route.to) != member_number(self.node_id) {
             let text = format!(
                 "meant for node {} of {:?}, this is node {} of {:?}",
-                route.to, route.cluster, self.node_id, self.cluster
+                member_number(route.to),
+                route.cluster,
+                member_number(self.node_id),
+                self.cluster
             );
             return Err(Status::failed_precondition(text));
         }
-        self.disks.admit(route, lesson).await
+        self.guard.admit(route, caller).await
     }
 
     fn reply<T: Serialize>(&self, response: &T) -> Result<Response<RaftReply>, Status> {
         let payload = encode(response).into();
-        Ok(Response::new(RaftReply { payload, answered_ms: self.majority.now_ms(), disk: self.disks.own() }))
+        Ok(Response::new(RaftReply { payload, answered_ms: self.majority.now_ms(), disk: self.guard.disk() }))
     }
 }
 
@@ -123,30 +130,28 @@ impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
 impl<A: Application, R: AsyncRuntime> RaftPeer for Receiver<A, R> {
     async fn append(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let RaftRequest { majority_ago_ms, answered_ms, .. } = *request.get_ref();
-        let disks = request.get_ref().disks.clone();
-        let request: AppendEntriesRequest<Types<R>> = self.accept(request, Lesson::History).await?;
+        let request: AppendEntriesRequest<Types<R>> = self.accept(request, Caller::Leader).await?;
         let committed = request.leader_commit.map_or(0, |last| last.index());
         let response = self.raft.append_entries(request).await.map_err(gone)?;
         // A sender that is refused was deposed, and its knowledge of a majority is outdated.
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.majority.heard(committed, majority_ago_ms, answered_ms);
-            self.disks.learn(&disks).await?;
         }
         self.reply(&response)
     }
 
     async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
-        let request = self.accept_vote(request, Lesson::Disk).await?;
+        let request = self.accept_vote(request).await?;
         self.reply(&self.raft.vote(request).await.map_err(gone)?)
     }
 
     async fn pre_vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
-        let request = self.accept_vote(request, Lesson::Nothing).await?;
+        let request = self.accept_vote(request).await?;
         self.reply(&self.raft.pre_vote(request).await.map_err(gone)?)
     }
 
     async fn transfer_leader(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
-        let request = self.accept(request, Lesson::Disk).await?;
+        let request = self.accept(request, Caller::Other).await?;
         self.reply(&self.raft.handle_transfer_leader(request).await.map_err(gone)?)
     }
 
@@ -155,7 +160,7 @@ impl<A: Application, R: AsyncRuntime> RaftPeer for Receiver<A, R> {
         let Some(RaftSnapshotPart { part: Some(Part::Begin(begin)) }) = parts.next().await.transpose()? else {
             return Err(Status::invalid_argument("a snapshot without a beginning"));
         };
-        self.meant_for_us(begin.route.as_ref(), Lesson::History).await?;
+        self.meant_for_us(begin.route.as_ref(), Caller::Leader).await?;
         if begin.bytes > self.snapshot_bytes_max {
             let text = format!("a snapshot of {} bytes; the limit is {}", begin.bytes, self.snapshot_bytes_max);
             return Err(Status::resource_exhausted(text));

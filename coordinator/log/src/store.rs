@@ -15,7 +15,6 @@ mod snapshot;
 mod syncs;
 mod tail;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -30,13 +29,14 @@ use self::committer::{Change, Committer, Done, Job};
 #[cfg(test)]
 pub(crate) use self::creation::beside;
 use self::identity::Identity;
-pub(crate) use self::identity::{OtherDisk, RandomId};
+pub(crate) use self::identity::RandomId;
 pub(crate) use self::snapshot::SnapshotRecord;
 pub use self::syncs::SyncTimes;
 use self::syncs::Syncs;
 use self::tail::Tail;
 use crate::encoding::{decode, encode};
 use crate::error::Error;
+use crate::node_id::{is_generated, member_number};
 use crate::options::{Medium as Place, Storage};
 use crate::raft::{Entry, LogId, Types, Vote};
 
@@ -44,8 +44,6 @@ const ENTRIES: redb::TableDefinition<'static, u64, &'static [u8]> = redb::TableD
 const FACTS: redb::TableDefinition<'static, &'static str, &'static [u8]> = redb::TableDefinition::new("facts");
 const SNAPSHOT_PARTS: redb::TableDefinition<'static, (u64, u32), &'static [u8]> =
     redb::TableDefinition::new("snapshot_parts");
-/// By the coordinator's number.
-const DISKS: redb::TableDefinition<'static, u64, &'static [u8]> = redb::TableDefinition::new("disks");
 
 const VOTE: &str = "vote";
 const PURGED: &str = "purged";
@@ -55,7 +53,7 @@ const FORMAT: &str = "format";
 const OWNER: &str = "owner";
 const DISK: &str = "disk";
 const LINEAGE: &str = "lineage";
-const MEMBERS_INDEX: &str = "members_index";
+const ROLLED_BACK: &str = "rolled_back";
 const LEFT: &str = "left";
 /// Written if the file was damaged and redb fell back to an older state of it. Such a file is
 /// refused from then on.
@@ -134,28 +132,33 @@ impl LogStore {
         Ok(Self { medium, queue })
     }
 
-    /// Binds a new log to this node for ever. An error if it is another node's: with a foreign
-    /// disk, a node would take over votes and acknowledgements that it has not given. `disk`
-    /// becomes the id of the file if it has none yet.
-    pub(crate) fn claim(&self, cluster: &str, node_id: u64, disk: RandomId) -> Result<(), Error> {
+    /// Returns the node id of this log. A new log gets `proposed`, and `disk` as the id of its file. The log of another
+    /// member or cluster is an error: a node must not take over votes and acknowledgements that it has not given.
+    pub(crate) fn claim(&self, cluster: &str, proposed: u64, disk: RandomId) -> Result<u64, Error> {
+        let is_unused = self.is_empty() && self.memory().vote.is_none();
         let guard = self.medium.database.read().unwrap_or_else(PoisonError::into_inner);
         let database = guard.as_ref().ok_or_else(|| failed(stopped()))?;
         let transaction = database.begin_write().map_err(failed)?;
+        let node_id;
         let disk = {
             let mut facts = transaction.open_table(FACTS).map_err(failed)?;
-            let mine = (cluster.to_owned(), node_id);
-            match fact::<(String, u64)>(&facts, OWNER)? {
-                Some(owner) if owner == mine => {}
-                Some((cluster_then, node_then)) => {
+            let number = member_number(proposed);
+            let is_own = |(name, id): &(String, u64)| name == cluster && member_number(*id) == number;
+            node_id = match fact::<(String, u64)>(&facts, OWNER)? {
+                // An older version gave a new log the bare number, which an earlier disk may have had too.
+                Some(owner) if is_own(&owner) && (is_generated(owner.1) || !is_unused) => owner.1,
+                Some((name, id)) if !is_unused => {
                     return Err(Error::Storage(format!(
-                        "it belongs to node {node_then} of {cluster_then:?}, and this is node {node_id} of {cluster:?}; \
-                         give each node the data folder that it has always had"
+                        "it belongs to node {} of {name:?}, and this is node {number} of {cluster:?}; \
+                         give each node the data folder that it has always had",
+                        member_number(id)
                     )));
                 }
-                None => {
-                    facts.insert(OWNER, encode(&mine).as_slice()).map_err(failed)?;
+                _ => {
+                    facts.insert(OWNER, encode(&(cluster, proposed)).as_slice()).map_err(failed)?;
+                    proposed
                 }
-            }
+            };
             match fact::<RandomId>(&facts, DISK)? {
                 Some(known) => known,
                 None => {
@@ -166,7 +169,7 @@ impl LogStore {
         };
         transaction.commit().map_err(failed)?;
         self.memory().identity.disk = Some(disk);
-        Ok(())
+        Ok(node_id)
     }
 
     /// Writes what is queued and closes the file. Every later call fails.
@@ -389,18 +392,11 @@ fn load(database: &Database, tail_bytes_max: usize) -> Result<Memory, Error> {
             identity: Identity {
                 disk: fact(&facts, DISK)?,
                 lineage: fact(&facts, LINEAGE)?,
-                others: BTreeMap::new(),
-                members_index: fact(&facts, MEMBERS_INDEX)?,
+                is_rolled_back: fact(&facts, ROLLED_BACK)?.unwrap_or_default(),
                 left: fact(&facts, LEFT)?.unwrap_or_default(),
             },
         }
     };
-    for row in transaction.open_table(DISKS).map_err(failed)?.iter().map_err(failed)? {
-        let (number, other) = row.map_err(failed)?;
-        let other = decode::<OtherDisk>(other.value());
-        let other = other.map_err(|error| Error::Damaged(format!("the disk of node {}: {error}", number.value())))?;
-        memory.identity.others.insert(number.value(), other);
-    }
     let mut parts = transaction.open_table(SNAPSHOT_PARTS).map_err(failed)?;
     let current = memory.snapshot.as_ref().map(|s| s.generation);
     // Removes the parts of an interrupted snapshot.

@@ -2,7 +2,7 @@
 //!
 //! openraft keeps its client for a node as long as it leads, even if the node's address changes. So the
 //! channel is looked up for every call, and after a failed call the node's next address is tried. An
-//! address does not prove who answers there: the route of each call does ([`crate::disks`]).
+//! address does not prove who answers there: the route of each call does ([`crate::peer_guard`]).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};

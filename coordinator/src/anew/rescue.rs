@@ -22,8 +22,8 @@ use baton_platform::{
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use super::{LOG, Left, begin, generation_after, survivors, unwritten, write};
-use crate::{audit::Trail, config::Config, replica::Replica};
+use super::{LOG, Left, begin, survivors, unwritten, write};
+use crate::{audit::Trail, config::Config, recovery::RecoveryTarget, replica::Replica};
 
 /// The file in the data folder.
 const FILE: &str = "force-quorum.json";
@@ -41,6 +41,9 @@ pub struct Wish {
     pub places: Vec<Node>,
     /// The generation of the new cluster. A log with this generation is the new one.
     pub generation: u64,
+    /// See [`RecoveryTarget::leap`]. Older versions do not write it.
+    #[serde(default)]
+    pub leap: Option<u64>,
 }
 
 /// What a running coordinator needs to begin anew: the place of its data, and the way to stop it.
@@ -52,15 +55,14 @@ pub struct Home {
 }
 
 impl Home {
-    /// Stops this coordinator. It carries out the request when it starts again. `id` is its number,
-    /// `gone` has the other coordinators, and `generation` is the present one.
-    pub fn begin_anew(&self, id: u64, author: Author, gone: Vec<Node>, generation: u64) -> Result<(), Fault> {
+    /// Stops this coordinator. It carries out the request when it starts again. `gone` has the other
+    /// coordinators.
+    pub fn begin_anew(&self, author: Author, gone: Vec<Node>, target: RecoveryTarget) -> Result<(), Fault> {
         let Some(data) = &self.data else {
             return Err(Fault::new("BTN-0167", "this coordinator keeps nothing on disk.", ""));
         };
-        let generation = generation_after(generation, id, author.when);
         let names = gone.iter().map(|node| node.name.clone()).collect();
-        let wish = Wish { author, gone: names, places: gone, generation };
+        let wish = Wish { author, gone: names, places: gone, generation: target.generation, leap: Some(target.leap) };
         let wish = serde_json::to_vec(&wish).expect("it has string keys");
         let options = WriteOptions { mode: Some(0o600), ..WriteOptions::default() };
         atomic_file::write(&data.join(FILE), &wish, &options).map_err(|error| unwritten(data, &error))?;
@@ -138,7 +140,9 @@ async fn begin_as_wished(
             wish.gone.join(", ")
         );
         tracing::warn!("the cluster begins anew {what}");
-        begin(&mut replica, &wish.author, wish.generation, what).map_err(|why| unwritten(data, &why))?;
+        let leap = wish.leap.unwrap_or_else(|| RecoveryTarget::estimate_runs(&replica.state, wish.author.when));
+        let target = RecoveryTarget { generation: wish.generation, leap };
+        begin(&mut replica, &wish.author, target, false, what).map_err(|why| unwritten(data, &why))?;
         replica.audit.keep();
         // The old log is kept as a whole.
         let kept = data.join(format!("{LOG}.generation-{old}"));
@@ -223,7 +227,7 @@ mod tests {
         let home = Home { data: Some(data.clone()), ..Home::default() };
         let author =
             Author { who: Actor::Operator("ana".to_owned()), when: Moment(1_000_000), why: "it has burnt".to_owned() };
-        home.begin_anew(1, author, vec![second()], 0).expect("it is written");
+        home.begin_anew(author, vec![second()], RecoveryTarget { generation: 1001, leap: 100 }).expect("it is written");
         assert!(home.stop.is_cancelled() && is_wished(&data));
         let wish = fs::read(data.join(FILE)).expect("a wish");
 
@@ -258,7 +262,7 @@ mod tests {
         config.data = directory.path().to_owned();
         let home = Home { data: Some(config.data.clone()), ..Home::default() };
         let author = Author { who: Actor::Operator("ana".to_owned()), when: Moment(1), why: "it has burnt".to_owned() };
-        home.begin_anew(1, author, vec![second()], 0).expect("it is written");
+        home.begin_anew(author, vec![second()], RecoveryTarget { generation: 1001, leap: 100 }).expect("it is written");
         let node = Node { name: "c1".to_owned(), address: "127.0.0.1:1".to_owned() };
         let refused = carry_out(&config, node, &[]).await.expect_err("there is no log");
         assert!(refused.code == "BTN-0167" && refused.remedy.contains("force-quorum.json"), "{refused}");

@@ -191,7 +191,9 @@ async fn hear(
             let room = room::parse(&beat);
             // An agent can send any names, and they are kept.
             let hears = beat.hears.into_iter().filter(|name| name.len() < 256).take(HEARD_MAX).collect();
-            context.sessions.tells(host, session, About { certificate_ends, room, hears });
+            let high_water_marks =
+                beat.high_water_marks.map(bounds::high_water_marks).transpose().map_err(malformed)?;
+            context.sessions.tells(host, session, About { certificate_ends, room, hears, high_water_marks });
             context.lease_renewal.answer(host, session, beat.sequence, beat.sent_monotonic_ms);
         }
         Message::Accepted(accepted) => {

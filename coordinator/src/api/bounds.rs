@@ -1,7 +1,10 @@
 //! Limits the size of reports. Agents shorten them before they send them, but an agent that does
 //! not must not fill the log.
 
+use std::sync::Arc;
+
 use baton_model::outcome::{DATA_BYTES_MAX, Fault, OUTPUT_BYTES_MAX, Output, Report};
+use baton_proto::v1::HighWaterMarks;
 
 const ATTACHMENTS_MAX: usize = 64;
 /// A file's name and its digest.
@@ -33,6 +36,20 @@ fn cut(text: String) -> String {
     }
     let end = (0..=BYTES_MAX).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
     format!("{}…", &text[..end])
+}
+
+/// Refuses marks that no cluster can have produced, so that a recovery above them cannot overflow, and so that their
+/// names are safe to show.
+pub fn high_water_marks(marks: HighWaterMarks) -> Result<Arc<HighWaterMarks>, String> {
+    const NUMBER_MAX: u64 = 1 << 48;
+    let of_groups = marks.groups.iter().flat_map(|group| [group.epoch, group.last_run]);
+    if let Some(number) = of_groups.chain([marks.generation]).find(|number| *number > NUMBER_MAX) {
+        return Err(format!("high_water_marks: the number {number} is above {NUMBER_MAX}"));
+    }
+    if marks.leader.len() > 255 || marks.leader.contains(char::is_control) {
+        return Err("high_water_marks.leader is not a coordinator's name".to_owned());
+    }
+    Ok(Arc::new(marks))
 }
 
 #[cfg(test)]

@@ -30,6 +30,7 @@ use super::{
 use crate::{
     adoption, aside, definitions,
     leader::{notifier::Watch, reachability::Survey},
+    recovery::RecoveryStatus,
     replica::Replica,
     views,
 };
@@ -107,19 +108,19 @@ impl OperatorApi {
 
     /// Makes something from the status that a caller may see, in one turn of the long work.
     pub(crate) async fn with_status<T>(&self, sight: &Sight, make: impl FnOnce(StatusView) -> T) -> T {
-        let survey = self.reachability.survey().await;
-        aside::in_turn(|| make(self.status_view(&survey, sight))).await
+        let (recovery, survey) = (self.recovery().status().await, self.reachability.survey().await);
+        aside::in_turn(|| make(self.status_view(&survey, recovery, sight))).await
     }
 
     /// The status that a caller may see. This takes long if there are many groups.
-    fn status_view(&self, survey: &Survey, sight: &Sight) -> StatusView {
+    fn status_view(&self, survey: &Survey, recovery: RecoveryStatus, sight: &Sight) -> StatusView {
         let now = self.proposer.now();
         let seen = |replica: &Replica| {
             replica.state.groups.keys().filter(|group| sight.has(group)).cloned().collect::<Vec<GroupName>>()
         };
         let names = self.log.with(seen);
         let groups = names.iter().filter_map(|name| self.group_view(name, survey, now)).collect();
-        let mut cluster = views::cluster::view(&self.log, &self.greetings, survey, now);
+        let mut cluster = recovery.add_to(views::cluster::view(&self.log, &self.greetings, survey, now));
         cluster.mute = self.notifier.mute();
         StatusView::new(cluster, groups)
     }

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use baton_log::{Estranged, Status as Standing};
 use baton_model::{
     author::{Actor, Author},
-    ids::HostName,
     outcome::Fault,
     time::Span,
     view::MembersChangeView,
@@ -18,7 +17,7 @@ use baton_wire::fault::{not_leader, to_status};
 use tonic::Status;
 
 use super::{operator::OperatorApi, refusal::bad};
-use crate::{leader::reachability::Survey, views};
+use crate::{leader::reachability::Survey, recovery::Witnesses, views};
 
 /// What this coordinator can see.
 #[derive(Debug, Clone)]
@@ -31,9 +30,7 @@ struct Sight {
     end: (u64, u64),
     /// The other members: whether each has a vote, and the end of its log if it answers.
     others: BTreeMap<String, (bool, Option<(u64, u64)>)>,
-    /// Every host that is in a group or connected, with the coordinators that are connected to it.
-    /// `None` if that is not known here.
-    hosts: BTreeMap<HostName, Option<Vec<String>>>,
+    witnesses: Witnesses,
 }
 
 impl OperatorApi {
@@ -48,16 +45,12 @@ impl OperatorApi {
         judge(&sight, &request.names, request.unheard).map_err(|fault| to_status(&fault))?;
         let done = !request.dry_run;
         if done {
-            if request.typed != self.log.cluster() {
-                let message = format!("{:?} was typed, and this cluster has another name.", request.typed);
-                return Err(bad("BTN-0299", message, "Nothing was changed. \"cluster\" in coordinator.toml says it."));
-            }
-            let generation = self.log.with(|replica| replica.state.generation);
+            self.check_typed_name(&request.typed)?;
             let author = Author { who, when: self.proposer.now(), why: request.reason };
             tracing::warn!(who = %author.who, reason = author.why, gone = ?request.names, "this coordinator goes on alone");
             let others = status.members.iter().filter(|(id, _)| **id != status.node_id);
             let gone = others.map(|(id, member)| self.log.place(*id, &member.node)).collect();
-            let begun = self.home.begin_anew(status.node_id, author, gone, generation);
+            let begun = self.home.begin_anew(author, gone, self.recovery().target());
             begun.map_err(|fault| to_status(&fault))?;
         }
         let plan = self.outlook(&sight);
@@ -70,15 +63,6 @@ impl OperatorApi {
         let others = status.members.iter().filter(|(id, _)| **id != status.node_id);
         let others = others.map(|(id, member)| (member.node.name.clone(), (member.voter, ends.get(id).copied())));
         let itself = status.members.get(&status.node_id);
-        let hosts: BTreeSet<HostName> = self.log.with(|replica| {
-            replica.state.groups.values().flat_map(|group| group.definition.hosts.iter().cloned()).collect()
-        });
-        let hears = |host: HostName| {
-            let hears = self.sessions.about(&host).hears;
-            (host, Some(hears).filter(|hears| !hears.is_empty()))
-        };
-        // This state may not have the newest groups.
-        let strangers = self.sessions.hosts().into_iter().map(hears).filter(|(_, hears)| hears.is_some());
         // The others have just answered, so this is up to date.
         let estranged = self.log.estranged().borrow().get(&status.node_id).copied();
         Sight {
@@ -87,7 +71,7 @@ impl OperatorApi {
             estranged,
             end: self.log.end(),
             others: others.collect(),
-            hosts: strangers.chain(hosts.into_iter().map(hears)).collect(),
+            witnesses: Witnesses::gather(&self.log, &self.sessions, &self.greetings, ends.keys().copied()),
         }
     }
 
@@ -109,7 +93,7 @@ impl OperatorApi {
         told.push(format!(
             "Of {groups} groups somebody must say who is primary before anything moves. Open runs that halt: {runs}."
         ));
-        let silent = silent(sight);
+        let silent = sight.witnesses.silent();
         if !silent.is_empty() {
             told.push(format!("Hosts that cannot tell whether it is really gone: {}.", silent.join(", ")));
         }
@@ -142,15 +126,11 @@ fn left_behind(sight: &Sight) -> Vec<String> {
     told
 }
 
-fn silent(sight: &Sight) -> Vec<&str> {
-    sight.hosts.iter().filter(|(_, hears)| hears.is_none()).map(|(host, _)| host.as_str()).collect()
-}
-
 /// Why a majority may still work, or why another coordinator should go on. `gone` has the coordinators that
 /// are gone according to the operator, and `unheard` the accepted number of hosts that cannot tell.
 fn judge(sight: &Sight, gone: &[String], unheard: u32) -> Result<(), Fault> {
     let refused = |code: &str, message: String, remedy: &str| Err(Fault::new(code, message, remedy));
-    let Sight { itself, votes, estranged, end, others, hosts } = sight;
+    let Sight { itself, votes, estranged, end, others, witnesses } = sight;
     if !votes {
         return refused("BTN-0295", format!("{itself} has no vote."), "Let one go on that has.");
     }
@@ -192,47 +172,22 @@ fn judge(sight: &Sight, gone: &[String], unheard: u32) -> Result<(), Fault> {
             format!("{name} has more than {itself}: its log ends with entry {index}, and this one with {}.", end.1);
         return refused("BTN-0298", message, "Let that one go on.");
     }
-    // New members may have replaced those in this log while this coordinator was away.
-    let is_elsewhere = |name: &&String| *name != itself && others.get(*name).is_none_or(|(_, end)| end.is_none());
-    let heard = hosts.iter().find_map(|(host, hears)| Some((host, hears.as_ref()?.iter().find(is_elsewhere)?)));
-    if let Some((host, name)) = heard {
-        let known = if others.contains_key(name) { "is not gone" } else { "came while this one was away" };
-        let message = format!("the agent of {host} has a session with {name}, which {known}.");
-        return refused(
-            "BTN-0296",
-            message,
-            "Mend the network between the coordinators: they go on by themselves then. Stop it if it has lost its disk.",
-        );
-    }
-    let silent = silent(sight);
-    if silent.len() > usize::try_from(unheard).unwrap_or(usize::MAX) {
-        let message = format!(
-            "{} hosts cannot tell whether {} is gone, since their agents are away or too old: {}.",
-            silent.len(),
-            gone.join(", "),
-            silent.join(", ")
-        );
-        let remedy = format!("Look there. If nobody is heard there either, say so with --unheard {}.", silent.len());
-        return Err(Fault::new("BTN-0297", message, remedy));
-    }
-    Ok(())
+    witnesses.check(unheard)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Three voters, of which only this one is there, and two hosts.
+    /// Three voters, of which only this one is there.
     fn sight() -> Sight {
-        let host = |name: &str| HostName::new(name).expect("a host's name");
-        let hears = Some(vec!["c3".to_owned()]);
         Sight {
             itself: "c3".to_owned(),
             votes: true,
             estranged: None,
             end: (4, 108),
             others: [("c1".to_owned(), (true, None)), ("c2".to_owned(), (true, None))].into(),
-            hosts: [(host("db1"), hears.clone()), (host("db2"), hears)].into(),
+            witnesses: Witnesses::default(),
         }
     }
 
@@ -269,22 +224,5 @@ mod tests {
         assert_eq!(left_behind(&sight()).len(), 1);
         five.others.insert("c4".to_owned(), (true, Some((5, 107))));
         assert!(told(&five, &["c1", "c2", "c5"], 0).starts_with("BTN-0298 c4 has more than c3"));
-    }
-
-    #[test]
-    fn agents_are_witnesses_and_those_that_cannot_tell_are_counted() {
-        let of = |hears: Option<&[&str]>| {
-            let mut sight = sight();
-            let hears = hears.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
-            sight.hosts.insert(HostName::new("db2").expect("a host's name"), hears);
-            sight
-        };
-        let heard = told(&of(Some(&["c2", "c3"])), &["c1", "c2"], 9);
-        assert_eq!(heard, "BTN-0296 the agent of db2 has a session with c2, which is not gone.");
-        // c1 and c2 were replaced long ago.
-        let heard = told(&of(Some(&["c3", "c4", "c5"])), &["c1", "c2"], 9);
-        assert_eq!(heard, "BTN-0296 the agent of db2 has a session with c4, which came while this one was away.");
-        assert!(told(&of(None), &["c1", "c2"], 0).starts_with("BTN-0297 1 hosts cannot tell"));
-        assert_eq!(told(&of(None), &["c1", "c2"], 1), "");
     }
 }

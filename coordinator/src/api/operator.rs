@@ -123,7 +123,8 @@ impl OperatorApi {
 
     /// Asks the other coordinators too, because people look here for the one that does not answer.
     pub(super) async fn coordinators(&self) -> ClusterView {
-        views::cluster::view(&self.log, &self.greetings, &self.reachability.survey().await, self.proposer.now())
+        let (recovery, survey) = (self.recovery().status().await, self.reachability.survey().await);
+        recovery.add_to(views::cluster::view(&self.log, &self.greetings, &survey, self.proposer.now()))
     }
 }
 
@@ -270,6 +271,7 @@ impl Operator for OperatorApi {
             }
             "primary" => {
                 let (group, member) = (name(&request.group)?, name(&request.member)?);
+                self.check_recovered(&who, &request.reason, &group, request.guard == ANYWAY).await?;
                 if request.guard != ANYWAY {
                     self.may_be_primary(&group, &member)?;
                 }
@@ -330,6 +332,7 @@ impl Operator for OperatorApi {
             "group" => {
                 let group = name(&request.name)?;
                 self.allow(&who, Call::See, About::group(&group))?;
+                self.recovery().check_hosts().await;
                 self.group(&group).await?
             }
             "status" => self.status(&self.sight(&who)).await?,
@@ -411,11 +414,12 @@ impl Operator for OperatorApi {
             }
             "status" => Ok(Response::new(Document { json: json(&self.coordinators().await) })),
             "force-quorum" => Ok(Response::new(Document { json: json(&self.force_quorum(who, request).await?) })),
+            "recover" => Ok(Response::new(Document { json: json(&self.recover(who, request).await?) })),
             "add" | "replace" | "remove" => {
                 Ok(Response::new(Document { json: json(&self.change_members(who, request).await?) }))
             }
             other => {
-                let known = "transfer, status, add, replace, remove, force-quorum";
+                let known = "transfer, status, add, replace, remove, force-quorum, recover";
                 Err(bad("BTN-0149", format!("there is no verb {other:?}."), known))
             }
         }

@@ -43,7 +43,11 @@ impl Coordinators for PeerApi {
     async fn reached(&self, request: Request<ReachedRequest>) -> Result<Response<ReachedReply>, Status> {
         require_coordinator(&request)?;
         let hosts = self.sessions.hosts().iter().map(ToString::to_string).collect();
+        let (state_index, state_digest) =
+            self.itself.log.with(|replica| (replica.state.index, replica.state.audit.digest.to_string()));
         Ok(Response::new(ReachedReply {
+            state_index,
+            state_digest,
             hosts,
             now_unix_ms: self.clock.now_unix_ms(),
             seen: (self.sessions.seen().iter())

@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_run_that_only_the_lost_log_had_is_not_said_to_have_ended() {
         let mut state = after(1040);
-        state.anew = Some(Anew { at: Moment(0), leap: 100 });
+        state.anew = Some(Anew { at: Moment(0), leap: 100, provisional: false });
         let ended = |number: u64| EndedRun {
             number,
             runbook: "failover".parse().expect("a name"),

@@ -148,7 +148,7 @@ pub static TABLE: [Row; 24] = [
         "Cluster",
         Role::Admin,
         Scope::Every,
-        "`cluster transfer`, `cluster add`, `cluster replace`, `cluster remove`, `cluster force-quorum`",
+        "`cluster transfer`, `cluster add`, `cluster replace`, `cluster remove`, `cluster force-quorum`, `cluster recover`",
     ),
     row(Call::Backup, "Backup", Role::Admin, Scope::Every, "`cluster backup`"),
     row(Call::Sign, "Sign (certificates)", Role::Admin, Scope::Every, "`ca sign`, `ca serve`, `ca replace`"),

@@ -71,6 +71,16 @@ impl OperatorApi {
         if components.iter().any(|view| is_up(view) && view.member.as_ref() == Some(member)) {
             return Ok(());
         }
+        let last = self.recovery().last_known_primary(group, &stored.definition);
+        if let Some((host, last)) = last.filter(|(_, last)| last != member) {
+            return Err(bad(
+                "BTN-0294",
+                format!(
+                    "cannot confirm {member}: the agent of {host} reports that {last} was the last primary of {group}."
+                ),
+                &format!("{member} may lack writes that {last} has. Check both. If {member} is right, give --anyway."),
+            ));
+        }
         let term = self.log.leadership().borrow().term;
         let left = |host: &HostName| match self.sessions.lease_report(host, group) {
             Some(_) => None,

@@ -341,9 +341,11 @@ impl Dispatcher {
     /// Announces the leader term to every session that does not know it yet.
     fn announce(&mut self) {
         let Some(state) = &mut self.memory else { return };
-        if !std::mem::take(&mut state.unannounced) {
+        // Hosts must not leave a working cluster for a restored backup.
+        if !std::mem::take(&mut state.unannounced) || self.log.with(|replica| replica.state.is_provisional()) {
             return;
         }
+        let cluster_id = self.log.lineage().unwrap_or_default();
         for (host, session) in self.sessions.all() {
             if state.announced.get(&host).is_some_and(|announced| announced.session == session) {
                 continue;
@@ -362,8 +364,8 @@ impl Dispatcher {
                 (marks, floors)
             });
             let request = self.sessions.next_request();
-            let message =
-                v1::Reign { request, generation: state.term.generation, term: state.term.term, marks, floors };
+            let LeaderTerm { generation, term } = state.term;
+            let message = v1::Reign { request, generation, term, marks, floors, cluster_id: cluster_id.clone() };
             if self.sessions.send(&host, session, to_agent::Message::Reign(message)) {
                 state.announced.insert(host, Announced { session, request, acknowledged: false });
             }

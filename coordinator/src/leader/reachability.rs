@@ -63,6 +63,8 @@ pub struct Survey {
     pub settled: BTreeSet<String>,
     /// Coordinator → when its certificate ends, if it reports that.
     pub certificates: BTreeMap<String, Moment>,
+    /// Coordinators whose state differs from this one's at the same log index.
+    pub diverged: BTreeSet<String>,
     /// The level of each member of the cluster.
     pub levels: Levels,
     /// Number of coordinators with a vote.
@@ -178,11 +180,24 @@ impl Reachability {
         self.survey_within(PATIENCE_AGAIN).await
     }
 
+    /// Whether the other coordinator has applied entries that differ from this leader's, or that this leader lacks.
+    async fn has_diverged(&self, reply: &ReachedReply) -> bool {
+        let is_ahead = || reply.state_index > self.log.end().1;
+        if is_ahead() {
+            // It may follow a newer leader instead.
+            return self.log.read_index().await.is_ok() && is_ahead();
+        }
+        // An older version sends no digest.
+        !reply.state_digest.is_empty()
+            && self.log.with(|replica| replica.digests.differs(reply.state_index, &reply.state_digest))
+    }
+
     /// `again` is how long to wait for a coordinator that did not answer the last question.
     async fn survey_within(&self, again: Duration) -> Survey {
         let others = self.others();
         let asked = others.iter().map(|fellow| async move {
             let reply = fellow.answer(again, reached(fellow.clone())).await?;
+            let differs = self.has_diverged(&reply).await;
             let hosts = reply.hosts.into_iter().filter_map(|host| HostName::new(host).ok()).collect();
             let seen = reply.seen.into_iter().filter_map(|(host, seen)| {
                 Some((HostName::new(host).ok()?, assignment::parse_seen("ReachedReply", &seen).ok()?))
@@ -190,10 +205,11 @@ impl Reachability {
             // The first version does not report its level.
             let level = Level(reply.level).max(Level::FIRST);
             let ends = certificate_end(reply.certificate_ends_unix_s);
-            Some((fellow, hosts, Moment(reply.now_unix_ms), seen.collect(), reply.settled, level, ends))
+            Some((fellow, hosts, Moment(reply.now_unix_ms), seen.collect(), reply.settled, level, ends, differs))
         });
         let mut answers: BTreeMap<String, BTreeSet<HostName>> = BTreeMap::new();
         let mut spares = BTreeMap::new();
+        let mut diverged = BTreeSet::new();
         let mut clocks = BTreeMap::new();
         let mut seen: BTreeMap<String, BTreeMap<HostName, Vec<Seen>>> = BTreeMap::new();
         let mut settled: BTreeSet<String> = BTreeSet::new();
@@ -201,10 +217,12 @@ impl Reachability {
         let own = self.tls.as_ref().and_then(|tls| certificate_end(tls.certificate_ends_unix_s()));
         let mut certificates: BTreeMap<String, Moment> =
             own.map(|ends| (self.itself.clone(), ends)).into_iter().collect();
-        for (fellow, hosts, now, told, is_settled, level, ends) in join_all(asked).await.into_iter().flatten() {
+        for (fellow, hosts, now, told, is_settled, level, ends, differs) in join_all(asked).await.into_iter().flatten()
+        {
             let name = fellow.name.clone();
             certificates.extend(ends.map(|ends| (name.clone(), ends)));
             levels.insert(name.clone(), level);
+            diverged.extend(differs.then(|| name.clone()));
             // A coordinator without a vote reads the log too, but does not count for majorities.
             if !fellow.votes {
                 spares.insert(name, hosts);
@@ -225,7 +243,7 @@ impl Reachability {
         }
         let members = self.log.status().members;
         let levels = Levels::of(members.values().map(|member| member.node.name.as_str()), &levels);
-        Survey { answers, spares, clocks, seen, settled, certificates, levels, coordinators: self.voters() }
+        Survey { answers, spares, clocks, seen, settled, certificates, diverged, levels, coordinators: self.voters() }
     }
 }
 

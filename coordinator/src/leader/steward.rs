@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use baton_log::{Log, Node};
+use baton_log::{Estranged, Log, Node};
 use baton_platform::tls::Connector;
 use tokio::time::Instant;
 
@@ -50,6 +50,7 @@ impl LeaderTask for Steward {
                 tracing::warn!(%error, "it is still half done");
             }
         }
+        self.greet_members_with_lost_disks().await;
         for greeted in self.greetings.heard() {
             if seen.greetings.insert(greeted.name.clone(), greeted.at) != Some(greeted.at) {
                 self.take_over(&greeted).await;
@@ -60,13 +61,26 @@ impl LeaderTask for Steward {
 }
 
 impl Steward {
+    /// A replacement needs the new node id. The member cannot announce it if its configuration lacks this leader.
+    async fn greet_members_with_lost_disks(&self) {
+        let estranged = self.log.estranged().borrow().clone();
+        for (id, member) in self.log.status().members {
+            if estranged.get(&id) == Some(&Estranged::Disk) {
+                let address = self.log.place(id, &member.node).address;
+                if let Some((name, greeting)) = who_is_at(&self.connector, &address, self.itself.greeting()).await {
+                    self.greetings.note(&name, greeting);
+                }
+            }
+        }
+    }
+
     /// Records a member's present address, if the log has another one.
     async fn take_over(&self, greeted: &Greeted) {
         let members = self.log.status().members;
         let number = greeted.said.number;
         let Some(known) = members.get(&number).map(|member| &member.node) else { return };
         let says = Node { name: greeted.name.clone(), address: greeted.said.address.clone() };
-        if *known == says || !self.log.knows(number, &greeted.said.disk) {
+        if *known == says || greeted.said.empty {
             return;
         }
         // Operators may know the member by the address in the log. As long as that one leads to it, it stays.

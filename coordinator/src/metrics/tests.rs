@@ -82,6 +82,8 @@ fn status(primary: Health) -> StatusView {
         mute: Vec::new(),
         now,
         revoked: Default::default(),
+        hosts_ahead: Default::default(),
+        restore_pending: None,
     };
     StatusView::new(cluster, vec![view])
 }

@@ -8,7 +8,7 @@ fn seat(name: &str) -> Seat {
 fn roster(votes: u64, waiting: &[&str]) -> Roster {
     let number = |name: &str| name[1..].parse().expect("a number");
     let newcomer = |name: &&str| {
-        let newcomer = Newcomer { number: number(name), address: format!("{name}:7400"), level: Level(5) };
+        let newcomer = Newcomer { number: number(name), address: format!("{name}:7400"), level: Level(7) };
         ((*name).to_owned(), newcomer)
     };
     Roster {
@@ -16,7 +16,7 @@ fn roster(votes: u64, waiting: &[&str]) -> Roster {
         seats: (1..=votes).map(|id| (id, seat(&format!("c{id}")))).collect(),
         waiting: waiting.iter().map(newcomer).collect(),
         left: BTreeSet::new(),
-        level: Level(5),
+        level: Level(7),
         is_joint: false,
     }
 }
@@ -162,6 +162,13 @@ fn who_reaches_no_hosts_gets_no_vote_and_who_does_not_fit_no_place() {
     assert!(told(&taken, &add(&["c9"])).starts_with("BTN-0197 c9 has the number 2, which is c2's."));
     let mut old = roster(3, &["c4"]);
     old.waiting.get_mut("c4").expect("it waits").level = Level(4);
-    assert!(told(&old, &add(&["c4"])).starts_with("BTN-0201 c4 is of an older version"));
+    assert!(told(&old, &add(&["c4"])).starts_with("BTN-0201 c4 runs an older version"));
     assert!(told(&old, &add(&["c8"])).starts_with("BTN-0195 c8 does not wait to be taken in."));
+}
+
+#[test]
+fn replacement_gets_the_vote_instead_of_a_spare() {
+    let mut cluster = roster(3, &[]);
+    cluster.seats.extend([4, 5].map(|id| (id, Seat { votes: false, ..seat(&format!("c{id}")) })));
+    assert_eq!(cluster.next(&replace("c2", "c5"), false), Ok(Step::Vote([1, 3, 5].into())));
 }

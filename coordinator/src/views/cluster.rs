@@ -1,7 +1,7 @@
 //! The coordinators as they are shown.
 
 use baton_engine::level::Level;
-use baton_log::Log;
+use baton_log::{Estranged, Log, node_id::member_number};
 use baton_model::{
     time::Moment,
     view::{Behind, ClusterView, CoordinatorView, WaitingView},
@@ -24,15 +24,16 @@ pub fn view(log: &Log<Replica>, greetings: &Greetings, survey: &Survey, now: Mom
     let is_member = |name: &str| status.members.values().any(|member| member.node.name == name);
     let waiting = greetings.heard().into_iter().filter(|greeted| greeted.said.empty && !is_member(&greeted.name));
     let waiting = waiting.map(|greeted| WaitingView { name: greeted.name, address: greeted.said.address });
+    let mut members: Vec<_> = status.members.iter().collect();
+    members.sort_by_key(|(id, _)| member_number(**id));
     ClusterView {
         leader: leader.map(|member| member.node.name.clone()),
         term: status.term,
         generation,
         applied: status.applied_index,
         level: Some(level.0),
-        members: status
-            .members
-            .iter()
+        members: members
+            .into_iter()
             .map(|(id, member)| CoordinatorView {
                 name: member.node.name.clone(),
                 address: member.node.address.clone(),
@@ -41,6 +42,8 @@ pub fn view(log: &Log<Replica>, greetings: &Greetings, survey: &Survey, now: Mom
                 matched: member.matched,
                 behind: behind(&member.node.name),
                 apart: estranged.get(id).map(|why| apart(*why)),
+                rolled_back: estranged.get(id) == Some(&Estranged::PutBack),
+                diverged: survey.diverged.contains(&member.node.name),
                 silent: levels.behind(&member.node.name, Level::FIRST) == Some(Behind::Silent),
                 certificate_ends: survey.certificates.get(&member.node.name).copied(),
             })
@@ -51,5 +54,8 @@ pub fn view(log: &Log<Replica>, greetings: &Greetings, survey: &Survey, now: Mom
         mute: Vec::new(),
         now,
         revoked,
+        // See `RecoveryStatus`.
+        hosts_ahead: Default::default(),
+        restore_pending: None,
     }
 }

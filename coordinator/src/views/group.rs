@@ -126,6 +126,7 @@ pub fn view(
         // The sampler adds this from the hosts' answers.
         drift: None,
         unsettled: group.unsettled,
+        disputed: group.disputed.clone(),
         components,
         lease: health::lease(name, group, sessions),
         automatic,

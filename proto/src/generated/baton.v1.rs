@@ -133,6 +133,9 @@ pub struct Reign {
     /// Runs that are over: orders of runs of the group numbered up to this are refused, even after the journal is pruned.
     #[prost(message, repeated, tag = "5")]
     pub floors: ::prost::alloc::vec::Vec<RunFloor>,
+    /// The random id of the cluster. An agent refuses another cluster of the same generation. Empty for clusters that predate ids.
+    #[prost(string, tag = "6")]
+    pub cluster_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RunMark {
@@ -234,7 +237,7 @@ pub struct Forget {
     #[prost(message, optional, tag = "1")]
     pub task: ::core::option::Option<TaskId>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Heartbeat {
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
@@ -260,6 +263,42 @@ pub struct Heartbeat {
     /// The coordinators with which this host has a session now, by name. Empty: an older agent does not say it.
     #[prost(string, repeated, tag = "9")]
     pub hears: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Older agents do not send it.
+    #[prost(message, optional, tag = "10")]
+    pub high_water_marks: ::core::option::Option<HighWaterMarks>,
+}
+/// The newest cluster state that an agent has in its journal. A leader with older state has lost committed entries.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HighWaterMarks {
+    /// Empty if unknown.
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// The coordinator that led in this term. Empty if the agent has never followed one.
+    #[prost(string, tag = "4")]
+    pub leader: ::prost::alloc::string::String,
+    /// The log index of the last assignment in this generation.
+    #[prost(uint64, tag = "5")]
+    pub index: u64,
+    #[prost(message, repeated, tag = "6")]
+    pub groups: ::prost::alloc::vec::Vec<GroupMarks>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupMarks {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// 0 if the host has no assignment for the group.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// A run with this number is known to have started.
+    #[prost(uint64, tag = "3")]
+    pub last_run: u64,
+    /// The host's member, if that is the primary in this epoch.
+    #[prost(string, tag = "4")]
+    pub primary: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HeartbeatReply {
@@ -1174,12 +1213,15 @@ pub struct RaftRoute {
     /// The caller's disk: sixteen random bytes, made with its log. Empty: an older version does not say it.
     #[prost(bytes = "bytes", tag = "5")]
     pub from_disk: ::prost::bytes::Bytes,
-    /// The receiver's disk, as the caller remembers it. Empty where it remembers none.
+    /// The receiver's disk, as the caller remembers it. Only older versions send and check it.
     #[prost(bytes = "bytes", tag = "6")]
     pub to_disk: ::prost::bytes::Bytes,
     /// Which cluster's history the caller's log is: two clusters may have one name. Empty where it has none.
     #[prost(bytes = "bytes", tag = "7")]
     pub lineage: ::prost::bytes::Bytes,
+    /// The caller has found that the receiver lacks entries that it acknowledged. The receiver records this and stops taking part.
+    #[prost(bool, tag = "8")]
+    pub to_rolled_back: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftRequest {
@@ -1193,7 +1235,7 @@ pub struct RaftRequest {
     /// What the receiver's last reply to this caller said as `answered_ms`: this was sent after it. Zero where there was none.
     #[prost(uint64, tag = "4")]
     pub answered_ms: u64,
-    /// Of an append: which disk each coordinator has, as the leader knows it. Encoded as the payload. An older leader does not say it.
+    /// Of an append: which disk each coordinator has, as the leader knows it. Only older versions send and read it.
     #[prost(bytes = "bytes", tag = "5")]
     pub disks: ::prost::bytes::Bytes,
 }
@@ -1980,7 +2022,7 @@ pub struct FileChunk {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClusterRequest {
-    /// transfer | status | add | replace | remove | force-quorum
+    /// transfer | status | add | replace | remove | force-quorum | recover
     #[prost(string, tag = "1")]
     pub verb: ::prost::alloc::string::String,
     /// for `transfer`: who is to lead; for `force-quorum`: who goes on alone
@@ -1999,10 +2041,10 @@ pub struct ClusterRequest {
     pub down_to: u32,
     #[prost(string, tag = "7")]
     pub request_id: ::prost::alloc::string::String,
-    /// for `force-quorum`: so many hosts cannot tell whether they hear one that is gone
+    /// for `force-quorum` and `recover`: so many hosts cannot tell whether they hear one that is gone
     #[prost(uint32, tag = "8")]
     pub unheard: u32,
-    /// for `force-quorum`: the cluster's name, as somebody has typed it
+    /// for `force-quorum` and `recover`: the cluster's name, as somebody has typed it
     #[prost(string, tag = "9")]
     pub typed: ::prost::alloc::string::String,
 }
@@ -2961,6 +3003,11 @@ pub struct ReachedReply {
     /// When the certificate ends that it would show now, in seconds since 1970. 0: an older version does not say it.
     #[prost(uint64, tag = "6")]
     pub certificate_ends_unix_s: u64,
+    /// The index of the last entry applied to its state, and the digest of all changes up to there. Older versions send neither.
+    #[prost(uint64, tag = "10")]
+    pub state_index: u64,
+    #[prost(string, tag = "11")]
+    pub state_digest: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TryConnectionsRequest {
@@ -3036,6 +3083,7 @@ pub mod tried_connection {
 pub struct Greeting {
     #[prost(string, tag = "1")]
     pub cluster: ::prost::alloc::string::String,
+    /// Its Raft node id.
     #[prost(uint64, tag = "2")]
     pub number: u64,
     /// HOST:PORT, as its own file has it.

@@ -23,6 +23,7 @@ mod host;
 mod likeness;
 mod patience;
 mod readiness;
+mod recovery;
 mod remedy;
 mod replication;
 
@@ -126,18 +127,24 @@ fn of_coordinators(cluster: &ClusterView) -> Vec<Matter> {
         matter(&member.name, Grade::Warning, format!("coordinator {} does not answer the leader", member.name))
     });
     let apart = cluster.members.iter().filter_map(|member| {
-        let says = format!("coordinator {} takes no part: it {}", member.name, member.apart?.as_str());
+        let rolled_back = "was rolled back; start it with an empty data folder, then replace it";
+        let why = if member.rolled_back { rolled_back } else { member.apart?.as_str() };
+        let says = format!("coordinator {} takes no part: it {why}", member.name);
         let replace = format!("baton cluster replace {} --reason …", member.name);
         let command = if member.apart == Some(Apart::Disk) { Some(replace) } else { None };
         let matter = matter(&member.name, Grade::Warning, says);
         Some(Matter { command: command.or(matter.command.clone()), ..matter })
     });
-    silent.chain(apart).chain(certificate::of_coordinators(cluster)).chain(channel::mute(cluster)).collect()
+    silent
+        .chain(apart)
+        .chain(recovery::cluster_alerts(cluster))
+        .chain(certificate::of_coordinators(cluster))
+        .chain(channel::mute(cluster))
+        .collect()
 }
 
 fn found_in(group: &GroupView) -> Vec<Matter> {
     let mut found = component::active_elsewhere(group);
-    found.extend(unsettled(group));
     found.extend(drift(group));
     found.extend(run(group));
     found.extend(unfinished(group));
@@ -154,17 +161,12 @@ fn found_in(group: &GroupView) -> Vec<Matter> {
     found.extend(drill::overdue(group));
     found.extend(booking::missed(group));
     found.extend(warnings(group));
+    if let Some(unconfirmed) = recovery::unconfirmed_primary(group) {
+        // The other remedies start runs or rely on the recorded primary.
+        found.iter_mut().for_each(|matter| matter.command = None);
+        found.push(unconfirmed);
+    }
     found
-}
-
-/// The cluster has begun anew, and nobody has confirmed the primary. Until then hosts follow their last assignments,
-/// and a primary with a lease has stopped.
-fn unsettled(group: &GroupView) -> Option<Matter> {
-    let since = group.unsettled?;
-    let says =
-        "the cluster has begun anew, and nobody has said since who is primary: nothing moves, and no lease is given";
-    let matter = Matter::of(group, "unsettled", Grade::Critical, says.to_owned()).lasting(Some(since));
-    Some(matter.typed(format!("baton cluster confirm-primary {} MEMBER --reason …", group.name)))
 }
 
 /// The product has another primary than the one that is recorded.

@@ -341,6 +341,12 @@ pub struct ClusterView {
     /// Owners of revoked certificates, as in `agent/db1`: those that were made before that moment are refused.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, Moment>,
+    /// Connected hosts that have seen newer state than the leader, each with the evidence.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts_ahead: BTreeMap<HostName, String>,
+    /// Why a restored backup has not taken over from the former cluster yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_pending: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -363,6 +369,12 @@ pub struct CoordinatorView {
     /// It runs, but takes no part in the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apart: Option<Apart>,
+    /// Its disk was rolled back to an earlier state. `apart` is `disk` then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rolled_back: bool,
+    /// Its state differs from the leader's at the same log index.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub diverged: bool,
     /// When its certificate ends, where it says so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<Moment>,

@@ -105,11 +105,14 @@ pub struct Accession {
     pub term: LeaderTerm,
     pub marks: Vec<(RunId, u64)>,
     pub floors: Vec<(GroupName, u64)>,
+    /// Empty if the cluster or the leader predates cluster ids.
+    pub cluster_id: String,
 }
 
 pub fn reign(accession: &Accession) -> pb::Reign {
     pb::Reign {
         request: accession.request,
+        cluster_id: accession.cluster_id.clone(),
         generation: accession.term.generation,
         term: accession.term.term,
         marks: accession.marks.iter().map(|(run, index)| pb::RunMark { run: run.to_string(), index: *index }).collect(),
@@ -128,6 +131,7 @@ pub fn parse_reign(message: pb::Reign) -> Result<Accession, Malformed> {
         |floor: pb::RunFloor| Ok((floor.group.parse().map_err(|e| malformed(NAME, "floors.group", e))?, floor.number));
     Ok(Accession {
         request: message.request,
+        cluster_id: message.cluster_id,
         term: LeaderTerm { generation: message.generation, term: message.term },
         marks: message.marks.into_iter().map(mark).collect::<Result<_, Malformed>>()?,
         floors: message.floors.into_iter().map(floor).collect::<Result<_, Malformed>>()?,
@@ -301,6 +305,7 @@ mod tests {
             term: LeaderTerm { generation: 1, term: 2 },
             marks: vec![(task.run.clone(), 9)],
             floors: vec![(task.run.group.clone(), 4)],
+            cluster_id: "0f".repeat(16),
         };
         assert_eq!(parse_reign(reign(&accession)), Ok(accession));
         let raised = Raised { request: 8, run: task.run.clone(), fence };

@@ -4,6 +4,7 @@
 pub mod calls;
 pub mod chance;
 pub mod growth;
+pub mod manual;
 pub mod namespaces;
 pub mod procedure;
 pub mod search;

@@ -347,3 +347,14 @@ fn a_reign_that_names_one_run_twice_counts_with_the_highest() {
     commit(&mut ledger, changes);
     assert_eq!((ledger.mark(&other), ledger.raised(&other)), (30, 30));
 }
+
+#[test]
+fn another_cluster_is_accepted_only_with_a_new_generation() {
+    let mut ledger = ledger();
+    let first = accept_cluster(&ledger, "c1", 1, "aa").expect("the first id");
+    commit(&mut ledger, first.into_iter().collect());
+    assert_eq!(accept_cluster(&ledger, "c2", 1, "aa"), Ok(None));
+    assert_eq!(accept_cluster(&ledger, "c2", 1, ""), Ok(None), "an older leader sends no id");
+    assert_eq!(accept_cluster(&ledger, "c2", 1, "bb").expect_err("another cluster").code, "BTN-0431");
+    assert!(accept_cluster(&ledger, "c2", 2, "bb").expect("a recovered cluster").is_some());
+}

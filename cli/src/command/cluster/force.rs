@@ -48,10 +48,7 @@ impl ForceQuorum {
         };
         let shown: MembersChangeView = client.cluster(ClusterRequest { dry_run: true, ..request.clone() }).await?;
         shown.plan.iter().try_for_each(|sentence| session.talk(sentence))?;
-        let typed = match &self.cluster {
-            Some(name) => name.clone(),
-            None => typed()?,
-        };
+        let typed = confirm_with_name(self.cluster.as_deref())?;
         let _: MembersChangeView = client.cluster(ClusterRequest { typed, ..request }).await?;
         // The coordinator restarts meanwhile, and leads then.
         let view = members(&mut client).await.map_err(|failure| self.not_back(failure))?;
@@ -70,7 +67,11 @@ impl ForceQuorum {
     }
 }
 
-fn typed() -> Result<String, Failure> {
+/// Asks for the cluster's name, unless `--cluster` gave it.
+pub(super) fn confirm_with_name(given: Option<&str>) -> Result<String, Failure> {
+    if let Some(name) = given {
+        return Ok(name.to_owned());
+    }
     if !terminal::can_ask() {
         let remedy = "Nothing was changed. Give --cluster NAME where nobody can type it.";
         let message = "this wants the cluster's name, and there is no terminal to ask on.";

@@ -5,7 +5,7 @@
 //! not move before a person has confirmed its primary.
 
 use baton_model::{
-    ids::{Epoch, RunId},
+    ids::{Epoch, GroupName, RunId},
     outcome::Fault,
 };
 
@@ -14,30 +14,39 @@ use crate::{
     state::{Anew, Phase, State, run::Verdict},
 };
 
-use super::{Context, confirm_cause, raise_generation, with_run};
+use super::{Context, confirm_cause, no_group, note, raise_generation, with_run};
 
 const WHY: &str = "the cluster has begun anew: see what was done meanwhile";
 
-pub(super) fn begin(state: &mut State, context: &Context<'_>, generation: u64, leap: u64) -> Result<Answer, Fault> {
+pub(super) fn begin(
+    state: &mut State,
+    context: &Context<'_>,
+    generation: u64,
+    leap: u64,
+    provisional: bool,
+) -> Result<Answer, Fault> {
+    // A provisional state contacts no host, so its numbers are raised when it takes over.
+    let advance = |number: u64| if provisional { number } else { beyond(number, leap) };
     raise_generation::raise(state, generation)?;
     state.begun = context.index;
     // What was lost before is still unknown.
     let lost = state.anew.map_or(0, |before| before.leap);
-    state.anew = Some(Anew { at: context.author.when, leap: lost.saturating_add(leap) });
+    state.anew = Some(Anew { at: context.author.when, leap: lost.saturating_add(leap), provisional });
     for removed in state.removed.values_mut() {
-        removed.epoch = Epoch(beyond(removed.epoch.0, leap));
-        removed.revision = beyond(removed.revision, leap);
-        removed.last_run = beyond(removed.last_run, leap);
+        removed.epoch = Epoch(advance(removed.epoch.0));
+        removed.revision = advance(removed.revision);
+        removed.last_run = advance(removed.last_run);
         // The group may have been defined again since. Its hosts would stop guarding what must not run there.
         removed.hosts.clear();
     }
     let mut open = Vec::new();
     for group in state.groups.values_mut() {
         // Runbooks name files and components after the epoch, and take whatever has the same number for done.
-        group.epoch = Epoch(beyond(group.epoch.0, leap));
-        group.revision = beyond(group.revision, leap);
-        group.last_run = beyond(group.last_run, leap);
+        group.epoch = Epoch(advance(group.epoch.0));
+        group.revision = advance(group.revision);
+        group.last_run = advance(group.last_run);
         group.unsettled = Some(context.author.when);
+        group.disputed = None;
         // Silence proves something only of hosts that know of the new beginning. Coordinators that
         // were left behind may still renew the leases of the others.
         group.defined = context.index;
@@ -51,7 +60,31 @@ pub(super) fn begin(state: &mut State, context: &Context<'_>, generation: u64, l
         }
         open.extend(group.open_run.clone());
     }
-    open.iter().try_for_each(|run| halt(state, context, run))?;
+    open.iter().try_for_each(|run| halt(state, context, run, WHY))?;
+    Ok(Answer::Done)
+}
+
+/// Stops acting on a group whose recorded state a host contradicts. This lasts until an operator confirms the
+/// primary, even if the host disconnects or the log grows past the evidence.
+pub(super) fn dispute(
+    state: &mut State,
+    context: &Context<'_>,
+    name: &GroupName,
+    evidence: &str,
+) -> Result<Answer, Fault> {
+    let level = state.level;
+    let group = state.groups.get_mut(name).ok_or_else(|| no_group(name))?;
+    if group.disputed.is_some() {
+        return Ok(Answer::Already);
+    }
+    group.disputed = Some(evidence.to_owned());
+    group.unsettled.get_or_insert(context.author.when);
+    group.revision += 1;
+    group.holding.clear();
+    note(group, level, context, format!("the recorded state is outdated: {evidence}"));
+    if let Some(run) = group.open_run.clone() {
+        halt(state, context, &run, "a host has seen newer state than the coordinators")?;
+    }
     Ok(Answer::Done)
 }
 
@@ -60,15 +93,15 @@ pub(super) fn beyond(number: u64, leap: u64) -> u64 {
     (number.saturating_add(leap) / 1000).saturating_add(1).saturating_mul(1000)
 }
 
-fn halt(state: &mut State, context: &Context<'_>, id: &RunId) -> Result<(), Fault> {
+fn halt(state: &mut State, context: &Context<'_>, id: &RunId, why: &str) -> Result<(), Fault> {
     if state.runs.get(id).is_some_and(|run| run.phase == Phase::Checking) {
-        return confirm_cause::call_off(state, context, id, WHY).map(drop);
+        return confirm_cause::call_off(state, context, id, why).map(drop);
     }
     with_run(state, id, |_, run| {
         for step in run.steps.values_mut() {
             // A lease that had ended may have been granted again.
             if matches!(step.verdict, Verdict::AwaitsLease { .. }) {
-                step.verdict = Verdict::Failed { why: WHY.to_owned() };
+                step.verdict = Verdict::Failed { why: why.to_owned() };
                 step.ended = Some(context.author.when);
             }
         }
@@ -76,12 +109,12 @@ fn halt(state: &mut State, context: &Context<'_>, id: &RunId) -> Result<(), Faul
         // The mark makes those stale. The tasks for which this state waits go on.
         run.mark = context.index;
         run.phase = match std::mem::replace(&mut run.phase, Phase::Running) {
-            Phase::Running => Phase::Halted { why: WHY.to_owned() },
-            Phase::Aborting => Phase::AbortHalted { why: WHY.to_owned() },
+            Phase::Running => Phase::Halted { why: why.to_owned() },
+            Phase::Aborting => Phase::AbortHalted { why: why.to_owned() },
             halted => halted,
         };
         let also = run.forget_way_back();
-        run.note(context.author, format!("halted: {WHY}{also}"));
+        run.note(context.author, format!("halted: {why}{also}"));
         Ok(())
     })
 }

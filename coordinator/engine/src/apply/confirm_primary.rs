@@ -51,6 +51,7 @@ pub(super) fn confirm(
         return Err(Fault::new("BTN-0122", message, "Give one with --reason."));
     }
     group.unsettled = None;
+    group.disputed = None;
     group.revision += 1;
     note(group, level, context, format!("{member} is primary: said after the cluster had begun anew"));
     if group.primary != *member {
@@ -135,6 +136,10 @@ pub(super) fn unheard(state: &State, plan: &Plan) -> Option<Fault> {
 
 /// Why nothing may move in this group. `None` if its primary is certain.
 pub(super) fn doubt(name: &GroupName, group: &Group) -> Option<Fault> {
+    if let Some(evidence) = &group.disputed {
+        let message = format!("the recorded state of {name} is outdated: {evidence}.");
+        return Some(Fault::new("BTN-0293", message, "Run \"baton cluster recover --reason …\"."));
+    }
     group.unsettled.map(|_| {
         Fault::new(
             "BTN-0293",

@@ -89,6 +89,7 @@ pub(super) fn define(
                 booking: None,
                 drill_put_off: None,
                 unsettled: older.map(|_| context.author.when),
+                disputed: None,
                 rollback: None,
                 skipped: BTreeMap::new(),
             },

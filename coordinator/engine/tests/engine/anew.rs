@@ -21,7 +21,8 @@ use crate::world::*;
 
 fn begin(world: &mut World) {
     let generation = world.state.generation + 1;
-    let command = Command::BeginAnew { generation, leap: 100, what: "with what c3 knew".to_owned() };
+    let command =
+        Command::BeginAnew { generation, leap: 100, what: "with what c3 knew".to_owned(), provisional: false };
     assert_eq!(world.tell(command), Answer::Done);
 }
 
@@ -46,10 +47,25 @@ fn in_the_middle(members: &[&str]) -> (World, RunId) {
 }
 
 #[test]
+fn disputed_group_halts_its_run_until_the_primary_is_confirmed() {
+    let mut world = World::at(7);
+    let run = world.start(vec![vec![act("1", &["h1"])]]);
+    let dispute = Command::DisputeGroup { group: group(), evidence: "h1 has seen epoch 2".to_owned() };
+    let author = Author { who: operator("anna"), when: world.now, why: "because".to_owned() };
+    same("dispute_group.json", &codec::encode_proposal(&Proposal { author, request: None, command: dispute.clone() }));
+    assert_eq!([world.tell(dispute.clone()), world.tell(dispute)], [Answer::Done, Answer::Already]);
+    assert_eq!((world.phase(&run), resume(&mut world, &run).as_str()), ("halted", "BTN-0293"));
+    assert!(world.state.groups[&group()].silences_hosts(world.state.anew));
+    assert_eq!([confirm(&mut world, "db1"), resume(&mut world, &run)], ["done", "done"]);
+    assert_eq!(world.state.groups[&group()].disputed, None);
+}
+
+#[test]
 fn numbers_leap_above_what_hosts_may_have_seen_and_nothing_moves_before_a_person_has_said_who_is_primary() {
     let mut world = World::at(5);
     assert_eq!(world.start(vec![]), name("pom-1"));
-    let same_again = Command::BeginAnew { generation: world.state.generation, leap: 0, what: String::new() };
+    let same_again =
+        Command::BeginAnew { generation: world.state.generation, leap: 0, what: String::new(), provisional: false };
     assert_eq!(code(&world.tell(same_again)), "BTN-0125");
     begin(&mut world);
     let stored = &world.state.groups[&group()];
@@ -272,7 +288,10 @@ fn a_lease_that_had_ended_is_waited_for_anew_and_silence_proves_nothing_any_more
 fn what_begins_anew_and_who_is_primary_then_keep_their_form() {
     let world = World::at(5);
     let commands = [
-        ("begin_anew.json", Command::BeginAnew { generation: 4, leap: 130, what: "with what c3 knew".to_owned() }),
+        (
+            "begin_anew.json",
+            Command::BeginAnew { generation: 4, leap: 130, what: "with what c3 knew".to_owned(), provisional: false },
+        ),
         ("confirm_primary.json", Command::ConfirmPrimary { group: group(), member: name("db2") }),
     ];
     for (file, command) in commands {

@@ -17,7 +17,7 @@ use crate::golden::same;
 use crate::world::{World, code, name, operator, transfer};
 
 /// Golden files with something that came after the first release, by the level that they need.
-const NEWER: [(Level, &[&str]); 3] = [
+const NEWER: [(Level, &[&str]); 4] = [
     (Level(2), &["raise_level.json", "state_level.json"]),
     (
         Level(3),
@@ -57,6 +57,7 @@ const NEWER: [(Level, &[&str]); 3] = [
             "put_off_drill.json",
         ],
     ),
+    (Level(7), &["dispute_group.json"]),
 ];
 
 fn proposal(world: &World, level: Level) -> Proposal {

@@ -12,7 +12,7 @@ use openraft::storage::RaftLogStorage;
 use openraft::{LogIdOptionExt, Membership};
 
 use super::committer::Change;
-use super::{LogStore, OtherDisk, RandomId, failed};
+use super::{LogStore, RandomId, failed};
 use crate::error::Error;
 use crate::options::Storage;
 use crate::raft::{CommittedLeaderId, EntryPayload, LogId, Node, SnapshotMeta, StoredMembership, Tokio, Types, Vote};
@@ -28,10 +28,7 @@ pub struct Archive {
     pub proposals: Vec<ArchivedProposal>,
     /// The highest term that the node has heard of.
     term: u64,
-    /// The id of the node's own disk, and those of the other coordinators that it has met.
-    disk: Option<RandomId>,
-    others: BTreeMap<u64, OtherDisk>,
-    /// The ids of all disks and histories of this cluster, by which its coordinators can be recognised.
+    /// The lineages of this cluster and its predecessors, by which its coordinators can be recognised.
     ids: Vec<RandomId>,
 }
 
@@ -65,8 +62,6 @@ pub fn read_archive(storage: Storage) -> Result<Archive, Error> {
         snapshot: snapshot.map(|(_, snapshot)| snapshot),
         proposals: proposals.collect(),
         term: terms.into_iter().flatten().max().unwrap_or(0),
-        disk: memory.identity.disk,
-        others: memory.identity.others.clone(),
         ids: memory.identity.ids(),
     })
 }
@@ -76,7 +71,7 @@ pub fn read_archive(storage: Storage) -> Result<Archive, Error> {
 pub struct Beginning {
     /// The cluster's name.
     pub cluster: String,
-    /// The node that begins it.
+    /// A new id for the node that begins it.
     pub node_id: u64,
     /// Its name and address.
     pub node: Node,
@@ -90,21 +85,16 @@ pub struct Beginning {
 
 /// Writes a new log with this beginning. The log is complete when this returns, and useless before,
 /// so write it beside the place where a node looks for it. `before` is the node's former log, if it
-/// goes on with its own disk. All other disks are left behind.
+/// has one.
 pub async fn begin_anew(storage: Storage, beginning: Beginning, before: Option<&Archive>) -> Result<(), Error> {
     let Beginning { cluster, node_id, node, index, state, left: said } = beginning;
     let mut store = LogStore::open(storage.inline_commit())?;
-    let disk = before.and_then(|before| before.disk).unwrap_or_else(RandomId::new::<Tokio>);
-    store.claim(&cluster, node_id, disk)?;
+    store.claim(&cluster, node_id, RandomId::new::<Tokio>())?;
     let members =
         Membership::new(vec![BTreeSet::from([node_id])], BTreeMap::from([(node_id, node)])).map_err(failed)?;
     let last = LogId::new(CommittedLeaderId::new(before.map_or(0, |before| before.term) + 1), index);
-    let left = before.into_iter().flat_map(|before| &before.others);
-    let left = left.map(|(number, other)| (*number, Some(OtherDisk { has_left: true, ..*other }))).collect();
-    store.write(Change::Disks { changed: left, members_index: None }).await.map_err(failed)?;
     let known = before.into_iter().flat_map(|before| before.ids.iter().copied());
-    // The node keeps its own disk.
-    let ids = said.iter().filter_map(|id| id.parse::<RandomId>().ok()).chain(known).filter(|id| *id != disk);
+    let ids = said.iter().filter_map(|id| id.parse::<RandomId>().ok()).chain(known);
     store.write(Change::Left(ids.collect())).await.map_err(failed)?;
     write(&mut store, Vote::new_committed(last.leader_id.term, node_id), last, members, Bytes::from(state))
         .await

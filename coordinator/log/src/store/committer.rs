@@ -11,11 +11,10 @@ use openraft::entry::RaftEntry;
 use redb::{ReadableTable, WriteTransaction};
 use tokio::sync::mpsc;
 
-use super::identity::{OtherDisk, RandomId};
+use super::identity::RandomId;
 use super::snapshot::SnapshotRecord;
 use super::{
-    COMMITTED, DISKS, ENTRIES, FACTS, LEFT, LINEAGE, MEMBERS_INDEX, Medium, PURGED, QUEUE_JOBS, SNAPSHOT,
-    SNAPSHOT_PARTS, VOTE,
+    COMMITTED, ENTRIES, FACTS, LEFT, LINEAGE, Medium, PURGED, QUEUE_JOBS, ROLLED_BACK, SNAPSHOT, SNAPSHOT_PARTS, VOTE,
 };
 use crate::encoding::{decode, encode};
 use crate::raft::{Entry, LogId, Vote};
@@ -38,12 +37,8 @@ pub(super) enum Change {
     Lineage(RandomId),
     /// Disks and histories that a cluster which begins anew leaves behind.
     Left(Vec<RandomId>),
-    /// Other coordinators' disks. `None`: the disk is forgotten.
-    Disks {
-        changed: Vec<(u64, Option<OtherDisk>)>,
-        /// Index of the entry with the members that these disks belong to, if it has changed.
-        members_index: Option<u64>,
-    },
+    /// The log lacks entries that it acknowledged.
+    RolledBack,
     /// Closes the file.
     Close,
 }
@@ -200,17 +195,8 @@ fn apply(transaction: &WriteTransaction, change: &Change, effect: &mut Effect) -
         Change::Left(left) => {
             transaction.open_table(FACTS)?.insert(LEFT, encode(left).as_slice())?;
         }
-        Change::Disks { changed, members_index } => {
-            let mut disks = transaction.open_table(DISKS)?;
-            for (number, other) in changed {
-                match other {
-                    Some(other) => disks.insert(number, encode(other).as_slice())?,
-                    None => disks.remove(number)?,
-                };
-            }
-            if let Some(index) = members_index {
-                transaction.open_table(FACTS)?.insert(MEMBERS_INDEX, encode(index).as_slice())?;
-            }
+        Change::RolledBack => {
+            transaction.open_table(FACTS)?.insert(ROLLED_BACK, encode(&true).as_slice())?;
         }
         Change::Close => {}
     }

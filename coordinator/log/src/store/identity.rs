@@ -1,10 +1,5 @@
-//! The id of this disk, that of the history on it, and those of the other coordinators' disks.
-//!
-//! A coordinator with an emptied disk still has its old number, name and address, so only the
-//! disk's id tells them apart. The ids stay the same as long as the file exists. Another
-//! coordinator can only get another disk after it has left the cluster.
+//! The ids of this disk, of the cluster's history on it (its lineage), and of the clusters that it has replaced.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::num::ParseIntError;
@@ -17,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::LogStore;
 use super::committer::Change;
-use crate::raft::StoredMembership;
 
 /// The first bytes of the lineage of a cluster that has begun anew. The other twelve are random enough.
 const ANEW: &[u8] = b"anew";
@@ -27,6 +21,9 @@ const ANEW: &[u8] = b"anew";
 pub(crate) struct RandomId([u8; 16]);
 
 impl RandomId {
+    /// Stands for the lineage of a cluster that predates lineages.
+    pub(crate) const NO_LINEAGE: Self = Self([0; 16]);
+
     pub(crate) fn new<R: AsyncRuntime>() -> Self {
         let mut bytes = [0; 16];
         R::thread_rng().fill_bytes(&mut bytes);
@@ -69,33 +66,21 @@ impl FromStr for RandomId {
     }
 }
 
-/// The disk that another coordinator had when this node first heard from it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OtherDisk {
-    pub(crate) disk: RandomId,
-    /// Its coordinator was removed from the cluster. This disk can never belong to it again, but
-    /// another one can.
-    pub(crate) has_left: bool,
-}
-
 /// The ids that the file contains.
 #[derive(Debug, Default)]
 pub(super) struct Identity {
     pub(super) disk: Option<RandomId>,
     pub(super) lineage: Option<RandomId>,
-    pub(super) others: BTreeMap<u64, OtherDisk>,
-    /// Index of the entry with the members on which `others` is based.
-    pub(super) members_index: Option<u64>,
-    /// Disks and histories from before the cluster began anew. They are not in `others`, where a
-    /// new disk replaces the old one under the same number.
+    /// Lineages of the clusters that this one has replaced. Older versions also listed their disks.
     pub(super) left: Vec<RandomId>,
+    /// A leader has found that this log lacks entries that it acknowledged.
+    pub(super) is_rolled_back: bool,
 }
 
 impl Identity {
-    /// All ids by which coordinators of this cluster, and of the one before it, can be recognised.
+    /// The ids by which coordinators of this cluster, and of those before it, can be recognised.
     pub(super) fn ids(&self) -> Vec<RandomId> {
-        let others = self.others.values().map(|other| other.disk);
-        self.lineage.into_iter().chain(self.disk).chain(others).chain(self.left.iter().copied()).collect()
+        [self.lineage.unwrap_or(RandomId::NO_LINEAGE)].into_iter().chain(self.left.iter().copied()).collect()
     }
 }
 
@@ -110,10 +95,6 @@ impl LogStore {
         self.memory().identity.lineage
     }
 
-    pub(crate) fn other_disk(&self, number: u64) -> Option<OtherDisk> {
-        self.memory().identity.others.get(&number).copied()
-    }
-
     /// See [`Identity::ids`].
     pub(crate) fn ids(&self) -> Vec<RandomId> {
         self.memory().identity.ids()
@@ -122,18 +103,6 @@ impl LogStore {
     /// Whether the cluster has begun anew without the coordinator that has this disk or this history.
     pub(crate) fn was_left(&self, id: RandomId) -> bool {
         self.memory().identity.left.contains(&id)
-    }
-
-    /// Index of the entry with the members that this node knows.
-    pub(crate) fn members_index(&self) -> Option<u64> {
-        self.memory().identity.members_index
-    }
-
-    /// The disks of the other coordinators, without those that have left.
-    pub(crate) fn other_disks(&self) -> Vec<(u64, RandomId)> {
-        let memory = self.memory();
-        let others = memory.identity.others.iter().filter(|(_, other)| !other.has_left);
-        others.map(|(number, other)| (*number, other.disk)).collect()
     }
 
     /// Term and index of the last entry.
@@ -159,44 +128,14 @@ impl LogStore {
         Ok(())
     }
 
-    /// Records that the coordinator has this disk from now on. Durable on return.
-    pub(crate) async fn meet(&self, number: u64, disk: RandomId) -> io::Result<()> {
-        let met = OtherDisk { disk, has_left: false };
-        self.write(Change::Disks { changed: vec![(number, Some(met))], members_index: None }).await?;
-        self.memory().identity.others.insert(number, met);
-        Ok(())
+    pub(crate) fn is_rolled_back(&self) -> bool {
+        self.memory().identity.is_rolled_back
     }
 
-    /// Takes over the cluster's members. The disk of a node that is no longer a member is marked as one
-    /// that has left. If these are the first members, it is forgotten instead. `jumped` means that earlier
-    /// entries were never seen here, so a node may have left and come back meanwhile. Durable on return.
-    pub(crate) async fn go_by(&self, members: &StoredMembership, jumped: bool) -> io::Result<()> {
-        let Some(index) = members.log_id().as_ref().map(|log_id| log_id.index) else { return Ok(()) };
-        let changed: Vec<(u64, Option<OtherDisk>)> = {
-            let memory = self.memory();
-            let before = memory.identity.members_index;
-            // After a restart, old entries are applied again. Later changes are known already.
-            if before.is_some_and(|known| known >= index) {
-                return Ok(());
-            }
-            let known = memory.identity.others.iter().filter(|(_, other)| !other.has_left);
-            known
-                .filter_map(|(number, other)| match members.get_node(number) {
-                    // A node that was never a member may still become one, with the disk that it has.
-                    None => Some((*number, before.map(|_| OtherDisk { has_left: true, ..*other }))),
-                    Some(_) => jumped.then_some((*number, None)),
-                })
-                .collect()
-        };
-        self.write(Change::Disks { changed: changed.clone(), members_index: Some(index) }).await?;
-        let mut memory = self.memory();
-        memory.identity.members_index = Some(index);
-        for (number, other) in changed {
-            match other {
-                Some(other) => memory.identity.others.insert(number, other),
-                None => memory.identity.others.remove(&number),
-            };
-        }
+    /// Durable on return.
+    pub(crate) async fn mark_rolled_back(&self) -> io::Result<()> {
+        self.write(Change::RolledBack).await?;
+        self.memory().identity.is_rolled_back = true;
         Ok(())
     }
 }

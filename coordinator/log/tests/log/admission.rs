@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use baton_log::{Estranged, Log, Node, Options, Storage};
+use baton_log::{Estranged, Log, Node, Options, Storage, node_id};
 use baton_proto::v1::raft_peer_client::RaftPeerClient;
 use baton_proto::v1::raft_snapshot_part::Part;
 use baton_proto::v1::{RaftRequest, RaftRoute, RaftSnapshotBegin, RaftSnapshotPart};
@@ -101,7 +100,7 @@ async fn what_makes_no_sense_is_refused_and_the_node_lives_on() {
 }
 
 #[tokio::test]
-async fn another_disk_and_another_clusters_log_are_refused_as_soon_as_there_is_something_to_lose() {
+async fn calls_for_a_lost_disk_or_from_another_cluster_are_refused() {
     let (log, mut client) = node().await;
     let mut code = async |route: RaftRoute| {
         let message = RaftRequest { route: Some(route), ..RaftRequest::default() };
@@ -112,23 +111,13 @@ async fn another_disk_and_another_clusters_log_are_refused_as_soon_as_there_is_s
     // The call is accepted, but its payload cannot be decoded.
     assert_eq!(code(of(1, 1)).await, Code::InvalidArgument);
     assert_eq!(code(of(2, 2)).await, Code::InvalidArgument, "nothing is in the log yet");
-    assert_eq!(code(RaftRoute { to_disk: id(9), ..route() }).await, Code::FailedPrecondition);
+    assert_eq!(code(RaftRoute { to: node_id::generate(1), ..route() }).await, Code::FailedPrecondition);
+    assert_eq!(*log.estranged().borrow(), BTreeMap::from([(1, Estranged::Disk)]));
     let members = [(1, Node { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
     log.initialize(members.into()).await.expect("a new cluster");
     log.leadership().wait_for(|l| l.ready).await.expect("it leads");
-    // The node was met before the cluster existed, and is not among its first members. That is no
-    // reason to refuse its disk.
-    let second = Node { name: "c2".to_owned(), address: "nowhere:2".to_owned() };
-    log.add_learner(2, second, Duration::from_secs(30)).await.expect("it joins");
     assert_eq!(code(of(2, 2)).await, Code::FailedPrecondition, "it has a history of its own now");
-    assert_eq!(code(RaftRoute { from_disk: id(2), ..route() }).await, Code::InvalidArgument);
-    assert_eq!(code(RaftRoute { from_disk: id(1), ..route() }).await, Code::FailedPrecondition);
     assert_eq!(code(route()).await, Code::InvalidArgument, "an older version says neither");
-    assert_eq!(
-        *log.estranged().borrow(),
-        BTreeMap::from([(1, Estranged::Disk)]),
-        "who was let in since is not among them"
-    );
     log.shutdown().await;
 }
 

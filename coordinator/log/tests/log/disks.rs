@@ -1,10 +1,9 @@
-//! Coordinators are recognised by their disks: one with an emptied disk has forgotten what it
-//! acknowledged, whatever its number is.
+//! Lost and rolled-back disks, and clusters that replace an earlier one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Instant;
 
-use baton_log::{Application as _, Beginning, Estranged, Node, Objection, Storage, begin_anew, read_archive};
+use baton_log::{Application as _, Beginning, Estranged, Storage, begin_anew, node_id, read_archive};
 
 use crate::disk::Disk;
 use crate::ledger::Ledger;
@@ -18,7 +17,7 @@ fn wait_estranged(member: &Member, expected: &[(u64, Estranged)]) {
     assert_eq!(seen, Ok(true), "{}: never {expected:?}", member.node.name);
 }
 
-/// Waits until the leader knows that the node has this entry. It knows the node's disk by then.
+/// Waits until the leader knows that the node has this entry.
 fn wait_matched(cluster: &Cluster, id: u64, index: u64) {
     let deadline = Instant::now() + LONG;
     while cluster.leader().log().status().members[&id].matched < Some(index) {
@@ -28,25 +27,54 @@ fn wait_matched(cluster: &Cluster, id: u64, index: u64) {
 }
 
 #[test]
-fn an_emptied_disk_under_a_known_number_is_told_apart_and_hurts_nobody() {
+fn emptied_disk_is_reported_and_receives_no_entries() {
     let mut cluster = Cluster::on_disks(3, steady);
-    let (leader, emptied) = (cluster.leader().id, cluster.followers()[0].id);
+    let (leader, old) = (cluster.leader().id, cluster.followers()[0].id);
     let index = cluster.propose(b"acknowledged by all").index;
-    wait_matched(&cluster, emptied, index);
-    let member = cluster.member_mut(emptied);
-    member.kill();
-    member.place = Place::Disk(Disk::default());
-    member.start();
-    wait_estranged(cluster.member(leader), &[(emptied, Estranged::Disk)]);
-    wait_estranged(cluster.member(emptied), &[(emptied, Estranged::Disk)]);
+    wait_matched(&cluster, old, index);
+    let member = cluster.member_mut(old);
+    member.lose_disk();
+    let new = member.id;
+    wait_estranged(cluster.member(leader), &[(old, Estranged::Disk)]);
+    wait_estranged(cluster.member(new), &[(new, Estranged::Disk)]);
     cluster.propose(b"the others go on");
-    assert_eq!(cluster.leader().id, leader, "nobody died of it");
-    assert_eq!(cluster.member(emptied).log().status().last_index, 0, "nothing gets there");
+    assert_eq!(cluster.leader().id, leader);
+    assert_eq!(cluster.member(new).log().status().last_index, 0);
+}
+
+#[test]
+fn log_keeps_its_node_id_across_restarts() {
+    let mut cluster = Cluster::on_disks(1, |_| {});
+    cluster.propose(b"something");
+    let member = cluster.member_mut(1);
+    member.kill();
+    member.options.node_id = node_id::generate(1);
+    member.start();
+    assert_eq!(member.log().id(), 1);
+
+    member.lose_disk();
+    member.kill();
+    member.options.node_id = node_id::generate(1);
+    member.start();
+    assert_eq!(member.log().id(), member.id, "an empty log keeps a generated id too");
+}
+
+#[test]
+fn removed_voter_learns_of_its_removal() {
+    let mut cluster = Cluster::on_disks(3, |_| {});
+    let removed = cluster.followers()[0].id;
+    let index = cluster.propose(b"before").index;
+    wait_matched(&cluster, removed, index);
+    cluster.member_mut(removed).kill();
+    let others = [1, 2, 3].into_iter().filter(|id| *id != removed).collect();
+    block_on(cluster.leader().log().change_members(others, LONG)).expect("it is removed");
+    cluster.member_mut(removed).start();
+    wait_estranged(cluster.member(removed), &[(removed, Estranged::Removed)]);
 }
 
 /// The virtual machine of a coordinator was put back to a snapshot.
 #[test]
-fn a_disk_that_was_put_back_is_noticed_and_hurts_nobody() {
+fn rolled_back_disk_stays_excluded_under_the_next_leader() {
     let mut cluster = Cluster::on_disks(3, steady);
     let (leader, put_back) = (cluster.leader().id, cluster.followers()[0].id);
     let index = cluster.propose(b"before").index;
@@ -67,116 +95,44 @@ fn a_disk_that_was_put_back_is_noticed_and_hurts_nobody() {
     let index = cluster.propose(b"the others go on").index;
     assert_eq!(cluster.leader().id, leader, "nobody died of it");
 
-    // The next leader sends it what it lacks.
+    wait_estranged(cluster.member(put_back), &[(put_back, Estranged::PutBack)]);
+    cluster.member_mut(put_back).kill();
+    cluster.member_mut(put_back).start();
     let other = cluster.followers().iter().map(|m| m.id).find(|id| *id != put_back).expect("a third one");
     wait_matched(&cluster, other, index);
     block_on(cluster.member(leader).log().transfer_leadership(Some(other))).expect("it leads");
-    wait_applied(cluster.member(put_back).log(), "it has caught up", |l| l.has(b"the others go on"));
+    wait_estranged(cluster.member(other), &[(put_back, Estranged::PutBack)]);
+    assert!(!cluster.member(put_back).log().with(|ledger| ledger.has(b"the others go on")));
 }
 
 #[test]
-fn a_new_disk_has_a_place_when_the_old_one_was_removed_and_the_old_one_never_again() {
+fn learner_that_missed_a_replacement_follows_the_new_node() {
     let mut cluster = Cluster::on_disks(3, steady);
-    let replaced = cluster.followers()[0].id;
-    let index = cluster.propose(b"before").index;
-    wait_matched(&cluster, replaced, index);
-    let member = cluster.member_mut(replaced);
-    member.kill();
-    let old = std::mem::replace(&mut member.place, Place::Disk(Disk::default()));
-    member.start();
-    let node = member.node.clone();
-    let all: BTreeSet<u64> = [1, 2, 3].into();
-    let others = all.iter().copied().filter(|id| *id != replaced).collect();
-    block_on(cluster.leader().log().change_members(others, LONG)).expect("the old disk leaves");
-    block_on(cluster.leader().log().add_learner(replaced, node, LONG)).expect("the new one joins");
-    wait_applied(cluster.member(replaced).log(), "it has caught up", |l| l.has(b"before"));
-    block_on(cluster.leader().log().change_members(all, LONG)).expect("it votes");
-    wait_estranged(cluster.leader(), &[]);
-
-    let member = cluster.member_mut(replaced);
-    member.kill();
-    member.place = old;
-    member.start();
-    wait_estranged(cluster.leader(), &[(replaced, Estranged::Disk)]);
-}
-
-/// Waits until the node knows the other one's present disk.
-fn wait_known(member: &Member, other: &Member) {
-    let deadline = Instant::now() + LONG;
-    while !member.log().knows(other.id, &other.log().disk()) {
-        assert!(Instant::now() < deadline, "{} never knows {}'s disk", member.node.name, other.node.name);
-        std::thread::yield_now();
-    }
-}
-
-#[test]
-fn followers_that_never_met_know_each_others_disks() {
-    let cluster = Cluster::on_disks(3, steady);
-    cluster.propose(b"something");
-    let followers = cluster.followers();
-    wait_known(followers[0], followers[1]);
-    wait_known(followers[1], followers[0]);
-}
-
-#[test]
-fn who_was_away_when_a_disk_was_replaced_follows_the_new_one() {
-    let mut cluster = Cluster::on_disks(3, steady);
-    let replaced = cluster.followers()[0].id;
+    let old = cluster.followers()[0].id;
     let spare = cluster.add(4).node.clone();
     block_on(cluster.leader().log().add_learner(4, spare, LONG)).expect("a fourth one joins");
-    cluster.propose(b"before");
-    wait_known(cluster.member(4), cluster.member(replaced));
+    let index = cluster.propose(b"before").index;
+    wait_matched(&cluster, 4, index);
     cluster.member_mut(4).kill();
 
-    let member = cluster.member_mut(replaced);
-    member.kill();
-    member.place = Place::Disk(Disk::default());
-    member.start();
-    let node = member.node.clone();
-    let all: BTreeSet<u64> = [1, 2, 3].into();
-    let others = all.iter().copied().filter(|id| *id != replaced).collect();
-    block_on(cluster.leader().log().change_members(others, LONG)).expect("the old disk leaves");
-    block_on(cluster.leader().log().add_learner(replaced, node, LONG)).expect("the new one joins");
-    wait_applied(cluster.member(replaced).log(), "it has caught up", |l| l.has(b"before"));
-    block_on(cluster.leader().log().change_members(all, LONG)).expect("it votes");
+    let member = cluster.member_mut(old);
+    member.lose_disk();
+    let (new, node) = (member.id, member.node.clone());
+    let mut voters: BTreeSet<u64> = [1, 2, 3].into_iter().filter(|id| *id != old).collect();
+    block_on(cluster.leader().log().change_members(voters.clone(), LONG)).expect("the old node leaves");
+    block_on(cluster.leader().log().add_learner(new, node, LONG)).expect("the new one joins");
+    wait_applied(cluster.member(new).log(), "it has caught up", |l| l.has(b"before"));
+    wait_estranged(cluster.member(new), &[]);
+    voters.insert(new);
+    block_on(cluster.leader().log().change_members(voters, LONG)).expect("it votes");
     let index = cluster.propose(b"meanwhile").index;
-    wait_matched(&cluster, replaced, index);
-    block_on(cluster.leader().log().transfer_leadership(Some(replaced))).expect("it leads");
+    wait_matched(&cluster, new, index);
+    block_on(cluster.leader().log().transfer_leadership(Some(new))).expect("it leads");
 
     cluster.member_mut(4).start();
-    for text in [b"one", b"two"] {
-        cluster.propose(text);
-        wait_applied(cluster.member(4).log(), "it follows", |l| l.has(text));
-    }
-    wait_known(cluster.member(4), cluster.member(replaced));
-    assert_eq!(cluster.leader().id, replaced);
-}
-
-#[test]
-fn two_that_lost_their_disks_make_no_new_cluster_of_the_third_ones() {
-    let mut cluster = Cluster::on_disks(3, steady);
-    let members: BTreeMap<u64, Node> = cluster.members.iter().map(|m| (m.id, m.node.clone())).collect();
-    let third = cluster.leader().id;
-    let index = cluster.propose(b"the only copy").index;
-    let emptied: Vec<u64> = cluster.followers().iter().map(|m| m.id).collect();
-    for id in &emptied {
-        wait_matched(&cluster, *id, index);
-    }
-    for id in &emptied {
-        let member = cluster.member_mut(*id);
-        member.kill();
-        member.place = Place::Disk(Disk::default());
-    }
-    for id in &emptied {
-        cluster.member_mut(*id).start();
-    }
-    for id in &emptied {
-        let objections = cluster.member(*id).objections(&members);
-        assert_eq!(objections, BTreeMap::from([(third, Objection::HasLog)]), "node {id}");
-    }
-    cluster.member_mut(third).kill();
-    let objections = cluster.member(emptied[0]).objections(&members);
-    assert_eq!(objections.keys().collect::<Vec<_>>(), [&third], "a silent one may have a log");
+    cluster.propose(b"after");
+    wait_applied(cluster.member(4).log(), "it follows", |l| l.has(b"after"));
+    assert_eq!(cluster.leader().id, new);
 }
 
 /// The state comes from a backup, for example. The other node still exists, and has the longer log.
@@ -201,15 +157,12 @@ fn a_node_begins_anew_with_what_it_is_given_and_lets_in_nobody_of_the_time_befor
     wait_estranged(cluster.member(1), &[(2, Estranged::Lineage)]);
 
     let member = cluster.member_mut(2);
-    member.kill();
-    member.place = Place::Disk(Disk::default());
-    member.start();
-    let node = member.node.clone();
+    member.lose_disk();
+    let (new, node) = (member.id, member.node.clone());
     let log = cluster.member(1).log();
-    block_on(log.add_learner(2, node, LONG)).expect("an empty one joins");
-    block_on(log.change_members([1, 2].into(), LONG)).expect("it votes");
-    wait_applied(cluster.member(2).log(), "it has caught up", |ledger| ledger.has(b"before") && ledger.has(b"after"));
-    wait_estranged(cluster.member(1), &[]);
+    block_on(log.add_learner(new, node, LONG)).expect("an empty one joins");
+    block_on(log.change_members([1, new].into(), LONG)).expect("it votes");
+    wait_applied(cluster.member(new).log(), "it has caught up", |ledger| ledger.has(b"before") && ledger.has(b"after"));
 }
 
 /// Node 2, with the log that it had. Node 1 was left behind, and still exists.
@@ -245,16 +198,14 @@ fn a_node_that_goes_on_alone_has_everything_and_tells_the_other_that_it_is_left_
 fn who_was_left_behind_hears_so_although_another_disk_has_its_place() {
     let mut cluster = gone_on_alone();
     let member = cluster.member_mut(1);
-    member.kill();
-    let old = std::mem::replace(&mut member.place, Place::Disk(Disk::default()));
-    member.start();
-    let node = member.node.clone();
-    block_on(cluster.member(2).log().add_learner(1, node, LONG)).expect("an empty one joins");
-    wait_applied(cluster.member(1).log(), "it has caught up", |ledger| ledger.has(b"acknowledged by both"));
+    let old = member.lose_disk();
+    let (new, node) = (member.id, member.node.clone());
+    block_on(cluster.member(2).log().add_learner(new, node, LONG)).expect("an empty one joins");
+    wait_applied(cluster.member(new).log(), "it has caught up", |ledger| ledger.has(b"acknowledged by both"));
 
-    let member = cluster.member_mut(1);
+    let member = cluster.member_mut(new);
     member.kill();
-    member.place = old;
+    (member.id, member.place) = (1, old);
     member.start();
-    wait_estranged(cluster.member(1), &[(1, Estranged::LeftBehind)]);
+    wait_estranged(cluster.member(1), &[(1, Estranged::LeftBehind), (2, Estranged::Lineage)]);
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use baton_log::{Leadership, Log, Node, Objection, Options, PeerConnector, ProposeError, Proposed, Storage};
+use baton_log::{Leadership, Log, Node, Options, PeerConnector, ProposeError, Proposed, Storage};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -66,10 +66,14 @@ impl Member {
         self.log.as_ref().expect("the node runs")
     }
 
-    /// [`Log::objections`], called on the node's own runtime, because a channel to a peer lives no
-    /// longer than the runtime that first used it.
-    pub fn objections(&self, members: &BTreeMap<u64, Node>) -> BTreeMap<u64, Objection> {
-        self.runtime.as_ref().expect("the node runs").block_on(self.log().objections(members))
+    /// Restarts the node with an empty disk, and so with a new id. Returns the old disk.
+    pub fn lose_disk(&mut self) -> Place {
+        self.kill();
+        self.id = baton_log::node_id::generate(baton_log::node_id::member_number(self.id));
+        self.options.node_id = self.id;
+        let old = std::mem::replace(&mut self.place, Place::Disk(Disk::default()));
+        self.start();
+        old
     }
 
     pub fn runs(&self) -> bool {

@@ -158,7 +158,7 @@ async fn tried(client: &mut Client, channel: &Channel, call: Call) -> Vec<bool> 
         Call::DefineNotices => vec![client.apply(apply(vec![file("notices.yaml", "notices: shop\n")])).await.err()],
         Call::Cluster => {
             let mut answers = Vec::new();
-            for verb in ["transfer", "add", "replace", "remove", "force-quorum"] {
+            for verb in ["transfer", "add", "replace", "remove", "force-quorum", "recover"] {
                 let request =
                     ClusterRequest { verb: verb.to_owned(), to: "c9".to_owned(), ..ClusterRequest::default() };
                 answers.push(client.cluster(request).await.err());

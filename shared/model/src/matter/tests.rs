@@ -132,7 +132,7 @@ fn each_thing_that_would_spoil_the_night_is_told_with_its_gravity_and_what_to_ty
         (
             json!({ "unsettled": 9 }),
             "!! shop/unsettled baton cluster confirm-primary shop MEMBER --reason …",
-            "nobody has said since who is primary",
+            "the primary has not been confirmed",
         ),
         (json!({ "open_run": run("halted", "step 2", true) }), "!! shop/run baton show shop-7", "is halted: step 2"),
         (json!({ "open_run": run("running", "", true) }), "! shop/run baton show shop-7", "shop-7 (move) is running"),

@@ -65,6 +65,9 @@ pub struct GroupView {
     /// When the cluster began anew, if nobody has confirmed the primary since. Until then nothing of the group moves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
+    /// Evidence from a host that the recorded state is outdated. The group is unsettled then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disputed: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub components: Vec<ComponentView>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -57,6 +57,7 @@ fn spoken() -> Vec<Vec<u8>> {
         ended: Moment(2),
     };
     let accession = agent::Accession {
+        cluster_id: "0f".repeat(16),
         request: 1,
         term: LeaderTerm { generation: 1, term: 2 },
         marks: vec![(order.task.run.clone(), 300)],

@@ -20,6 +20,7 @@ mod newer_entry;
 mod notices;
 mod quorum;
 mod real_loss;
+mod recovery;
 mod rolling;
 mod secrets;
 mod stale_orders;

@@ -1,0 +1,32 @@
+//! The newest cluster state in the journal. Every heartbeat reports it, so that a leader can tell that it is behind.
+
+use std::collections::BTreeMap;
+
+use baton_model::{assignment::Part, ids::GroupName};
+use baton_proto::v1::{GroupMarks, HighWaterMarks};
+
+use crate::ledger::Ledger;
+
+pub(super) fn from_ledger(ledger: &Ledger) -> HighWaterMarks {
+    let (leader, assigned) = (&ledger.leader, &ledger.assigned);
+    let mut groups: BTreeMap<&GroupName, GroupMarks> = BTreeMap::new();
+    for assignment in &assigned.list {
+        let primary = assignment.member.as_ref().filter(|_| assignment.part == Part::Primary);
+        let primary = primary.map(ToString::to_string).unwrap_or_default();
+        groups.insert(&assignment.group, GroupMarks { epoch: assignment.epoch.0, primary, ..GroupMarks::default() });
+    }
+    let ended = ledger.floors.iter().map(|(group, floor)| (group, floor.saturating_sub(1)));
+    for (group, number) in ended.chain(ledger.marks.keys().map(|run| (&run.group, run.number))) {
+        let marks = groups.entry(group).or_default();
+        marks.last_run = marks.last_run.max(number);
+    }
+    let generation = leader.term.generation;
+    HighWaterMarks {
+        cluster_id: ledger.cluster_id(generation).unwrap_or_default().to_owned(),
+        generation,
+        term: leader.term.term,
+        leader: leader.coordinator.clone(),
+        index: if assigned.generation == generation { assigned.index } else { 0 },
+        groups: groups.into_iter().map(|(group, marks)| GroupMarks { group: group.to_string(), ..marks }).collect(),
+    }
+}

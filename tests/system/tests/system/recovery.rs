@@ -1,0 +1,160 @@
+//! The procedures in `docs/disaster.md`, alone and in sequence.
+
+use baton_system_tests::eventually;
+
+use self::site::Site;
+
+mod site;
+
+const ALL: [&str; 3] = ["c1", "c2", "c3"];
+
+#[test]
+fn replacing_the_survivor_of_a_forced_quorum_keeps_the_switchover() {
+    let mut site = Site::start();
+    site.switch_over();
+    site.lose_disks(&["c1", "c2"]);
+    site.follow("The majority is gone");
+    site.assert_healthy_on_b();
+
+    // The snapshot that new members receive names c3 as the only voter.
+    site.operator("baton switchover shop --reason test");
+    site.switch_over();
+    site.lose_disks(&["c3"]);
+    site.start_coordinators(&["c3"]);
+    site.operator("timeout 30 baton cluster replace c3 --reason test --yes");
+    site.assert_healthy_on_b();
+    site.kill(&["c1"]);
+    site.operator("baton switchover shop --reason test");
+    assert_eq!(site.serving(), ["db1"]);
+}
+
+#[test]
+fn restored_backup_continues_above_the_agents_numbers() {
+    let mut site = Site::start();
+    site.operator("baton cluster backup last.baton");
+    site.switch_over();
+    site.lose_disks(&ALL);
+    site.follow("Restore a backup");
+    site.assert_healthy_on_b();
+    let generation = site.world.json(&["cluster", "members"])["generation"].as_u64();
+    assert!(generation < Some(100), "all agents reported, so the clock plays no part: {generation:?}");
+
+    site.follow("A coordinator's disk is lost");
+    site.assert_healthy_on_b();
+}
+
+#[test]
+fn cluster_without_a_backup_reports_the_conflict_and_recovers() {
+    let mut site = Site::start();
+    site.switch_over();
+    site.lose_disks(&ALL);
+    site.start_coordinators(&ALL);
+    let alert = site.wait_for_alert("coordinators/outdated");
+    assert_eq!(alert["grade"], "critical");
+
+    site.lose_disks(&ALL);
+    site.follow("There is no backup");
+    site.assert_healthy_on_b();
+}
+
+#[test]
+fn rolled_back_coordinators_stop_acting_until_they_are_recovered() {
+    let mut site = Site::start();
+    site.snapshot(&ALL);
+    site.start_coordinators(&ALL);
+    site.switch_over();
+    site.revert(&ALL);
+    site.start_coordinators(&ALL);
+
+    let alert = site.wait_for_alert("shop/unsettled");
+    assert!(alert["says"].to_string().contains("has seen epoch 2 of shop"), "{alert}");
+    assert_eq!(alert["command"], "baton cluster recover --reason …");
+    assert!(site.operator("baton status").stdout.contains("a (unconfirmed)"));
+    site.try_operator("baton run shop start").is_refused("BTN-0293", &["cluster recover"]);
+    site.try_operator("baton cluster confirm-primary shop b -r test").is_refused("BTN-0203", &["cluster recover"]);
+
+    site.follow("The coordinators were rolled back");
+    site.assert_healthy_on_b();
+    let again = site.operator("baton cluster recover --reason test");
+    assert!(again.stderr.contains("Nothing to recover"), "{again:?}");
+    site.assert_healthy_on_b();
+}
+
+#[test]
+fn outdated_primary_is_not_confirmed_against_the_agents() {
+    let mut site = Site::start();
+    site.operator("baton cluster backup last.baton");
+    site.switch_over();
+    site.lose_disks(&ALL);
+    eventually("the lease ends", || if site.serving().is_empty() { Ok(()) } else { Err("it serves".to_owned()) });
+    site.on_coordinator("c1", "sudo -u baton baton-coordinator --restore last.baton");
+    site.start_coordinators(&["c1"]);
+    site.wait_for_status("the service is seen as stopped", |status| {
+        let components = status["groups"][0]["components"].as_array();
+        components.is_some_and(|components| components.iter().all(|component| component["health"] == "stopped"))
+    });
+    let refused = site.try_operator("baton cluster confirm-primary shop a --reason test");
+    refused.is_refused("BTN-0294", &["b was the last primary"]);
+}
+
+#[test]
+fn restore_beside_a_healthy_majority_does_not_take_over() {
+    let mut site = Site::start();
+    site.operator("baton cluster backup last.baton");
+    site.switch_over();
+    // The configuration of c1 names only c2 and c3, which are replaced.
+    for (old, new) in [("c2", "c4"), ("c3", "c5")] {
+        site.world.cluster.add_coordinator(&site.world.registry).expect("one more");
+        site.operator(&format!("baton cluster replace {old} {new} --reason test"));
+        site.kill(&[old]);
+    }
+    site.operator("baton cluster transfer --to c4");
+    site.lose_disks(&["c1"]);
+    site.on_coordinator("c1", "sudo -u baton baton-coordinator --restore last.baton");
+    site.start_coordinators(&["c1"]);
+
+    let [restored, majority] = [0, 3].map(|number| site.world.cluster.coordinator_address(number));
+    let refused =
+        site.try_operator(&format!("baton --coordinator {restored} cluster confirm-primary shop a --anyway -r test"));
+    assert!(refused.code == 5 && refused.stderr.contains("has not taken over"), "{refused:?}");
+    let members = site.operator(&format!("baton --coordinator {majority} -o json cluster members")).document();
+    assert_eq!((&members["generation"], &members["members"][0]["apart"]), (&0.into(), &"disk".into()), "{members}");
+    assert_eq!(site.serving(), ["db2"]);
+
+    site.lose_disks(&["c1"]);
+    site.start_coordinators(&["c1"]);
+    site.operator(&format!("baton --coordinator {majority} cluster replace c1 --yes --reason test"));
+    assert_eq!(site.serving(), ["db2"]);
+}
+
+/// c1 and c2 commit a switchover. Then c2 is reverted and elects a leader with c3 in the same term, so that Raft cannot
+/// tell the two histories apart.
+#[test]
+fn diverged_coordinator_is_reported() {
+    let mut site = Site::start();
+    let term = |site: &Site| site.operator("baton -o json cluster members").document()["term"].clone();
+    site.operator("baton cluster transfer --to c1");
+    site.wait_for_replication();
+    site.snapshot(&["c3"]);
+    site.snapshot(&["c2"]);
+    site.kill(&["c1"]);
+    site.start_coordinators(&["c1", "c2"]);
+    site.switch_over();
+    let lost_term = term(&site).as_u64();
+    site.kill(&["c1"]);
+    // An election can take more than one term.
+    eventually("the term is used twice", || {
+        site.revert(&["c2", "c3"]);
+        site.start_coordinators(&["c2", "c3"]);
+        while term(&site).as_u64() < lost_term {
+            site.operator("baton cluster transfer");
+        }
+        if term(&site).as_u64() == lost_term { Ok(()) } else { Err(term(&site).to_string()) }
+    });
+    site.wait_for_alert("shop/unsettled");
+    site.start_coordinators(&["c1"]);
+    let status = site.wait_for_status("a diverged coordinator", |status| {
+        status["matters"].as_array().into_iter().flatten().any(|alert| alert["key"].to_string().contains("/diverged"))
+    });
+    assert!(status["matters"].to_string().contains("baton cluster replace"), "{status}");
+}

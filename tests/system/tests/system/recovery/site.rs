@@ -1,0 +1,206 @@
+//! A cluster with one leased service, and an operator who follows the procedures in `docs/disaster.md`.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use baton_lab::cluster::Binaries;
+use baton_system_tests::{
+    World, eventually,
+    manual::{ManualCommand, procedure},
+    world::Said,
+};
+use serde_json::Value;
+
+const HOSTS: [&str; 2] = ["db1", "db2"];
+/// The service runs on a host while its file exists.
+const SERVICE: &str = r#"file="$(dirname "$0")/serves.$2"
+case $1 in
+start) touch "$file" ;;
+stop) rm -f "$file" ;;
+status) [ -e "$file" ] || { echo stopped; exit 3; } ;;
+esac
+"#;
+const GROUP: &str = r#"group: shop
+primary: a
+members: { a: { hosts: { app: db1 } }, b: { hosts: { app: db2 } } }
+hosts: { db1: { address: 127.0.0.1, vars: { me: db1 } }, db2: { address: 127.0.0.1, vars: { me: db2 } } }
+lease: 6s
+components:
+  app:
+    on: app
+    exclusive: true
+    every: 1s
+    probe: { command: { argv: [/bin/sh, SERVICE, status, "${host.vars.me}"], stopped: "output.contains('stopped')" } }
+    stop: { exec.run: { argv: [/bin/sh, SERVICE, stop, "${host.vars.me}"], repeatable: true } }
+runbooks: { switchover: switchover.yaml, start: start.yaml }
+"#;
+const SWITCHOVER: &str = r#"runbook: switchover
+steps:
+  - { name: Stop, on: old.app, exec.run: { argv: [/bin/sh, SERVICE, stop, "${host.vars.me}"], repeatable: true } }
+  - role.transfer: { detach_old: false }
+  - { name: Start, on: new.app, exec.run: { argv: [/bin/sh, SERVICE, start, "${host.vars.me}"], repeatable: true } }
+"#;
+const START: &str = r#"runbook: start
+kind: maintenance
+steps:
+  - { name: Start, on: old.app, exec.run: { argv: [/bin/sh, SERVICE, start, "${host.vars.me}"], repeatable: true } }
+"#;
+
+pub struct Site {
+    pub world: World,
+}
+
+impl Site {
+    /// The service runs on member a.
+    pub fn start() -> Self {
+        let world = World::start(&HOSTS);
+        let service = world.write("service.sh", SERVICE).display().to_string();
+        for (name, text) in [("shop", GROUP), ("switchover", SWITCHOVER), ("start", START)] {
+            world.write(&format!("{name}.yaml"), &text.replace("SERVICE", &service));
+        }
+        world.apply("shop");
+        let site = Self { world };
+        site.operator("baton run shop start");
+        site
+    }
+
+    /// Runs a command in the folder with the operator's files, and answers its confirmation by an option.
+    pub fn try_operator(&self, line: &str) -> Said {
+        let asks = |verbs: &[&str]| verbs.iter().any(|verb| line.starts_with(&format!("baton {verb} ")));
+        let answer = match () {
+            () if asks(&["cluster force-quorum", "cluster recover"]) => "--cluster baton",
+            () if asks(&["cluster add", "cluster replace", "run", "switchover"]) => "--yes",
+            () => "",
+        };
+        self.shell(&format!("{line} {answer}"))
+    }
+
+    /// Repeats the command until it is accepted: coordinators and agents need a moment to reconnect.
+    pub fn operator(&self, line: &str) -> Said {
+        eventually(line, || {
+            let said = self.try_operator(line);
+            if said.code == 0 { Ok(said) } else { Err(format!("{said:?}")) }
+        })
+    }
+
+    fn shell(&self, line: &str) -> Said {
+        let programs = Binaries::beside_this().expect("the programs are built").baton;
+        let path = format!("{}:/usr/bin:/bin", programs.parent().expect("a folder").display());
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", line]).current_dir(self.world.path(""));
+        command.envs(self.world.cluster.environment()).env("PATH", path);
+        Said::of(command.output().expect("the shell runs"))
+    }
+
+    /// Runs the commands of a section of the manual.
+    pub fn follow(&mut self, heading: &str) {
+        for ManualCommand { text, machines } in procedure("disaster.md", heading) {
+            if machines.is_empty() {
+                self.operator(&text);
+            }
+            machines.iter().for_each(|machine| self.on_coordinator(machine, &text));
+        }
+    }
+
+    /// Translates the service manager and the packages' paths to the test's processes and folders.
+    pub fn on_coordinator(&mut self, name: &str, line: &str) {
+        let data = self.data(name).display().to_string();
+        let config = self.data(name).with_file_name("coordinator.toml").display().to_string();
+        let local = line.replace("/var/lib/baton-coordinator", &data);
+        let local = match line {
+            "sudo systemctl stop baton-coordinator" => return self.kill(&[name]),
+            "sudo systemctl start baton-coordinator" => return self.start_coordinators(&[name]),
+            // The lab always starts c1 with this option.
+            "echo BATON_OPTIONS=--bootstrap > /etc/default/baton-coordinator" => return assert_eq!(name, "c1"),
+            _ => local
+                .replace("sudo -u baton baton-coordinator", &format!("baton-coordinator --config {config}"))
+                .replace("-o baton -g baton ", "")
+                .replace("sudo ", ""),
+        };
+        let said = self.shell(&local);
+        assert_eq!(said.code, 0, "{local}: {said:?}");
+    }
+
+    pub fn data(&self, name: &str) -> PathBuf {
+        self.world.cluster.coordinator_directory(position(name)).join("data")
+    }
+
+    pub fn kill(&mut self, names: &[&str]) {
+        names.iter().for_each(|name| self.world.cluster.kill_coordinator(position(name)));
+    }
+
+    pub fn start_coordinators(&mut self, names: &[&str]) {
+        for name in names {
+            self.world.cluster.start_coordinator(&self.world.registry, position(name)).expect("started");
+        }
+    }
+
+    pub fn lose_disks(&mut self, names: &[&str]) {
+        self.kill(names);
+        names.iter().for_each(|name| fs::remove_dir_all(self.data(name)).expect("removed"));
+    }
+
+    /// Kills the coordinators and copies their data folders.
+    pub fn snapshot(&mut self, names: &[&str]) {
+        self.kill(names);
+        names.iter().for_each(|name| {
+            self.on_coordinator(name, "cp -a /var/lib/baton-coordinator /var/lib/baton-coordinator.snapshot")
+        });
+    }
+
+    /// Kills the coordinators and reverts their data folders.
+    pub fn revert(&mut self, names: &[&str]) {
+        self.lose_disks(names);
+        names.iter().for_each(|name| {
+            self.on_coordinator(name, "cp -a /var/lib/baton-coordinator.snapshot /var/lib/baton-coordinator")
+        });
+    }
+
+    pub fn serving(&self) -> Vec<&'static str> {
+        HOSTS.into_iter().filter(|host| self.world.path(&format!("serves.{host}")).exists()).collect()
+    }
+
+    /// Moves the role to b. Returns when all running coordinators have that in their logs.
+    pub fn switch_over(&self) {
+        self.operator("baton switchover shop --reason test");
+        assert_eq!(self.serving(), ["db2"]);
+        self.wait_for_replication();
+    }
+
+    pub fn wait_for_replication(&self) {
+        self.wait_for_status("the log is replicated", |status| {
+            let cluster = &status["cluster"];
+            let mut members = cluster["members"].as_array().into_iter().flatten();
+            members.all(|member| member["silent"] == true || member["matched"].as_u64() >= cluster["applied"].as_u64())
+        });
+    }
+
+    pub fn wait_for_status(&self, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+        eventually(what, || {
+            let status = self.world.cluster.json(&["status"]).map_err(|error| format!("{error:#}"))?;
+            if holds(&status) { Ok(status) } else { Err(status.to_string()) }
+        })
+    }
+
+    /// Waits for the alert with this key, and returns it.
+    pub fn wait_for_alert(&self, key: &str) -> Value {
+        let find = |status: &Value| status["matters"].as_array()?.iter().find(|alert| alert["key"] == key).cloned();
+        find(&self.wait_for_status(key, |status| find(status).is_some())).expect("it was found")
+    }
+
+    /// Member b serves, the status says so, three coordinators vote, and nothing is critical.
+    pub fn assert_healthy_on_b(&self) {
+        let status = self.wait_for_status("a healthy cluster", |status| {
+            let mut members = status["cluster"]["members"].as_array().into_iter().flatten();
+            let mut alerts = status["matters"].as_array().into_iter().flatten();
+            members.all(|member| ["spare", "silent", "apart", "diverged"].iter().all(|key| member[key].is_null()))
+                && alerts.all(|alert| alert["grade"] != "critical")
+        });
+        assert_eq!(status["cluster"]["members"].as_array().map(Vec::len), Some(3), "{status}");
+        assert_eq!(status["groups"][0]["primary"], "b", "{status}");
+        assert_eq!(self.serving(), ["db2"]);
+    }
+}
+
+fn position(name: &str) -> usize {
+    name.trim_start_matches('c').parse::<usize>().expect("a coordinator's name") - 1
+}
