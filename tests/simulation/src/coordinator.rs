@@ -44,6 +44,8 @@ pub struct Coordinator {
     /// The folder for files beside the log, in worlds in which the cluster may begin anew. It is in the real file
     /// system, so simulated power cuts do not affect it.
     pub data: Option<PathBuf>,
+    /// Whether `[members]` also lists the newcomers, as an operator writes it once they may have joined.
+    pub lists_all: bool,
 }
 
 impl Coordinator {
@@ -51,7 +53,7 @@ impl Coordinator {
         let number = |name: &str| name.trim_start_matches('c').parse::<u64>().expect("a c and its number");
         let member = |name: &str| Member { name: name.to_owned(), address: format!("{name}:{PORT}") };
         let own = self.life.name.as_str();
-        let known = NAMES.into_iter().filter(|name| *name != own).chain([own]);
+        let known = NAMES.into_iter().chain(NEWCOMERS.into_iter().filter(|_| self.lists_all)).chain([own]);
         let members: BTreeMap<String, Member> = known.map(|name| (number(name).to_string(), member(name))).collect();
         Config {
             cluster: CLUSTER.to_owned(),

@@ -4,6 +4,7 @@
 
 pub mod agreement;
 pub mod ends;
+pub mod evidence;
 pub mod exclusive;
 pub mod intent;
 pub mod kept;
@@ -16,8 +17,19 @@ pub mod truth;
 
 /// The names of the promises in a verdict. A failure by any other name (a panic, a world
 /// that does not start) says nothing about them.
-pub const PROMISES: [&str; 10] =
-    ["agreement", "ends", "exclusive", "intent", "kept", "once", "one primary", "one run", "order", "truth"];
+pub const PROMISES: [&str; 11] = [
+    "agreement",
+    "ends",
+    "evidence",
+    "exclusive",
+    "intent",
+    "kept",
+    "once",
+    "one primary",
+    "one run",
+    "order",
+    "truth",
+];
 
 /// A broken promise.
 #[derive(Debug, Clone, PartialEq, Eq)]

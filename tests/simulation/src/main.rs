@@ -24,7 +24,7 @@ struct Arguments {
     /// How many seeds; 100 without it
     #[arg(long, value_name = "N")]
     seeds: Option<u64>,
-    /// The first of them
+    /// The first of them; from 1000000 on, seeds give sequences of recovery operations
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     from: u64,
     /// Worlds at once; one a processor without it

@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{driver::Driver, invariant::PROMISES, verdict::Failure};
+use crate::{driver::Driver, invariant::PROMISES, plan::sequence, verdict::Failure};
 
 /// The environment variable with the number of the bug that is awake.
 const SWITCH: &str = "SIM_MUTATION";
@@ -25,6 +25,8 @@ const ASLEEP: &str = "none";
 const CONTROL_SEEDS: u64 = 20;
 /// What the first line of a patch begins with.
 const BREAKS: &str = "Breaks: ";
+/// An optional second line for a bug that only recovery sequences can find.
+const IN_SEQUENCES: &str = "Seeds: sequences";
 
 /// A bug, as its patch describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +35,7 @@ struct Bug {
     name: String,
     /// The promises whose breach counts as a find.
     breaks: Vec<String>,
+    in_sequences: bool,
 }
 
 /// What the failure of a world says about a bug that is awake in it.
@@ -80,6 +83,7 @@ pub fn hunt(driver: &Driver, from: u64, within: u64, only: &[String]) -> Result<
         if !only.is_empty() && !only.contains(&bug.number) {
             continue;
         }
+        let from = if bug.in_sequences { from + sequence::FIRST_SEED } else { from };
         let by = seek(&worlds(&program, driver.jobs, &bug.number)?, from, within, &bug)?;
         let found = Found { number: bug.number, name: bug.name, by };
         eprintln!("{}", found.words());
@@ -141,7 +145,8 @@ impl Bug {
         if let Some(unknown) = breaks.iter().find(|promise| !PROMISES.contains(&promise.as_str())) {
             bail!("{stem} breaks {unknown:?}, which nobody judges; judged are {}", PROMISES.join(", "));
         }
-        Ok(Self { number: number.to_owned(), name: name.replace('-', " "), breaks })
+        let in_sequences = text.lines().nth(1) == Some(IN_SEQUENCES);
+        Ok(Self { number: number.to_owned(), name: name.replace('-', " "), breaks, in_sequences })
     }
 
     fn says(&self, invariant: &str) -> Says {
@@ -257,7 +262,7 @@ mod tests {
     #[test]
     fn every_patch_fits_the_tree() {
         let patches = patches().expect("they are there");
-        assert_eq!(patches.len(), 17);
+        assert_eq!(patches.len(), 18);
         let mut command = Command::new("git");
         command.args(["apply", "--check"]).args(&patches).current_dir(root());
         run(&mut command).expect("make the patch that does not fit again");
@@ -271,7 +276,7 @@ mod tests {
     }
 
     fn bug() -> Bug {
-        Bug { number: "00".to_owned(), name: "a bug".to_owned(), breaks: vec!["truth".to_owned()] }
+        Bug { number: "00".to_owned(), name: "a bug".to_owned(), breaks: vec!["truth".to_owned()], in_sequences: false }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::{
 use baton_cli::{client::Client, failure::Failure};
 use baton_model::{
     ids::RunId,
-    view::{AppliedView, GroupView, PlanView, RunView, StepWord},
+    view::{AppliedView, GroupView, PlanView, RunView, StatusView, StepWord},
 };
 use baton_proto::v1::{ActRequest, ApplyRequest, ClusterRequest, PlanRequest, SourceFile, StartRequest};
 use serde::{Deserialize, Serialize};
@@ -79,6 +79,10 @@ pub enum Press {
     },
     /// `baton cluster backup`.
     BackUp,
+    /// `baton cluster recover`, repeated for up to a minute.
+    Recover,
+    /// `baton status`.
+    Status,
     /// Asks which coordinators belong to the cluster.
     Count,
     /// Whatever it takes until the group has no open run.
@@ -111,6 +115,12 @@ struct Staff {
     changes: usize,
     /// The last backup.
     backup: Option<Vec<u8>>,
+    /// When it was asked for.
+    backup_tick: u64,
+    /// The last status that an operator saw.
+    status: Option<StatusView>,
+    /// How many presses have ended, and the failure of the last one.
+    finished: (usize, Option<String>),
     /// For each coordinator in a finished change: whether it should belong to the cluster.
     wanted: BTreeMap<String, bool>,
 }
@@ -118,7 +128,15 @@ struct Staff {
 impl Default for Staff {
     fn default() -> Self {
         let members = coordinator::NAMES.map(str::to_owned).into();
-        Self { members, changes: 0, backup: None, wanted: BTreeMap::new() }
+        Self {
+            members,
+            changes: 0,
+            backup: None,
+            backup_tick: 0,
+            status: None,
+            finished: (0, None),
+            wanted: BTreeMap::new(),
+        }
     }
 }
 
@@ -144,6 +162,24 @@ impl Desk {
     /// The last backup that an operator took.
     pub fn backup(&self) -> Option<Vec<u8>> {
         self.staff().backup.clone()
+    }
+
+    pub fn backup_tick(&self) -> u64 {
+        self.staff().backup_tick
+    }
+
+    pub fn status(&self) -> Option<StatusView> {
+        self.staff().status.clone()
+    }
+
+    /// How many presses have ended, and why the last one failed, if it did.
+    pub fn finished(&self) -> (usize, Option<String>) {
+        self.staff().finished.clone()
+    }
+
+    /// A recovery replaces the members, whatever operators were told before.
+    pub fn forget_changes(&self) {
+        self.staff().wanted.clear();
     }
 
     /// A coordinator that was added (true) or removed (false), and the cluster does not show it.
@@ -184,9 +220,12 @@ pub struct Operator {
 impl Operator {
     pub async fn run(mut self) {
         while let Some(press) = self.presses.recv().await {
-            if let Err(failure) = self.press(&press).await {
-                self.story.tell(&self.name, format!("is refused {press:?}: {}", failure.fault));
+            let failure = self.press(&press).await.err().map(|failure| failure.fault.to_string());
+            if let Some(failure) = &failure {
+                self.story.tell(&self.name, format!("is refused {press:?}: {failure}"));
             }
+            let mut staff = self.desk.staff();
+            staff.finished = (staff.finished.0 + 1, failure);
         }
     }
 
@@ -224,6 +263,8 @@ impl Operator {
             Press::Change { verb, names } => self.change(verb, names).await,
             Press::GoOnAlone { who, gone } => self.go_on_alone(who, gone).await,
             Press::BackUp => self.back_up().await,
+            Press::Recover => self.recover().await,
+            Press::Status => self.status().await,
             Press::Count => self.count().await,
             Press::Mend { group } => self.mend(group).await,
         }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{chance::Chance, coordinator, ground::Habit, operator::Press, product};
 
 mod misfortune;
+pub mod sequence;
 
 pub const AGENTS: [&str; 4] = ["e1", "e2", "w1", "w2"];
 pub const OPERATORS: [&str; 2] = ["anna", "zoe"];
@@ -32,8 +33,13 @@ pub struct Event {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
-    Press { who: String, press: Press },
+    Press {
+        who: String,
+        press: Press,
+    },
     Fault(Fault),
+    /// The next event waits until this one is complete.
+    Operation(sequence::Operation),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,6 +174,9 @@ pub enum Fault {
 
 impl Plan {
     pub fn of(seed: u64) -> Self {
+        if seed >= sequence::FIRST_SEED {
+            return sequence::plan(seed);
+        }
         let mut chance = Chance::of(seed, &["plan"]);
         let ticks = chance.between(2_000, 7_000);
         let mut events = Vec::new();
@@ -202,7 +211,13 @@ impl Plan {
     /// Coordinators that run from the beginning, and belong to no cluster yet.
     pub fn newcomers(&self) -> impl Iterator<Item = &'static str> {
         let waits = |event: &Event, name: &str| matches!(&event.what, What::Fault(Fault::Waits { who }) if who == name);
-        coordinator::NEWCOMERS.into_iter().filter(move |name| self.events.iter().any(|event| waits(event, name)))
+        let is_used = move |name: &&str| self.is_sequence() || self.events.iter().any(|event| waits(event, name));
+        coordinator::NEWCOMERS.into_iter().filter(is_used)
+    }
+
+    /// Whether the plan is a sequence of recovery operations.
+    pub fn is_sequence(&self) -> bool {
+        self.events.iter().any(|event| matches!(event.what, What::Operation(_)))
     }
 
     /// Whether the set of coordinators changes.
@@ -221,6 +236,7 @@ impl Plan {
         let begins = |event: &Event| match &event.what {
             What::Press { press, .. } => matches!(press, Press::GoOnAlone { .. }),
             What::Fault(fault) => matches!(fault, Fault::LoseAllDisks { .. }),
+            What::Operation(_) => true,
         };
         self.events.iter().any(begins)
     }

@@ -59,6 +59,7 @@ pub type Words = BTreeMap<String, Said>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Said {
     index: u64,
+    tick: u64,
     pub changed: bool,
     /// The coordinator or the backup with which the cluster began anew did not have it.
     pub is_lost: bool,
@@ -126,6 +127,17 @@ impl Record {
         self.lock().of.insert(name.to_owned(), state);
     }
 
+    /// All coordinators go back to `state`, which is from the tick `since`. Later entries are lost, and their indexes
+    /// may be used again.
+    pub fn rewind(&self, state: State, since: u64) {
+        let mut words = self.words();
+        words.values_mut().for_each(|said| said.is_lost |= said.tick >= since);
+        let mut book = self.lock();
+        (book.words, book.latest) = (words, Arc::new(state));
+        book.lost.clear();
+        book.chain.clear();
+    }
+
     pub fn leave_the_engine_out(&self) {
         self.lock().without_engine = true;
     }
@@ -134,7 +146,7 @@ impl Record {
         let book = self.lock();
         let mut words = book.words.clone();
         for said in words.values_mut() {
-            said.is_lost = book.lost.iter().any(|lost| lost.contains(&said.index));
+            said.is_lost |= book.lost.iter().any(|lost| lost.contains(&said.index));
         }
         words
     }
@@ -156,9 +168,14 @@ impl ApplyObserver for Watcher {
             book.violations.extend(found);
         }
         // Coordinators that were left behind may go on for a while. What they accept was accepted.
-        let known = book.words.get(&proposal.author.why).map_or(0, |said| said.index);
-        if !matches!(answer, Answer::Refused { .. }) && position.index >= known {
-            let said = Said { index: position.index, changed: *answer != Answer::Already, is_lost: false };
+        let is_newer = book.words.get(&proposal.author.why).is_none_or(|said| position.index > said.index);
+        if !matches!(answer, Answer::Refused { .. }) && is_newer {
+            let said = Said {
+                index: position.index,
+                tick: book.ground.tick(),
+                changed: *answer != Answer::Already,
+                is_lost: false,
+            };
             book.words.insert(proposal.author.why.clone(), said);
         }
         if position.index <= book.latest.index {

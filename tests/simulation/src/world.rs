@@ -43,6 +43,7 @@ use crate::{
 mod certificates;
 mod faults;
 mod powers;
+mod sequence;
 
 /// The length of a tick. Everything that passes between two processes takes at least one.
 pub const TICK_MS: u64 = 10;
@@ -106,7 +107,8 @@ impl World {
                 disk: Default::default(),
                 process: None,
                 ended: Ended::default(),
-                up_at: Some(1 + node as u64),
+                // A sequence starts newcomers when it needs them.
+                up_at: (!plan.is_sequence() || !coordinator::NEWCOMERS.contains(name)).then_some(1 + node as u64),
                 points: Default::default(),
                 cut: None,
                 lives: 0,
@@ -199,9 +201,15 @@ impl World {
     fn go_wrong(&mut self) -> bool {
         let begin = self.tick;
         self.begun = begin;
+        // A sequence counts the operators' finished commands, so the first one must have ended.
+        while self.plan.is_sequence() && self.desk.finished().0 == 0 {
+            if !self.step() {
+                return false;
+            }
+        }
         self.story.tell("", "== from here on things go wrong");
         let mut events = self.plan.events.clone().into_iter().peekable();
-        while self.tick < begin + self.plan.ticks {
+        while self.tick < begin + self.plan.ticks || self.plan.is_sequence() && events.peek().is_some() {
             while let Some(event) = events.next_if(|event| begin + event.tick <= self.tick) {
                 self.happen(event.what);
             }
@@ -372,9 +380,21 @@ impl World {
                 if let Some(data) = &data {
                     fs::create_dir_all(data).expect("a temporary directory takes folders");
                 }
+                let lists_all = self.plan.is_sequence() && self.tick > self.begun && self.begun > 0;
                 Process::start(life.clone(), || {
                     let clock = machine.clock();
-                    let node = Coordinator { life, clock, disk, network, node, tls, observer, snapshot_every, data };
+                    let node = Coordinator {
+                        life,
+                        clock,
+                        disk,
+                        network,
+                        node,
+                        tls,
+                        observer,
+                        snapshot_every,
+                        data,
+                        lists_all,
+                    };
                     async move { ended.say(node.run().await) }
                 })
             }

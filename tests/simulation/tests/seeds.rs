@@ -28,6 +28,15 @@ fn no_seed_breaks_a_promise() {
 }
 
 #[test]
+fn recovery_sequences_keep_the_invariants() {
+    let from = baton_simulation::plan::sequence::FIRST_SEED.to_string();
+    let run =
+        simulation().args(["--seeds", "2", "--from", &from, "--jobs", "1", "--no-shrink"]).output().expect("it runs");
+    let said = String::from_utf8_lossy(&run.stdout);
+    assert!(run.status.success() && said.contains("2 seeds, 0 failed"), "{said}");
+}
+
+#[test]
 fn the_same_seed_tells_the_same_story() {
     let story = |seed: &str| simulation().args(["--seed", seed, "--trace"]).output().expect("it runs").stdout;
     let [one, other] = ["3", "5"].map(|seed| {

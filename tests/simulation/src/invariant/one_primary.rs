@@ -20,7 +20,7 @@ pub fn check(primaries: &mut Primaries, before: &State, after: &State) -> Option
         }
         let Some(was) = before.groups.get(name) else { continue };
         // After the cluster has begun anew, a person confirms the primary, which also begins an epoch.
-        if was.epoch == group.epoch || was.unsettled.is_some() {
+        if was.epoch == group.epoch || was.unsettled.is_some() || after.begun > before.begun {
             continue;
         }
         let moved = |state: &State| state.runs.values().filter(|run| run.id.group == *name && run.transferred).count();

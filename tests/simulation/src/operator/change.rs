@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use baton_cli::failure::Failure;
-use baton_model::view::{ClusterView, GroupView, MembersChangeView};
+use baton_model::view::{ClusterView, GroupView, MembersChangeView, StatusView};
 use baton_proto::v1::{ActRequest, ClusterRequest};
 use tokio::time::{Instant, sleep};
 
@@ -63,6 +63,10 @@ impl Operator {
         };
         let begun = Instant::now();
         loop {
+            // Two coordinators that are switched off would use up the whole timeout.
+            while self.client.asking().to_string() != format!("{who}:{}", coordinator::PORT) {
+                self.client.give_up_preferred();
+            }
             let answer: Result<MembersChangeView, Failure> = self.client.cluster(request.clone()).await;
             match answer {
                 Ok(_) => {
@@ -80,9 +84,36 @@ impl Operator {
         }
     }
 
+    pub(super) async fn recover(&mut self) -> Result<(), Failure> {
+        let request = ClusterRequest {
+            verb: "recover".to_owned(),
+            reason: self.token(),
+            typed: coordinator::CLUSTER.to_owned(),
+            request_id: self.client.request_id(),
+            ..ClusterRequest::default()
+        };
+        let begun = Instant::now();
+        loop {
+            let answer: Result<MembersChangeView, Failure> = self.client.cluster(request.clone()).await;
+            if answer.is_ok() || begun.elapsed() >= PATIENCE {
+                return answer.map(drop);
+            }
+            sleep(AGAIN).await;
+        }
+    }
+
+    pub(super) async fn status(&mut self) -> Result<(), Failure> {
+        let status: StatusView = self.client.get("status", "").await?;
+        self.see(&status.cluster);
+        self.desk.staff().status = Some(status);
+        Ok(())
+    }
+
     pub(super) async fn back_up(&mut self) -> Result<(), Failure> {
+        let tick = self.ground.tick();
         let backup = self.client.backup().await?;
-        self.desk.staff().backup = Some(backup);
+        let mut staff = self.desk.staff();
+        (staff.backup, staff.backup_tick) = (Some(backup), tick);
         self.story.tell(&self.name, "has a backup");
         Ok(())
     }
@@ -97,15 +128,28 @@ impl Operator {
         self.desk.staff().members = view.members.iter().map(|member| member.name.clone()).collect();
     }
 
-    /// Confirms as primary the member whose services run; if none do, the one that the coordinators name.
+    /// Confirms as primary the member whose services run; if none do, the first one that the coordinators accept.
     pub(super) async fn say_who_is_primary(&mut self, view: &GroupView) -> Result<(), Failure> {
         let exclusive = product::EXCLUSIVE.into_iter().find(|(group, ..)| *group == view.name.as_str());
         let serves = exclusive.and_then(|(_, service, members)| {
             let serving = members.iter().position(|hosts| hosts.iter().any(|host| self.ground.runs(host, service)))?;
             product::MEMBERS.get(serving).copied()
         });
-        let member = serves.unwrap_or(view.primary.as_str()).to_owned();
-        let request = ActRequest { group: view.name.to_string(), member, ..self.request("primary") };
+        let first = serves.unwrap_or(view.primary.as_str());
+        let result = self.confirm_primary(view, first).await;
+        // The agents may report that the other member was the last primary.
+        match product::MEMBERS.into_iter().find(|other| *other != first) {
+            Some(other)
+                if serves.is_none() && result.as_ref().is_err_and(|failure| failure.fault.code == "BTN-0294") =>
+            {
+                self.confirm_primary(view, other).await
+            }
+            _ => result,
+        }
+    }
+
+    async fn confirm_primary(&mut self, view: &GroupView, member: &str) -> Result<(), Failure> {
+        let request = ActRequest { group: view.name.to_string(), member: member.to_owned(), ..self.request("primary") };
         self.act(request, None).await
     }
 }

@@ -30,11 +30,12 @@ impl World {
                 let at = self.seat(&who);
                 self.press(at, press);
             }
+            What::Operation(operation) => self.perform(operation),
             What::Fault(fault) => self.go_wrong_now(&fault),
         }
     }
 
-    fn seat(&self, name: &str) -> usize {
+    pub(super) fn seat(&self, name: &str) -> usize {
         self.seats.iter().position(|seat| seat.name == name).expect("plans name what is there")
     }
 

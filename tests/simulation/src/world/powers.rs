@@ -79,13 +79,15 @@ impl World {
     pub(super) fn lose_all_disks(&mut self, restored: usize, ticks: u64) {
         let Some((file, data)) = self.desk.backup().zip(self.data(restored)) else { return };
         for at in (0..self.seats.len()).filter(|at| *at != restored) {
-            if self.seats[at].kind == Kind::Coordinator {
+            let is_in_use = self.seats[at].process.is_some() || self.seats[at].up_at.is_some();
+            if self.seats[at].kind == Kind::Coordinator && is_in_use {
                 self.lose_disk(at, ticks);
             }
         }
         self.lose_disk(restored, ticks);
         let (_, state) = backup::read(&file).expect("the operator has all of it");
         let state = codec::decode_state(state).expect("a coordinator wrote it");
+        self.record.rewind(state.clone(), self.desk.backup_tick());
         self.record.has_only(&self.seats[restored].name, state);
         fs::write(data.with_extension(coordinator::BACKUP), file).expect("a temporary directory takes files");
     }
