@@ -165,7 +165,7 @@ impl Roster {
                 Step::Wait(id, _) => {
                     // The step is over when the coordinator is ready.
                     if let Some(seat) = ahead.seats.get_mut(&id) {
-                        (seat.is_up, seat.behind, seat.out_of_reach) = (true, Some(0), Vec::new());
+                        (seat.is_up, seat.lost, seat.behind, seat.out_of_reach) = (true, false, Some(0), Vec::new());
                     }
                 }
                 Step::HandOver(to) => ahead.leader = to,
@@ -205,6 +205,12 @@ impl Roster {
     /// The next step until this coordinator is a member with the log. `None` if it is one already.
     fn bring_in(&self, name: &str) -> Result<Option<Step>, Fault> {
         if let Some((id, seat)) = self.seats.iter().find(|(_, seat)| seat.name == name) {
+            // The disk changed while it was joining, or it was added with the id from an outdated greeting.
+            if seat.lost && !seat.votes {
+                let has_new_id = self.waiting.get(name).is_some_and(|newcomer| newcomer.number != *id);
+                let wait = Step::Wait(*id, format!("{name} has not announced its new node id"));
+                return Ok(Some(if has_new_id { Step::Leave(*id) } else { wait }));
+            }
             if seat.lost {
                 return Err(Fault::new(
                     "BTN-0195",

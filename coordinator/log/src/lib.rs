@@ -61,6 +61,6 @@ pub use crate::options::{Options, Storage};
 pub use crate::peer_guard::Estranged;
 pub use crate::raft::{Node, Tokio};
 pub use crate::receiver::{Authorize, RaftServer, Receiver};
-pub use crate::status::{Member, Role, Status};
+pub use crate::status::{Member, MembershipVersion, Role, Status};
 pub use crate::store::{Archive, ArchivedProposal, Beginning, SyncTimes, begin_anew, read_archive};
 pub use crate::ways::PeerConnector;

@@ -7,12 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use openraft::raft::Precondition;
 use openraft::{AsyncRuntime, ChangeMembers};
 
 use crate::application::Application;
 use crate::error::Error;
 use crate::log::Log;
 use crate::raft::Node;
+use crate::status::MembershipVersion;
 
 impl<A: Application, R: AsyncRuntime> Log<A, R> {
     /// Adds a node without a vote, which is the first step of adding a coordinator. The node gets
@@ -32,6 +34,16 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
         self.change(ChangeMembers::ReplaceAllVoters(voters), deadline).await
     }
 
+    /// The same, but refused if the members have changed since `based_on`, because it would undo that change.
+    pub async fn change_members_if(
+        &self,
+        based_on: MembershipVersion,
+        voters: BTreeSet<u64>,
+        deadline: Duration,
+    ) -> Result<(), Error> {
+        self.change_if(Some(based_on), ChangeMembers::ReplaceAllVoters(voters), deadline).await
+    }
+
     /// Records the present address of a member. The caller must have seen the member answer there:
     /// with another node's address, the log would go to the wrong one.
     pub async fn set_node(&self, id: u64, node: Node, deadline: Duration) -> Result<(), Error> {
@@ -44,9 +56,19 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), deadline).await
     }
 
-    /// If the deadline passes, the change may still happen: look at the members.
     async fn change(&self, change: ChangeMembers<u64, Node>, deadline: Duration) -> Result<(), Error> {
-        match tokio::time::timeout(deadline, self.inner.raft.change_membership(change, false)).await {
+        self.change_if(None, change, deadline).await
+    }
+
+    /// If the deadline passes, the change may still happen: look at the members.
+    async fn change_if(
+        &self,
+        based_on: Option<MembershipVersion>,
+        change: ChangeMembers<u64, Node>,
+        deadline: Duration,
+    ) -> Result<(), Error> {
+        let unchanged = based_on.map(|version| Precondition::LastMembershipLogId { last_membership_log_id: version.0 });
+        match tokio::time::timeout(deadline, self.inner.raft.change_membership_if(change, false, unchanged)).await {
             Err(_) => Err(Error::Timeout("the membership change")),
             Ok(Err(error)) => Err(Error::from_change(error)),
             Ok(Ok(_)) => Ok(()),

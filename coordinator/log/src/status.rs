@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use openraft::{AsyncRuntime, RaftMetrics, ServerState};
 
-use crate::raft::{Node, Types};
+use crate::raft::{LogId, Node, Types};
 
 /// What a node is at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +33,10 @@ pub struct Member {
     /// The last entry the leader knows it to have. Known to the leader alone.
     pub matched: Option<u64>,
 }
+
+/// Identifies one configuration of the members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MembershipVersion(pub(crate) Option<LogId>);
 
 /// The state of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,6 +66,8 @@ pub struct Status {
     /// The voters are being changed. Until that is done, a majority of the old ones and one of the
     /// new ones is needed.
     pub is_joint: bool,
+    /// The configuration that `members` shows.
+    pub membership_version: MembershipVersion,
 }
 
 impl Status {
@@ -101,6 +107,7 @@ impl Status {
             purged_index: metrics.purged.map_or(0, |l| l.index()),
             members: members.collect(),
             is_joint: membership.get_joint_config().len() > 1,
+            membership_version: MembershipVersion(*metrics.membership_config.log_id()),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use baton_engine::{command::Command, level::Level};
-use baton_log::{Error, Estranged, Member};
+use baton_log::{Error, Estranged, Member, MembershipVersion};
 use baton_model::{
     audit::Line,
     author::Actor,
@@ -59,8 +59,9 @@ impl OperatorApi {
                 self.record(who, &request).await;
                 // Meanwhile another operator may have changed the members, and this step would undo that. The next
                 // request then takes the right one.
+                let based_on = self.log.status().membership_version;
                 if self.roster(&survey).next(&wish, true).is_ok_and(|now| now == step) {
-                    self.take(step).await?;
+                    self.take(step, based_on).await?;
                 }
             }
         }
@@ -80,12 +81,12 @@ impl OperatorApi {
     }
 
     /// This runs outside of the request, because half a change is worse than one for which nobody waits.
-    async fn take(&self, step: Step) -> Result<(), Status> {
+    async fn take(&self, step: Step, based_on: MembershipVersion) -> Result<(), Status> {
         let log = self.log.clone();
         let taken = tokio::spawn(async move {
             match step {
                 Step::Join(id, node) => log.add_learner(id, node, PATIENCE).await,
-                Step::Vote(voters) => log.change_members(voters, PATIENCE).await,
+                Step::Vote(voters) => log.change_members_if(based_on, voters, PATIENCE).await,
                 Step::Leave(id) => log.remove_learner(id, PATIENCE).await,
                 Step::HandOver(to) => log.transfer_leadership(Some(to)).await.map(drop),
                 Step::Wait(..) | Step::Done => Ok(()),

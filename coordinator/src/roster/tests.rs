@@ -172,3 +172,11 @@ fn replacement_gets_the_vote_instead_of_a_spare() {
     cluster.seats.extend([4, 5].map(|id| (id, Seat { votes: false, ..seat(&format!("c{id}")) })));
     assert_eq!(cluster.next(&replace("c2", "c5"), false), Ok(Step::Vote([1, 3, 5].into())));
 }
+
+#[test]
+fn learner_with_an_outdated_id_joins_again() {
+    let mut cluster = roster(3, &["c4"]);
+    let outdated = baton_log::node_id::generate(4);
+    cluster.seats.insert(outdated, Seat { votes: false, lost: true, ..seat("c4") });
+    assert_eq!(cluster.next(&replace("c2", "c4"), true), Ok(Step::Leave(outdated)));
+}

@@ -60,6 +60,17 @@ fn log_keeps_its_node_id_across_restarts() {
 }
 
 #[test]
+fn change_based_on_outdated_members_is_refused() {
+    let mut cluster = Cluster::on_disks(3, steady);
+    let (leader, spare) = (cluster.leader().id, cluster.add(4).node.clone());
+    let log = cluster.member(leader).log();
+    let before = log.status().membership_version;
+    block_on(log.add_learner(4, spare, LONG)).expect("a fourth one joins");
+    block_on(log.change_members_if(before, [leader].into(), LONG)).expect_err("the members have changed");
+    assert_eq!(log.status().members.values().filter(|member| member.voter).count(), 3);
+}
+
+#[test]
 fn removed_voter_learns_of_its_removal() {
     let mut cluster = Cluster::on_disks(3, |_| {});
     let removed = cluster.followers()[0].id;
