@@ -345,7 +345,7 @@ impl Session<'_> {
             Down::HeartbeatReply(reply) => {
                 let named = &reply.coordinators;
                 self.options.directory.hear(named.iter().map(String::as_str), Instant::now());
-                let distrusted = self.options.distrust.hear(&from, named.len(), reply.revoked);
+                let distrusted = self.options.distrust.hear(&from, named.len(), reply.revoked, reply.revocation_ids);
                 self.options.connector.revoke(distrusted);
                 let renewals = reply.renewals.into_iter().map(assignment::parse_renewal);
                 let renewals = renewals.collect::<Result<Vec<_>, _>>()?;

@@ -3,6 +3,7 @@
 pub mod agent;
 pub mod operator;
 pub mod rights;
+pub mod host_access;
 mod apply;
 mod plan;
 mod booking;

@@ -15,6 +15,7 @@ mod aside;
 pub mod audit;
 pub mod replica;
 pub mod log_time;
+pub mod peer_clocks;
 pub mod levels;
 pub mod proposer;
 pub mod definitions;

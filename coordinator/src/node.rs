@@ -228,6 +228,7 @@ pub async fn run<L: Listen>(
     leader_tasks.start(readiness.clone());
     tasks.spawn("certificate reload", world.tls.clone().watch(RELOAD_EVERY, background.clone()));
     tasks.spawn("revocation", revocation::follow(log.clone(), world.tls.clone(), background.clone()));
+    tasks.spawn("clock polling", reachability.clone().poll_clocks(background.clone()));
 
     let accept = AcceptOptions::default();
     // This is not `stop`: while its connections end, the server no longer looks at anything else,
@@ -303,7 +304,7 @@ pub async fn run<L: Listen>(
                 .max_decoding_message_size(REQUEST_BYTES_MAX)
                 .max_encoding_message_size(ANSWER_BYTES_MAX),
         )
-        .add_service(CertificatesServer::new(CertificatesApi::new(log.clone())))
+        .add_service(CertificatesServer::new(CertificatesApi::new(log.clone(), world.data.as_deref())))
         .add_service(health)
         .add_service(reflection);
     let closing = {

@@ -59,19 +59,25 @@ impl Proposer {
         Self { log, clock, log_time: Arc::default(), name, reachability }
     }
 
-    /// The present log time. It follows this node's clock, but is never before the latest entry, so that
+    /// The time of a majority of the coordinators' clocks, or this node's own while those are unknown.
+    fn wall(&self) -> Moment {
+        self.reachability.majority_time().unwrap_or_else(|| Moment(self.clock.now_unix_ms()))
+    }
+
+    /// The present log time. It follows the majority's time, but is never before the latest entry, so that
     /// nothing waits for a time that is over already. A clock that went back is handled by [`LogTime`].
     pub fn now(&self) -> Moment {
         let latest = self.log.with(|replica| replica.state.latest);
+        let wall = self.wall();
         let mut log_time = self.log_time.lock().expect("arithmetic does not panic");
-        log_time.now(Moment(self.clock.now_unix_ms()), latest, self.clock.monotonic_ms())
+        log_time.now(wall, latest, self.clock.monotonic_ms())
     }
 
-    /// How far this node's clock is behind the latest entry. Ages that are computed with
+    /// How far the majority's time is behind the latest entry. Ages that are computed with
     /// [`Self::now`] are too small by this much.
     pub fn behind(&self) -> Span {
         let latest = self.log.with(|replica| replica.state.latest);
-        latest.since(Moment(self.clock.now_unix_ms()))
+        latest.since(self.wall())
     }
 
     /// This coordinator as an author.
@@ -88,6 +94,10 @@ impl Proposer {
         request: Option<String>,
         command: Command,
     ) -> Result<Answer, ProposalError> {
+        // A stamp that is too late cannot be taken back, because log time never decreases.
+        if self.reachability.majority_time().is_none() {
+            self.reachability.read_clocks().await;
+        }
         let request = request.map(|id| request_of(&who, &id));
         let author = Author { who, when: self.now(), why: why.to_owned() };
         let proposal = Proposal { author, request, command };

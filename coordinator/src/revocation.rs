@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use baton_engine::state::State;
 use baton_log::Log;
 use baton_model::time::Moment;
 use baton_platform::{
@@ -19,16 +20,16 @@ use crate::replica::Replica;
 /// Runs until `stop`.
 pub async fn follow(log: Log<Replica>, tls: Arc<ReloadableTls>, stop: CancellationToken) {
     let mut applied = log.applied();
-    let mut known = BTreeMap::new();
+    let (mut times, mut ids) = (BTreeMap::new(), BTreeMap::new());
     loop {
         applied.mark_unchanged();
         let new = log.with(|replica| {
-            let revoked = &replica.state.revoked;
-            (*revoked != known).then(|| revoked.clone())
+            let State { revoked, revocation_ids, .. } = &replica.state;
+            (*revoked != times || *revocation_ids != ids).then(|| (revoked.clone(), revocation_ids.clone()))
         });
         if let Some(new) = new {
-            tls.revoke(believed(&new));
-            known = new;
+            (times, ids) = new;
+            tls.revoke(believed(&times).with_ids(&ids));
         }
         tokio::select! {
             () = stop.cancelled() => return,
@@ -51,4 +52,9 @@ pub fn coordinators(revoked: &BTreeMap<String, Moment>) -> HashMap<String, u64> 
         Some((bearer.strip_prefix("coordinator/")?.to_owned(), since.0.div_ceil(1_000)))
     };
     revoked.iter().filter_map(one).collect()
+}
+
+/// The IDs of the revocations in [`coordinators`], by name.
+pub fn coordinator_ids(ids: &BTreeMap<String, String>) -> HashMap<String, String> {
+    ids.iter().filter_map(|(bearer, id)| Some((bearer.strip_prefix("coordinator/")?.to_owned(), id.clone()))).collect()
 }

@@ -247,14 +247,21 @@ impl Sessions {
     }
 
     pub fn tells(&self, host: &HostName, id: SessionId, about: About) {
-        if let Some(session) = self.lock().sessions.get_mut(host).filter(|session| session.id == id) {
+        let inner = &mut *self.lock();
+        if let Some(session) = inner.sessions.get_mut(host).filter(|session| session.id == id) {
+            if let Some(lives) = inner.lives.get_mut(host) {
+                lives.certificate_ends = about.certificate_ends;
+            }
             session.about = about;
         }
     }
 
-    /// What the agent of a connected host last reported about itself.
+    /// What the agent of a connected host last reported about itself. The end of its certificate outlives the session,
+    /// because an expired certificate ends the session.
     pub fn about(&self, host: &HostName) -> About {
-        self.lock().sessions.get(host).map_or_else(About::default, |session| session.about.clone())
+        let inner = self.lock();
+        let about = inner.sessions.get(host).map_or_else(About::default, |session| session.about.clone());
+        About { certificate_ends: inner.lives.get(host).and_then(|lives| lives.certificate_ends), ..about }
     }
 
     /// The high-water marks of all connected agents that report them.

@@ -84,7 +84,15 @@ mod tests {
 
     fn offered(verb: &str, rest: &str) -> WordView {
         let command = format!("baton {verb} pom-17{rest} --reason …");
-        WordView { verb: verb.into(), step: None, host: None, says: "…".into(), command, role: "operator".into() }
+        WordView {
+            verb: verb.into(),
+            step: None,
+            host: None,
+            says: "…".into(),
+            command,
+            role: "operator".into(),
+            refused: None,
+        }
     }
 
     #[test]

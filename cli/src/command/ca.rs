@@ -1,7 +1,7 @@
 //! `baton ca`: the private certificate authority of an installation.
 //!
-//! Whoever has the authority's key can issue any identity, so it is kept on a machine without a coordinator. Only
-//! `sign`, `serve` and `replace` connect, to coordinators; nobody connects to the authority.
+//! Whoever has the authority's key can issue any identity, so it is kept on a machine without a coordinator. Nobody
+//! connects to the authority. `sign`, `serve` and `replace` need the coordinators; issuing only asks them for revocations.
 
 use std::{
     path::{Path, PathBuf},
@@ -23,6 +23,7 @@ use serde_json::json;
 use self::{
     invite::Invite,
     replace::Replace,
+    revocations::{AfterRevocation, alternative_names},
     sign::{Serve, Sign},
 };
 use super::Session;
@@ -35,6 +36,7 @@ use baton_model::time::Moment;
 
 mod invite;
 mod replace;
+mod revocations;
 mod sign;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -124,6 +126,8 @@ struct Issue {
     /// Sign this certificate request (PEM) of a key that never leaves its host; only its public key is used
     #[arg(long, value_name = "FILE")]
     request: Option<PathBuf>,
+    #[command(flatten)]
+    revocation: AfterRevocation,
 }
 
 /// What an operator may do.
@@ -167,8 +171,8 @@ async fn perform(verb: &Verb, session: &Session) -> Result<Exit, Failure> {
                 directory.join(CA_KEY_FILE).display()
             ))?;
         }
-        Verb::Make(making) | Verb::Issue { making } => making.perform(session)?,
-        Verb::Invite(invite) => invite.perform(session)?,
+        Verb::Make(making) | Verb::Issue { making } => making.perform(session).await?,
+        Verb::Invite(invite) => invite.perform(session).await?,
         Verb::Sign(sign) => sign.perform(session).await?,
         Verb::Serve(serve) => serve.perform(session).await?,
         Verb::Replace(replace) => return replace.perform(session).await,
@@ -178,44 +182,47 @@ async fn perform(verb: &Verb, session: &Session) -> Result<Exit, Failure> {
 }
 
 impl Making {
-    fn perform(&self, session: &Session) -> Result<(), Failure> {
+    async fn perform(&self, session: &Session) -> Result<(), Failure> {
         match self {
             Making::Coordinator { name, addresses, issue } => {
-                issue.perform(session, Identity::Coordinator { name: name.clone() }, addresses)
+                issue.perform(session, Identity::Coordinator { name: name.clone() }, addresses).await
             }
-            Making::Agent { host, issue } => issue.perform(session, Identity::Agent { host: host.clone() }, &[]),
+            Making::Agent { host, issue } => issue.perform(session, Identity::Agent { host: host.clone() }, &[]).await,
             Making::Operator { name, role, issue } => {
-                issue.perform(session, Identity::Operator { name: name.clone(), role: role.role() }, &[])
+                issue.perform(session, Identity::Operator { name: name.clone(), role: role.role() }, &[]).await
             }
         }
     }
 }
 
 impl Issue {
-    fn perform(&self, session: &Session, identity: Identity, addresses: &[String]) -> Result<(), Failure> {
+    async fn perform(&self, session: &Session, identity: Identity, addresses: &[String]) -> Result<(), Failure> {
         let authority = CertificateAuthority::open(&self.ca)?;
         let options = IssueOptions { validity: validity(self.days) };
         let out = self.out.clone().unwrap_or_else(|| format!("{}-{}", identity.kind(), identity.name()).into());
+        // A certificate that cannot be read belongs to nobody, so it may be replaced as well.
+        let before = Material::read_certificate(&out).ok();
+        let own = before.as_ref().filter(|(before, _)| before.bearer() == identity.bearer());
+        let previous = own.and_then(|(_, validity)| validity.after_revocation);
+        let names = alternative_names(addresses, self.revocation.resolve(session, &identity, previous).await?);
         let clock = SystemClock::new();
         let issued = match &self.request {
-            None => authority.issue(identity.clone(), addresses, &options, &clock)?,
+            None => authority.issue(identity.clone(), &names, &options, &clock)?,
             Some(path) => {
                 let request = std::fs::read_to_string(path).map_err(|error| {
                     let message = format!("cannot read {}: {error}.", path.display());
                     Failure::new(Exit::Usage, code::FILE, message, "Name a certificate request in PEM form.")
                 })?;
-                authority.issue_for_request(&request, identity.clone(), addresses, &options, &clock)?
+                authority.issue_for_request(&request, identity.clone(), &names, &options, &clock)?
             }
         };
         if !self.replace {
             issued.write(&out)?;
             return tell(session, &identity.to_string(), &out);
         }
-        // A certificate that cannot be read belongs to nobody, so it may be replaced as well.
-        let before = Material::read_certificate(&out).ok().map(|(before, _)| before);
         issued.replace(&out)?;
         tell(session, &identity.to_string(), &out)?;
-        match before {
+        match before.map(|(before, _)| before) {
             None => session.talk(format!("There was nothing to renew in {}: this identity is new.", out.display())),
             Some(before) if before != identity => session.talk(format!("{} was {before} until now.", out.display())),
             Some(_) => Ok(()),
@@ -246,15 +253,20 @@ fn show(session: &Session, directory: &Path) -> Result<(), Failure> {
     };
     let until = Moment(u64::try_from(not_after_unix_s).unwrap_or_default().saturating_mul(1000));
     let valid_today = std::time::SystemTime::now() < std::time::UNIX_EPOCH + Duration::from_millis(until.0);
-    let document = json!({
+    let revocation = Material::read_certificate(directory).ok().and_then(|(_, validity)| validity.after_revocation);
+    let mut document = json!({
         "identity": identity,
         "valid_until_unix_s": not_after_unix_s,
         "valid_today": valid_today,
         "has_key": has_key,
     });
+    if let Some(id) = revocation {
+        document["after_revocation"] = id.to_string().into();
+    }
     session.data(&document, || {
+        let after = revocation.map_or_else(String::new, |id| format!("issued after revocation {id}\n"));
         let ended = if valid_today { "" } else { " (it has ended)" };
         let key = if has_key { "" } else { "its key is not here: it stays where the certificate request was made\n" };
-        format!("{identity}\nvalid until {}{ended}\n{key}", time::stamp(until, &session.look.zone))
+        format!("{identity}\nvalid until {}{ended}\n{after}{key}", time::stamp(until, &session.look.zone))
     })
 }

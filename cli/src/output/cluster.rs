@@ -55,10 +55,14 @@ pub fn members(view: &ClusterView, look: &Look) -> String {
     format!("{}{facts}{}{}", table.draw(look), held_back(view), revoked(view, look))
 }
 
-/// The revoked certificates: those of an owner that were made before a time.
+/// The revoked certificates: those of an owner without the revocation's ID, or that were made before a time.
 fn revoked(view: &ClusterView, look: &Look) -> String {
     let one = |(bearer, since): (&String, &Moment)| {
-        format!("revoked: certificates of {bearer} made before {}\n", time::stamp(*since, &look.zone))
+        let time = time::stamp(*since, &look.zone);
+        match view.revocation_ids.get(bearer) {
+            Some(id) => format!("revoked: certificates of {bearer} issued before revocation {id} of {time}\n"),
+            None => format!("revoked: certificates of {bearer} made before {time}\n"),
+        }
     };
     view.revoked.iter().map(one).collect()
 }

@@ -31,6 +31,8 @@ pub fn cluster_view() -> ClusterView {
         rolled_back: false,
         diverged: false,
         certificate_ends: (name != "c3").then(|| documents::at(300 * DAY)),
+        clock_skew_ms: None,
+        untrusted_by: Vec::new(),
     };
     ClusterView {
         leader: Some("c1".into()),
@@ -46,6 +48,7 @@ pub fn cluster_view() -> ClusterView {
         revoked: Default::default(),
         hosts_ahead: Default::default(),
         restore_pending: None,
+        revocation_ids: Default::default(),
     }
 }
 

@@ -111,7 +111,7 @@ pub fn view(phase: &str, steps: Vec<StepView>) -> RunView {
 pub fn word(verb: &str, rest: &str, says: &str) -> WordView {
     let command = format!("baton {verb} pom-17{rest} --reason …");
     let role = if verb == "approve" { "approver" } else { "operator" };
-    WordView { verb: verb.into(), step: None, host: None, says: says.into(), command, role: role.into() }
+    WordView { verb: verb.into(), step: None, host: None, says: says.into(), command, role: role.into(), refused: None }
 }
 
 /// Adds commands before the one that ends the run.

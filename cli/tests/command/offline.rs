@@ -128,6 +128,28 @@ fn an_invitation_says_who_is_meant_where_the_coordinators_are_and_how_long_it_is
     assert!(run(directory.path(), &["ca", "invite", "agent", "db1"]).expect(2).stderr.starts_with("BTN-0801 "));
 }
 
+#[test]
+fn every_kind_of_certificate_carries_the_given_revocation_id() {
+    let directory = tempfile::tempdir().unwrap();
+    run(directory.path(), &["ca", "init"]).expect(0);
+    let flag = ["--after-revocation", "3fa85f64"];
+    let kinds: [&[&str]; 3] =
+        [&["agent", "db1"], &["coordinator", "c4", "--address", "127.0.0.1"], &["operator", "eva", "--role", "viewer"]];
+    for kind in kinds {
+        run(directory.path(), &[&["ca"], kind, &flag].concat()).expect(0);
+        let shown = run(directory.path(), &["ca", "show", &kind[..2].join("-")]).expect(0).stdout;
+        assert!(shown.contains("issued after revocation 3fa85f64"), "{shown}");
+    }
+    for kind in &kinds[..2] {
+        let mut command = command(directory.path(), &[&["ca", "invite"], *kind, &flag].concat());
+        command.env("BATON_COORDINATORS", "127.0.0.1:1");
+        let invitation = Invitation::read(&end(command).expect(0).stdout).unwrap();
+        let (_, validity) = read_certificate(&invitation.credentials.chain().unwrap()[0]).unwrap();
+        assert_eq!(validity.after_revocation, "3fa85f64".parse().ok());
+    }
+    run(directory.path(), &["ca", "agent", "db2", "--after-revocation", "yesterday"]).expect(2);
+}
+
 /// A request whose key no longer exists.
 const REQUEST: &str = "-----BEGIN CERTIFICATE REQUEST-----
 MIHIMHACAQAwDjEMMAoGA1UEAwwDYW55MFkwEwYHKoZIzj0CAQYIKoZIzj0DAQcD

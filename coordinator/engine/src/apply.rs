@@ -204,7 +204,7 @@ fn dispatch(state: &mut State, context: &Context<'_>, command: &Command) -> Resu
         Command::ConfirmPrimary { group, member } => confirm_primary::confirm(state, context, group, member),
         Command::RaiseLevel { level } => Ok(raise_level::raise(state, *level)),
         Command::ChangeMembers { .. } => Ok(Answer::Done),
-        Command::Revoke { identity } => revoke::revoke(state, context, identity),
+        Command::Revoke { identity, id } => revoke::revoke(state, context, identity, id.as_ref()),
     }
 }
 

@@ -448,9 +448,13 @@ pub enum Command {
     ChangeMembers {
         what: String,
     },
-    /// Revokes the certificates of an identity (`agent/db1`) that were made before the entry's stamp.
+    /// Revokes the certificates of an identity (`agent/db1`) that do not carry `id`. Without an ID: those that were
+    /// made before the entry's stamp.
     Revoke {
         identity: String,
+        /// From level 7 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        id: Option<String>,
     },
 }
 

@@ -102,6 +102,9 @@ pub struct State {
     /// Identities (`agent/db1`) whose certificates are revoked if they were made before this moment.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, Moment>,
+    /// The ID of the latest revocation of these identities. It decides instead of the moment. From level 7 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub revocation_ids: BTreeMap<String, String>,
 }
 
 /// The cluster has begun anew from a state that may lack what hosts have seen.

@@ -3,16 +3,23 @@
 //!
 //! A coordinator only keeps them. Each is signed by its author, so both sides would notice if a coordinator
 //! exchanged two of them. They are kept in memory only, because an asker without an answer asks again.
+//! The change of authority is also kept in the data directory, because `baton ca replace` announces its end only once.
 
 use std::{
     collections::BTreeMap,
+    fs,
+    io::ErrorKind,
+    path::{Path, PathBuf},
     sync::Mutex,
     time::{Duration, Instant},
 };
 
 use baton_log::Log;
 use baton_model::author::Actor;
-use baton_platform::identity::{Identity, of_request, require_operator};
+use baton_platform::{
+    atomic_file::{self, WriteOptions},
+    identity::{Identity, of_request, require_operator},
+};
 use baton_proto::v1::{
     AskReply, AskRequest, CertificateAnswer, CertificateRequest, SignReply, SignRequest, Trust,
     certificates_server::Certificates,
@@ -25,6 +32,7 @@ use crate::{
         refusal::bad,
         rights::{About, Call, allow},
     },
+    aside,
     replica::Replica,
 };
 
@@ -41,6 +49,8 @@ const AUTHORITIES_MAX: usize = 8;
 const FINGERPRINT_LENGTH: usize = 64;
 /// Two certificates with two signatures.
 const SUCCESSION_BYTES_MAX: usize = 32 * 1024;
+/// In the data directory.
+const SUCCESSION_FILE: &str = "succession.json";
 
 struct Asker {
     asked: Instant,
@@ -111,11 +121,42 @@ impl Desk {
 pub struct CertificatesApi {
     log: Log<Replica>,
     desk: Mutex<Desk>,
+    /// `None` without a data directory.
+    succession_file: Option<PathBuf>,
 }
 
 impl CertificatesApi {
-    pub fn new(log: Log<Replica>) -> Self {
-        Self { log, desk: Mutex::default() }
+    pub fn new(log: Log<Replica>, data: Option<&Path>) -> Self {
+        let succession_file = data.map(|data| data.join(SUCCESSION_FILE));
+        let succession = succession_file.as_deref().map(read_succession).unwrap_or_default();
+        Self { log, desk: Mutex::new(Desk { succession, ..Desk::default() }), succession_file }
+    }
+
+    /// Stores a change of authority. An empty one comes from a caller that knows of none.
+    fn store_succession(&self, succession: Bytes) -> Result<(), Status> {
+        let desk = || self.desk.lock().expect("nothing panics while it holds the requests");
+        if succession.is_empty() || desk().succession == succession {
+            return Ok(());
+        }
+        if let Some(file) = &self.succession_file {
+            aside::now(|| atomic_file::write(file, &succession, &WriteOptions::default())).map_err(|error| {
+                let message = format!("the coordinator cannot store the change of authority: {error}.");
+                bad("BTN-0344", message, "Make its data directory writable, and repeat the command.")
+            })?;
+        }
+        desk().succession = succession;
+        Ok(())
+    }
+}
+
+fn read_succession(file: &Path) -> Bytes {
+    match fs::read(file) {
+        Ok(succession) => succession.into(),
+        Err(error) if error.kind() == ErrorKind::NotFound => Bytes::new(),
+        Err(error) => {
+            tracing::warn!(file = %file.display(), %error, "cannot read the change of authority; run \"baton ca sign\"");
+            Bytes::new()
+        }
     }
 }
 
@@ -155,11 +196,8 @@ impl Certificates for CertificatesApi {
         if succession.len() > SUCCESSION_BYTES_MAX {
             return Err(Status::invalid_argument("this is no succession of an authority"));
         }
+        self.store_succession(succession)?;
         let mut desk = self.desk.lock().expect("nothing panics while it holds the requests");
-        // Without one this comes from somebody who does not know of it.
-        if !succession.is_empty() {
-            desk.succession = succession;
-        }
         let trust = if survey { desk.trust() } else { Vec::new() };
         Ok(Response::new(SignReply { waiting: desk.sign(answers), trust }))
     }

@@ -22,6 +22,7 @@ use serde::Serialize;
 use tonic::Status;
 
 use super::{
+    host_access,
     operator::OperatorApi,
     refusal::{bad, name, no_run},
     rights::{About, Call, Sight},
@@ -81,8 +82,14 @@ impl OperatorApi {
     }
 
     /// A run, shortened until it fits into an answer. The output of the task in `wanted` stays complete.
-    pub(super) fn run_that_fits(&self, id: &RunId, wanted: Option<&(StepId, HostName)>) -> Result<RunView, Status> {
+    pub(super) fn run_that_fits(
+        &self,
+        who: &Actor,
+        id: &RunId,
+        wanted: Option<&(StepId, HostName)>,
+    ) -> Result<RunView, Status> {
         let mut view = self.run_view(id)?;
+        self.mark_refused_commands(who, &mut view);
         room::fit_run(&mut view, wanted);
         Ok(view)
     }
@@ -131,6 +138,8 @@ impl OperatorApi {
         let group = state.groups.get(name)?;
         let mut view = views::group::view(&state, name, group, survey, &self.sessions, now);
         view.warnings.extend(self.sampler.warnings(name, now));
+        let access = self.access();
+        view.warnings.extend(self.log.with(|replica| host_access::warning(&replica.state, access.as_deref(), name)));
         if let Ok(definition) = definitions::group_of(group) {
             view.alike = self.comparer.differences(&definition, &group.primary);
             if definition.looked_at_every().is_some() {

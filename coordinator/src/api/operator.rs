@@ -1,7 +1,7 @@
 //! The service for operators. Reads are linearizable, changes go through the proposer, and
 //! followers name the leader.
 
-use std::pin::Pin;
+use std::{pin::Pin, sync::Arc};
 
 use baton_engine::{
     apply::leaves_out_all_hosts,
@@ -33,6 +33,7 @@ use crate::{
     api::{
         apply::{Wanted, attempt, outlives_a_leader, refused},
         documents::{document, json, run_and_task},
+        host_access::{self, HOST_GRANTS},
         members::successor,
         notices,
         refusal::{bad, faulty, name, status_of, status_of_read},
@@ -169,14 +170,22 @@ impl Operator for OperatorApi {
         let needed = groups.iter().filter_map(|(group, definition)| {
             trial::level_of(definition).or_else(|| definitions::accepts_two_primaries(group).then_some(Level(3)))
         });
-        if let Some(level) = needed.chain(access.as_ref().map(|_| Level(5))).max() {
+        let access_level = access.as_ref().map(|access| {
+            if access.operators.values().any(|right| right.hosts.is_some()) { HOST_GRANTS } else { Level(5) }
+        });
+        if let Some(level) = needed.chain(access_level).max() {
             self.proposer.require(level).await.map_err(status_of)?;
         }
         // This comes after everything that was waited for, so that the state is up to date.
         let mut state = self.stored();
         let (count, mut changes, mut wanted) = (groups.len(), Vec::new(), Vec::new());
         let author = Author { who: who.clone(), when: self.proposer.now(), why: request.reason.clone() };
+        let rights = access.clone().map(Arc::new).or_else(|| self.access());
         let tried = aside::in_turn(|| -> Result<(), Fault> {
+            let check_hosts = |rights| host_access::check_apply(&state, rights, &who.to_string(), &groups);
+            if let Some(fault) = rights.as_deref().and_then(check_hosts) {
+                return Err(fault);
+            }
             for (number, ((group, definition), mut warnings)) in groups.into_iter().zip(warnings).enumerate() {
                 let runbooks = definition.runbooks.keys().cloned().collect();
                 let definition = definitions::from_anywhere(definition, state.groups.get(&group.name));
@@ -190,6 +199,7 @@ impl Operator for OperatorApi {
                 wanted.push(Wanted { id, command: proposal.command });
                 warnings.extend(alike(&group.name, &state).filter(|_| change == "created"));
                 warnings.extend(may_be_older(&group.name, &state).filter(|_| change == "created"));
+                warnings.extend(host_access::warning(&state, rights.as_deref(), &group.name));
                 // A script that applies the same files every night did not ask for a change, so it
                 // gets no such warning.
                 warnings.extend(stays.filter(|_| change == "changed"));
@@ -294,9 +304,9 @@ impl Operator for OperatorApi {
             self.proposer.require(Level(2)).await.map_err(status_of)?;
         }
         let id = (!request.request_id.is_empty()).then_some(request.request_id.clone());
-        self.proposer.propose(who, &request.reason, id, command).await.map_err(status_of)?;
+        self.proposer.propose(who.clone(), &request.reason, id, command).await.map_err(status_of)?;
         // The change is done, so the answer about the run must not fail because it is too long.
-        let said = || match name::<RunId>(&request.run).and_then(|id| self.run_that_fits(&id, None)) {
+        let said = || match name::<RunId>(&request.run).and_then(|id| self.run_that_fits(&who, &id, None)) {
             Ok(view) => json(&view),
             Err(_) => json(&self.done(&request)),
         };
@@ -327,7 +337,7 @@ impl Operator for OperatorApi {
             "run" => {
                 let (run, wanted) = run_and_task(&request.name)?;
                 self.allow_run(&who, Call::See, &run)?;
-                aside::in_turn(|| document(&self.run_that_fits(&run, wanted.as_ref())?)).await?
+                aside::in_turn(|| document(&self.run_that_fits(&who, &run, wanted.as_ref())?)).await?
             }
             "group" => {
                 let group = name(&request.name)?;

@@ -42,20 +42,25 @@ pub fn certificate_end(unix_s: u64) -> Option<Moment> {
 impl Coordinators for PeerApi {
     async fn reached(&self, request: Request<ReachedRequest>) -> Result<Response<ReachedReply>, Status> {
         require_coordinator(&request)?;
-        let hosts = self.sessions.hosts().iter().map(ToString::to_string).collect();
         let (state_index, state_digest) =
             self.itself.log.with(|replica| (replica.state.index, replica.state.audit.digest.to_string()));
+        let (hosts, seen) = if request.get_ref().clock_only {
+            Default::default()
+        } else {
+            (self.sessions.hosts(), self.sessions.seen())
+        };
         Ok(Response::new(ReachedReply {
+            hosts: hosts.iter().map(ToString::to_string).collect(),
             state_index,
             state_digest,
-            hosts,
             now_unix_ms: self.clock.now_unix_ms(),
-            seen: (self.sessions.seen().iter())
+            seen: (seen.iter())
                 .map(|(host, seen)| (host.to_string(), baton_wire::assignment::seen(seen).into()))
                 .collect(),
             settled: self.sessions.is_settled(),
             level: Level::OURS.0,
             certificate_ends_unix_s: self.tls.certificate_ends_unix_s(),
+            authorities: self.tls.material().authorities().to_vec(),
         }))
     }
 

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use baton_engine::command::Command;
-use baton_model::{access::Access, author::Actor, ids::HostName};
-use baton_platform::identity::Bearer;
+use baton_engine::{command::Command, level::Level};
+use baton_model::{access::Access, author::Actor, ids::HostName, time::Span};
+use baton_platform::{
+    identity::{Bearer, RevocationId},
+    random::Random,
+};
 use baton_proto::v1::ActRequest;
 use bytes::Bytes;
 use tonic::Status;
@@ -14,13 +17,25 @@ use super::{
     members::has_left,
     operator::OperatorApi,
     refusal::{bad, name, status_of},
+    word::ANYWAY,
 };
+use crate::proposer::ProposalError;
+
+/// From this level on a revocation has an ID.
+const REVOCATION_IDS: Level = Level(7);
+/// For this long after a disaster recovery, a revocation may be the repetition of one that was lost.
+const RECENT_RECOVERY: Span = Span::from_secs(30 * 86_400);
 
 impl OperatorApi {
     /// The answer also says if nothing is known of that name. Coordinators have no list of certificates, so nothing is
     /// refused for that. But the name may be misspelt, and the stolen key still good.
     pub(super) async fn revoke(&self, who: Actor, request: ActRequest) -> Result<Bytes, Status> {
-        let command = revocation(&request.member, &who)?;
+        let bearer = revocable(&request.member, &who)?;
+        let revocation = self.revocation_id(&bearer, &request).await?;
+        if request.guard != ANYWAY {
+            self.check_replacement(&bearer, revocation)?;
+        }
+        let command = Command::Revoke { identity: bearer.to_string(), id: revocation.map(|id| id.to_string()) };
         // A revoked agent has no session any more, so this comes first.
         let is_here = self.knows(&request.member);
         let id = Some(request.request_id).filter(|id| !id.is_empty());
@@ -31,7 +46,52 @@ impl OperatorApi {
         if !is_known {
             said["unknown"] = true.into();
         }
+        if let Some(id) = self.stored_revocation_id(&bearer) {
+            said["id"] = id.into();
+        }
+        let recovery = self.log.with(|replica| replica.state.anew);
+        if recovery.is_some_and(|recovery| self.proposer.now().since(recovery.at) < RECENT_RECOVERY) {
+            said["after_recovery"] = true.into();
+        }
         Ok(json(&said))
+    }
+
+    fn stored_revocation_id(&self, bearer: &Bearer) -> Option<String> {
+        self.log.with(|replica| replica.state.revocation_ids.get(bearer.as_str()).cloned())
+    }
+
+    /// `None` revokes by time, for older coordinators and for an older `baton`, whose authority cannot issue
+    /// certificates with an ID.
+    async fn revocation_id(&self, bearer: &Bearer, request: &ActRequest) -> Result<Option<RevocationId>, Status> {
+        if request.revocation_id.is_empty() {
+            // Going back to a time could accept a certificate again that an ID has revoked.
+            return Ok(self.stored_revocation_id(bearer).map(|_| RevocationId::generate(&Random::from_system())));
+        }
+        let id: RevocationId = name(&request.revocation_id)?;
+        match self.proposer.require(REVOCATION_IDS).await {
+            Ok(()) => Ok(Some(id)),
+            Err(ProposalError::Refused(_)) => Ok(None),
+            Err(error) => Err(status_of(error)),
+        }
+    }
+
+    /// Refuses to revoke a certificate that has replaced a revoked one, if a restore has lost that revocation.
+    fn check_replacement(&self, bearer: &Bearer, id: Option<RevocationId>) -> Result<(), Status> {
+        let presented = self.reachability.tls().and_then(|tls| tls.presented_revocation(bearer));
+        match presented.filter(|lost| Some(*lost) != id && self.stored_revocation_id(bearer).is_none()) {
+            None => Ok(()),
+            Some(lost) => Err(bad(
+                "BTN-0343",
+                format!(
+                    "{bearer} uses a certificate that was issued after revocation {lost}, which this cluster has no \
+                     record of. Nothing was revoked."
+                ),
+                &format!(
+                    "To repeat that revocation and keep this certificate, add --id {lost}. To revoke this certificate \
+                     too, add --anyway."
+                ),
+            )),
+        }
     }
 
     /// Whether somebody (`agent/db1`) is part of the installation now, or was revoked before.
@@ -70,9 +130,9 @@ impl OperatorApi {
     }
 }
 
-/// The command for the log. Operators cannot revoke themselves, because the last admin could not get
+/// The identity to revoke. Operators cannot revoke themselves, because the last admin could not get
 /// another certificate.
-fn revocation(whom: &str, who: &Actor) -> Result<Command, Status> {
+fn revocable(whom: &str, who: &Actor) -> Result<Bearer, Status> {
     let bearer: Bearer = name(whom)?;
     if matches!(who, Actor::Operator(name) if bearer.as_str() == format!("operator/{name}")) {
         return Err(bad(
@@ -81,7 +141,7 @@ fn revocation(whom: &str, who: &Actor) -> Result<Command, Status> {
             "Let another admin revoke it; \"baton ca operator NAME --role admin\" makes one.",
         ));
     }
-    Ok(Command::Revoke { identity: bearer.to_string() })
+    Ok(bearer)
 }
 
 #[cfg(test)]
@@ -95,10 +155,10 @@ mod tests {
     fn an_admin_revokes_everybody_else() {
         let ana = Actor::Operator("ana".to_owned());
         for whom in ["operator/eva", "agent/ana", "coordinator/c1"] {
-            assert_eq!(revocation(whom, &ana).expect("it is taken"), Command::Revoke { identity: whom.to_owned() });
+            assert_eq!(revocable(whom, &ana).expect("it is taken").as_str(), whom);
         }
         for (whom, code) in [("operator/ana", "BTN-0336"), ("ana", "BTN-0145"), ("agent/A", "BTN-0145")] {
-            let refused = revocation(whom, &ana).expect_err(whom);
+            let refused = revocable(whom, &ana).expect_err(whom);
             assert!(refused.message().starts_with(code), "{refused:?}");
         }
     }

@@ -16,13 +16,14 @@ use baton_model::{
     author::Actor,
     ids::{GroupName, RunId, RunbookName, StepId},
     outcome::Fault,
+    view::RunView,
 };
 use baton_platform::identity::Role;
 use baton_proto::v1::{ActRequest, PlanRequest};
-use baton_wire::fault::to_status;
+use baton_wire::fault::{from_status, to_status};
 use tonic::Status;
 
-use super::operator::OperatorApi;
+use super::{host_access, operator::OperatorApi};
 use crate::replica::Replica;
 
 #[cfg(test)]
@@ -237,6 +238,12 @@ fn name_of(who: &Actor) -> &str {
     }
 }
 
+/// False for the commands that only keep a group from acting.
+fn reaches_hosts(request: &ActRequest) -> bool {
+    let command = (request.verb.as_str(), request.guard.as_str());
+    !matches!(command, ("remove" | "unbook", _) | ("auto", "pause") | ("drill", "put-off"))
+}
+
 fn access_of(log: &Log<Replica>) -> Option<Arc<Access>> {
     log.with(|replica| replica.state.access.clone())
 }
@@ -257,6 +264,29 @@ impl OperatorApi {
         allow(&self.log, who, call, about)
     }
 
+    /// Refuses a command that would reach a host which the access file does not give to the caller.
+    fn allow_hosts(&self, who: &Actor, group: &GroupName) -> Result<(), Status> {
+        let refused = self.log.with(|replica| host_access::check_run(&replica.state, name_of(who), group));
+        refused.map_or(Ok(()), |fault| Err(to_status(&fault)))
+    }
+
+    /// Marks the commands of a run that the access file would refuse, so that `baton web` disables their buttons.
+    pub(super) fn mark_refused_commands(&self, who: &Actor, view: &mut RunView) {
+        if self.access().is_none() {
+            return;
+        }
+        for offered in &mut view.words {
+            let request = ActRequest {
+                run: view.summary.id.to_string(),
+                verb: offered.verb.clone(),
+                step: offered.step.as_ref().map(ToString::to_string).unwrap_or_default(),
+                ..ActRequest::default()
+            };
+            let refused = self.allow_act(who, self.call_of(&request), &request).err();
+            offered.refused = refused.as_ref().and_then(from_status).map(|fault| fault.message);
+        }
+    }
+
     pub(super) fn sight(&self, who: &Actor) -> Sight {
         Sight(self.access().and_then(|access| access.right_of(name_of(who))?.groups))
     }
@@ -273,7 +303,8 @@ impl OperatorApi {
         let Ok(group) = GroupName::new(&*wish.group) else { return Ok(true) };
         let runbook = RunbookName::new(&*wish.runbook).ok();
         self.allow(who, Call::Plan, About::group(&group))?;
-        Ok(self.allow(who, Call::Ask, About { group: Some(&group), runbook: runbook.as_ref() }).is_ok())
+        let about = About { group: Some(&group), runbook: runbook.as_ref() };
+        Ok(self.allow(who, Call::Ask, about).is_ok() && self.allow_hosts(who, &group).is_ok())
     }
 
     pub(super) fn allow_start(&self, who: &Actor, wish: &PlanRequest, accepts_loss: bool) -> Result<(), Status> {
@@ -281,6 +312,7 @@ impl OperatorApi {
         let runbook = RunbookName::new(&*wish.runbook).ok();
         let about = About { group: Some(&group), runbook: runbook.as_ref() };
         self.allow(who, Call::Start, about)?;
+        self.allow_hosts(who, &group)?;
         if accepts_loss { self.allow(who, Call::AcceptLoss, about) } else { Ok(()) }
     }
 
@@ -321,6 +353,9 @@ impl OperatorApi {
         if of_group.contains(&call) {
             let group = GroupName::new(&*request.group).ok();
             self.allow(who, call, About { group: group.as_ref(), runbook: None })?;
+            if let Some(group) = group.filter(|_| reaches_hosts(request)) {
+                self.allow_hosts(who, &group)?;
+            }
         }
         if call == Call::Book {
             let wish = request.start.as_ref().and_then(|start| start.plan.as_ref());
@@ -337,10 +372,14 @@ impl OperatorApi {
             for runbook in runbooks.iter().skip(1) {
                 self.allow(who, call, About { group: group.as_ref(), runbook: Some(runbook) })?;
             }
+            if let Some(group) = group.filter(|_| reaches_hosts(request)) {
+                self.allow_hosts(who, &group)?;
+            }
         }
         // If a run is named in addition to the group, the answer shows that run.
         let Ok(run) = request.run.parse::<RunId>() else { return Ok(()) };
         self.allow_run(who, call, &run)?;
+        self.allow_hosts(who, &run.group)?;
         if call == Call::Approve { self.second_person(who, &run) } else { Ok(()) }
     }
 

@@ -57,7 +57,7 @@ impl OperatorApi {
             // Entries of other groups do not change this view.
             let now = (self.log.with(|replica| replica.changed(&id.group)), heard);
             if shown != Some(now) {
-                let made = aside::in_turn(|| self.run_that_fits(id, None).map(|view| news(view, &mut last))).await;
+                let made = aside::in_turn(|| self.run_that_fits(who, id, None).map(|view| news(view, &mut last))).await;
                 let made = match made {
                     Ok(made) => made,
                     Err(status) => {

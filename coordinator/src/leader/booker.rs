@@ -35,7 +35,10 @@ use futures::{StreamExt as _, stream};
 use super::{Activation, LeaderTask, Reachability, Sampler, notifier::Watch, reachability::Survey};
 use crate::{
     admission::{Admission, Trigger},
-    api::rights::{About, Call, refusal},
+    api::{
+        host_access,
+        rights::{About, Call, refusal},
+    },
     aside, definitions,
     proposer::{ProposalError, Proposer},
     replica::Replica,
@@ -205,7 +208,8 @@ impl Booker {
             let refusal =
                 |runbook| refusal(access, who, Call::Start, About { group: Some(name), runbook: Some(runbook) });
             let back = booking.way_back().map(|back| &back.runbook);
-            [&booking.runbook].into_iter().chain(back).find_map(refusal).map(|fault| fault.message)
+            let refused = [&booking.runbook].into_iter().chain(back).find_map(refusal);
+            refused.or_else(|| host_access::check_run(&replica.state, who, name)).map(|fault| fault.message)
         });
         refused.map_or(Ok(()), |why| Err(Hindered::ForGood(why)))
     }

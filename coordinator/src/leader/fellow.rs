@@ -219,7 +219,7 @@ mod tests {
         let others = fellows.all();
         assert_eq!(others.iter().map(|fellow| fellow.name.as_str()).collect::<Vec<_>>(), ["c2", "c3"]);
         for fellow in &others {
-            let answer = CoordinatorsClient::new(fellow.channel()).reached(ReachedRequest {}).await;
+            let answer = CoordinatorsClient::new(fellow.channel()).reached(ReachedRequest::default()).await;
             answer.expect("c3 answers whoever asks");
             assert_eq!(fellow.is_itself(), fellow.name == "c3", "{}", fellow.name);
         }

@@ -162,6 +162,7 @@ impl LeaseRenewal {
             confirmation: Some(confirmation::of(&self.log, &self.sessions, &beat.host)),
             coordinators: confirmation::coordinators(&self.log),
             revoked: self.log.with(|replica| revocation::coordinators(&replica.state.revoked)),
+            revocation_ids: self.log.with(|replica| revocation::coordinator_ids(&replica.state.revocation_ids)),
         };
         self.sessions.send(&beat.host, beat.session, to_agent::Message::HeartbeatReply(reply));
     }

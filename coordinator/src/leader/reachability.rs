@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -18,11 +18,13 @@ use baton_platform::{clock::Clock, tls::ReloadableTls};
 use baton_proto::v1::{ReachedReply, ReachedRequest, TryConnectionsRequest, coordinators_client::CoordinatorsClient};
 use baton_wire::{assignment, length::SEEN_BYTES_MAX};
 use futures::future::join_all;
+use tokio_util::sync::CancellationToken;
 
 use super::{Fellow, Fellows};
 use crate::{
     api::peer::certificate_end,
     levels::Levels,
+    peer_clocks::{ClockReading, PeerClocks},
     probes::{self, PATIENCE_MAX, Probes},
     replica::Replica,
     sessions::Sessions,
@@ -32,6 +34,10 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The same during a failover, for a coordinator that did not answer the last question.
 const PATIENCE_AGAIN: Duration = Duration::from_millis(100);
+/// How often the peers' clocks are read.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The same until a majority has answered.
+const CLOCK_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Asks every coordinator which hosts are connected to it. A cheap handle.
 #[derive(Clone)]
@@ -45,6 +51,7 @@ pub struct Reachability {
     fellows: Option<Fellows>,
     /// This coordinator's own certificate.
     tls: Option<Arc<ReloadableTls>>,
+    peer_clocks: Arc<Mutex<PeerClocks>>,
 }
 
 /// The coordinators' answers at one moment.
@@ -65,6 +72,10 @@ pub struct Survey {
     pub certificates: BTreeMap<String, Moment>,
     /// Coordinators whose state differs from this one's at the same log index.
     pub diverged: BTreeSet<String>,
+    /// Coordinator → the authorities that it trusts, if it reports them. The first one has signed its certificate.
+    pub authorities: BTreeMap<String, Vec<String>>,
+    /// Coordinator → how many milliseconds its clock is ahead of the majority's time, if the skew is large.
+    pub clock_skews: BTreeMap<String, i64>,
     /// The level of each member of the cluster.
     pub levels: Levels,
     /// Number of coordinators with a vote.
@@ -78,6 +89,14 @@ impl Survey {
 
     pub fn not_reached_by(&self, host: &HostName) -> Vec<String> {
         self.answers.iter().filter(|(_, hosts)| !hosts.contains(host)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// The coordinators that would refuse a new connection with this one.
+    pub fn untrusted_by(&self, coordinator: &str) -> Vec<String> {
+        let Some(signer) = self.authorities.get(coordinator).and_then(|trusted| trusted.first()) else {
+            return Vec::new();
+        };
+        self.authorities.iter().filter(|(_, trusted)| !trusted.contains(signer)).map(|(name, _)| name.clone()).collect()
     }
 
     /// What each coordinator that answered knows.
@@ -113,7 +132,7 @@ impl Survey {
 
 impl Reachability {
     pub fn new(log: Log<Replica>, sessions: Sessions, itself: String, clock: Arc<dyn Clock>, probes: Probes) -> Self {
-        Self { log, sessions, itself, clock, probes, fellows: None, tls: None }
+        Self { log, sessions, itself, clock, probes, fellows: None, tls: None, peer_clocks: Arc::default() }
     }
 
     /// Makes it ask these coordinators too.
@@ -128,6 +147,55 @@ impl Reachability {
     /// Makes it report its own certificate too.
     pub fn certified(self, tls: Arc<ReloadableTls>) -> Self {
         Self { tls: Some(tls), ..self }
+    }
+
+    /// This coordinator's identity. `None` in a test without one.
+    pub fn tls(&self) -> Option<&ReloadableTls> {
+        self.tls.as_deref()
+    }
+
+    fn peer_clocks(&self) -> MutexGuard<'_, PeerClocks> {
+        self.peer_clocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn own_clock(&self) -> ClockReading {
+        ClockReading { wall: Moment(self.clock.now_unix_ms()), monotonic_ms: self.clock.monotonic_ms() }
+    }
+
+    /// The time that a majority of the coordinators' clocks has reached. `None` until enough of them have been read.
+    pub fn majority_time(&self) -> Option<Moment> {
+        self.peer_clocks().majority_time(self.own_clock())
+    }
+
+    /// Reads the peers' clocks once.
+    pub async fn read_clocks(&self) {
+        self.ask_peers(PATIENCE_AGAIN, ReachedRequest { clock_only: true }).await;
+    }
+
+    /// Reads the peers' clocks until `stop`. Followers do this too, so that a new leader knows the time at once.
+    pub async fn poll_clocks(self, stop: CancellationToken) {
+        let polling = async {
+            loop {
+                self.read_clocks().await;
+                let has_majority = self.majority_time().is_some();
+                tokio::time::sleep(if has_majority { CLOCK_POLL_INTERVAL } else { CLOCK_RETRY_INTERVAL }).await;
+            }
+        };
+        stop.run_until_cancelled(polling).await;
+    }
+
+    /// The responses of the peers that answer. Records their clocks.
+    async fn ask_peers(&self, again: Duration, request: ReachedRequest) -> Vec<(Fellow, ReachedReply)> {
+        let (others, voters) = (self.others(), self.voters());
+        let voting = others.iter().filter(|fellow| fellow.votes).map(|fellow| fellow.name.clone()).collect();
+        self.peer_clocks().set_voters(voting, voters);
+        let asked = others.into_iter().map(|fellow| async move {
+            let sent_ms = self.clock.monotonic_ms();
+            let reply = fellow.answer(again, reached(fellow.clone(), request)).await?;
+            self.peer_clocks().record(&fellow.name, Moment(reply.now_unix_ms), sent_ms, self.clock.monotonic_ms());
+            Some((fellow, reply))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Has every coordinator try to connect, including this one. Those that do not answer are
@@ -194,10 +262,19 @@ impl Reachability {
 
     /// `again` is how long to wait for a coordinator that did not answer the last question.
     async fn survey_within(&self, again: Duration) -> Survey {
-        let others = self.others();
-        let asked = others.iter().map(|fellow| async move {
-            let reply = fellow.answer(again, reached(fellow.clone())).await?;
-            let differs = self.has_diverged(&reply).await;
+        let replies = self.ask_peers(again, ReachedRequest::default()).await;
+        let trusted = replies.iter().map(|(fellow, reply)| (fellow.name.clone(), reply.authorities.clone()));
+        let own_trusted = self.tls().map(|tls| (self.itself.clone(), tls.material().authorities().to_vec()));
+        let authorities = trusted.chain(own_trusted).filter(|(_, trusted)| !trusted.is_empty()).collect();
+        let mut clock_skews = self.peer_clocks().skews(&self.itself, self.own_clock());
+        clock_skews.retain(|name, _| *name == self.itself || replies.iter().any(|(fellow, _)| fellow.name == *name));
+        let mut diverged = BTreeSet::new();
+        for (fellow, reply) in &replies {
+            if self.has_diverged(reply).await {
+                diverged.insert(fellow.name.clone());
+            }
+        }
+        let parsed = replies.into_iter().map(|(fellow, reply)| {
             let hosts = reply.hosts.into_iter().filter_map(|host| HostName::new(host).ok()).collect();
             let seen = reply.seen.into_iter().filter_map(|(host, seen)| {
                 Some((HostName::new(host).ok()?, assignment::parse_seen("ReachedReply", &seen).ok()?))
@@ -205,11 +282,10 @@ impl Reachability {
             // The first version does not report its level.
             let level = Level(reply.level).max(Level::FIRST);
             let ends = certificate_end(reply.certificate_ends_unix_s);
-            Some((fellow, hosts, Moment(reply.now_unix_ms), seen.collect(), reply.settled, level, ends, differs))
+            (fellow, hosts, Moment(reply.now_unix_ms), seen.collect(), reply.settled, level, ends)
         });
         let mut answers: BTreeMap<String, BTreeSet<HostName>> = BTreeMap::new();
         let mut spares = BTreeMap::new();
-        let mut diverged = BTreeSet::new();
         let mut clocks = BTreeMap::new();
         let mut seen: BTreeMap<String, BTreeMap<HostName, Vec<Seen>>> = BTreeMap::new();
         let mut settled: BTreeSet<String> = BTreeSet::new();
@@ -217,12 +293,10 @@ impl Reachability {
         let own = self.tls.as_ref().and_then(|tls| certificate_end(tls.certificate_ends_unix_s()));
         let mut certificates: BTreeMap<String, Moment> =
             own.map(|ends| (self.itself.clone(), ends)).into_iter().collect();
-        for (fellow, hosts, now, told, is_settled, level, ends, differs) in join_all(asked).await.into_iter().flatten()
-        {
+        for (fellow, hosts, now, told, is_settled, level, ends) in parsed {
             let name = fellow.name.clone();
             certificates.extend(ends.map(|ends| (name.clone(), ends)));
             levels.insert(name.clone(), level);
-            diverged.extend(differs.then(|| name.clone()));
             // A coordinator without a vote reads the log too, but does not count for majorities.
             if !fellow.votes {
                 spares.insert(name, hosts);
@@ -243,15 +317,27 @@ impl Reachability {
         }
         let members = self.log.status().members;
         let levels = Levels::of(members.values().map(|member| member.node.name.as_str()), &levels);
-        Survey { answers, spares, clocks, seen, settled, certificates, diverged, levels, coordinators: self.voters() }
+        Survey {
+            answers,
+            spares,
+            clocks,
+            seen,
+            settled,
+            certificates,
+            diverged,
+            authorities,
+            clock_skews,
+            levels,
+            coordinators: self.voters(),
+        }
     }
 }
 
 /// Asks another coordinator which hosts it reaches. `None` if it does not answer.
-async fn reached(fellow: Fellow) -> Option<ReachedReply> {
+async fn reached(fellow: Fellow, request: ReachedRequest) -> Option<ReachedReply> {
     // Reports about thousands of components are larger than the library's usual limit.
     let mut client = CoordinatorsClient::new(fellow.channel()).max_decoding_message_size(SEEN_BYTES_MAX);
-    let mut request = tonic::Request::new(ReachedRequest {});
+    let mut request = tonic::Request::new(request);
     request.set_timeout(PATIENCE);
     match tokio::time::timeout(PATIENCE, client.reached(request)).await {
         Ok(Ok(reply)) if fellow.is_itself() => Some(reply.into_inner()),

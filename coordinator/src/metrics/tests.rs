@@ -84,6 +84,7 @@ fn status(primary: Health) -> StatusView {
         revoked: Default::default(),
         hosts_ahead: Default::default(),
         restore_pending: None,
+        revocation_ids: Default::default(),
     };
     StatusView::new(cluster, vec![view])
 }

@@ -7,7 +7,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use baton_model::{ids::HostName, outcome::Fault};
+use baton_model::{ids::HostName, outcome::Fault, time::Moment};
 use tokio::time::Instant;
 
 /// Starts that are remembered.
@@ -25,6 +25,8 @@ pub(super) struct Lives {
     opened: Option<Instant>,
     /// When the host's last session ended.
     pub closed: Option<Instant>,
+    /// The end of the agent's certificate, as last reported.
+    pub certificate_ends: Option<Moment>,
 }
 
 impl Lives {

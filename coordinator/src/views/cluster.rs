@@ -17,6 +17,7 @@ pub fn view(log: &Log<Replica>, greetings: &Greetings, survey: &Survey, now: Mom
         let state = &replica.state;
         (state.generation, state.level, state.audit.trail.clone(), state.revoked.clone())
     });
+    let revocation_ids = log.with(|replica| replica.state.revocation_ids.clone());
     let levels = &survey.levels;
     let estranged = log.estranged().borrow().clone();
     // The cluster's level never falls, so a coordinator that is silent now does not count as behind it.
@@ -46,6 +47,8 @@ pub fn view(log: &Log<Replica>, greetings: &Greetings, survey: &Survey, now: Mom
                 diverged: survey.diverged.contains(&member.node.name),
                 silent: levels.behind(&member.node.name, Level::FIRST) == Some(Behind::Silent),
                 certificate_ends: survey.certificates.get(&member.node.name).copied(),
+                clock_skew_ms: survey.clock_skews.get(&member.node.name).copied(),
+                untrusted_by: survey.untrusted_by(&member.node.name),
             })
             .collect(),
         waiting: waiting.collect(),
@@ -54,6 +57,7 @@ pub fn view(log: &Log<Replica>, greetings: &Greetings, survey: &Survey, now: Mom
         mute: Vec::new(),
         now,
         revoked,
+        revocation_ids,
         // See `RecoveryStatus`.
         hosts_ahead: Default::default(),
         restore_pending: None,

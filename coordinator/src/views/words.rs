@@ -141,6 +141,7 @@ fn word(run: &Run, verb: &str, step: Option<&StepId>, host: Option<&HostName>, s
         says: says.to_owned(),
         command,
         role: "operator".to_owned(),
+        refused: None,
     }
 }
 

@@ -321,6 +321,12 @@ pub struct HeartbeatReply {
     /// Coordinators whose certificates are revoked where they were made before that second, since 1970. Their agents go by what most say.
     #[prost(map = "string, uint64", tag = "7")]
     pub revoked: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    /// Those of them whose revocation has an ID. Only certificates with that ID are accepted, whenever they were made.
+    #[prost(map = "string, string", tag = "8")]
+    pub revocation_ids: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// What a coordinator confirms of a host's last heartbeat.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1965,6 +1971,9 @@ pub struct ActRequest {
     /// for `book`: what was shown, as for a start, with the time in its plan
     #[prost(message, optional, tag = "10")]
     pub start: ::core::option::Option<StartRequest>,
+    /// for `revoke`: the revocation's ID, which later certificates must carry. Empty: revoke by time. `guard` may be anyway
+    #[prost(string, tag = "11")]
+    pub revocation_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ActReply {
@@ -2980,7 +2989,11 @@ pub mod operator_server {
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReachedRequest {}
+pub struct ReachedRequest {
+    /// The caller only reads the clock: `hosts` and `seen` may be left out.
+    #[prost(bool, tag = "1")]
+    pub clock_only: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReachedReply {
     #[prost(string, repeated, tag = "1")]
@@ -3003,10 +3016,13 @@ pub struct ReachedReply {
     /// When the certificate ends that it would show now, in seconds since 1970. 0: an older version does not say it.
     #[prost(uint64, tag = "6")]
     pub certificate_ends_unix_s: u64,
+    /// The authorities that it trusts, as in AskRequest. Empty from an older version.
+    #[prost(string, repeated, tag = "7")]
+    pub authorities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The index of the last entry applied to its state, and the digest of all changes up to there. Older versions send neither.
-    #[prost(uint64, tag = "10")]
+    #[prost(uint64, tag = "8")]
     pub state_index: u64,
-    #[prost(string, tag = "11")]
+    #[prost(string, tag = "9")]
     pub state_digest: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

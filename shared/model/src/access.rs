@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{GroupName, OperatorName, RunbookName};
+use crate::ids::{GroupName, HostName, OperatorName, RunbookName};
 
 /// An access file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -27,6 +27,9 @@ pub struct Right {
     /// The groups that may be seen and used; `*` stands for any letters. Without it: every group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub groups: Option<Vec<Pattern>>,
+    /// The only hosts that these groups may use. Without it: every host that no other group uses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hosts: Option<Vec<Pattern>>,
     /// The runbooks that may be started and steered. Without it: every runbook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runbooks: Option<Vec<Pattern>>,
@@ -121,7 +124,7 @@ impl JsonSchema for Pattern {
 impl Access {
     /// None if only the certificate counts.
     pub fn right_of(&self, who: &str) -> Option<Right> {
-        let of_all = |role| Right { role, groups: None, runbooks: None, person: true, same_as: None };
+        let of_all = |role| Right { role, groups: None, hosts: None, runbooks: None, person: true, same_as: None };
         self.operators.get(who).cloned().or_else(|| self.others.map(of_all))
     }
 
@@ -135,6 +138,11 @@ impl Access {
 impl Right {
     pub fn has_group(&self, group: &GroupName) -> bool {
         self.groups.as_ref().is_none_or(|groups| groups.iter().any(|pattern| pattern.fits(group.as_str())))
+    }
+
+    /// Whether `hosts` names this host. False without that key.
+    pub fn grants_host(&self, host: &HostName) -> bool {
+        self.hosts.iter().flatten().any(|pattern| pattern.fits(host.as_str()))
     }
 
     pub fn has_runbook(&self, runbook: &RunbookName) -> bool {

@@ -17,6 +17,7 @@ use crate::{
 mod booking;
 mod certificate;
 mod channel;
+mod clock;
 mod component;
 mod drill;
 mod host;
@@ -135,10 +136,12 @@ fn of_coordinators(cluster: &ClusterView) -> Vec<Matter> {
         let matter = matter(&member.name, Grade::Warning, says);
         Some(Matter { command: command.or(matter.command.clone()), ..matter })
     });
+    let certificates = certificate::of_coordinators(cluster).into_iter().chain(certificate::untrusted(cluster));
     silent
         .chain(apart)
         .chain(recovery::cluster_alerts(cluster))
-        .chain(certificate::of_coordinators(cluster))
+        .chain(certificates)
+        .chain(clock::skewed(cluster))
         .chain(channel::mute(cluster))
         .collect()
 }

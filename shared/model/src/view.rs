@@ -154,6 +154,9 @@ pub struct WordView {
     pub command: String,
     /// The least role that may give it: operator, approver.
     pub role: String,
+    /// Why the access file does not allow it to the caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -347,6 +350,10 @@ pub struct ClusterView {
     /// Why a restored backup has not taken over from the former cluster yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_pending: Option<String>,
+    /// The ID of an owner's latest revocation. If there is one, it decides instead of the moment: only certificates
+    /// with that ID are accepted.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub revocation_ids: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -378,6 +385,12 @@ pub struct CoordinatorView {
     /// When its certificate ends, where it says so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<Moment>,
+    /// How far its clock is ahead of the majority's time; negative if behind. Absent if the difference is small.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_skew_ms: Option<i64>,
+    /// The coordinators that do not trust the authority of its certificate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub untrusted_by: Vec<String>,
 }
 
 /// A coordinator that belongs to no cluster yet.

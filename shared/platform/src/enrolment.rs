@@ -108,7 +108,10 @@ pub async fn join(line: &str, kind: &str, directory: &Path, mut tell: impl FnMut
     match Material::read_certificate(directory) {
         Ok((known, _)) if known != whom => return Err(CaError::Exists(directory.join(CERTIFICATE_FILE))),
         // The certificate is newer than the invitation, so an earlier call has finished the work.
-        Ok((_, validity)) if validity.begins_unix_s >= invitation.validity().begins_unix_s => {
+        Ok((_, validity))
+            if validity.begins_unix_s >= invitation.validity().begins_unix_s
+                && validity.after_revocation == invitation.validity().after_revocation =>
+        {
             Material::load(directory)?;
             return Ok(Joined { identity: whom, coordinators });
         }
@@ -135,7 +138,7 @@ pub async fn join(line: &str, kind: &str, directory: &Path, mut tell: impl FnMut
         }
         sleep(JOIN_EVERY).await;
     }
-    let (Validity { begins_unix_s, ends_unix_s }, now) = (tls.material().validity(), unix_s(SystemTime::now()));
+    let (Validity { begins_unix_s, ends_unix_s, .. }, now) = (tls.material().validity(), unix_s(SystemTime::now()));
     Err(CaError::Outdated { begins: shown(begins_unix_s), ends: shown(ends_unix_s), now: shown(now) })
 }
 

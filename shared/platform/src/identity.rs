@@ -10,7 +10,7 @@ mod peer;
 use std::fmt;
 use std::str::FromStr;
 
-pub use bearer::{Bearer, BearerError, Revoked};
+pub use bearer::{Bearer, BearerError, RevocationId, RevocationIdError, Revoked};
 pub(crate) use certificate::{Contents, contents, description, public_key, shown, unix_s};
 pub use certificate::{IdentityError, Validity, of_certificate, read_certificate};
 pub use name::{Name, NameError};

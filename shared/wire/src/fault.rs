@@ -78,7 +78,7 @@ fn code_of(fault: &Fault) -> Code {
         // Malformed requests: a wrong name, an unknown verb.
         "BTN-0145" | "BTN-0147" | "BTN-0148" | "BTN-0149" | "BTN-0153" => Code::InvalidArgument,
         "BTN-0301" => Code::Unauthenticated,
-        "BTN-0224" => Code::PermissionDenied,
+        "BTN-0224" | "BTN-0341" => Code::PermissionDenied,
         code if code.starts_with("BTN-030") => Code::PermissionDenied,
         // Files that are wrong in themselves, whatever the state is.
         code if code.starts_with("BTN-00") => Code::InvalidArgument,

@@ -59,7 +59,7 @@ fn dead(offered: &WordView, word: Option<&Word>, view: &RunView, reader: &Reader
         Ok(least) if reader.role < least => Some(format!("It takes the role {least}, and you are {}", reader.role)),
         _ if offered.verb == "approve" && is_own => Some("You started it: a second person approves".to_owned()),
         _ if word.is_none() => Some("It can only be typed".to_owned()),
-        _ => None,
+        _ => offered.refused.as_ref().map(|why| format!("Not allowed: {}", why.trim_end_matches('.'))),
     }
 }
 

@@ -289,6 +289,16 @@ fn a_word_that_is_not_the_readers_stands_there_dead_and_says_why() {
 }
 
 #[test]
+fn command_refused_by_the_access_file_is_disabled() {
+    let mut view = documents::waiting();
+    let mut approve = documents::word("approve", " 5", "approve it");
+    approve.refused = Some("the access file makes eva viewer, and this takes approver.".to_owned());
+    documents::offer(&mut view, [approve]);
+    let page = drawn(&run::sheet(&view, &reader(Role::Approver)));
+    assert!(page.contains("approve it. Not allowed: the access file makes eva viewer"), "{page}");
+}
+
+#[test]
 fn a_run_says_where_the_role_is_and_since_when_nobody_is_served() {
     let shown = |view: &RunView| drawn(&run::sheet(view, &reader(Role::Operator)));
     let mut view = documents::transferred();

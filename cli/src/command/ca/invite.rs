@@ -10,6 +10,7 @@ use baton_platform::{
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::revocations::{AfterRevocation, alternative_names};
 use crate::{command::Session, failure::Failure, settings::Settings, values::span};
 
 /// Print one line with which a host or a coordinator asks for its certificate
@@ -47,26 +48,29 @@ struct Terms {
     /// How long the line can be used, as in 30m or 24h
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = span)]
     valid: Duration,
+    #[command(flatten)]
+    revocation: AfterRevocation,
 }
 
 impl Invite {
-    pub fn perform(&self, session: &Session) -> Result<(), Failure> {
+    pub async fn perform(&self, session: &Session) -> Result<(), Failure> {
         match &self.whom {
             Whom::Coordinator { name, addresses, terms } => {
-                terms.invite(session, &Identity::Coordinator { name: name.clone() }, addresses)
+                terms.invite(session, &Identity::Coordinator { name: name.clone() }, addresses).await
             }
-            Whom::Agent { host, terms } => terms.invite(session, &Identity::Agent { host: host.clone() }, &[]),
+            Whom::Agent { host, terms } => terms.invite(session, &Identity::Agent { host: host.clone() }, &[]).await,
         }
     }
 }
 
 impl Terms {
-    fn invite(&self, session: &Session, whom: &Identity, addresses: &[String]) -> Result<(), Failure> {
+    async fn invite(&self, session: &Session, whom: &Identity, addresses: &[String]) -> Result<(), Failure> {
         let coordinators = Settings::coordinators(&session.global)?;
         let authority = CertificateAuthority::open(&self.ca)?;
+        let names = alternative_names(addresses, self.revocation.resolve(session, whom, None).await?);
         let mut ledger = Ledger::open(&self.ca)?;
         let options = IssueOptions { validity: self.valid };
-        let line = authority.invite(whom, addresses, &coordinators, &options, &mut ledger, &SystemClock::new())?;
+        let line = authority.invite(whom, &names, &coordinators, &options, &mut ledger, &SystemClock::new())?;
         session.data(&json!({"identity": whom.to_string(), "line": *line}), || format!("{}\n", *line))?;
         session.talk(format!(
             "Whoever has this line can be {whom}, once. On that host type \"baton-{} join\" and paste it; then, here, \"baton ca sign\".",

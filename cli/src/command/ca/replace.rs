@@ -21,7 +21,7 @@ use clap::Args;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::sign::round;
+use super::{revocations::alternative_names, sign::round};
 use crate::{
     client::{Client, Verdict, judge},
     command::Session,
@@ -254,7 +254,8 @@ pub fn follow(
     if turn != Turn::Nobody && succession.standing(material.authorities()) != Standing::New {
         let (authority, clock) = (CertificateAuthority::open(ca)?, SystemClock::new());
         let options = authority.options_within(validity, &clock);
-        authority.issue(material.identity().clone(), &[], &options, &clock)?.replace(identity)?;
+        let names = alternative_names(&[], material.validity().after_revocation);
+        authority.issue(material.identity().clone(), &names, &options, &clock)?.replace(identity)?;
     }
     Ok(())
 }

@@ -7,19 +7,14 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use baton_model::view::ClusterView;
 use baton_platform::{
     address::Address,
     ca::{Answer, CertificateAuthority, Ledger, Succession},
     clock::SystemClock,
-    identity::{Bearer, PeerError, Revoked, read_certificate},
+    identity::{PeerError, Revoked, read_certificate},
     tls::Material,
 };
-use baton_proto::v1::{
-    CertificateAnswer, CertificateRequest, ClusterRequest, SignRequest, certificates_client::CertificatesClient,
-    operator_client::OperatorClient,
-};
-use baton_wire::length::ANSWER_BYTES_MAX;
+use baton_proto::v1::{CertificateAnswer, CertificateRequest, SignRequest, certificates_client::CertificatesClient};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::timeout;
@@ -27,10 +22,11 @@ use tonic::{Code, transport::Channel};
 
 use super::{
     replace::{Turn, follow},
+    revocations::{self, alternative_names},
     validity,
 };
 use crate::{
-    client::{Client, Verdict, document, judge},
+    client::{Client, Verdict, judge},
     command::Session,
     exit::Exit,
     failure::{Failure, code},
@@ -129,7 +125,8 @@ impl Serve {
         if !is_under_way && material.is_due(SystemTime::now()) {
             let (authority, clock) = (CertificateAuthority::open(&self.ca)?, SystemClock::new());
             let options = authority.options_within(validity(self.days), &clock);
-            let issued = authority.issue(material.identity().clone(), &[], &options, &clock)?;
+            let names = alternative_names(&[], material.validity().after_revocation);
+            let issued = authority.issue(material.identity().clone(), &names, &options, &clock)?;
             issued.replace(&settings.identity)?;
         }
         let client = Client::open(&settings)?;
@@ -192,30 +189,10 @@ enum Visit {
     Unheard(String),
 }
 
-/// The revoked certificates, from every coordinator that answers. One that was cut off or has lost its disk may not
-/// know them, and would take a request from somebody with a stolen key.
-async fn revocations(coordinators: &[(Address, Channel)], patience: Duration) -> Revoked {
-    let mut known: BTreeMap<Bearer, i64> = BTreeMap::new();
-    for (_, channel) in coordinators {
-        let mut operator = OperatorClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
-        // It is answered without a leader, too.
-        let question = ClusterRequest { verb: "status".to_owned(), ..ClusterRequest::default() };
-        let Ok(Ok(reply)) = timeout(patience, operator.cluster(question)).await else { continue };
-        let Ok(view) = document::<ClusterView>(&reply.into_inner().json) else { continue };
-        for (whom, since) in view.revoked {
-            let Ok(bearer) = whom.parse::<Bearer>() else { continue };
-            let second = i64::try_from(since.0.div_ceil(1_000)).unwrap_or(i64::MAX);
-            let latest = known.entry(bearer).or_insert(second);
-            *latest = second.max(*latest);
-        }
-    }
-    known.into_iter().collect()
-}
-
 /// Why nothing is signed for somebody whose certificate is revoked.
 fn shut_out(request: &CertificateRequest, revoked: &Revoked) -> Option<String> {
     let (who, validity) = read_certificate(&request.certificate).ok()?;
-    revoked.covers(&who, validity).then(|| PeerError::Revoked { who }.to_string())
+    revoked.covers(&who, validity).then(|| PeerError::Revoked { id: revoked.id_of(&who), who }.to_string())
 }
 
 struct Desk<'a> {
@@ -261,7 +238,7 @@ impl Desk<'_> {
             }
             let revoked = match self.revoked.take() {
                 Some(revoked) => revoked,
-                None => revocations(self.coordinators, self.patience).await,
+                None => revocations::fetch(self.coordinators, self.patience).await.unwrap_or_default(),
             };
             answers = self.answer(&waiting, &revoked)?;
             self.revoked = Some(revoked);

@@ -124,7 +124,7 @@ fn every_group_can_adopt_once_every_coordinator_knows_that() {
 fn whose_key_was_stolen_has_no_certificate_of_before() {
     let mut world = World::at(5);
     let author = Author { who: operator("anna"), when: world.now, why: "stolen".to_owned() };
-    let command = Command::Revoke { identity: "agent/db1".to_owned() };
+    let command = Command::Revoke { identity: "agent/db1".to_owned(), id: None };
     let bytes = codec::encode_proposal(&Proposal { author, request: None, command: command.clone() });
     same("revoke.json", &bytes);
     let first = world.now;
@@ -133,6 +133,16 @@ fn whose_key_was_stolen_has_no_certificate_of_before() {
     world.now = first.plus(Span::from_secs(60));
     world.tell(command);
     assert_eq!(world.state.revoked["agent/db1"], world.now);
+    assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).expect("own bytes"), world.state);
+}
+
+#[test]
+fn revocation_with_the_same_id_changes_nothing() {
+    let mut world = World::at(7);
+    let revoke = |id: &str| Command::Revoke { identity: "agent/db1".to_owned(), id: Some(id.to_owned()) };
+    let answers = ["0000000a", "0000000a", "0000000b"].map(|id| world.tell(revoke(id)));
+    assert_eq!(answers, [Answer::Done, Answer::Already, Answer::Done]);
+    assert_eq!(world.state.revocation_ids["agent/db1"], "0000000b");
     assert_eq!(codec::decode_state(&codec::encode_state(&world.state)).expect("own bytes"), world.state);
 }
 

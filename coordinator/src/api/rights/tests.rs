@@ -190,7 +190,7 @@ impl<'a> World<'a> {
         let (tls, accept) =
             (world.identity("baton://coordinator/c1", &["127.0.0.1".to_owned()]), AcceptOptions::default());
         let incoming = Incoming::start(listener, tls, accept.clone(), CancellationToken::new());
-        let certificates = CertificatesServer::new(CertificatesApi::new(api.log.clone()));
+        let certificates = CertificatesServer::new(CertificatesApi::new(api.log.clone(), None));
         let server = accept.server().add_service(OperatorServer::new(api)).add_service(certificates);
         tokio::spawn(server.serve_with_incoming(incoming));
         world

@@ -44,7 +44,12 @@ impl<'a> Ending<'a> {
 pub(super) fn of_hosts(group: &GroupView) -> Option<Matter> {
     let hosts = super::host::wanted(group).into_values();
     let ending = Ending::of(group.now, hosts.map(|host| (host.name.as_str(), host.certificate_ends)))?;
-    let says = format!("{}: then no coordinator believes these agents", ending.told());
+    let says = if ending.first < group.now {
+        let host = ending.names[0];
+        format!("the certificate of {host} expired at {}: coordinators refuse its agent", ending.first.utc())
+    } else {
+        format!("{}: then no coordinator believes these agents", ending.told())
+    };
     let command = format!("baton ca agent {} --replace", ending.names[0]);
     Some(Matter::of(group, "certificates", ending.grade, says).typed(command))
 }
@@ -59,5 +64,25 @@ pub(super) fn of_coordinators(cluster: &ClusterView) -> Option<Matter> {
         since: None,
         says: format!("{}: then nobody believes these coordinators", ending.told()),
         command: Some(format!("baton ca coordinator {} --address … --replace", ending.names[0])),
+    })
+}
+
+/// Coordinators that would refuse each other. Their open connections hide this until the next restart.
+pub(super) fn untrusted(cluster: &ClusterView) -> Option<Matter> {
+    let untrusted = cluster.members.iter().filter(|member| !member.untrusted_by.is_empty());
+    let pairs: Vec<String> = untrusted
+        .map(|member| format!("{} is not trusted by {}", member.name, member.untrusted_by.join(", ")))
+        .collect();
+    (!pairs.is_empty()).then(|| Matter {
+        key: "coordinators/authorities".to_owned(),
+        grade: Grade::Critical,
+        group: None,
+        since: None,
+        says: format!(
+            "coordinators trust different certificate authorities, and cannot reconnect after a restart: {}; put \
+             both authorities into every ca.pem",
+            pairs.join("; ")
+        ),
+        command: None,
     })
 }

@@ -10,10 +10,11 @@ use crate::{
 };
 
 /// Keys that limit somebody, and what to write if one is empty.
-const LIMITS: [(&str, &str); 5] = [
+const LIMITS: [(&str, &str); 6] = [
     ("access", "write access: {} if every limit is to go"),
     ("others", "write viewer, operator, approver or admin, or take the line out"),
     ("groups", "name some, or take the line out: then it is every group"),
+    ("hosts", "name some, or take the line out: then it is every host that no other group uses"),
     ("runbooks", "name some, or take the line out: then it is every runbook"),
     ("same_as", "name another certificate, or take the line out"),
 ];
@@ -28,6 +29,7 @@ pub(super) fn read(root: &Node, faults: &mut Faults<'_>) -> Option<Access> {
         check_limits(&right.node, faults);
         check_name(right, faults);
         check_patterns(right, faults);
+        check_hosts(right, faults);
         check_same(right, rights, faults);
     }
     match serde_json::from_value(decoded) {
@@ -61,11 +63,19 @@ fn check_name(right: &Entry, faults: &mut Faults<'_>) {
 }
 
 fn check_patterns(right: &Entry, faults: &mut Faults<'_>) {
-    let lists = ["groups", "runbooks"].into_iter().filter_map(|key| right.node.get(key));
+    let lists = ["groups", "hosts", "runbooks"].into_iter().filter_map(|key| right.node.get(key));
     for pattern in lists.flat_map(Node::items) {
         if let Some(Err(wrong)) = pattern.text().map(|text| Pattern::try_from(text.to_owned())) {
             faults.add(pattern.at, code::WRONG_VALUE, wrong.to_string(), "");
         }
+    }
+}
+
+/// An admin of all groups can change the access file, so `hosts` alone would not be a limit.
+fn check_hosts(right: &Entry, faults: &mut Faults<'_>) {
+    if let Some(hosts) = right.node.get("hosts").filter(|_| right.node.get("groups").is_none()) {
+        let message = format!("{} has \"hosts\" but no \"groups\"", right.key);
+        faults.add(hosts.at, code::CONTRADICTION, message, "add the groups that may use these hosts");
     }
 }
 

@@ -9,7 +9,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::oid_registry::OID_X509_DESCRIPTION;
 
-use super::{Identity, ParseError};
+use super::{Identity, ParseError, RevocationId};
 
 /// Why a certificate names no identity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -41,6 +41,8 @@ pub struct Validity {
     pub begins_unix_s: i64,
     /// The last second.
     pub ends_unix_s: i64,
+    /// The revocation of its owner after which it was issued.
+    pub after_revocation: Option<RevocationId>,
 }
 
 impl Validity {
@@ -49,9 +51,14 @@ impl Validity {
         (self.begins_unix_s..=self.ends_unix_s).contains(&unix_s(at))
     }
 
-    fn of(certificate: &X509Certificate<'_>) -> Self {
+    fn of(certificate: &X509Certificate<'_>) -> Result<Self, IdentityError> {
         let validity = certificate.validity();
-        Self { begins_unix_s: validity.not_before.timestamp(), ends_unix_s: validity.not_after.timestamp() }
+        let after_revocation = alternatives(certificate)?.iter().find_map(|name| match name {
+            GeneralName::DNSName(name) => RevocationId::from_dns_name(name),
+            _ => None,
+        });
+        let (begins_unix_s, ends_unix_s) = (validity.not_before.timestamp(), validity.not_after.timestamp());
+        Ok(Self { begins_unix_s, ends_unix_s, after_revocation })
     }
 }
 
@@ -84,7 +91,7 @@ pub fn of_certificate(der: &[u8]) -> Result<Identity, IdentityError> {
 /// Who a certificate (DER) names, and from when to when it is valid.
 pub fn read_certificate(der: &[u8]) -> Result<(Identity, Validity), IdentityError> {
     let certificate = parse(der)?;
-    Ok((named(&certificate)?, Validity::of(&certificate)))
+    Ok((named(&certificate)?, Validity::of(&certificate)?))
 }
 
 pub(crate) fn contents(der: &[u8]) -> Result<Contents, IdentityError> {

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use rustls_pki_types::CertificateDer;
 use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 
-use super::{Identity, IdentityError, Name, Revoked, Role, read_certificate, shown, unix_s};
+use super::{Identity, IdentityError, Name, RevocationId, Revoked, Role, read_certificate, shown, unix_s};
 
 /// Why a request is refused before its content is read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,14 +50,21 @@ pub enum PeerError {
         ended: String,
     },
     /// Somebody else may have its key.
-    #[error(
-        "BTN-0335 the client certificate of {who} was revoked. Whoever it belongs to needs another one, made since then; \
-         \"baton ca --help\" says how."
-    )]
+    #[error("BTN-0335 the client certificate of {who} was revoked. {}", replacement_advice(*.id))]
     Revoked {
         /// Whose it is.
         who: Identity,
+        /// The revocation's ID, if it has one.
+        id: Option<RevocationId>,
     },
+}
+
+fn replacement_advice(id: Option<RevocationId>) -> String {
+    let advice = "Issue a new one (see \"baton ca --help\")";
+    match id {
+        Some(id) => format!("{advice}; add --after-revocation {id} if the authority cannot reach the coordinators."),
+        None => format!("{advice}."),
+    }
 }
 
 impl PeerError {
@@ -104,7 +111,9 @@ pub(crate) fn refuse_revoked<T>(request: &tonic::Request<T>, revoked: &Revoked) 
     let certificates = request.peer_certs();
     let own = certificates.as_ref().and_then(|certificates| certificates.first());
     match own.map(|own| read_certificate(own)) {
-        Some(Ok((who, validity))) if revoked.covers(&who, validity) => Err(PeerError::Revoked { who }),
+        Some(Ok((who, validity))) if revoked.covers(&who, validity) => {
+            Err(PeerError::Revoked { id: revoked.id_of(&who), who })
+        }
         _ => Ok(()),
     }
 }

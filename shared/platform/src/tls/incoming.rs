@@ -177,6 +177,7 @@ async fn accept_all(
                 match timeout(patience, acceptor.accept(io)).await {
                     // Sending fails only if the server has ended, and then nobody is left to answer.
                     Ok(Ok(connection)) => {
+                        tls.record_client(connection.get_ref().1.peer_certificates());
                         let end = end_of(connection.get_ref().1.peer_certificates(), tls.revoked());
                         drop(sender.send(Trusted::new(connection, end)).await);
                     }

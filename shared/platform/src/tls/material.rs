@@ -151,7 +151,7 @@ impl Material {
 
     /// Whether a third of the validity has passed. The rest is time for the authority's machine to come back, if it is away.
     pub fn is_due(&self, now: SystemTime) -> bool {
-        let Validity { begins_unix_s, ends_unix_s } = self.validity;
+        let Validity { begins_unix_s, ends_unix_s, .. } = self.validity;
         unix_s(now) >= begins_unix_s.saturating_add(ends_unix_s.saturating_sub(begins_unix_s) / 3)
     }
 

@@ -2,12 +2,14 @@
 //!
 //! If new files cannot be used, the old certificate stays in use, so that a bad file never takes a running process off the network.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::{ClientConfig, ServerConfig};
+use rustls_pki_types::CertificateDer;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
@@ -15,7 +17,7 @@ use tonic::{Request, Status};
 use super::{Material, TlsError};
 use crate::atomic_file::{self, Version};
 use crate::ca::{CA_CERTIFICATE_FILE, CERTIFICATE_FILE, KEY_FILE};
-use crate::identity::{Identity, Revoked, refuse_revoked};
+use crate::identity::{Bearer, Identity, RevocationId, Revoked, read_certificate, refuse_revoked};
 use crate::private;
 
 /// How often the files are looked at: three `stat` calls.
@@ -40,6 +42,8 @@ pub struct ReloadableTls {
     seen: ArcSwap<FilesStamp>,
     problem: ArcSwapOption<String>,
     revoked: watch::Sender<Arc<Revoked>>,
+    /// The revocation IDs in the certificates of clients. Only the authority can add an owner, so this is bounded.
+    presented: Mutex<BTreeMap<Bearer, RevocationId>>,
 }
 
 impl ReloadableTls {
@@ -65,6 +69,7 @@ impl ReloadableTls {
             seen: ArcSwap::from_pointee(seen),
             problem: ArcSwapOption::empty(),
             revoked: watch::Sender::default(),
+            presented: Mutex::default(),
         }))
     }
 
@@ -74,7 +79,7 @@ impl ReloadableTls {
         let seen = ArcSwap::from_pointee(FilesStamp::of(&directory));
         let current = ArcSwap::from_pointee(material);
         let (problem, revoked) = (ArcSwapOption::empty(), watch::Sender::default());
-        Arc::new(Self { directory, current, seen, problem, revoked })
+        Arc::new(Self { directory, current, seen, problem, revoked, presented: Mutex::default() })
     }
 
     /// Where its files are.
@@ -95,6 +100,20 @@ impl ReloadableTls {
     pub fn admit<T>(&self, request: Request<T>) -> Result<Request<T>, Status> {
         refuse_revoked(&request, &self.revoked.borrow())?;
         Ok(request)
+    }
+
+    /// Remembers the revocation ID in the verified certificate of a client.
+    pub(super) fn record_client(&self, chain: Option<&[CertificateDer<'_>]>) {
+        if let Some((who, validity)) = chain.and_then(|chain| read_certificate(chain.first()?).ok())
+            && let Some(id) = validity.after_revocation
+        {
+            self.presented.lock().unwrap_or_else(PoisonError::into_inner).insert(who.bearer(), id);
+        }
+    }
+
+    /// The latest revocation ID that this owner has presented to this process in a client certificate.
+    pub fn presented_revocation(&self, bearer: &Bearer) -> Option<RevocationId> {
+        self.presented.lock().unwrap_or_else(PoisonError::into_inner).get(bearer).copied()
     }
 
     pub(super) fn revoked(&self) -> watch::Receiver<Arc<Revoked>> {

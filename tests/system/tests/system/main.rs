@@ -3,10 +3,13 @@
 
 mod admission;
 mod audit_trail;
+mod authority;
+mod clocks;
 mod crashes;
 mod damage;
 mod first_step;
 mod handover;
+mod host_access;
 mod identities;
 mod left_out;
 mod leases;
@@ -21,6 +24,7 @@ mod notices;
 mod quorum;
 mod real_loss;
 mod recovery;
+mod revocation;
 mod rolling;
 mod secrets;
 mod stale_orders;

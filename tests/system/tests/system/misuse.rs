@@ -94,7 +94,7 @@ async fn a_certificate_is_good_for_its_own_service_alone() {
             RaftPeerClient::new(channel(&world.cluster, 0, identity)).vote(request).await.expect_err("refused");
         assert_eq!(refused.code(), Code::PermissionDenied, "{refused:?}");
         let mut peers = pb::coordinators_client::CoordinatorsClient::new(channel(&world.cluster, 0, identity));
-        let refused = peers.reached(pb::ReachedRequest {}).await.expect_err("refused");
+        let refused = peers.reached(pb::ReachedRequest::default()).await.expect_err("refused");
         assert_eq!(refused.code(), Code::PermissionDenied, "{refused:?}");
         let refused = peers.greet(pb::Greeting::default()).await.expect_err("refused");
         assert_eq!(refused.code(), Code::PermissionDenied, "{refused:?}");

@@ -1,0 +1,3 @@
+access:
+  team: { role: admin, hosts: ["test-*"] }
+  lab: { role: admin, groups: [lab], hosts: ["lab?"] }

@@ -1,0 +1,71 @@
+//! One coordinator's wrong clock changes neither the log's time nor anything else, and raises an alert.
+
+use std::{fs, os::unix::fs::PermissionsExt as _, time::SystemTime};
+
+use baton_lab::{cluster::Binaries, namespaces::clocks::Leftovers};
+use baton_system_tests::{World, eventually, procedure::define};
+
+/// The environment of a program whose wall clock has this offset, such as `+30d`.
+pub fn shifted(offset: &str) -> [(&'static str, String); 3] {
+    let folders = fs::read_dir("/usr/lib").expect("a machine with libraries").flatten();
+    let mut found = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
+    let library = found.find(|path| path.is_file()).expect("libfaketime is installed; tests/run does so");
+    [
+        ("LD_PRELOAD", library.display().to_string()),
+        ("FAKETIME", offset.to_owned()),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+    ]
+}
+
+pub fn restart_with_clock(world: &mut World, number: usize, offset: &str) -> Leftovers {
+    let programs = Binaries::beside_this().expect("the programs are built");
+    let variables = shifted(offset).map(|(name, value)| format!("{name}='{value}'")).join(" ");
+    let coordinator = world.root().join(format!("coordinator-{number}{offset}"));
+    fs::write(&coordinator, format!("#!/bin/sh\n{variables} exec '{}' \"$@\"\n", programs.coordinator.display()))
+        .expect("written");
+    fs::set_permissions(&coordinator, fs::Permissions::from_mode(0o755)).expect("made executable");
+    world.cluster.kill_coordinator(number);
+    world.cluster.install_coordinator(number, &Binaries { coordinator, ..programs });
+    world.cluster.start_coordinator(&world.registry, number).expect("it starts");
+    Leftovers
+}
+
+pub fn make_leader(world: &World, number: usize) {
+    eventually("it leads", || {
+        world.baton(&["cluster", "transfer", "--to", &format!("c{}", number + 1)]);
+        let leader = world.cluster.leader().map_err(|error| format!("{error:#}"))?;
+        if leader == number { Ok(()) } else { Err(format!("coordinator number {leader} leads")) }
+    });
+}
+
+#[test]
+fn leader_30_days_ahead_does_not_advance_log_time() {
+    let mut world = World::start(&[]);
+    let _leftovers = restart_with_clock(&mut world, 2, "+30d");
+    make_leader(&world, 2);
+    define(&world, &[("move", "runbook: move\nsteps:\n  - role.transfer: {}\n")]);
+    make_leader(&world, 0);
+    let log_time = world.json(&["cluster", "members"])["now"].as_u64().expect("a time") / 1000;
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs();
+    assert_eq!(log_time.abs_diff(now) / 86_400, 0, "days between the log's time and the real one");
+}
+
+#[test]
+fn clock_skew_is_an_alert_until_corrected() {
+    let mut world = World::start(&[]);
+    let _leftovers = restart_with_clock(&mut world, 2, "-10m");
+    for leader in [0, 2] {
+        make_leader(&world, leader);
+        let alerts = eventually("every coordinator answers", || {
+            let alerts = world.json(&["status"])["matters"].clone();
+            if alerts.to_string().contains("does not answer") { Err(alerts.to_string()) } else { Ok(alerts) }
+        });
+        assert!(alerts[0]["key"] == "coordinators/clock/c3" && alerts[1].is_null(), "{alerts}");
+        assert!(alerts[0]["says"].as_str().is_some_and(|says| says.contains("behind")), "{alerts}");
+    }
+    let _leftovers = restart_with_clock(&mut world, 2, "+0");
+    eventually("the alert ends", || {
+        let alerts = world.json(&["status"])["matters"].clone();
+        if alerts[0].is_null() { Ok(()) } else { Err(alerts.to_string()) }
+    });
+}
