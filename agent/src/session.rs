@@ -30,6 +30,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
+use tonic::Code;
 
 use crate::{
     assignments,
@@ -112,10 +113,14 @@ enum Ended {
 
 /// Holds a session to this address until the token is cancelled.
 pub async fn hold(options: Options, address: Address, executor: Handle, stop: CancellationToken) {
-    let (channel, peer) = options.connector.channel_and_peer(&address);
-    let mut client = AgentSessionsClient::new(channel)
-        .max_decoding_message_size(TO_AGENT_BYTES_MAX)
-        .max_encoding_message_size(FROM_AGENT_BYTES_MAX);
+    let connect = || {
+        let (channel, peer) = options.connector.channel_and_peer(&address);
+        let client = AgentSessionsClient::new(channel)
+            .max_decoding_message_size(TO_AGENT_BYTES_MAX)
+            .max_encoding_message_size(FROM_AGENT_BYTES_MAX);
+        (client, peer)
+    };
+    let (mut client, mut peer) = connect();
     let mut backoff = Backoff::new(options.backoff);
     let mut told = String::new();
     loop {
@@ -134,6 +139,11 @@ pub async fn hold(options: Options, address: Address, executor: Handle, stop: Ca
             () = stop.cancelled() => return,
             ended = once(&options, &address, &mut client, &peer, &executor, &mut backoff) => ended,
         };
+        // A connection keeps the certificate with which it was opened, and that one may have been replaced since.
+        if matches!(&ended, Ended::Status { status } if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied))
+        {
+            (client, peer) = connect();
+        }
         let wait = backoff.next(&options.random);
         // The first failure is logged as a warning, and later ones quietly: a coordinator that is down for a day must
         // not fill the log. A refusal of this host is logged whenever its reason changes.

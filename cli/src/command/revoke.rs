@@ -24,7 +24,7 @@ pub struct Revoke {
     #[arg(long, value_name = "ID")]
     id: Option<RevocationId>,
     /// Also revoke a certificate that was issued after a revocation which a restore has lost
-    #[arg(long)]
+    #[arg(long, conflicts_with = "id")]
     anyway: bool,
 }
 

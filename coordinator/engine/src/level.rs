@@ -115,6 +115,7 @@ pub const BROUGHT: &[(Level, &str)] = &[
     (Level(7), "state.access.access.*.hosts"),
     (Level(7), "command[command=revoke].id"),
     (Level(7), "state.revocation_ids"),
+    (Level(7), "state.superseded_revocations"),
     (Level(7), "command[command=record_sample].sampled.progress"),
     (Level(7), "state.groups.*.samples.*.*.latest.progress"),
     (Level(7), "state.groups.*.samples.*.*.as_primary.progress"),

@@ -105,6 +105,9 @@ pub struct State {
     /// The ID of the latest revocation of these identities. It decides instead of the moment. From level 7 on.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revocation_ids: BTreeMap<String, String>,
+    /// The IDs of earlier revocations of these identities, the latest last. From level 7 on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub superseded_revocations: BTreeMap<String, VecDeque<String>>,
 }
 
 /// The cluster has begun anew from a state that may lack what hosts have seen.

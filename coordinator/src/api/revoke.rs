@@ -78,7 +78,13 @@ impl OperatorApi {
     /// Refuses to revoke a certificate that has replaced a revoked one, if a restore has lost that revocation.
     fn check_replacement(&self, bearer: &Bearer, id: Option<RevocationId>) -> Result<(), Status> {
         let presented = self.reachability.tls().and_then(|tls| tls.presented_revocation(bearer));
-        match presented.filter(|lost| Some(*lost) != id && self.stored_revocation_id(bearer).is_none()) {
+        let is_known = |id: String| {
+            self.log.with(|replica| {
+                let superseded = replica.state.superseded_revocations.get(bearer.as_str()).into_iter().flatten();
+                superseded.chain(replica.state.revocation_ids.get(bearer.as_str())).any(|known| *known == id)
+            })
+        };
+        match presented.filter(|lost| Some(*lost) != id && !is_known(lost.to_string())) {
             None => Ok(()),
             Some(lost) => Err(bad(
                 "BTN-0343",

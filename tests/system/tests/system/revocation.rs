@@ -157,6 +157,30 @@ fn revoked_host_and_coordinator_rejoin_with_new_certificates() {
 }
 
 #[test]
+fn running_agent_reconnects_with_its_replacement_certificate() {
+    let world = World::start(&["db1"]);
+    revoke(&world, "agent/db1");
+    eventually("every coordinator has refused the old certificate", || {
+        let log = std::fs::read_to_string(world.cluster.agent_directory("db1").join("log")).unwrap_or_default();
+        let refused_by = |number| {
+            let address = world.cluster.coordinator_address(number).to_string();
+            log.lines().any(|line| line.contains("BTN-0335") && line.contains(&address))
+        };
+        if (0..3).all(refused_by) { Ok(()) } else { Err(log) }
+    });
+    let identity = world.cluster.agent_identity("db1").display().to_string();
+    succeeds(&mut on_authority(&world, &["ca", "agent", "db1", "--out", &identity, "--replace"]));
+    world.ready(&["db1"]);
+}
+
+#[test]
+fn superseded_revocation_cannot_be_repeated() {
+    let world = World::start(&["db1"]);
+    let [first, _] = [(); 2].map(|()| revoke(&world, "operator/eva"));
+    world.baton(&["revoke", "operator/eva", "--id", &first, "--reason", "again"]).is_refused("BTN-0345", &[&first]);
+}
+
+#[test]
 fn repeated_revocation_after_restore_keeps_the_new_certificate() {
     let mut world = World::start(&["db1"]);
     let backup = world.path("backup.baton").display().to_string();
