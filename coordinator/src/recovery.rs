@@ -3,16 +3,17 @@
 //! This happens when the coordinators are rolled back, restored from a backup, or bootstrapped again. A restored backup
 //! stays provisional until the agents confirm that no other cluster is running.
 
-use std::{collections::BTreeMap, time::Duration};
-
-use baton_engine::{
-    command::{Command, Definition},
-    level::Level,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
+
+use baton_engine::{command::Command, level::Level};
 use baton_log::{Log, node_id};
 use baton_model::{
     author::Actor,
     fence::LeaderTerm,
+    group::Group,
     ids::{GroupName, HostName, MemberName},
     outcome::Fault,
     view::ClusterView,
@@ -36,6 +37,8 @@ pub use witnesses::Witnesses;
 
 /// A running coordinator calls its peers several times in this interval.
 const FORMER_MEMBER_WINDOW: Duration = Duration::from_secs(5);
+const OTHER_CLUSTER_SEEN: &str = "another cluster was running after the restore; unless it is gone for good, \
+                                  empty this coordinator's data folder and replace it in that cluster";
 
 /// A cheap handle.
 #[derive(Clone)]
@@ -77,12 +80,28 @@ impl LeaderTask for Recovery {
 
 impl Recovery {
     async fn take_over_if_safe(&self) {
-        // Without a known host, only the time that agents need to connect rules out another cluster.
-        let has_waited = self.sessions.is_settled() || !self.witnesses().await.is_empty();
-        if has_waited && let Err(error) = self.take_over(self.proposer.itself(), "no other cluster is running", 0).await
+        // Until agents and empty coordinators have had the time to connect, their sessions prove nothing.
+        let is_settled = self.sessions.is_settled();
+        if self.log.former_member_called_within(FORMER_MEMBER_WINDOW)
+            || is_settled && self.witnesses().await.other_coordinator().is_some()
+        {
+            // That cluster may only be restarting when it is next silent, so from now on an operator must decide.
+            let undisputed: Vec<GroupName> = self.log.with(|replica| {
+                let groups = replica.state.groups.iter().filter(|(_, group)| group.disputed.is_none());
+                groups.map(|(name, _)| name.clone()).collect()
+            });
+            self.dispute(undisputed.into_iter().map(|group| (group, OTHER_CLUSTER_SEEN.to_owned()))).await;
+        } else if is_settled
+            && let Err(error) = self.take_over(self.proposer.itself(), "no other cluster is running", 0).await
         {
             tracing::debug!(%error, "the restored backup does not take over yet");
         }
+    }
+
+    /// Whether another cluster was seen since the restore. Only `baton cluster recover` takes over then.
+    fn check_no_other_cluster_was_seen(&self) -> Result<(), Fault> {
+        let is_disputed = self.log.with(|replica| replica.state.groups.values().any(|group| group.disputed.is_some()));
+        if is_disputed { Err(Fault::new("BTN-0295", format!("{OTHER_CLUSTER_SEEN}."), "")) } else { Ok(()) }
     }
 
     pub fn is_provisional(&self) -> bool {
@@ -91,7 +110,7 @@ impl Recovery {
 
     pub async fn status(&self) -> RecoveryStatus {
         let restore_pending = match self.is_provisional() {
-            true => Some(match self.check_no_other_cluster(0).await {
+            true => Some(match self.check_no_other_cluster_was_seen().and(self.check_no_other_cluster(0).await) {
                 Ok(()) => "it is waiting for agents to connect".to_owned(),
                 Err(fault) => fault.message.trim_end_matches('.').to_owned(),
             }),
@@ -124,6 +143,11 @@ impl Recovery {
                 hosts.insert(host, evidence);
             }
         });
+        self.dispute(disputes).await;
+        hosts
+    }
+
+    async fn dispute(&self, disputes: impl IntoIterator<Item = (GroupName, String)>) {
         for (group, evidence) in disputes {
             tracing::error!(%group, "the recorded state is outdated: {evidence}");
             let command = Command::DisputeGroup { group: group.clone(), evidence };
@@ -131,18 +155,33 @@ impl Recovery {
                 tracing::warn!(%group, %error, "cannot mark the group as disputed; the next check tries again");
             }
         }
-        hosts
     }
 
-    /// The member that was primary in the newest epoch that the group's connected hosts have seen, with the host that
-    /// reports it. `None` if no host of that member is connected.
-    pub fn last_known_primary(&self, name: &GroupName, group: &Definition) -> Option<(HostName, MemberName)> {
+    /// Evidence from a connected host that this member was not the primary in the newest epoch that the hosts have seen.
+    pub fn evidence_against_primary(&self, group: &Group, member: &MemberName) -> Option<String> {
         let reports = self.sessions.high_water_marks();
-        let of_hosts = reports.iter().filter(|(host, _)| group.hosts.contains(host));
+        let of_hosts = reports.iter().filter(|(host, _)| group.hosts.contains_key(host));
         let of_group = of_hosts
-            .filter_map(|(host, marks)| Some((host, marks.groups.iter().find(|of| of.group == name.as_str())?)));
-        let (host, newest) = of_group.max_by_key(|(_, marks)| (marks.epoch, !marks.primary.is_empty()))?;
-        Some((host.clone(), MemberName::new(newest.primary.as_str()).ok()?))
+            .filter_map(|(host, marks)| Some((host, marks.groups.iter().find(|of| of.group == group.name.as_str())?)));
+        let epoch = of_group.clone().map(|(_, marks)| marks.epoch).max().filter(|epoch| *epoch > 0)?;
+        let mut newest = of_group.filter(|(_, marks)| marks.epoch == epoch);
+        if let Some((host, marks)) = newest.clone().find(|(_, marks)| !marks.primary.is_empty()) {
+            let last = MemberName::new(marks.primary.as_str()).ok().filter(|last| last != member)?;
+            return Some(format!("the agent of {host} reports that {last} was the last primary"));
+        }
+        let own_hosts = &group.members.get(member)?.hosts;
+        let (host, _) = newest.find(|(host, _)| own_hosts.values().any(|hosts| hosts.0.contains(host)))?;
+        Some(format!("the agent of {host} reports that {member} was not the primary in epoch {epoch}"))
+    }
+
+    /// The groups that connected hosts have assignments for, and that this state does not know.
+    pub fn unknown_groups(&self) -> BTreeSet<GroupName> {
+        let reports = self.sessions.high_water_marks();
+        let assigned = reports.iter().flat_map(|(_, marks)| &marks.groups).filter(|marks| marks.epoch > 0);
+        self.log.with(|replica| {
+            let unknown = assigned.filter(|marks| conflict::recorded_numbers(&replica.state, marks).is_none());
+            unknown.filter_map(|marks| GroupName::new(marks.group.as_str()).ok()).collect()
+        })
     }
 
     fn identity(&self) -> LeaderIdentity {
@@ -165,8 +204,8 @@ impl Recovery {
             return Err(Fault::new(
                 "BTN-0295",
                 "a coordinator of the former cluster is still running, and has newer state than the backup.",
-                "If a majority is running, empty this coordinator's data folder and run \"baton cluster replace\". \
-                 Otherwise use \"baton cluster force-quorum\" on the running one, or stop it.",
+                "If a majority is running, empty this coordinator's data folder and replace it there. \
+                 Otherwise force a quorum on the running one, or stop it.",
             ));
         }
         self.witnesses().await.check(unheard)
@@ -181,6 +220,7 @@ impl Recovery {
 
     /// Makes a restored backup the cluster that hosts obey, unless another one may still be running.
     pub async fn take_over(&self, who: Actor, why: &str, unheard: u32) -> Result<(), ProposalError> {
+        self.check_no_other_cluster_was_seen().map_err(ProposalError::Refused)?;
         self.check_no_other_cluster(unheard).await.map_err(ProposalError::Refused)?;
         // The target is taken first: if another caller takes over meanwhile, the engine refuses this generation.
         let target = self.target();

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use baton_model::{assignment::Part, ids::GroupName};
 use baton_proto::v1::{GroupMarks, HighWaterMarks};
 
-use crate::ledger::Ledger;
+use crate::{assignments::is_former, ledger::Ledger};
 
 pub(super) fn from_ledger(ledger: &Ledger) -> HighWaterMarks {
     let (leader, assigned) = (&ledger.leader, &ledger.assigned);
     let mut groups: BTreeMap<&GroupName, GroupMarks> = BTreeMap::new();
-    for assignment in &assigned.list {
-        let primary = assignment.member.as_ref().filter(|_| assignment.part == Part::Primary);
+    // A group that no longer names this host is guarded as a standby, which says nothing about its primary.
+    for assignment in assigned.list.iter().filter(|assignment| !is_former(assignment)) {
+        let primary = assignment.member.as_ref().filter(|_| matches!(assignment.part, Part::Primary | Part::Yielding));
         let primary = primary.map(ToString::to_string).unwrap_or_default();
         groups.insert(&assignment.group, GroupMarks { epoch: assignment.epoch.0, primary, ..GroupMarks::default() });
     }

@@ -14,8 +14,8 @@ use super::{
 use crate::{proposer::ProposalError, recovery::Recovery};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Hosts that the plan names; `baton status -o json` has all.
-const NAMED_HOSTS_MAX: usize = 10;
+/// The most hosts, and the most groups, that the plan names.
+const NAMED_MAX: usize = 10;
 
 impl OperatorApi {
     pub(super) fn recovery(&self) -> Recovery {
@@ -44,13 +44,16 @@ impl OperatorApi {
             return Ok(MembersChangeView { plan, done: true, waits: None, cluster: self.coordinators().await });
         }
         recovery.check_no_other_cluster(request.unheard).await.map_err(|fault| to_status(&fault))?;
-        let evidence = hosts_ahead.iter().take(NAMED_HOSTS_MAX).map(|(host, evidence)| format!("{host} {evidence}."));
+        let evidence = hosts_ahead.iter().take(NAMED_MAX).map(|(host, evidence)| format!("{host} {evidence}."));
         let effects = [
             "The cluster continues with its present state, above the numbers that the agents report. Changes that it lacks stay lost."
                 .to_owned(),
             format!("Every group ({groups}) then needs its primary confirmed. Until then no run starts, and services with a lease stop."),
         ];
-        let plan = evidence.chain(effects).collect();
+        let unknown = recovery.unknown_groups().into_iter().take(NAMED_MAX);
+        let unknown =
+            unknown.map(|group| format!("Hosts know a group {group} that the cluster lacks: apply its file."));
+        let plan = evidence.chain(unknown).chain(effects).collect();
         if !request.dry_run {
             self.check_typed_name(&request.typed)?;
             let id = (!request.request_id.is_empty()).then_some(request.request_id);
@@ -87,7 +90,10 @@ impl OperatorApi {
             recovery.take_over(who.clone(), why, unheard).await.map_err(|error| match error {
                 ProposalError::Refused(fault) => to_status(&Fault {
                     message: format!("the restored backup has not taken over: {}", fault.message),
-                    remedy: format!("Run \"baton cluster recover --reason …\" first. {}", fault.remedy),
+                    remedy: format!(
+                        "To take over all the same, run \"baton cluster recover --reason …\". {}",
+                        fault.remedy
+                    ),
                     ..fault
                 }),
                 error => status_of(error),

@@ -71,14 +71,13 @@ impl OperatorApi {
         if components.iter().any(|view| is_up(view) && view.member.as_ref() == Some(member)) {
             return Ok(());
         }
-        let last = self.recovery().last_known_primary(group, &stored.definition);
-        if let Some((host, last)) = last.filter(|(_, last)| last != member) {
+        if let Some(evidence) = self.recovery().evidence_against_primary(&definition, member) {
             return Err(bad(
                 "BTN-0294",
-                format!(
-                    "cannot confirm {member}: the agent of {host} reports that {last} was the last primary of {group}."
+                format!("cannot confirm {member} as the primary of {group}: {evidence}."),
+                &format!(
+                    "{member} may lack the latest writes. Check all members. If {member} is right, give --anyway."
                 ),
-                &format!("{member} may lack writes that {last} has. Check both. If {member} is right, give --anyway."),
             ));
         }
         let term = self.log.leadership().borrow().term;

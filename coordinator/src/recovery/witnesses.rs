@@ -50,8 +50,10 @@ impl Witnesses {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.hosts.is_empty()
+    /// A host that has a session with a coordinator of another cluster, and that coordinator's name.
+    pub fn other_coordinator(&self) -> Option<(&HostName, &String)> {
+        let is_other = |name: &&String| !self.harmless.contains(*name);
+        self.hosts.iter().find_map(|(host, names)| Some((host, names.as_ref()?.iter().find(is_other)?)))
     }
 
     /// The hosts that cannot report which coordinators they reach.
@@ -61,9 +63,7 @@ impl Witnesses {
 
     /// `unheard` is the number of silent hosts that the operator accepts.
     pub fn check(&self, unheard: u32) -> Result<(), Fault> {
-        let is_other = |name: &&String| !self.harmless.contains(*name);
-        let other = self.hosts.iter().find_map(|(host, names)| Some((host, names.as_ref()?.iter().find(is_other)?)));
-        if let Some((host, name)) = other {
+        if let Some((host, name)) = self.other_coordinator() {
             return Err(Fault::new(
                 "BTN-0296",
                 format!("the agent of {host} has a session with {name}, which may belong to a working cluster."),

@@ -395,6 +395,10 @@ impl Operator {
     /// Takes the next step towards a group without an open run. Returns whether it has none.
     async fn mend_once(&mut self, group: &str, tried: u32) -> Result<bool, Failure> {
         let view = self.group(group).await?;
+        if view.disputed.is_some() {
+            self.recover().await?;
+            return Ok(false);
+        }
         if view.unsettled.is_some() {
             self.say_who_is_primary(&view).await?;
             return Ok(false);

@@ -150,6 +150,13 @@ fn moved(state: &State, run: &Run, level: Level) -> String {
     if level < Level(4) || open.is_empty() {
         return format!("the role has moved: {new} is primary; to go back, run a switchover to {}", run.plan.old);
     }
+    if level >= Level(7) && state.anew.is_some_and(|recovery| run.started.when <= recovery.at) {
+        return format!(
+            "the role has moved: {new} is primary. The coordinators were recovered during this run, so these steps may have run: {}. \
+             Check them on the hosts before you repeat any",
+            named(open)
+        );
+    }
     format!(
         "the role has moved: {new} is primary. Not done: {}. Do that by hand, also before you run a switchover to {}",
         named(open),

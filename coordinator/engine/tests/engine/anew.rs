@@ -61,6 +61,18 @@ fn disputed_group_halts_its_run_until_the_primary_is_confirmed() {
 }
 
 #[test]
+fn abort_after_a_recovery_says_that_steps_may_have_run() {
+    let (mut world, run) = in_the_middle(&["db1", "db2"]);
+    world.tell(Command::RaiseLevel { level: Level(7) });
+    assert_eq!(confirm(&mut world, "db2"), "done");
+    world.tell(Command::AbortRun { run: run.clone() });
+    let index = world.state.runs[&run].mark;
+    world.tell(Command::AcknowledgeFence { run: run.clone(), host: name("h2"), index });
+    let ended = format!("{:?}", world.state.runs[&run].phase);
+    assert!(ended.contains("may have run") && !ended.contains("Not done"), "{ended}");
+}
+
+#[test]
 fn numbers_leap_above_what_hosts_may_have_seen_and_nothing_moves_before_a_person_has_said_who_is_primary() {
     let mut world = World::at(5);
     assert_eq!(world.start(vec![]), name("pom-1"));

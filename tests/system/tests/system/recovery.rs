@@ -95,6 +95,40 @@ fn outdated_primary_is_not_confirmed_against_the_agents() {
     });
     let refused = site.try_operator("baton cluster confirm-primary shop a --reason test");
     refused.is_refused("BTN-0294", &["b was the last primary"]);
+
+    site.world.cluster.kill_agent("db2");
+    eventually("the former primary's own agent objects", || {
+        let refused = site.try_operator("baton cluster confirm-primary shop a --reason test");
+        assert_eq!(refused.code, 5, "{refused:?}");
+        if refused.stderr.contains("a was not the primary in epoch 2") { Ok(()) } else { Err(refused.stderr) }
+    });
+}
+
+#[test]
+fn restore_that_saw_another_cluster_waits_for_the_operator() {
+    let mut site = Site::start();
+    site.operator("baton cluster backup last.baton");
+    site.switch_over();
+    site.kill(&["c2", "c3"]);
+    site.lose_disks(&["c1"]);
+    site.on_coordinator("c1", "sudo -u baton baton-coordinator --restore last.baton");
+    site.start_coordinators(&["c2", "c3", "c1"]);
+    let restored = format!("baton --coordinator {}", site.world.cluster.coordinator_address(0));
+    eventually("the restored coordinator has seen the others", || {
+        let status = site.operator(&format!("{restored} -o json status")).document();
+        if status["groups"][0]["disputed"].is_string() { Ok(()) } else { Err(status.to_string()) }
+    });
+
+    site.kill(&["c2", "c3"]);
+    // This check passes once no trace of the others is left, and the wrong name then stops the recovery.
+    eventually("the others are silent", || {
+        let said = site.try_operator(&format!("{restored} cluster recover --reason test --cluster wrong"));
+        if said.stderr.contains("BTN-0299") { Ok(()) } else { Err(said.stderr) }
+    });
+    let refused = site.try_operator("baton cluster confirm-primary shop b --anyway --reason test");
+    refused.is_refused("BTN-0295", &["another cluster was running"]);
+    site.operator("baton cluster recover --reason test");
+    site.operator("baton cluster confirm-primary shop b --reason test");
 }
 
 #[test]
