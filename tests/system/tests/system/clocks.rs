@@ -1,26 +1,37 @@
 //! One coordinator's wrong clock changes neither the log's time nor anything else, and raises an alert.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, time::SystemTime};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command, time::SystemTime};
 
 use baton_lab::{cluster::Binaries, namespaces::clocks::Leftovers};
 use baton_system_tests::{World, eventually, procedure::define};
 
-/// The environment of a program whose wall clock has this offset, such as `+30d`.
-pub fn shifted(offset: &str) -> [(&'static str, String); 3] {
+/// The path of libfaketime.
+pub fn library() -> PathBuf {
     let folders = fs::read_dir("/usr/lib").expect("a machine with libraries").flatten();
     let mut found = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
-    let library = found.find(|path| path.is_file()).expect("libfaketime is installed; tests/run does so");
+    found.find(|path| path.is_file()).expect("libfaketime is installed; tests/run does so")
+}
+
+/// The environment of a program whose wall clock has this offset, such as `+30d`.
+pub fn shifted(offset: &str) -> [(&'static str, String); 3] {
     [
-        ("LD_PRELOAD", library.display().to_string()),
+        ("LD_PRELOAD", library().display().to_string()),
         ("FAKETIME", offset.to_owned()),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
     ]
 }
 
 pub fn restart_with_clock(world: &mut World, number: usize, offset: &str) -> Leftovers {
+    restart_with_environment(world, number, Command::new("env").envs(shifted(offset)))
+}
+
+/// Restarts a coordinator with the environment variables that are set on `template`.
+pub fn restart_with_environment(world: &mut World, number: usize, template: &Command) -> Leftovers {
     let programs = Binaries::beside_this().expect("the programs are built");
-    let variables = shifted(offset).map(|(name, value)| format!("{name}='{value}'")).join(" ");
-    let coordinator = world.root().join(format!("coordinator-{number}{offset}"));
+    let assignments =
+        template.get_envs().filter_map(|(name, value)| Some(format!("{}='{}'", name.display(), value?.display())));
+    let variables = assignments.collect::<Vec<_>>().join(" ");
+    let coordinator = world.root().join(format!("coordinator-{number}"));
     fs::write(&coordinator, format!("#!/bin/sh\n{variables} exec '{}' \"$@\"\n", programs.coordinator.display()))
         .expect("written");
     fs::set_permissions(&coordinator, fs::Permissions::from_mode(0o755)).expect("made executable");

@@ -1,6 +1,8 @@
 //! The procedures in `docs/disaster.md`, alone and in sequence.
 
-use baton_system_tests::eventually;
+use std::{fs, net::Ipv4Addr, process::Command};
+
+use baton_system_tests::{eventually, manual::procedure};
 
 use self::site::Site;
 
@@ -191,4 +193,70 @@ fn diverged_coordinator_is_reported() {
         status["matters"].as_array().into_iter().flatten().any(|alert| alert["key"].to_string().contains("/diverged"))
     });
     assert!(status["matters"].to_string().contains("baton cluster replace"), "{status}");
+}
+
+#[test]
+fn lost_site_fails_over_and_rejoins() {
+    let mut site = Site::start();
+    site.kill(&["c1"]);
+    site.world.cluster.kill_agent("db1");
+    fs::remove_file(site.world.path("serves.db1")).expect("the service loses power");
+
+    let mut failover = procedure("disaster.md", "The site of the primary is gone");
+    let rejoin = failover.split_off(2);
+    site.run_commands(failover);
+    assert_eq!(site.serving(), ["db2"]);
+
+    site.start_coordinators(&["c1"]);
+    site.world.cluster.start_agent(&site.world.registry, "db1").expect("started");
+    site.run_commands(rejoin);
+    site.assert_healthy_on_b();
+    site.operator("baton switchover shop --reason test");
+    assert_eq!(site.serving(), ["db1"]);
+}
+
+#[test]
+fn primary_serves_after_losing_its_journal() {
+    let mut site = Site::start();
+    site.switch_over();
+    site.follow("An agent's journal is lost");
+    site.assert_healthy_on_b();
+    site.operator("baton switchover shop --reason test");
+    assert_eq!(site.serving(), ["db1"]);
+}
+
+#[test]
+fn coordinator_votes_at_its_new_address() {
+    let mut site = Site::start();
+    site.switch_over();
+    let old = site.world.cluster.coordinator_address(1).ip().to_string();
+    let [a, b, c, _] = old.parse::<Ipv4Addr>().expect("an IPv4 address").octets();
+    let new = Ipv4Addr::new(a, b, c, 212).to_string();
+    std::os::unix::fs::symlink(site.world.cluster.directory().join("ca"), site.world.path("ca")).expect("linked");
+
+    let mut commands = procedure("disaster.md", "A coordinator's address has changed");
+    for command in &mut commands {
+        command.text = command.text.replace("192.0.2.12", &new).replace("192.0.2.2", &old);
+    }
+    site.run_commands(commands);
+    site.wait_for_status("the new address", |status| status["cluster"]["members"][1].to_string().contains(&new));
+    site.assert_healthy_on_b();
+    site.kill(&["c1"]);
+    site.operator("baton switchover shop --reason test");
+    assert_eq!(site.serving(), ["db1"]);
+}
+
+#[test]
+fn corrected_clock_clears_the_alert_without_restart() {
+    let mut site = Site::start();
+    let mut template = Command::new("env");
+    site.clocks().set("c3", "+600").expect("the clock is set");
+    site.clocks().apply("c3", &mut template);
+    let _leftovers = crate::clocks::restart_with_environment(&mut site.world, 2, &template);
+    site.wait_for_alert("coordinators/clock/c3");
+
+    site.follow("A coordinator's clock is wrong");
+    site.wait_for_status("the alert ends", |status| !status["matters"].to_string().contains("coordinators/clock"));
+    site.switch_over();
+    site.assert_healthy_on_b();
 }

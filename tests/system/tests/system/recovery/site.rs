@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use baton_lab::cluster::Binaries;
+use baton_lab::{cluster::Binaries, namespaces::clocks::Clocks};
 use baton_system_tests::{
     World, eventually,
     manual::{ManualCommand, procedure},
@@ -31,13 +31,28 @@ components:
     every: 1s
     probe: { command: { argv: [/bin/sh, SERVICE, status, "${host.vars.me}"], stopped: "output.contains('stopped')" } }
     stop: { exec.run: { argv: [/bin/sh, SERVICE, stop, "${host.vars.me}"], repeatable: true } }
-runbooks: { switchover: switchover.yaml, start: start.yaml }
+runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml, start: start.yaml }
 "#;
 const SWITCHOVER: &str = r#"runbook: switchover
 steps:
   - { name: Stop, on: old.app, exec.run: { argv: [/bin/sh, SERVICE, stop, "${host.vars.me}"], repeatable: true } }
   - role.transfer: { detach_old: false }
   - { name: Start, on: new.app, exec.run: { argv: [/bin/sh, SERVICE, start, "${host.vars.me}"], repeatable: true } }
+"#;
+const FAILOVER: &str = r#"runbook: failover
+kind: forced
+steps:
+  - name: Stop
+    on: old.app
+    unreachable: skip
+    exec.run: { argv: [/bin/sh, SERVICE, stop, "${host.vars.me}"], repeatable: true }
+  - role.transfer: {}
+  - { name: Start, on: new.app, exec.run: { argv: [/bin/sh, SERVICE, start, "${host.vars.me}"], repeatable: true } }
+"#;
+const REJOIN: &str = r#"runbook: rejoin
+inputs: { member: { type: member, required: true } }
+steps:
+  - role.rejoined: { member: "${input.member}" }
 "#;
 const START: &str = r#"runbook: start
 kind: maintenance
@@ -54,7 +69,8 @@ impl Site {
     pub fn start() -> Self {
         let world = World::start(&HOSTS);
         let service = world.write("service.sh", SERVICE).display().to_string();
-        for (name, text) in [("shop", GROUP), ("switchover", SWITCHOVER), ("start", START)] {
+        let runbooks = [("switchover", SWITCHOVER), ("failover", FAILOVER), ("rejoin", REJOIN), ("start", START)];
+        for (name, text) in [("shop", GROUP)].into_iter().chain(runbooks) {
             world.write(&format!("{name}.yaml"), &text.replace("SERVICE", &service));
         }
         world.apply("shop");
@@ -68,7 +84,7 @@ impl Site {
         let asks = |verbs: &[&str]| verbs.iter().any(|verb| line.starts_with(&format!("baton {verb} ")));
         let answer = match () {
             () if asks(&["cluster force-quorum", "cluster recover"]) => "--cluster baton",
-            () if asks(&["cluster add", "cluster replace", "run", "switchover"]) => "--yes",
+            () if asks(&["cluster add", "cluster replace", "run", "switchover", "failover"]) => "--yes",
             () => "",
         };
         self.shell(&format!("{line} {answer}"))
@@ -93,31 +109,68 @@ impl Site {
 
     /// Runs the commands of a section of the manual.
     pub fn follow(&mut self, heading: &str) {
-        for ManualCommand { text, machines } in procedure("disaster.md", heading) {
+        self.run_commands(procedure("disaster.md", heading));
+    }
+
+    pub fn run_commands(&mut self, commands: Vec<ManualCommand>) {
+        for ManualCommand { text, machines } in commands {
             if machines.is_empty() {
                 self.operator(&text);
             }
-            machines.iter().for_each(|machine| self.on_coordinator(machine, &text));
+            for machine in &machines {
+                if HOSTS.contains(&machine.as_str()) {
+                    self.on_host(machine, &text);
+                } else {
+                    self.on_coordinator(machine, &text);
+                }
+            }
         }
+    }
+
+    fn on_host(&mut self, host: &str, line: &str) {
+        match line {
+            "sudo systemctl stop baton-agent" => self.world.cluster.kill_agent(host),
+            "sudo systemctl start baton-agent" => {
+                self.world.cluster.start_agent(&self.world.registry, host).expect("started");
+            }
+            _ => {
+                let state = self.world.cluster.agent_directory(host).join("state").display().to_string();
+                self.run_locally(&line.replace("/var/lib/baton-agent", &state));
+            }
+        }
+    }
+
+    fn run_locally(&self, line: &str) {
+        let output = self.shell(&line.replace("sudo ", ""));
+        assert_eq!(output.code, 0, "{line}: {output:?}");
+    }
+
+    /// The wall clocks of coordinators that run with libfaketime.
+    pub fn clocks(&self) -> Clocks {
+        Clocks::new(crate::clocks::library(), self.world.root().to_owned())
     }
 
     /// Translates the service manager and the packages' paths to the test's processes and folders.
     pub fn on_coordinator(&mut self, name: &str, line: &str) {
         let data = self.data(name).display().to_string();
         let config = self.data(name).with_file_name("coordinator.toml").display().to_string();
-        let local = line.replace("/var/lib/baton-coordinator", &data);
+        let directory = self.world.cluster.coordinator_directory(position(name)).display().to_string();
+        let local = line.replace("/var/lib/baton-coordinator", &data).replace("/etc/baton", &directory);
         let local = match line {
             "sudo systemctl stop baton-coordinator" => return self.kill(&[name]),
             "sudo systemctl start baton-coordinator" => return self.start_coordinators(&[name]),
+            "sudo systemctl restart baton-coordinator" => {
+                self.kill(&[name]);
+                return self.start_coordinators(&[name]);
+            }
+            "sudo chronyc makestep" => return self.clocks().set(name, "+0").expect("the clock is set"),
             // The lab always starts c1 with this option.
             "echo BATON_OPTIONS=--bootstrap > /etc/default/baton-coordinator" => return assert_eq!(name, "c1"),
             _ => local
                 .replace("sudo -u baton baton-coordinator", &format!("baton-coordinator --config {config}"))
-                .replace("-o baton -g baton ", "")
-                .replace("sudo ", ""),
+                .replace("-o baton -g baton ", ""),
         };
-        let said = self.shell(&local);
-        assert_eq!(said.code, 0, "{local}: {said:?}");
+        self.run_locally(&local);
     }
 
     pub fn data(&self, name: &str) -> PathBuf {
