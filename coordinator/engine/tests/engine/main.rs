@@ -16,6 +16,7 @@ mod many_hosts;
 mod probes;
 mod random;
 mod readiness;
+mod released_text;
 mod rollback;
 mod samples;
 mod silence;

@@ -1,0 +1,371 @@
+//! Pins everything that the engine stores at the released feature levels: states, answers and audit lines.
+//!
+//! The digests were recorded with the released wording, and must never change. The commands are generated here as
+//! JSON, in their on-disk format, so that no change to a shared fixture or to a library can move the digests.
+
+use baton_engine::{
+    apply::{Position, recorded},
+    codec,
+    command::Proposal,
+    due::due,
+    state::State,
+};
+use baton_model::{digest::Digest, plan::Plan, time::Moment};
+use serde_json::{Value, json};
+
+/// The feature level, the number of command sequences, and the digest of everything that they store.
+const RECORDED: [(u32, u64, &str); 6] = [
+    (1, 20, "06821167adcaad865959f9ce6457cff011eecf1a2689f224156945f7fbdc9b2f"),
+    (2, 20, "4ca75747708bab1b87046abfe833102fecca700013011e83be78eb2b40eb5813"),
+    (3, 20, "7e3217661a268436d7ecf36e7f483de311ca35ca08b5f4e7632b01bb02448f1a"),
+    (4, 20, "721f02d8515f747a5f96bb904a16f30c8540b0fc538e5dbf66aa33b4320627d3"),
+    (5, 20, "6789128026f639eec3d3b305dcdcd8bf3eeed1a686bd86385d8166268db09512"),
+    (6, 300, "fc8a181ecd04d1dc297c8bade9a4ce0aaf590f74dad5b2f2071061827ed31377"),
+];
+const COMMANDS_PER_SEQUENCE: usize = 120;
+const START: u64 = 1_700_000_000_000;
+const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
+const MEMBERS: [&str; 3] = ["db1", "db2", "db3"];
+const RUNBOOK: &str = "runbook: move";
+
+/// Conditions and parameters. All but the first two fail, each in a different way.
+#[rustfmt::skip]
+const EXPRESSIONS: [&str; 26] = [
+    "true", "false", "", "7", "found.deep.missing", "nope", "hosts.h9", "hosts", "null", "1 +", "a and b", "var.x",
+    "while", "1 ) 2", "lenght(1)", "((((((((1))))))))", "[1].map(a, [1].map(b, [1].map(c, a)))", "1 / 0", "[1][2]",
+    "0.0 / 0.0", "1 + 'a'", "secret('a') + 'b'", "{'pieces': 1}", "b'a'", "'open",
+    "1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1",
+];
+
+struct Sequence {
+    seed: u64,
+    now: u64,
+    state: State,
+    stored: Vec<u8>,
+}
+
+impl Sequence {
+    fn below(&mut self, limit: usize) -> usize {
+        self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.seed >> 33) as usize % limit.max(1)
+    }
+
+    fn one_in(&mut self, times: usize) -> bool {
+        self.below(times) == 0
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())].clone()
+    }
+
+    fn pick_any<T: Clone>(&mut self, items: &[T]) -> Option<T> {
+        items.get(self.below(items.len())).cloned()
+    }
+
+    fn apply(&mut self, command: Value) {
+        let is_automatic = command["cause"].is_string() && !self.one_in(6);
+        let (kind, name) = if is_automatic { ("coordinator", "c1") } else { ("operator", self.pick(&["anna", "zoe"])) };
+        let why = self.pick(&["", "a", "a", "a", "a", "b", "b", "b"]);
+        let author = json!({ "who": { "kind": kind, "name": name }, "when": self.now, "why": why });
+        let index = self.state.index + 1;
+        let proposal = json!({ "author": author, "request": index.to_string(), "command": command });
+        let parsed: Proposal =
+            serde_json::from_value(proposal.clone()).unwrap_or_else(|error| panic!("{error}: {proposal}"));
+        let (_, line) = recorded(&mut self.state, Position { index, term: 1 }, &parsed);
+        self.stored.extend(line.iter().flat_map(|line| line.text().into_bytes()));
+        if index.is_multiple_of(40) {
+            self.stored.extend(codec::encode_state(&self.state));
+        }
+    }
+
+    fn define(&mut self, group: &str) -> Value {
+        let members = self.pick(&[&MEMBERS[..], &MEMBERS[..], &MEMBERS[..2], &MEMBERS[..1]]);
+        let mut definition = json!({
+            "members": members,
+            "first_primary": self.pick(&["db1", "db1", "db1", "db2"]),
+            "hosts": HOSTS,
+            "source": { "path": "pom.yaml", "text": "group: pom" },
+            "runbooks": { "move": { "path": "move.yaml", "text": RUNBOOK } },
+        });
+        if !self.one_in(4) {
+            definition["automatic"] = json!({ "runbook": "move", "cooldown": "10m" });
+        }
+        if self.one_in(2) {
+            let holders = json!({ "db1": [self.pick(&["h1", "h1", "h2"])], "db2": [self.pick(&["h2", "h2", "h1"])] });
+            definition["lease"] = json!({ "lease": { "lasts": "10s", "stop_within": "5s" }, "holders": holders });
+        }
+        json!({ "command": "define_group", "group": group, "definition": definition })
+    }
+
+    fn tasks(&mut self, action: &str) -> Value {
+        let params = match self.below(16) {
+            0 => format!("${{{}}}", self.pick(&EXPRESSIONS)),
+            1 => format!("x${{{}}}", self.pick(&EXPRESSIONS)),
+            _ => "x".to_owned(),
+        };
+        let task = |host| json!({ "host": host, "action": action, "params": { "name": params }, "deferred": true });
+        HOSTS[..self.pick(&[0, 1, 1, 1, 2, 2, 3])].iter().map(task).collect()
+    }
+
+    fn step(&mut self, id: usize) -> Value {
+        let because = json!({ "text": self.pick(&["paused", "paused: ${found}"]), "deferred": true });
+        let work = match self.below(14) {
+            0 | 1 => json!({ "work": "transfer", "detach_old": self.one_in(2) }),
+            2 => json!({ "work": "transfer", "detach_old": true, "because": because }),
+            3 => json!({ "work": self.pick(&["confirm", "approval"]), "text": "ready?" }),
+            4 => json!({ "work": "rejoin", "member": self.pick(&MEMBERS) }),
+            5 => json!({ "work": "detach", "member": self.pick(&MEMBERS), "because": because }),
+            6 => json!({ "work": "rearm" }),
+            7 => {
+                json!({ "work": "prove_unreachable", "endpoints": ["a:1"], "from": 1 + self.below(4), "guard": "alive" })
+            }
+            _ => json!({ "work": "act", "tasks": self.tasks("service.stop") }),
+        };
+        let mut step = json!({
+            "id": id.to_string(),
+            "name": "a step",
+            "condition": { "condition": "always" },
+            "timeout": "1m",
+            "retry": { "attempts": 1 + self.below(2), "delay": "5s" },
+            "on_failure": self.pick(&["halt", "halt", "continue"]),
+            "unreachable": self.pick(&["fail", "skip"]),
+        });
+        if work["work"] == "act" && self.one_in(2) {
+            step["undo"] = self.tasks("service.start");
+        }
+        step["work"] = work;
+        match self.below(12) {
+            0 | 1 => step["condition"] = json!({ "condition": "deferred", "expression": self.pick(&EXPRESSIONS) }),
+            2 | 3 => (step["register"], step["keep"]) = (json!("found"), json!("found")),
+            4 => {
+                let opens = self.now + self.pick(&[0, 30_000]);
+                let opening = json!({ "opens": opens, "closes": opens + 300_000, "told": "soon" });
+                let openings = self.pick(&[json!([opening]), json!([opening]), json!([])]);
+                step["window"] = json!({ "name": "night", "definition": "test", "openings": openings });
+            }
+            _ => {}
+        }
+        step
+    }
+
+    /// A plan, which is sometimes out of date or malformed, and its digest.
+    fn plan(&mut self, group: &Value) -> (Value, Value) {
+        let stages: Vec<Value> = (1..=1 + self.below(4))
+            .map(|stage| {
+                let steps: Vec<Value> = (0..self.pick(&[1, 1, 2])).map(|n| self.step(stage * 10 + n)).collect();
+                json!({ "precheck": self.one_in(40), "steps": steps })
+            })
+            .collect();
+        let other = if group["primary"] == "db1" { "db2" } else { "db1" };
+        let is_forced = self.one_in(5);
+        let mut plan = json!({
+            "group": "pom", "runbook": "move", "kind": if is_forced { "forced" } else { "planned" },
+            "description": "", "reason": "a test", "old": group["primary"], "new": other, "epoch": group["epoch"],
+            "group_revision": group["revision"], "runbook_digest": Digest::of_bytes(RUNBOOK.as_bytes()),
+            "inputs": {}, "overrides": {}, "loses_data": is_forced,
+            "scope": { "hosts": { "h1": {}, "h2": {}, "h3": {} } }, "stages": stages,
+        });
+        match self.below(40) {
+            0 => plan["epoch"] = json!(99),
+            1 => plan["group_revision"] = json!(99),
+            2 => plan["runbook_digest"] = json!(Digest::of_bytes(b"")),
+            3 => plan["runbook"] = json!("gone"),
+            4 => plan["new"] = json!(self.pick(&MEMBERS)),
+            5 => plan["stages"][0]["steps"][0]["parallel"] = json!(0),
+            6..12 => plan["overrides"] = json!({ self.pick(&["detached", "lease"]): "checked" }),
+            _ => {}
+        }
+        let digest = serde_json::from_value::<Plan>(plan.clone()).expect("a valid plan").digest();
+        (plan, json!(if self.one_in(40) { Digest::of_bytes(b"") } else { digest }))
+    }
+
+    fn acceptance(&mut self) -> Value {
+        let span = self.pick(&["0s", "14s", "125s", "2h", "50h"]);
+        let loss = self.pick(&[
+            json!({ "nothing_if_ready": { "seen": START } }),
+            json!({ "at_most": { "commits": span, "since": "3s" } }),
+            json!({ "unknown": { "why": "no sample" } }),
+        ]);
+        let (host, replica) = (self.one_in(2).then_some("h1"), self.one_in(2).then_some("SQL1"));
+        let side = json!({ "host": host, "replica": replica, "log": "unknown", "last_commit": "unknown" });
+        let fitness = self.pick(&[json!("fit"), json!({ "unfit": "RESTORING" })]);
+        let database = json!({
+            "sample": "ag", "name": "shop", "old": side, "target": side, "failover_ready": "unknown",
+            "fitness": fitness, "unsent_kb": "unknown", "loss": loss,
+        });
+        let bill = json!({ "made": self.now, "databases": vec![database; self.below(4)] });
+        json!({ "typed": self.pick(&["pom", "pom", "pom", "pom", "yes"]), "bill": bill })
+    }
+
+    fn start(&mut self, group: &Value) -> Value {
+        let (plan, digest) = self.plan(group);
+        if !group["booking"].is_null() && self.one_in(2) {
+            let booking = self.pick(&[&group["booking"]["number"], &group["booking"]["number"], &json!(0)]).clone();
+            return json!({ "command": "start_booked", "booking": booking, "plan": plan, "digest": digest });
+        }
+        if self.one_in(8) {
+            return json!({ "command": "book_run", "at": self.now + self.pick(&[0, 9_000, 9_000]), "plan": plan });
+        }
+        let acceptance = (!self.one_in(6)).then(|| self.acceptance());
+        let cause = self.one_in(4).then_some("db1 failed");
+        json!({ "command": "start_run", "plan": plan, "digest": digest, "acceptance": acceptance, "cause": cause })
+    }
+
+    /// A command that the open run is waiting for, if there is one.
+    fn awaited(&mut self) -> Option<Value> {
+        let duties = due(&self.state, Moment(self.now));
+        if let Some(run) = self.pick_any(&duties.rechecks) {
+            let call_off = json!({ "command": "call_off_run", "run": run, "why": "db1 is back" });
+            let confirm = json!({ "command": "confirm_cause", "run": run, "evidence": "db1 failed" });
+            return Some(if self.one_in(4) { call_off } else { confirm });
+        }
+        if let Some(task) = self.pick_any(&duties.expired) {
+            return Some(json!({ "command": "expire_task", "task": task }));
+        }
+        if let Some(raise) = self.pick_any(&duties.raises) {
+            return Some(
+                json!({ "command": "acknowledge_fence", "run": raise.run, "host": raise.host, "index": raise.index }),
+            );
+        }
+        if let Some(opening) = self.pick_any(&duties.openings) {
+            let clocks = json!({ "c1": self.now, "c2": self.now });
+            return Some(
+                json!({ "command": "open_window", "run": opening.run, "stage": opening.stage, "clocks": clocks, "coordinators": 3 }),
+            );
+        }
+        if let Some(lease) = self.pick_any(&duties.leases) {
+            let command = self.pick(&["end_lease", "end_lease", "reopen_lease", "give_up_lease"]);
+            let host = self.pick(&HOSTS[..2]);
+            return Some(
+                json!({ "command": command, "run": lease.run, "step": lease.step, "index": lease.index, "host": host, "how": "released", "why": "no report" }),
+            );
+        }
+        if let Some(probe) = self.pick_any(&duties.probes) {
+            let checks: Vec<Value> = (0..self.pick(&[0, 1, 2, 3, 3, 33]))
+                .map(|n| {
+                    let connection = self.pick(&["made", "not_made", "not_made", "not_made", "cannot_tell"]);
+                    let endpoint =
+                        json!({ "endpoint": "a:1", "connection": { "connection": connection, "why": "refused" } });
+                    json!({ "coordinator": format!("c{n}"), "endpoints": [endpoint] })
+                })
+                .collect();
+            return Some(
+                json!({ "command": "report_sightings", "run": probe.run, "step": probe.step, "index": probe.index, "sightings": checks, "coordinators": 3 }),
+            );
+        }
+        let task = json!(self.pick_any(&duties.orders)?.task);
+        Some(match self.below(12) {
+            0 => {
+                json!({ "command": "decline_task", "task": task, "fault": { "code": "BTN-0435", "message": "stale." } })
+            }
+            1 => json!({ "command": "skip_unreachable", "task": task, "evidence": "no session" }),
+            _ => self.report(task),
+        })
+    }
+
+    fn report(&mut self, task: Value) -> Value {
+        let outcome = self.pick(&["changed", "changed", "changed", "unchanged", "failed", "unknown"]);
+        let data = if self.one_in(60) { json!("x".repeat(20_000)) } else { json!(7) };
+        let report =
+            json!({ "outcome": outcome, "summary": outcome, "data": data, "started": self.now, "ended": self.now });
+        json!({ "command": "report_task", "task": task, "report": report })
+    }
+
+    fn run_command(&mut self, group: &Value) -> Value {
+        let last = json!(format!("pom-{}", group["last_run"].as_u64().unwrap_or(1).max(1)));
+        let run = if group["open_run"].is_null() { last } else { group["open_run"].clone() };
+        let step = self.pick(&["10", "10", "11", "20", "30"]);
+        let host = self.pick(&HOSTS);
+        let target = json!({ "step": self.one_in(3).then_some(step), "host": self.one_in(4).then_some(host) });
+        match self.below(12) {
+            0 | 1 => json!({ "command": "retry_tasks", "run": run, "target": target }),
+            2..5 => json!({ "command": "skip_tasks", "run": run, "target": target }),
+            5 => json!({ "command": "resume_run", "run": run }),
+            6 | 7 => json!({ "command": "abort_run", "run": run }),
+            8 | 9 => json!({ "command": "confirm_step", "run": run, "step": step }),
+            10 => json!({ "command": "override_guard", "run": run, "guard": self.pick(&["window", "lease", "alive"]) }),
+            _ => self.report(json!({ "run": run, "step": step, "host": host, "attempt": 1 })),
+        }
+    }
+
+    fn group_command(&mut self, group: &Value) -> Value {
+        let (member, host) = (self.pick(&MEMBERS), self.pick(&HOSTS));
+        match self.below(16) {
+            0 | 1 => self.define("pom"),
+            2 => json!({ "command": "remove_group", "group": "pom" }),
+            3 => json!({ "command": "declare_lost", "group": "pom", "member": member }),
+            4..7 => {
+                json!({ "command": "set_automatic", "group": "pom", "word": self.pick(&["pause", "resume", "rearm"]) })
+            }
+            7 | 8 => {
+                json!({ "command": "book_drill", "group": "pom", "at": self.now, "there": "move", "back": { "runbook": "move", "stay": "1m" } })
+            }
+            9 => json!({ "command": self.pick(&["unbook", "put_off_drill"]), "group": "pom" }),
+            10 => {
+                json!({ "command": "miss_booking", "group": "pom", "booking": group["booking"]["number"].as_u64().unwrap_or(0), "why": "late" })
+            }
+            11 => {
+                json!({ "command": "begin_anew", "generation": self.state.generation + self.pick(&[0, 1, 1]), "leap": 5, "what": "a backup" })
+            }
+            12 => json!({ "command": "confirm_primary", "group": "pom", "member": member }),
+            13 => {
+                json!({ "command": "record_holding", "group": "pom", "host": host, "epoch": group["epoch"], "index": self.state.index })
+            }
+            14 => {
+                let data = "x".repeat(self.pick(&[1, 70_000]));
+                json!({ "command": "record_sample", "group": "pom", "sample": "ag", "host": self.pick(&["h1", "h9"]), "sampled": { "seen": self.now, "data": data } })
+            }
+            _ => {
+                let intervention = json!({ "number": self.state.index, "group": "pom", "component": "daemon", "at": self.now, "what": "stopped", "failed": false });
+                json!({ "command": "record_deeds", "host": host, "deeds": vec![intervention; self.pick(&[1, 1, 65])] })
+            }
+        }
+    }
+
+    fn next_command(&mut self) -> Value {
+        self.now += self.pick(&[0, 0, 1_000, 1_000, 6_000, 6_000, 6_000, 130_000]);
+        let Some(group) = self.state.groups.iter().find(|(name, _)| name.as_str() == "pom") else {
+            return self.define("pom");
+        };
+        let group = json!(group.1);
+        if !group["unsettled"].is_null() && self.one_in(3) {
+            let (group, member) = (self.pick(&["pom", "pom", "shop"]), self.pick(&MEMBERS));
+            return json!({ "command": "confirm_primary", "group": group, "member": member });
+        }
+        let is_idle = group["open_run"].is_null();
+        match self.below(20) {
+            0 => self.start(&group),
+            1..4 => self.group_command(&group),
+            4..6 => self.run_command(&group),
+            6..9 if is_idle => self.group_command(&group),
+            _ if is_idle => self.start(&group),
+            _ => self.awaited().unwrap_or_else(|| self.run_command(&group)),
+        }
+    }
+}
+
+/// The audit lines and the snapshots of one command sequence. A snapshot includes the answer to every command.
+fn stored_bytes(level: u32, seed: u64) -> Vec<u8> {
+    let mut sequence =
+        Sequence { seed: seed * 7 + u64::from(level), now: START, state: State::default(), stored: Vec::new() };
+    sequence.apply(json!({ "command": "raise_level", "level": level }));
+    sequence.apply(json!({ "command": "define_notices", "source": { "path": "n.yaml", "text": "n" }, "events": true }));
+    if seed.is_multiple_of(8) {
+        let neighbour = sequence.define("shop");
+        sequence.apply(neighbour);
+    }
+    while sequence.state.index < COMMANDS_PER_SEQUENCE as u64 {
+        let command = sequence.next_command();
+        sequence.apply(command);
+    }
+    sequence.stored
+}
+
+#[test]
+fn released_levels_store_the_recorded_bytes() {
+    let digest = |(level, sequences, _): (u32, u64, &str)| {
+        let digests = (0..sequences).map(|seed| Digest::of_bytes(&stored_bytes(level, seed)).to_string());
+        Digest::of_bytes(digests.collect::<String>().as_bytes()).to_string()
+    };
+    assert_eq!(RECORDED.map(digest), RECORDED.map(|(_, _, digest)| digest));
+}
