@@ -1,8 +1,8 @@
-//! Runs tasks, and owns the journal.
+//! Runs tasks and owns the journal.
 //!
-//! [`Executor::run`] is one loop. It orders everything that must be on disk before something happens, so it never waits
-//! for a session: a message that cannot be sent now is sent again later. [`Handle`] is the way in. Requests arrive
-//! parsed, and answers go to the coordinator's session through the channel that the session registered.
+//! [`TaskExecutor::run`] is a single loop. It serializes everything that must be on disk before taking effect, so it never
+//! waits for a session: a message that cannot be sent now is resent later. Callers use [`ExecutorHandle`]. Requests arrive
+//! parsed, and responses go to the coordinator's session through the channel that the session registered.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,8 +13,8 @@ use std::{
 
 use baton_model::{
     ids::{GroupName, HostName, TaskId},
-    order::Order,
-    outcome::{Fault, Outcome, Report},
+    order::TaskOrder,
+    outcome::{Fault, TaskOutcome, TaskReport},
     time::Moment,
 };
 use baton_platform::clock::Clock;
@@ -24,141 +24,145 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_util::{sync::CancellationToken, task::JoinMap};
 
 use crate::{
-    decide::{self, Admission, Presence},
-    journal::{Journal, JournalError},
-    ledger::{Change, Entry},
-    performer::Performer,
-    shared_state::SharedHostState,
+    decide::{self, TaskExecutionState, TaskOrderDecision},
+    ledger::{JournalChange, JournaledTaskState},
+    runner::ActionRunner,
+    state::{
+        journal::{Journal, JournalError},
+        shared_state::SharedHostState,
+    },
 };
 
 pub mod attempt;
-pub mod crash;
-mod cut_off;
+pub mod failpoints;
+mod cancelled;
 pub mod directories;
-mod assigning;
+mod assignments;
 mod handle;
 mod high_water_marks;
 mod outbox;
-mod questions;
-mod raises;
+mod queries;
+mod fences;
 pub(crate) mod report;
 
-pub use handle::{Handle, Request, UP_CAPACITY};
-pub use questions::Question;
+pub use handle::{ExecutorHandle, ExecutorRequest, OUTBOUND_CAPACITY};
+pub use queries::ReadOnlyQueryKind;
 
-use assigning::Interventions;
-use attempt::{Ask, Attempt};
-use crash::{Crash, Point};
-use directories::Directories;
+use assignments::LastInterventionReport;
+use attempt::{TaskAttempt, TaskAttemptRequest};
+use directories::RunDirectories;
+use failpoints::{Failpoint, FailpointHook};
 
-/// Requests that wait for the loop. If the queue is full, the sessions wait.
+/// Capacity of the request queue. When it is full, the sessions wait.
 const REQUESTS_MAX: usize = 256;
-/// How often an outcome is sent again, until the coordinators have committed it.
-const RESEND: Duration = Duration::from_secs(3);
-/// A new leader raises the marks of its runs, also above orders that it still wants. It sends those again at once, with
-/// the new index. Until this time has passed, tasks below the marks wait or go on, and are not ended.
-const RESPITE: Duration = Duration::from_secs(5);
+/// Interval for resending an outcome until the coordinators have committed it.
+const RESEND_INTERVAL: Duration = Duration::from_secs(3);
+/// How long to wait after a leader change before cancelling superseded tasks.
+///
+/// A new leader raises the fence of each of its runs, and then resends the task orders that it still needs with a new
+/// Raft log index. The grace period gives those orders time to arrive.
+const NEW_LEADER_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// What the executor needs.
+/// The settings and dependencies of the task executor.
 #[derive(Clone)]
-pub struct Options {
+pub struct ExecutorOptions {
     pub host_name: HostName,
     /// The state directory, below which each task has a directory.
     pub state_directory: PathBuf,
-    pub performer: Performer,
+    pub runner: ActionRunner,
     pub clock: Arc<dyn Clock>,
-    /// How many tasks may act at once. Others wait.
+    /// The maximum number of tasks that run concurrently. Further tasks are queued.
     pub tasks_max: usize,
     /// How many dry runs may run at once. Others are refused.
     pub observations_max: usize,
-    pub crash: Arc<dyn Crash>,
+    pub crash: Arc<dyn FailpointHook>,
     /// The state of this host in its groups.
     pub host_state: SharedHostState,
 }
 
-/// See the module.
-pub struct Executor {
-    options: Options,
+/// The event loop that accepts task orders from coordinators, runs the tasks and writes the journal.
+pub struct TaskExecutor {
+    options: ExecutorOptions,
     journal: Journal,
-    directories: Directories,
-    requests: mpsc::Receiver<Request>,
-    asks_sender: mpsc::Sender<Ask>,
-    asks: mpsc::Receiver<Ask>,
+    directories: RunDirectories,
+    requests: mpsc::Receiver<ExecutorRequest>,
+    task_requests_sender: mpsc::Sender<TaskAttemptRequest>,
+    task_requests: mpsc::Receiver<TaskAttemptRequest>,
     sessions: BTreeMap<String, mpsc::Sender<pb::FromAgent>>,
     queue: VecDeque<TaskId>,
-    running: JoinMap<TaskId, Report>,
+    running: JoinMap<TaskId, TaskReport>,
     cancels: BTreeMap<TaskId, CancellationToken>,
     observing: JoinMap<u64, ()>,
     observations: u64,
-    /// Raised fences that still wait for older tasks to end.
-    raises: Vec<(String, wire::Raised)>,
+    /// Requests to raise a run's fence, which are acknowledged only after the run's older tasks have finished.
+    pending_fence_advances: Vec<(String, wire::AdvanceFenceRequest)>,
     sent: BTreeMap<TaskId, Instant>,
-    /// See [`RESPITE`].
-    respite: Option<Instant>,
-    /// Requests to begin that wait: for the end of the respite, because their fence is too low, or for a confirmed
-    /// leader.
-    held: Vec<Ask>,
-    /// When each task was last ordered, by the clock that also counts sleep.
-    told: BTreeMap<TaskId, u64>,
-    interventions: Interventions,
-    /// The floors at which old files were last removed.
+    /// When the current grace period ends. See [`NEW_LEADER_GRACE_PERIOD`].
+    grace_deadline: Option<Instant>,
+    /// Requests to start a task that are on hold. A request waits either for a confirmed leader or, if its fence is too
+    /// low, for the end of the new-leader grace period.
+    deferred: Vec<TaskAttemptRequest>,
+    /// When each task's order last arrived, on the monotonic clock that counts time spent in system suspend.
+    ordered_at_ms: BTreeMap<TaskId, u64>,
+    interventions: LastInterventionReport,
+    /// Each group's lowest unfinished run number at the time that old run files were last removed.
     pruned: BTreeMap<GroupName, u64>,
-    /// Whether tasks of an earlier process were taken up. That waits for a leader, which says which runs have ended
-    /// since.
+    /// Whether the tasks left by the previous agent process have been resumed. They are resumed only after a leader has
+    /// reported which runs finished in the meantime.
     recovered: bool,
 }
 
-impl Executor {
-    /// Nothing happens before [`Executor::run`] is called.
-    pub fn new(options: Options, journal: Journal) -> (Self, Handle) {
+impl TaskExecutor {
+    /// Creates the executor and its handle. The executor is idle until [`TaskExecutor::run`] is called.
+    pub fn new(options: ExecutorOptions, journal: Journal) -> (Self, ExecutorHandle) {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         let (asks_sender, asks) = mpsc::channel(REQUESTS_MAX);
-        let directories = Directories::new(options.state_directory.clone());
+        let directories = RunDirectories::new(options.state_directory.clone());
         options.host_state.set_high_water_marks(high_water_marks::from_ledger(journal.ledger()));
         let executor = Self {
             options,
             journal,
             directories,
             requests,
-            asks_sender,
-            asks,
+            task_requests_sender: asks_sender,
+            task_requests: asks,
             sessions: BTreeMap::new(),
             queue: VecDeque::new(),
             running: JoinMap::new(),
             cancels: BTreeMap::new(),
             observing: JoinMap::new(),
             observations: 0,
-            raises: Vec::new(),
+            pending_fence_advances: Vec::new(),
             sent: BTreeMap::new(),
-            respite: None,
-            held: Vec::new(),
-            told: BTreeMap::new(),
-            interventions: Interventions::default(),
+            grace_deadline: None,
+            deferred: Vec::new(),
+            ordered_at_ms: BTreeMap::new(),
+            interventions: LastInterventionReport::default(),
             pruned: BTreeMap::new(),
             recovered: false,
         };
-        (executor, Handle::new(sender))
+        (executor, ExecutorHandle::new(sender))
     }
 
     /// Runs until the token is cancelled or the journal cannot be written. Tasks that still run are in the journal.
     pub async fn run(mut self, stop: CancellationToken) -> Result<(), JournalError> {
-        let mut pulse = self.options.host_state.pulse();
-        self.begin_account()?;
-        let mut resend = tokio::time::interval(RESEND);
+        let mut changes = self.options.host_state.watch_changes();
+        self.record_interrupted_interventions()?;
+        let mut resend = tokio::time::interval(RESEND_INTERVAL);
         resend.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                () = stop.cancelled() => return self.journal.write_noted(),
+                () = stop.cancelled() => return self.journal.flush(),
                 Some((task, ended)) = self.running.join_next() => {
-                    let report = ended.unwrap_or_else(|error| self.broken(&task, &error.to_string()));
+                    let report = ended.unwrap_or_else(|error| self.panic_report(&task, &error.to_string()));
                     self.finish(task, report)?;
                 }
                 Some(_) = self.observing.join_next() => {}
-                Some(ask) = self.asks.recv() => self.answer(ask)?,
+                Some(ask) = self.task_requests.recv() => self.handle_task_request(ask)?,
                 Some(request) = self.requests.recv() => {
                     let may_raise_marks = matches!(
                         request,
-                        Request::AcceptLeader { .. } | Request::Assign { .. } | Request::Execute { .. }
+                        ExecutorRequest::AcceptLeader { .. } | ExecutorRequest::Assign { .. } | ExecutorRequest::Execute { .. }
                     );
                     self.handle(request)?;
                     if may_raise_marks {
@@ -167,58 +171,65 @@ impl Executor {
                     }
                 }
                 _ = resend.tick() => {
-                    self.journal.write_noted()?;
+                    self.journal.flush()?;
                     self.resend();
                 }
-                // A held request may have waited for a confirmed leader.
-                Ok(()) = pulse.changed(), if !self.held.is_empty() || self.journal.ledger().waiting.is_some() => {
+                // Lease state changed: retry the requests that were deferred until the leader was confirmed.
+                Ok(()) = changes.changed(), if !self.deferred.is_empty() || self.journal.ledger().waiting.is_some() => {
                     self.end_waiting()?;
-                    self.answer_held()?;
+                    self.retry_deferred()?;
                 }
-                () = end_of(self.respite) => self.end_respite()?,
+                () = sleep_until_optional(self.grace_deadline) => self.end_grace_period()?,
             }
-            self.settle_raises();
-            self.fill();
-            self.options.host_state.is_at_work(!self.running.is_empty() || !self.queue.is_empty());
-            self.options.host_state.count(|tally| tally.coordinators = self.sessions.len());
+            self.acknowledge_fences();
+            self.start_queued_tasks();
+            self.options.host_state.set_task_running(!self.running.is_empty() || !self.queue.is_empty());
+            self.options.host_state.update_counters(|counters| counters.coordinators = self.sessions.len());
         }
     }
 
-    fn handle(&mut self, request: Request) -> Result<(), JournalError> {
+    fn handle(&mut self, request: ExecutorRequest) -> Result<(), JournalError> {
         match request {
-            Request::Attach { coordinator, up } => {
+            ExecutorRequest::Attach { coordinator, up } => {
                 self.sessions.insert(coordinator, up);
             }
-            Request::Detach { coordinator, up } => {
+            ExecutorRequest::Detach { coordinator, up } => {
                 // A newer session of the same coordinator may have replaced this one already.
                 if self.sessions.get(&coordinator).is_some_and(|current| current.same_channel(&up)) {
                     self.sessions.remove(&coordinator);
                 }
             }
-            Request::AcceptLeader { from, accession } => self.accept_leader(&from, accession)?,
-            Request::Raise { from, raised } => self.raise(from, raised)?,
-            Request::Execute { from, order, heard_ms } => self.execute(&from, order, heard_ms)?,
-            Request::Assign { from, assigning, heard_ms } => self.assign(&from, assigning, heard_ms)?,
-            Request::InterventionsKept { from, number } => self.interventions_kept(&from, number)?,
-            Request::PendingIntervention { group, component, pending_intervention, done } => {
-                self.journal.commit(vec![Change::PendingIntervention(group, component, pending_intervention)])?;
+            ExecutorRequest::AcceptLeader { from, announcement: accession } => self.accept_leader(&from, accession)?,
+            ExecutorRequest::AdvanceFence { from, raised } => self.advance_fence(from, raised)?,
+            ExecutorRequest::Execute { from, order, received_ms } => self.execute(&from, order, received_ms)?,
+            ExecutorRequest::Assign { from, assigning, received_ms } => self.assign(&from, assigning, received_ms)?,
+            ExecutorRequest::InterventionsRecorded { from, number } => self.acknowledge_interventions(&from, number)?,
+            ExecutorRequest::PendingIntervention { group, component, pending_intervention, done } => {
+                self.journal.commit(vec![JournalChange::PendingIntervention(
+                    group,
+                    component,
+                    pending_intervention,
+                )])?;
                 let _ = done.send(());
             }
-            Request::Happened(happened) => {
-                self.options.host_state.count(|tally| tally.stopped(&happened.group, happened.failed));
-                self.happened(happened)?;
+            ExecutorRequest::InterventionResult(happened) => {
+                self.options
+                    .host_state
+                    .update_counters(|counters| counters.record_stop(&happened.group, happened.failed));
+                self.record_intervention(happened)?;
             }
-            Request::Forget { from, task } => {
+            ExecutorRequest::Forget { from, task } => {
                 let changes = decide::forget(self.journal.ledger(), &from, &task);
                 if !changes.is_empty() {
-                    // If a crash undoes this, the outcome is sent again and answered in the same way.
-                    self.journal.note(changes);
+                    // This change need not be synced. If a crash loses it, the agent resends the task outcome and gets
+                    // the same response.
+                    self.journal.buffer(changes);
                     self.sent.remove(&task);
                     self.prune();
                 }
             }
-            Request::Ask { from, question, request, action, timeout } => {
-                self.ask(from, question, request, *action, timeout);
+            ExecutorRequest::Query { from, kind: question, request, action, timeout } => {
+                self.start_query(from, question, request, *action, timeout);
             }
         }
         Ok(())
@@ -233,7 +244,7 @@ impl Executor {
         }
     }
 
-    fn accept_leader(&mut self, from: &str, accession: wire::Accession) -> Result<(), JournalError> {
+    fn accept_leader(&mut self, from: &str, accession: wire::LeaderAnnouncement) -> Result<(), JournalError> {
         let ledger = self.journal.ledger();
         let cluster = decide::accept_cluster(ledger, from, accession.term.generation, &accession.cluster_id);
         let changes = cluster.and_then(|cluster| {
@@ -242,20 +253,21 @@ impl Executor {
         });
         match changes {
             Err(fault) => {
-                // A refused leader gets no acknowledgement, so it cannot send orders.
-                tracing::warn!(%fault, "a reign is not acknowledged");
+                // A rejected leader gets no acknowledgement, so it cannot send task orders to this agent.
+                tracing::warn!(%fault, "rejected leader announcement");
                 return Ok(());
             }
             Ok(changes) => self.journal.commit(changes)?,
         }
-        tracing::info!(coordinator = from, reign = %accession.term, "reign acknowledged");
+        tracing::info!(coordinator = from, reign = %accession.term, "acknowledged new leader");
         self.options.host_state.accept_leader(self.journal.ledger().leader.clone());
-        self.respite = Some(Instant::now() + RESPITE);
-        let open_tasks = self.journal.ledger().unforgotten().map(|(task, _)| task.clone()).collect();
-        let answer = wire::Acknowledgement { request: accession.request, term: accession.term, index: 0, open_tasks };
+        self.grace_deadline = Some(Instant::now() + NEW_LEADER_GRACE_PERIOD);
+        let open_tasks = self.journal.ledger().unacknowledged().map(|(task, _)| task.clone()).collect();
+        let answer =
+            wire::FenceAcknowledgement { request: accession.request, term: accession.term, index: 0, open_tasks };
         self.send(from, Up::Acknowledged(wire::acknowledged(&answer)));
         self.sent.clear();
-        self.interventions = Interventions::default();
+        self.interventions = LastInterventionReport::default();
         self.resend();
         if !std::mem::replace(&mut self.recovered, true) {
             let open = self.journal.ledger().tasks.iter().filter(|(_, entry)| entry.is_open());
@@ -265,67 +277,67 @@ impl Executor {
         Ok(())
     }
 
-    fn execute(&mut self, from: &str, order: Order, heard_ms: u64) -> Result<(), JournalError> {
+    fn execute(&mut self, from: &str, order: TaskOrder, received_ms: u64) -> Result<(), JournalError> {
         let task = order.task.clone();
-        if self.is_late(heard_ms) {
-            tracing::warn!(%task, "an order lay here for longer than a lease lasts; it is not taken");
-            // The session ends here. In the next one, the coordinator sends again what it still wants.
+        if self.is_stale(received_ms) {
+            tracing::warn!(%task, "dropping an order that was queued for longer than the lease duration");
+            // Close the session. After reconnecting, the coordinator resends the requests that it still needs.
             self.sessions.remove(from);
             return Ok(());
         }
         let now = Moment(self.options.clock.now_unix_ms());
         let presence = self.presence(&task);
         match decide::admit(self.journal.ledger(), from, &self.options.host_name, &order, presence, now) {
-            Admission::Run(changes) => {
+            TaskOrderDecision::Run(changes) => {
                 self.journal.commit(changes)?;
-                self.options.crash.at(Point::Received);
+                self.options.crash.at(Failpoint::Received);
                 self.queue.push_back(task.clone());
                 self.send(from, Up::Accepted(pb::Accepted { task: Some(wire::task_id(&task)) }));
             }
-            Admission::AlreadyRunning(changes) => {
+            TaskOrderDecision::AlreadyRunning(changes) => {
                 self.journal.commit(changes)?;
                 self.send(from, Up::Accepted(pb::Accepted { task: Some(wire::task_id(&task)) }));
             }
-            Admission::ObserveFirst(changes) => {
+            TaskOrderDecision::ObserveFirst(changes) => {
                 self.journal.commit(changes)?;
                 self.queue.push_back(task.clone());
                 self.send(from, Up::Accepted(pb::Accepted { task: Some(wire::task_id(&task)) }));
             }
-            Admission::RepeatOutcome(_) => self.send_finished(&task),
-            Admission::Refuse { fault, seen } => {
+            TaskOrderDecision::RepeatOutcome(_) => self.send_finished(&task),
+            TaskOrderDecision::Refuse { fault, seen } => {
                 tracing::warn!(%task, fence = %order.fence, %fault, "order refused");
                 self.send(from, Up::Declined(wire::declined(&task, &fault, seen)));
             }
         }
         if self.is_alive(&task) {
-            self.end_earlier_runs(&task)?;
-            self.told.insert(task, heard_ms);
+            self.cancel_earlier_runs(&task)?;
+            self.ordered_at_ms.insert(task, received_ms);
         }
-        // A newer order may have lifted the fence of a held request.
-        self.answer_held()
+        // Retry the deferred start requests, because a newer task order may have raised their fence.
+        self.retry_deferred()
     }
 
-    fn answer_held(&mut self) -> Result<(), JournalError> {
-        std::mem::take(&mut self.held).into_iter().try_for_each(|ask| self.answer(ask))
+    fn retry_deferred(&mut self) -> Result<(), JournalError> {
+        std::mem::take(&mut self.deferred).into_iter().try_for_each(|request| self.handle_task_request(request))
     }
 
-    /// Orders that the new leader has not sent again by now are not wanted.
-    fn end_respite(&mut self) -> Result<(), JournalError> {
-        self.respite = None;
-        self.end_superseded(|_| true)?;
-        self.answer_held()
+    /// Cancels the tasks whose orders the new leader has not resent within the grace period.
+    fn end_grace_period(&mut self) -> Result<(), JournalError> {
+        self.grace_deadline = None;
+        self.cancel_superseded(|_| true)?;
+        self.retry_deferred()
     }
 
-    fn not_begun(&self, task: &TaskId) -> Report {
+    fn not_started_report(&self, task: &TaskId) -> TaskReport {
         let now = Moment(self.options.clock.now_unix_ms());
         let fault = Fault::new(
             "BTN-0437",
             format!("{task} was cancelled before it began, by a retry, skip, abort or change of leader"),
             "",
         );
-        Report {
-            outcome: Outcome::Refused,
-            summary: "ended before it began".to_owned(),
+        TaskReport {
+            outcome: TaskOutcome::Refused,
+            summary: "cancelled before it started".to_owned(),
             fault: Some(fault),
             output: Default::default(),
             data: Default::default(),
@@ -335,36 +347,36 @@ impl Executor {
         }
     }
 
-    /// The report of a task that panicked. Nobody knows how far it got.
-    fn broken(&self, task: &TaskId, error: &str) -> Report {
-        tracing::error!(%task, error, "a task broke");
+    /// Builds the report for a task that panicked. The task's progress before the panic is unknown.
+    fn panic_report(&self, task: &TaskId, error: &str) -> TaskReport {
+        tracing::error!(%task, error, "task panicked");
         let fault = Fault::new(
             "BTN-0494",
             format!("internal error in the agent during {task}; the outcome is unknown"),
             "Check the host, then retry or skip the step. Please report this with the agent's log.",
         );
-        Report {
-            outcome: Outcome::Unknown,
+        TaskReport {
+            outcome: TaskOutcome::Unknown,
             summary: "internal error in the agent".into(),
             fault: Some(fault),
-            ..self.not_begun(task)
+            ..self.not_started_report(task)
         }
     }
 
-    /// Begins waiting tasks, as many as may act at once.
-    fn fill(&mut self) {
+    /// Starts queued tasks, up to the concurrency limit.
+    fn start_queued_tasks(&mut self) {
         let mut waiting = VecDeque::new();
         while self.running.len() < self.options.tasks_max {
             let Some(task) = self.queue.pop_front() else { break };
             let (order, received, interrupted) = match self.journal.ledger().tasks.get(&task) {
-                Some(Entry::Received { order, received }) => (order.clone(), *received, false),
-                Some(Entry::Started { order, received, .. }) => (order.clone(), *received, true),
+                Some(JournaledTaskState::Received { order, received }) => (order.clone(), *received, false),
+                Some(JournaledTaskState::Started { order, received, .. }) => (order.clone(), *received, true),
                 _ => continue,
             };
-            if self.waits_for_word(&task, &order)
-                || self.waits_for_earlier(&task)
+            if self.waits_for_reorder(&task, &order)
+                || self.waits_for_earlier_attempt(&task)
                 || decide::waits_for_superseded(self.journal.ledger(), &task, order.fence)
-                || decide::left_by_earlier_run(self.journal.ledger(), &task).is_some()
+                || decide::open_task_of_earlier_run(self.journal.ledger(), &task).is_some()
             {
                 waiting.push_back(task);
                 continue;
@@ -375,7 +387,7 @@ impl Executor {
                 cancel.cancel();
             }
             self.cancels.insert(task.clone(), cancel.clone());
-            let attempt = Attempt {
+            let attempt = TaskAttempt {
                 order,
                 received,
                 interrupted,
@@ -383,7 +395,7 @@ impl Executor {
                 cancel,
                 options: self.options.clone(),
                 directories: self.directories.clone(),
-                asks: self.asks_sender.clone(),
+                requests: self.task_requests_sender.clone(),
             };
             self.running.spawn(task, attempt.perform());
         }
@@ -391,21 +403,22 @@ impl Executor {
         self.queue = waiting;
     }
 
-    fn presence(&self, task: &TaskId) -> Presence {
+    fn presence(&self, task: &TaskId) -> TaskExecutionState {
         match self.cancels.get(task) {
-            Some(cancel) if cancel.is_cancelled() => Presence::Ending,
-            None if !self.queue.contains(task) => Presence::Absent,
-            _ => Presence::Alive,
+            Some(cancel) if cancel.is_cancelled() => TaskExecutionState::Stopping,
+            None if !self.queue.contains(task) => TaskExecutionState::Absent,
+            _ => TaskExecutionState::Running,
         }
     }
 
-    /// Whether the task is below a raised fence and the new leader may still order it again.
-    fn waits_for_word(&self, task: &TaskId, order: &Order) -> bool {
-        self.respite.is_some() && decide::may_begin(self.journal.ledger(), task, order.fence).is_err()
+    /// Returns whether the task is on hold because its fence is outdated, but the new leader may still resend its
+    /// order.
+    fn waits_for_reorder(&self, task: &TaskId, order: &TaskOrder) -> bool {
+        self.grace_deadline.is_some() && decide::may_begin(self.journal.ledger(), task, order.fence).is_err()
     }
 
     /// Whether an earlier attempt of the same step has not ended yet. Two attempts must not act at once.
-    fn waits_for_earlier(&self, task: &TaskId) -> bool {
+    fn waits_for_earlier_attempt(&self, task: &TaskId) -> bool {
         self.journal.ledger().tasks.iter().any(|(other, entry)| {
             entry.is_open() && other.run == task.run && other.step == task.step && other.attempt < task.attempt
         })
@@ -415,59 +428,63 @@ impl Executor {
         self.cancels.contains_key(task) || self.queue.contains(task)
     }
 
-    fn answer(&mut self, ask: Ask) -> Result<(), JournalError> {
-        match ask {
-            Ask::Begin { task, answer } => {
+    fn handle_task_request(&mut self, request: TaskAttemptRequest) -> Result<(), JournalError> {
+        match request {
+            TaskAttemptRequest::Begin { task, reply: answer } => {
                 let ledger = self.journal.ledger();
-                let Some(Entry::Received { order, received } | Entry::Started { order, received, .. }) =
-                    ledger.tasks.get(&task)
+                let Some(
+                    JournaledTaskState::Received { order, received }
+                    | JournaledTaskState::Started { order, received, .. },
+                ) = ledger.tasks.get(&task)
                 else {
                     return Ok(());
                 };
-                if self.waits_for_word(&task, order) {
-                    self.held.push(Ask::Begin { task, answer });
+                if self.waits_for_reorder(&task, order) {
+                    self.deferred.push(TaskAttemptRequest::Begin { task, reply: answer });
                     return Ok(());
                 }
                 let verdict = decide::may_begin(ledger, &task, order.fence);
-                let told_ms = self.told.get(&task).copied();
-                if verdict.is_ok() && self.options.host_state.may_begin(&task.run.group, told_ms).is_err() {
-                    // The task that asks stops waiting when its time has passed.
+                let ordered_ms = self.ordered_at_ms.get(&task).copied();
+                if verdict.is_ok() && self.options.host_state.may_begin(&task.run.group, ordered_ms).is_err() {
+                    // Skip a request whose task has timed out and is no longer waiting for the reply.
                     if !answer.is_closed() {
-                        self.held.push(Ask::Begin { task, answer });
+                        self.deferred.push(TaskAttemptRequest::Begin { task, reply: answer });
                     }
                     return Ok(());
                 }
                 if verdict.is_ok() {
                     let started = Moment(self.options.clock.now_unix_ms());
-                    let entry = Entry::Started { order: order.clone(), received: *received, started };
-                    self.options.crash.at(Point::BeforeStarted);
-                    self.journal.commit(vec![Change::Task(task.clone(), entry)])?;
-                    tracing::info!(%task, "task begins");
-                    self.options.crash.at(Point::Started);
+                    let entry = JournaledTaskState::Started { order: order.clone(), received: *received, started };
+                    self.options.crash.at(Failpoint::BeforeStarted);
+                    self.journal.commit(vec![JournalChange::Task(task.clone(), entry)])?;
+                    tracing::info!(%task, "task started");
+                    self.options.crash.at(Failpoint::Started);
                 }
                 let _ = answer.send(verdict);
             }
-            Ask::Progress { task, note } => self.send_progress(&task, note),
+            TaskAttemptRequest::Progress { task, note } => self.send_progress(&task, note),
         }
         Ok(())
     }
 
-    fn finish(&mut self, task: TaskId, report: Report) -> Result<(), JournalError> {
+    fn finish(&mut self, task: TaskId, report: TaskReport) -> Result<(), JournalError> {
         self.cancels.remove(&task);
-        self.told.remove(&task);
-        let Some(order) = self.journal.ledger().tasks.get(&task).and_then(Entry::order).cloned() else { return Ok(()) };
-        tracing::info!(%task, outcome = report.outcome.as_str(), summary = %report.summary, "task ended");
-        self.options.host_state.count(|tally| tally.ended(&order.action, report.outcome));
-        self.options.crash.at(Point::BeforeFinished);
-        self.journal.commit(vec![Change::Task(task.clone(), Entry::Finished { order, report })])?;
-        self.options.crash.at(Point::Finished);
+        self.ordered_at_ms.remove(&task);
+        let Some(order) = self.journal.ledger().tasks.get(&task).and_then(JournaledTaskState::order).cloned() else {
+            return Ok(());
+        };
+        tracing::info!(%task, outcome = report.outcome.as_str(), summary = %report.summary, "task finished");
+        self.options.host_state.update_counters(|counters| counters.record_task(&order.action, report.outcome));
+        self.options.crash.at(Failpoint::BeforeFinished);
+        self.journal.commit(vec![JournalChange::Task(task.clone(), JournaledTaskState::Finished { order, report })])?;
+        self.options.crash.at(Failpoint::Finished);
         self.send_finished(&task);
         Ok(())
     }
 }
 
-async fn end_of(respite: Option<Instant>) {
-    match respite {
+async fn sleep_until_optional(grace_deadline: Option<Instant>) {
+    match grace_deadline {
         Some(end) => tokio::time::sleep_until(end).await,
         None => std::future::pending().await,
     }
@@ -475,5 +492,5 @@ async fn end_of(respite: Option<Instant>) {
 
 /// The directory of a task's files, for sending them to a coordinator.
 pub fn task_directory(state_directory: &Path, task: &TaskId) -> PathBuf {
-    Directories::new(state_directory.to_owned()).of_task(task)
+    RunDirectories::new(state_directory.to_owned()).task_directory(task)
 }

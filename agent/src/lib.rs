@@ -1,37 +1,25 @@
-//! The agent: performs actions on one host, in the order and under the fence that the coordinators give.
+//! The agent: performs actions on one host, as ordered and fenced by the coordinators.
 //!
-//! Each order passes the policy, the journal, the action, the journal again and the report. There is no way to act
-//! without the journal, and no decision about the cluster, such as who is primary. Without an order the agent only ever
-//! stops something, according to the assignments on its disk.
+//! Each order goes through the policy check, the journal, the action, the journal again, and the report. The agent
+//! never acts without the journal, and makes no cluster decisions such as choosing the primary. Without an order it
+//! only stops components, based on its stored assignments.
 //!
 //! Read the modules in this order, after the two crates below.
 
-// The crates below: `engine/` decides what is allowed, `actions/` performs it.
-pub use baton_agent_actions::{action, clean, host, output, performer, policy, probe, secrets};
+// Sub-crates: `engine/` decides what is allowed, and `actions/` performs it.
+pub use baton_agent_actions::{action, host, output, policy, probe, runner, sanitize, secrets};
 pub use baton_agent_engine::{assignments, decide, freshness, host_state, interventions, lease, ledger};
 
-pub mod journal;
-pub mod shared_state;
-
 pub mod executor;
-pub mod guard;
-pub mod conditions;
-pub mod permits;
-pub mod witnesses;
 pub mod session;
 pub mod supervision;
-pub mod watchdog;
 
-pub mod confirmations;
-pub mod distrust;
-pub mod metrics;
-pub mod http_status;
-pub mod service;
-pub mod serving;
-pub mod tally;
+pub mod os_service;
 #[cfg(test)]
-mod trial;
+mod test_support;
 
-pub mod configuration;
-pub mod join;
-pub mod self_test;
+pub mod config;
+pub mod fencing;
+pub mod state;
+pub mod http;
+pub mod commands;

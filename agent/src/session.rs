@@ -1,28 +1,30 @@
-//! The sessions: the agent opens one to each coordinator, and opens it again whenever it ends.
+//! Coordinator sessions: the agent opens one to each coordinator, and reconnects whenever it closes.
 //!
-//! A session only carries messages. It parses what arrives, passes it to the executor, and sends the executor's
-//! answers. Each has its own task, so a slow coordinator does not delay the others.
+//! A session only transports messages: it parses incoming ones, passes them to the executor, and sends the responses.
+//! Each has its own task, so a slow coordinator does not delay the others.
 //!
-//! The [`Connector`] ends the handshake with an error unless the server's certificate names `baton://coordinator/...`.
-//! That name is the one that counts here. A `Welcome` under another name is refused.
+//! The [`MtlsConnector`] fails the handshake unless the server's certificate names `baton://coordinator/...`. That name is
+//! authoritative: a `Welcome` with a different name is rejected.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use baton_model::{action::Action, assignment::Assigning, ids::GroupName, outcome::Fault, time::Span};
+use baton_model::{
+    action::Action, assignment::RoleAssignmentList, error_code::ErrorCodeClass, ids::GroupName, outcome::Fault,
+    time::TimeSpan,
+};
 use baton_platform::{
-    address::Address,
+    address::HostPort,
     backoff::{Backoff, BackoffOptions},
     clock::Clock,
-    random::Random,
-    tls::{Connector, Peer},
+    random::RandomSource,
+    tls::{ConnectedCoordinatorName, MtlsConnector},
 };
 use baton_proto::v1::{
     self as pb, agent_sessions_client::AgentSessionsClient, from_agent::Message as Up, to_agent::Message as Down,
 };
 use baton_wire::{
-    agent as wire, assignment,
+    agent as wire, assignment, host_resources,
     length::{FROM_AGENT_BYTES_MAX, TO_AGENT_BYTES_MAX},
-    room,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -34,85 +36,93 @@ use tonic::Code;
 
 use crate::{
     assignments,
-    confirmations::Confirmations,
-    distrust::Distrust,
-    executor::{Handle, Question, Request, UP_CAPACITY},
-    host::room::Gauge,
-    shared_state::{Pulse, SharedHostState},
+    executor::{ExecutorHandle, ExecutorRequest, OUTBOUND_CAPACITY, ReadOnlyQueryKind},
+    host::resources::HostResourceGauge,
+    session::revoked_coordinators::RevokedCoordinators,
+    state::{
+        role_confirmations::RoleConfirmations,
+        shared_state::{HostStateChangeCounters, SharedHostState},
+    },
 };
 
-mod beats;
-pub mod directory;
+mod heartbeats;
+pub mod discovery;
 mod files;
+pub mod revoked_coordinators;
 
-use beats::Beats;
-use directory::Directory;
+use discovery::CoordinatorDirectory;
+use heartbeats::HeartbeatTracker;
 
-/// How long a coordinator may take to send its Welcome.
-const WELCOME_PATIENCE: Duration = Duration::from_secs(10);
-/// A session ends if the coordinator has sent nothing for so many heartbeat periods.
+/// Timeout for the coordinator's `Welcome` message.
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(10);
+/// The session is closed after this many heartbeat periods without a message from the coordinator.
 const HEARTBEATS_MISSED_MAX: u32 = 5;
-/// If another address already leads to the same coordinator, this address is tried again after so long: the other
-/// session may have ended.
-const TAKEN_AGAIN: Duration = Duration::from_secs(30);
-/// How often everything that was seen of components is sent again, because a coordinator may have lost it.
-const TELL_ALL: Duration = Duration::from_secs(10);
+/// Retry interval for an address whose coordinator is already connected through another address.
+const DUPLICATE_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval for resending the health of all components, in case a coordinator has lost it.
+const FULL_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What all sessions share.
+/// Configuration and state shared by all coordinator sessions.
 #[derive(Clone)]
-pub struct Options {
-    pub connector: Connector,
+pub struct CoordinatorSessionOptions {
+    pub connector: MtlsConnector,
     pub clock: Arc<dyn Clock>,
-    pub random: Random,
+    pub random: RandomSource,
     pub backoff: BackoffOptions,
     /// The cluster's name from the configuration. Empty if it has none.
     pub cluster: String,
-    /// A value that changes with each start of the process.
+    /// An identifier for this agent process. It changes on each restart.
     pub boot: String,
     /// The longest period between heartbeats, even if a coordinator asks for a longer one.
     pub heartbeat_max: Duration,
     pub state_directory: PathBuf,
     pub host_state: SharedHostState,
-    /// What coordinators confirm with each answer, for load balancers.
-    pub confirmations: Confirmations,
+    /// Role confirmations from heartbeat responses, used by the load balancer endpoints.
+    pub confirmations: RoleConfirmations,
     /// Reads this host's free memory and load, which heartbeats report.
-    pub gauge: Gauge,
+    pub gauge: HostResourceGauge,
     /// The addresses of the coordinators.
-    pub directory: Directory,
+    pub directory: CoordinatorDirectory,
     /// The coordinators whose certificates are revoked.
-    pub distrust: Distrust,
+    pub distrust: RevokedCoordinators,
 }
 
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum SessionEndReason {
     #[error("{}", status.message())]
     Status {
         #[from]
         status: tonic::Status,
     },
-    #[error("the coordinator ended the stream")]
+    #[error("the coordinator closed the stream")]
     Stream,
-    #[error("no {0} came in time")]
-    Silent(&'static str),
+    #[error("timed out waiting for the {0}")]
+    Timeout(&'static str),
     #[error("the first message was not Welcome")]
     NotWelcome,
     #[error(
-        "it calls itself {said:?}, and its certificate is for {proven:?}: correct its installation, or its host is in other hands"
+        "the coordinator identifies as {claimed:?}, but its certificate is for {certified:?}; it is misconfigured \
+         or its host is compromised"
     )]
-    Impostor { said: String, proven: String },
+    Impostor { claimed: String, certified: String },
     #[error(transparent)]
-    Malformed(#[from] wire::Malformed),
-    #[error("it took no more messages")]
+    Malformed(#[from] wire::MalformedMessage),
+    #[error("the coordinator stopped reading messages")]
     Slow,
-    #[error("the executor has ended")]
+    #[error("the executor has stopped")]
     Executor,
-    #[error("no answer for longer than a lease lasts, so that what comes may be old")]
+    #[error("no heartbeat response for longer than the lease duration; incoming messages may be stale")]
     Stale,
 }
 
-/// Holds a session to this address until the token is cancelled.
-pub async fn hold(options: Options, address: Address, executor: Handle, stop: CancellationToken) {
+/// Maintains a session to this address, reconnecting until the token is cancelled.
+pub async fn maintain_session(
+    options: CoordinatorSessionOptions,
+    address: HostPort,
+    executor: ExecutorHandle,
+    stop: CancellationToken,
+) {
     let connect = || {
         let (channel, peer) = options.connector.channel_and_peer(&address);
         let client = AgentSessionsClient::new(channel)
@@ -122,35 +132,36 @@ pub async fn hold(options: Options, address: Address, executor: Handle, stop: Ca
     };
     let (mut client, mut peer) = connect();
     let mut backoff = Backoff::new(options.backoff);
-    let mut told = String::new();
+    let mut last_logged = String::new();
     loop {
-        let is_taken = tokio::select! {
+        let is_duplicate = tokio::select! {
             () = stop.cancelled() => return,
-            is_taken = options.directory.is_taken(&options.connector, &address) => is_taken,
+            is_duplicate = options.directory.is_connected_elsewhere(&options.connector, &address) => is_duplicate,
         };
-        if is_taken {
+        if is_duplicate {
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(TAKEN_AGAIN) => {}
+                () = tokio::time::sleep(DUPLICATE_RETRY_INTERVAL) => {}
             }
             continue;
         }
         let ended = tokio::select! {
             () = stop.cancelled() => return,
-            ended = once(&options, &address, &mut client, &peer, &executor, &mut backoff) => ended,
+            ended = run_session(&options, &address, &mut client, &peer, &executor, &mut backoff) => ended,
         };
-        // A connection keeps the certificate with which it was opened, and that one may have been replaced since.
-        if matches!(&ended, Ended::Status { status } if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied))
+        // If authentication failed, the connection may still use an old certificate that has since been replaced.
+        if matches!(&ended, SessionEndReason::Status { status } if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied))
         {
             (client, peer) = connect();
         }
         let wait = backoff.next(&options.random);
-        // The first failure is logged as a warning, and later ones quietly: a coordinator that is down for a day must
-        // not fill the log. A refusal of this host is logged whenever its reason changes.
+        // Log the first failure as a warning and later ones at debug level, so that a long coordinator outage does not
+        // flood the log. An authentication error is logged whenever its reason changes.
         let reason = ended.to_string();
-        if backoff.failures() <= 1 || (reason.starts_with("BTN-03") && reason != told) {
-            tracing::warn!(%address, %reason, "no session with the coordinator; it is tried again until there is one");
-            told = reason;
+        let is_rejection = reason.split(' ').next().is_some_and(|code| ErrorCodeClass::Identity.contains(code));
+        if backoff.failures() <= 1 || (is_rejection && reason != last_logged) {
+            tracing::warn!(%address, %reason, "no session with the coordinator; retrying");
+            last_logged = reason;
         } else {
             tracing::debug!(%address, reason = %ended, ?wait, "no session with the coordinator");
         }
@@ -161,16 +172,16 @@ pub async fn hold(options: Options, address: Address, executor: Handle, stop: Ca
     }
 }
 
-/// One session, from Hello to its end.
-async fn once(
-    options: &Options,
-    address: &Address,
+/// Runs one session, from `Hello` until it closes.
+async fn run_session(
+    options: &CoordinatorSessionOptions,
+    address: &HostPort,
     client: &mut AgentSessionsClient<tonic::transport::Channel>,
-    peer: &Peer,
-    executor: &Handle,
+    peer: &ConnectedCoordinatorName,
+    executor: &ExecutorHandle,
     backoff: &mut Backoff,
-) -> Ended {
-    let (up, messages) = mpsc::channel(UP_CAPACITY);
+) -> SessionEndReason {
+    let (up, messages) = mpsc::channel(OUTBOUND_CAPACITY);
     let hello = pb::Hello {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         boot: options.boot.clone(),
@@ -182,140 +193,144 @@ async fn once(
         let mut down = client.session(ReceiverStream::new(messages)).await?.into_inner();
         match down.message().await?.and_then(|message| message.message) {
             Some(Down::Welcome(welcome)) => Ok((down, welcome)),
-            _ => Err(Ended::NotWelcome),
+            _ => Err(SessionEndReason::NotWelcome),
         }
     };
-    let (down, welcome) = match tokio::time::timeout(WELCOME_PATIENCE, opened).await {
+    let (down, welcome) = match tokio::time::timeout(WELCOME_TIMEOUT, opened).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(ended)) => return ended,
-        Err(_) => return Ended::Silent("Welcome"),
+        Err(_) => return SessionEndReason::Timeout("Welcome"),
     };
     if let Err(impostor) = check_name(&welcome.coordinator, peer) {
-        tracing::warn!(reason = %impostor, "a coordinator is refused");
+        tracing::warn!(reason = %impostor, "rejected a coordinator");
         return impostor;
     }
     backoff.reset();
-    let _present = options.directory.enter(&welcome.coordinator, address);
-    tracing::info!(coordinator = %welcome.coordinator, "session begun");
-    let session = Session {
+    let _present = options.directory.mark_connected(&welcome.coordinator, address);
+    tracing::info!(coordinator = %welcome.coordinator, "session established");
+    let session = CoordinatorSession {
         options,
         executor,
         coordinator: welcome.coordinator.clone(),
-        files: files::Files::default(),
-        beats: Beats::new(hello_ms),
-        begun_ms: hello_ms,
-        told: 0,
-        all_told: Instant::now(),
+        files: files::TaskFileTransfers::default(),
+        heartbeats: HeartbeatTracker::new(hello_ms),
+        started_ms: hello_ms,
+        reported_version: 0,
+        last_full_report: Instant::now(),
     };
-    if !executor.send(Request::Attach { coordinator: welcome.coordinator.clone(), up: up.clone() }).await {
-        return Ended::Executor;
+    if !executor.send(ExecutorRequest::Attach { coordinator: welcome.coordinator.clone(), up: up.clone() }).await {
+        return SessionEndReason::Executor;
     }
     let weak = up.downgrade();
     let period = Duration::from_millis(welcome.heartbeat_ms.max(50)).min(options.heartbeat_max);
-    // From here on only the executor, and the files that this session sends, keep the channel open. When the executor
-    // drops its end, the session ends.
+    // Drop this sender, so that only the executor and file transfers keep the channel open. The session then ends when
+    // the executor drops its sender.
     drop(up);
-    let ended = session.carry(down, weak.clone(), period).await;
+    let ended = session.run_message_loop(down, weak.clone(), period).await;
     if let Some(up) = weak.upgrade() {
-        executor.send(Request::Detach { coordinator: welcome.coordinator, up }).await;
+        executor.send(ExecutorRequest::Detach { coordinator: welcome.coordinator, up }).await;
     }
     ended
 }
 
-/// Refuses a coordinator that names itself otherwise than its certificate. Orders are obeyed because of who announced
-/// the leader term, so no coordinator may speak for another.
-fn check_name(said: &str, peer: &Peer) -> Result<(), Ended> {
-    let proven = peer.name().map(|name| name.to_string()).unwrap_or_default();
-    if proven == said && !said.is_empty() {
+/// Rejects a coordinator whose claimed name differs from its certificate. The agent accepts task orders from the leader
+/// by name, so no coordinator may impersonate another.
+fn check_name(claimed: &str, peer: &ConnectedCoordinatorName) -> Result<(), SessionEndReason> {
+    let certified = peer.name().map(|name| name.to_string()).unwrap_or_default();
+    if certified == claimed && !claimed.is_empty() {
         return Ok(());
     }
-    Err(Ended::Impostor { said: said.to_owned(), proven })
+    Err(SessionEndReason::Impostor { claimed: claimed.to_owned(), certified })
 }
 
-struct Session<'a> {
-    options: &'a Options,
-    executor: &'a Handle,
+struct CoordinatorSession<'a> {
+    options: &'a CoordinatorSessionOptions,
+    executor: &'a ExecutorHandle,
     coordinator: String,
-    files: files::Files,
-    beats: Beats,
-    /// When the session began, by the clock that also counts sleep.
-    begun_ms: u64,
-    /// The version of what was seen of components that the coordinator has.
-    told: u64,
-    all_told: Instant,
+    files: files::TaskFileTransfers,
+    heartbeats: HeartbeatTracker,
+    /// Session start time, on the clock that includes system suspend.
+    started_ms: u64,
+    /// Version of the component health data last sent to this coordinator.
+    reported_version: u64,
+    last_full_report: Instant,
 }
 
-impl Session<'_> {
-    async fn carry(
+impl CoordinatorSession<'_> {
+    async fn run_message_loop(
         mut self,
         mut down: tonic::Streaming<pb::ToAgent>,
         up: mpsc::WeakSender<pb::FromAgent>,
-        wished: Duration,
-    ) -> Ended {
-        let mut pulse = self.options.host_state.pulse();
-        let mut known = *pulse.borrow_and_update();
-        let mut heard = Instant::now();
-        let mut beaten: Option<Instant> = None;
+        requested_period: Duration,
+    ) -> SessionEndReason {
+        let mut changes = self.options.host_state.watch_changes();
+        let mut known = *changes.borrow_and_update();
+        let mut last_received = Instant::now();
+        let mut last_heartbeat: Option<Instant> = None;
         loop {
-            let period =
-                beats::period(wished, self.options.host_state.shortest(), self.options.host_state.wants_word());
-            let next = beaten.map_or_else(Instant::now, |beaten| beaten + period);
+            let period = heartbeats::period(
+                requested_period,
+                self.options.host_state.shortest_lease(),
+                self.options.host_state.awaits_renewal(),
+            );
+            let next = last_heartbeat.map_or_else(Instant::now, |last_heartbeat| last_heartbeat + period);
             tokio::select! {
                 () = tokio::time::sleep_until(next) => {
-                    if heard.elapsed() >= wished * HEARTBEATS_MISSED_MAX {
-                        return Ended::Silent("answer to a heartbeat");
+                    if last_received.elapsed() >= requested_period * HEARTBEATS_MISSED_MAX {
+                        return SessionEndReason::Timeout("heartbeat response");
                     }
-                    let Some(up) = up.upgrade() else { return Ended::Slow };
-                    self.beat(&up);
-                    self.tell(&up);
-                    beaten = Some(Instant::now());
+                    let Some(up) = up.upgrade() else { return SessionEndReason::Slow };
+                    self.send_heartbeat(&up);
+                    self.send_health_reports(&up);
+                    last_heartbeat = Some(Instant::now());
                 }
-                () = tokio::time::sleep_until(self.all_told + TELL_ALL) => {
-                    (self.told, self.all_told) = (0, Instant::now());
-                    let Some(up) = up.upgrade() else { return Ended::Slow };
-                    self.tell(&up);
+                () = tokio::time::sleep_until(self.last_full_report + FULL_REPORT_INTERVAL) => {
+                    (self.reported_version, self.last_full_report) = (0, Instant::now());
+                    let Some(up) = up.upgrade() else { return SessionEndReason::Slow };
+                    self.send_health_reports(&up);
                 }
-                changed = changed(&mut pulse) => {
+                changed = changed(&mut changes) => {
                     let before = std::mem::replace(&mut known, changed);
-                    // Messages of this session from before the gap do not count. A new session gets them again.
-                    let lost = changed.lost_ms != before.lost_ms && self.begun_ms <= changed.lost_ms;
+                    // If there was no confirmed leader for too long during this session, its earlier messages are
+                    // stale. Close the session so that the coordinator resends them.
+                    let lost = changed.lost_ms != before.lost_ms && self.started_ms <= changed.lost_ms;
                     if changed.paused != before.paused || lost {
-                        return Ended::Stale;
+                        return SessionEndReason::Stale;
                     }
-                    let Some(up) = up.upgrade() else { return Ended::Slow };
+                    let Some(up) = up.upgrade() else { return SessionEndReason::Slow };
                     if changed.lease_reports != before.lease_reports {
-                        self.beat(&up);
-                        beaten = Some(Instant::now());
+                        self.send_heartbeat(&up);
+                        last_heartbeat = Some(Instant::now());
                     }
-                    self.tell(&up);
+                    self.send_health_reports(&up);
                 }
                 message = down.message() => {
                     let message = match message {
                         Ok(Some(pb::ToAgent { message: Some(message) })) => message,
                         // A newer coordinator sent a message that this version does not know.
                         Ok(Some(pb::ToAgent { message: None })) => continue,
-                        Ok(None) => return Ended::Stream,
+                        Ok(None) => return SessionEndReason::Stream,
                         Err(status) => return status.into(),
                     };
-                    // Any message shows that the coordinator is there.
-                    heard = Instant::now();
+                    // Any message proves that the coordinator is alive.
+                    last_received = Instant::now();
                     if let Err(ended) = self.receive(message, &up).await {
                         return ended;
                     }
                 }
-                () = self.files.progress() => {}
+                () = self.files.reap_finished() => {}
             }
         }
     }
 
-    fn beat(&mut self, up: &mpsc::Sender<pb::FromAgent>) {
-        // The time is taken before the content is read, because a lease counts from here.
+    fn send_heartbeat(&mut self, up: &mpsc::Sender<pb::FromAgent>) {
+        // Take the timestamp before reading the state, because the lease is measured from it.
         let sent_monotonic_ms = self.options.clock.boot_ms();
-        let sequence = self.beats.send(sent_monotonic_ms);
+        let sequence = self.heartbeats.send(sent_monotonic_ms);
         let lease_reports = assignment::lease_reports(&self.options.host_state.lease_reports()).into();
         let certificate_ends_unix_s = self.options.connector.certificate_ends_unix_s();
-        let hears = self.options.directory.heard();
-        let beat = pb::Heartbeat {
+        let hears = self.options.directory.connected_names();
+        let heartbeat = pb::Heartbeat {
             sequence,
             sent_monotonic_ms,
             tenures: lease_reports,
@@ -324,99 +339,116 @@ impl Session<'_> {
             high_water_marks: Some(self.options.host_state.high_water_marks()),
             ..Default::default()
         };
-        let beat = room::tell(beat, self.options.gauge.read());
-        // If the channel is full, the coordinator does not read. The missing answers will end the session.
-        let _ = up.try_send(pb::FromAgent { message: Some(Up::Heartbeat(beat)) });
+        let heartbeat = host_resources::add_to_heartbeat(heartbeat, self.options.gauge.read());
+        // Drop the heartbeat if the channel is full. The coordinator is then not reading, and the session will time
+        // out.
+        let _ = up.try_send(pb::FromAgent { message: Some(Up::Heartbeat(heartbeat)) });
     }
 
-    /// Sends what was seen of components and is new to this coordinator. If there is no room, the next heartbeat
-    /// repeats it.
-    fn tell(&mut self, up: &mpsc::Sender<pb::FromAgent>) {
-        let (seen, version) = self.options.host_state.seen_since(self.told);
-        let mut parts = seen.chunks(assignment::SEEN_AT_ONCE).map(assignment::probed);
+    /// Sends the component health changes that this coordinator has not received. If the channel is full, they are
+    /// retried with the next heartbeat.
+    fn send_health_reports(&mut self, up: &mpsc::Sender<pb::FromAgent>) {
+        let (health_reports, version) = self.options.host_state.health_since(self.reported_version);
+        let mut parts = health_reports.chunks(assignment::COMPONENT_REPORT_BATCH_SIZE).map(assignment::probed);
         if parts.all(|part| up.try_send(pb::FromAgent { message: Some(Up::Probed(part)) }).is_ok()) {
-            self.told = version;
+            self.reported_version = version;
         }
     }
 
-    async fn receive(&mut self, message: Down, up: &mpsc::WeakSender<pb::FromAgent>) -> Result<(), Ended> {
+    async fn receive(&mut self, message: Down, up: &mpsc::WeakSender<pb::FromAgent>) -> Result<(), SessionEndReason> {
         let from = self.coordinator.clone();
-        let heard_ms = self.options.clock.boot_ms();
+        let received_ms = self.options.clock.boot_ms();
         let answered = match &message {
-            Down::HeartbeatReply(reply) => self.beats.answered(reply.sequence),
+            Down::HeartbeatReply(reply) => self.heartbeats.acknowledge(reply.sequence),
             _ => None,
         };
         let host_state = &self.options.host_state;
-        if self.beats.is_stale(host_state.shortest(), heard_ms) {
-            return Err(Ended::Stale);
+        if self.heartbeats.is_stale(host_state.shortest_lease(), received_ms) {
+            return Err(SessionEndReason::Stale);
         }
         let request = match message {
             Down::Welcome(_) => return Ok(()),
             Down::HeartbeatReply(reply) => {
-                let named = &reply.coordinators;
-                self.options.directory.hear(named.iter().map(String::as_str), Instant::now());
-                let distrusted = self.options.distrust.hear(&from, named.len(), reply.revoked, reply.revocation_ids);
+                let addresses = &reply.coordinators;
+                self.options.directory.record_addresses(addresses.iter().map(String::as_str), Instant::now());
+                let distrusted =
+                    self.options.distrust.record_report(&from, addresses.len(), reply.revoked, reply.revocation_ids);
                 self.options.connector.revoke(distrusted);
                 let renewals = reply.renewals.into_iter().map(assignment::parse_renewal);
                 let renewals = renewals.collect::<Result<Vec<_>, _>>()?;
                 if let Some(sent_ms) = answered {
-                    let told: Vec<GroupName> =
+                    let groups: Vec<GroupName> =
                         host_state.lease_reports().into_iter().map(|lease_report| lease_report.group).collect();
                     let confirmations = &self.options.confirmations;
-                    confirmations.answered(sent_ms, reply.confirmation, told.iter().cloned());
-                    host_state.heard(told.into_iter().filter(|group| confirmations.last(group.as_str()).is_some()));
-                    host_state.confirmed(&from, reply.confirmed_term, sent_ms, &renewals);
+                    confirmations.record_response(sent_ms, reply.confirmation, groups.iter().cloned());
+                    host_state.mark_assignments_confirmed(
+                        groups.into_iter().filter(|group| confirmations.last(group.as_str()).is_some()),
+                    );
+                    host_state.apply_leader_response(&from, reply.confirmed_term, sent_ms, &renewals);
                 }
                 return Ok(());
             }
-            Down::Assign(message) => self.assigned(from, assignment::parse_assign(message)?, heard_ms)?,
-            Down::Amend(message) => self.assigned(from, assignment::parse_amend(message)?, heard_ms)?,
-            Down::DeedsKept(message) => Request::InterventionsKept { from, number: message.number },
-            Down::Reign(message) => Request::AcceptLeader { from, accession: wire::parse_reign(message)? },
-            Down::Raise(message) => Request::Raise { from, raised: wire::parse_raise(message)? },
-            Down::Execute(message) => Request::Execute { from, order: wire::parse_execute(message)?, heard_ms },
-            Down::Forget(message) => Request::Forget { from, task: wire::parse_task_id("Forget", message.task)? },
-            Down::Observe(message) => Request::Ask {
+            Down::Assign(message) => self.assignment_request(from, assignment::parse_assign(message)?, received_ms)?,
+            Down::Amend(message) => self.assignment_request(from, assignment::parse_amend(message)?, received_ms)?,
+            Down::DeedsKept(message) => ExecutorRequest::InterventionsRecorded { from, number: message.number },
+            Down::Reign(message) => {
+                ExecutorRequest::AcceptLeader { from, announcement: wire::parse_leader_announcement(message)? }
+            }
+            Down::Raise(message) => ExecutorRequest::AdvanceFence { from, raised: wire::parse_raise(message)? },
+            Down::Execute(message) => {
+                ExecutorRequest::Execute { from, order: wire::parse_execute(message)?, received_ms }
+            }
+            Down::Forget(message) => {
+                ExecutorRequest::Forget { from, task: wire::parse_task_id("Forget", message.task)? }
+            }
+            Down::Observe(message) => ExecutorRequest::Query {
                 from,
-                question: Question::DryRun,
+                kind: ReadOnlyQueryKind::DryRun,
                 request: message.request,
                 action: Box::new(parse_action(&message.action, &message.params)),
-                timeout: Span(message.timeout_ms),
+                timeout: TimeSpan(message.timeout_ms),
             },
-            Down::Sample(message) => Request::Ask {
+            Down::Sample(message) => ExecutorRequest::Query {
                 from,
-                question: Question::Sample,
+                kind: ReadOnlyQueryKind::Sample,
                 request: message.request,
                 action: Box::new(parse_action(&message.action, &message.params)),
-                timeout: Span(message.timeout_ms),
+                timeout: TimeSpan(message.timeout_ms),
             },
             Down::ReadFile(message) => {
-                let up = up.upgrade().ok_or(Ended::Slow)?;
+                let up = up.upgrade().ok_or(SessionEndReason::Slow)?;
                 self.files.stream(&self.options.state_directory, message, up);
                 return Ok(());
             }
         };
-        if self.executor.send(request).await { Ok(()) } else { Err(Ended::Executor) }
+        if self.executor.send(request).await { Ok(()) } else { Err(SessionEndReason::Executor) }
     }
 
-    fn assigned(&self, from: String, assigning: Assigning, heard_ms: u64) -> Result<Request, Ended> {
-        // The new assignments may have a shorter lease, by which this message is already too old.
-        if self.beats.is_stale(assignments::shortest(&assigning.assignments), heard_ms) {
-            return Err(Ended::Stale);
+    fn assignment_request(
+        &self,
+        from: String,
+        assigning: RoleAssignmentList,
+        received_ms: u64,
+    ) -> Result<ExecutorRequest, SessionEndReason> {
+        // Check the message's age against the lease in the new role assignments, which may be shorter than the current
+        // one.
+        if self.heartbeats.is_stale(assignments::shortest_lease(&assigning.assignments), received_ms) {
+            return Err(SessionEndReason::Stale);
         }
-        Ok(Request::Assign { from, assigning, heard_ms })
+        Ok(ExecutorRequest::Assign { from, assigning, received_ms })
     }
 }
 
-async fn changed(pulse: &mut watch::Receiver<Pulse>) -> Pulse {
-    match pulse.changed().await {
-        Ok(()) => *pulse.borrow_and_update(),
+async fn changed(changes: &mut watch::Receiver<HostStateChangeCounters>) -> HostStateChangeCounters {
+    match changes.changed().await {
+        Ok(()) => *changes.borrow_and_update(),
         Err(_) => std::future::pending().await,
     }
 }
 
 fn parse_action(action: &str, params: &[u8]) -> Result<Action, Fault> {
-    let wrong = |reason: String| Fault::new("BTN-0497", reason, "Install the same version on agents and coordinators.");
-    let params = serde_json::from_slice(params).map_err(|error| wrong(format!("params: {error}")))?;
-    Action::parse(action, &params).map_err(|error| wrong(error.to_string()))
+    let invalid =
+        |reason: String| Fault::new("BTN-0497", reason, "Install the same version on agents and coordinators.");
+    let params = serde_json::from_slice(params).map_err(|error| invalid(format!("params: {error}")))?;
+    Action::parse(action, &params).map_err(|error| invalid(error.to_string()))
 }

@@ -1,4 +1,4 @@
-//! A real `baton-agent` process against coordinators on loopback: real TLS, real gRPC, real programs, SIGKILL.
+//! Tests a real `baton-agent` process against mock coordinators on loopback, with real TLS, gRPC, commands and SIGKILL.
 
 #[allow(dead_code, reason = "each file of tests uses a part")]
 #[path = "support/coordinator.rs"]
@@ -14,256 +14,258 @@ use std::{
 };
 
 use baton_model::{
-    order::Order,
-    outcome::{Observation, Outcome},
-    time::Span,
+    order::TaskOrder,
+    outcome::{DryRunObservation, TaskOutcome},
+    time::TimeSpan,
 };
-use baton_platform::{ca::IssueOptions, clock::SystemClock};
+use baton_platform::{ca::CertificateOptions, clock::SystemClock};
 use baton_proto::v1::{self as pb, from_agent::Message as Up, to_agent::Message as Down};
-use baton_wire::{agent as wire, room};
+use baton_wire::{agent as wire, host_resources};
 use support::{
-    Coordinator, exec, order,
-    world::{World, ready, until},
+    MockCoordinator, exec, order,
+    world::{AgentTestEnv, start_and_connect, until},
 };
 
-const LONG: Span = Span::from_secs(60);
+const LONG: TimeSpan = TimeSpan::from_secs(60);
 
 #[tokio::test]
-async fn an_order_is_performed_once_however_often_it_comes() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    let order = order("db1", "1", (1, 10), &format!("echo done | tee -a {}", world.shown("effects")), LONG);
+async fn duplicate_task_order_is_executed_only_once() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let order = order("db1", "1", (1, 10), &format!("echo done | tee -a {}", env.path_string("effects")), LONG);
     peer.execute(&order).await;
     peer.execute(&order).await;
     let report = peer.finished(&order.task).await;
-    assert_eq!((report.outcome, report.output.head.as_str()), (Outcome::Changed, "done\n"), "{report:?}");
+    assert_eq!((report.outcome, report.output.head.as_str()), (TaskOutcome::Changed, "done\n"), "{report:?}");
     peer.execute(&order).await;
-    assert_eq!(peer.finished(&order.task).await.outcome, Outcome::Changed);
+    assert_eq!(peer.finished(&order.task).await.outcome, TaskOutcome::Changed);
     peer.send(Down::Forget(pb::Forget { task: Some(wire::task_id(&order.task)) })).await;
     peer.execute(&order).await;
     assert_eq!(peer.declined(&order.task).await.code, "BTN-0434");
-    assert_eq!(world.lines("effects"), 1);
+    assert_eq!(env.line_count("effects"), 1);
 }
 
 #[tokio::test]
-async fn a_heartbeat_says_what_the_host_has_left() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    let told = |message: &Up| match message {
-        Up::Heartbeat(beat) => room::parse(beat),
+async fn heartbeat_reports_free_host_resources() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let extract = |message: &Up| match message {
+        Up::Heartbeat(beat) => host_resources::parse(beat),
         _ => None,
     };
-    let room = peer.wait("a heartbeat", told).await;
-    assert!(room.processors > 0 && room.memory_free_bytes <= room.memory_bytes, "{room:?}");
+    let resources = peer.wait("a heartbeat", extract).await;
+    assert!(resources.processors > 0 && resources.memory_free_bytes <= resources.memory_bytes, "{resources:?}");
 }
 
 #[tokio::test]
-async fn an_observation_that_takes_its_time_is_waited_for() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    // The first observation shows a difference at once. The second takes longer than a short time limit would
-    // allow.
-    let unless = format!("echo asked >> {0}; test $(wc -l < {0}) = 1 || sleep 11; exit 1", world.shown("asked"));
+async fn agent_waits_for_slow_verification_after_action() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    // The `unless` check fails immediately before the action. After the action it takes 11 seconds, which a short
+    // timeout would not allow.
+    let unless = format!("echo asked >> {0}; test $(wc -l < {0}) = 1 || sleep 11; exit 1", env.path_string("asked"));
     let params =
         serde_json::json!({ "argv": ["/bin/sh", "-c", "true"], "unless": { "argv": ["/bin/sh", "-c", unless] } });
     let order = exec("db1", "1", (1, 10), params, LONG);
     peer.execute(&order).await;
     let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, Outcome::Failed, "its effect was not seen: {report:?}");
+    assert_eq!(report.outcome, TaskOutcome::Failed, "its effect was not seen: {report:?}");
     assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0460"));
 }
 
 #[tokio::test]
-async fn what_looks_otherwise_for_a_moment_after_it_was_done_is_looked_at_again() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    // The condition fails before the effect and right after it, when a service that was ready can be busy.
-    // Then it holds.
-    let unless = format!("echo asked >> {0}; test $(wc -l < {0}) = 3", world.shown("asked"));
+async fn verification_retries_until_effect_is_visible() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    // The `unless` check fails before the action and right after it, as with a busy service. Then it passes.
+    let unless = format!("echo asked >> {0}; test $(wc -l < {0}) = 3", env.path_string("asked"));
     let params = serde_json::json!({
-        "argv": ["/bin/sh", "-c", format!("echo done >> {}", world.shown("effects"))],
+        "argv": ["/bin/sh", "-c", format!("echo done >> {}", env.path_string("effects"))],
         "unless": { "argv": ["/bin/sh", "-c", unless] },
     });
     let order = exec("db1", "1", (1, 10), params, LONG);
     peer.execute(&order).await;
     let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, Outcome::Changed, "{report:?}");
-    assert_eq!((world.lines("asked"), world.lines("effects")), (3, 1));
+    assert_eq!(report.outcome, TaskOutcome::Changed, "{report:?}");
+    assert_eq!((env.line_count("asked"), env.line_count("effects")), (3, 1));
 }
 
 #[tokio::test]
-async fn what_was_seen_to_be_missing_is_not_there_because_nobody_answers() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    // The condition fails before the effect and right after it. From then on it is killed and gives no answer.
-    let unless = format!("echo asked >> {0}; test $(wc -l < {0}) -le 2 && exit 1; kill -9 $$", world.shown("asked"));
+async fn inconclusive_check_does_not_override_failed_verification() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    // The `unless` check fails before the action and right after it. After that it is killed, and so is inconclusive.
+    let unless =
+        format!("echo asked >> {0}; test $(wc -l < {0}) -le 2 && exit 1; kill -9 $$", env.path_string("asked"));
     let params =
         serde_json::json!({ "argv": ["/bin/sh", "-c", "true"], "unless": { "argv": ["/bin/sh", "-c", unless] } });
-    let order = exec("db1", "1", (1, 10), params, Span::from_secs(3));
+    let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(3));
     peer.execute(&order).await;
     let report = peer.finished(&order.task).await;
-    assert!(world.lines("asked") > 2, "it was looked at again");
-    assert_eq!(report.outcome, Outcome::Failed, "{report:?}");
+    assert!(env.line_count("asked") > 2, "it was looked at again");
+    assert_eq!(report.outcome, TaskOutcome::Failed, "{report:?}");
     assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0460"));
 }
 
 #[tokio::test]
-async fn what_was_cut_off_is_no_failure_where_it_may_still_come() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
+async fn timed_out_command_has_unknown_outcome() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let shell = |script: &str| serde_json::json!({ "argv": ["/bin/sh", "-c", script] });
-    // The effect may come after the program was killed, because it had asked something else for it.
+    // The effect may still occur after the command is killed, if it delegated the work to another process.
     let mut params = shell("exec sleep 600");
-    params["unless"] = shell(&format!("test -e {}", world.shown("later")));
-    let order = exec("db1", "1", (1, 10), params, Span::from_secs(2));
+    params["unless"] = shell(&format!("test -e {}", env.path_string("later")));
+    let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(2));
     peer.execute(&order).await;
     let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, Outcome::Unknown, "{report:?}");
+    assert_eq!(report.outcome, TaskOutcome::Unknown, "{report:?}");
     assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0461"));
 }
 
-/// With this fault code a step that may fail is passed over, and with no other.
+/// The coordinator skips a step that is allowed to fail only if the error code says that all processes were killed.
 #[tokio::test]
-async fn of_a_program_that_may_run_twice_it_is_told_that_nothing_of_it_runs_any_more() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
+async fn timed_out_idempotent_command_reports_all_processes_killed() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let params = serde_json::json!({ "argv": ["/bin/sh", "-c", "exec sleep 600"], "repeatable": true });
-    let order = exec("db1", "1", (1, 10), params, Span::from_secs(2));
+    let order = exec("db1", "1", (1, 10), params, TimeSpan::from_secs(2));
     peer.execute(&order).await;
     let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, Outcome::Unknown, "{report:?}");
+    assert_eq!(report.outcome, TaskOutcome::Unknown, "{report:?}");
     assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0442"));
 }
 
 #[tokio::test]
-async fn what_an_action_advises_survives_the_end_of_its_time() {
-    let mut world = World::new();
-    world.policy += "services = ['app']\n";
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
+async fn timeout_error_includes_remedy_from_the_action() {
+    let mut env = AgentTestEnv::new();
+    env.policy += "services = ['app']\n";
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let shell = |script: &str| serde_json::json!({ "argv": ["/bin/sh", "-c", script] });
     let commands = serde_json::json!({ "start": shell("true"), "stop": shell("true"), "status": shell("exit 3") });
     let params = serde_json::json!({ "name": "app", "manager": { "commands": commands } });
-    let order = Order { action: "service.start".into(), ..exec("db1", "1", (1, 10), params, Span::from_secs(2)) };
+    let order =
+        TaskOrder { action: "service.start".into(), ..exec("db1", "1", (1, 10), params, TimeSpan::from_secs(2)) };
     peer.execute(&order).await;
     let fault = peer.finished(&order.task).await.fault.expect("it never runs");
     assert_eq!(fault.code, "BTN-0461", "{fault:?}");
-    assert!(fault.message.contains("app did not start in time; last seen:"), "{fault:?}");
-    // The service's own advice comes first, and a longer timeout second.
-    let (own, more) = (fault.remedy.find("the service's own log"), fault.remedy.find("give the step a longer timeout"));
+    assert!(fault.message.contains("app did not start in time; last state:"), "{fault:?}");
+    // The remedy must mention the service's log first, and increasing the timeout second.
+    let (own, more) = (fault.remedy.find("the service's log"), fault.remedy.find("increase the step's timeout"));
     assert!(own.is_some() && own < more, "{fault:?}");
 }
 
 #[tokio::test]
-async fn what_may_be_done_already_is_not_done_where_its_condition_gives_no_answer() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    let (effects, quiet) = (world.shown("effects"), world.shown("quiet"));
+async fn inconclusive_unless_check_prevents_rerunning_command() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (effects, quiet) = (env.path_string("effects"), env.path_string("quiet"));
     let unless = format!("if [ -e {quiet} ]; then kill -9 $$; fi; test -e {effects}");
     let params = serde_json::json!({
         "argv": ["/bin/sh", "-c", format!("echo done >> {effects}; touch {quiet}; exit 1")],
         "unless": { "argv": ["/bin/sh", "-c", unless] },
     });
     let mut attempt = exec("db1", "1", (1, 10), params, LONG);
-    // The effect happened, but the program reports a failure. Nobody could tell that from outside.
+    // The command takes effect, but exits with an error. The agent cannot detect that.
     peer.execute(&attempt).await;
-    assert_eq!(peer.finished(&attempt.task).await.outcome, Outcome::Failed);
+    assert_eq!(peer.finished(&attempt.task).await.outcome, TaskOutcome::Failed);
     attempt.task.attempt += 1;
     peer.execute(&attempt).await;
     let report = peer.finished(&attempt.task).await;
-    assert_eq!(report.outcome, Outcome::Failed, "{report:?}");
+    assert_eq!(report.outcome, TaskOutcome::Failed, "{report:?}");
     assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0466"));
-    std::fs::remove_file(world.path("quiet")).expect("removed");
+    std::fs::remove_file(env.path("quiet")).expect("removed");
     attempt.task.attempt += 1;
     peer.execute(&attempt).await;
-    assert_eq!(peer.finished(&attempt.task).await.outcome, Outcome::Unchanged, "it has been seen");
-    assert_eq!(world.lines("effects"), 1);
+    assert_eq!(peer.finished(&attempt.task).await.outcome, TaskOutcome::Unchanged, "it has been seen");
+    assert_eq!(env.line_count("effects"), 1);
 }
 
 #[tokio::test]
-async fn who_is_ended_while_the_condition_is_asked_is_refused_and_not_failed() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    let (effects, asks) = (world.shown("effects"), world.shown("asks"));
+async fn task_cancelled_during_precheck_is_refused_not_failed() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (effects, asks) = (env.path_string("effects"), env.path_string("asks"));
     let params = serde_json::json!({
         "argv": ["/bin/sh", "-c", format!("echo done >> {effects}")],
         "unless": { "argv": ["/bin/sh", "-c", format!("touch {asks}; sleep 600")] },
     });
     let order = exec("db1", "1", (1, 10), params, LONG);
     peer.execute(&order).await;
-    until("the question", || world.path("asks").exists()).await;
+    until("the unless check", || env.path("asks").exists()).await;
     let mut fence = order.fence;
     fence.index = 11;
-    let raised = wire::Raised { request: 99, run: order.task.run.clone(), fence };
+    let raised = wire::AdvanceFenceRequest { request: 99, run: order.task.run.clone(), fence };
     peer.send(Down::Raise(wire::raise(&raised))).await;
     let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, Outcome::Refused, "{report:?}");
+    assert_eq!(report.outcome, TaskOutcome::Refused, "{report:?}");
     assert_eq!(report.fault.map(|fault| fault.code).as_deref(), Some("BTN-0462"));
-    assert_eq!(world.lines("effects"), 0);
+    assert_eq!(env.line_count("effects"), 0);
 }
 
 #[tokio::test]
-async fn a_deposed_leader_is_refused_after_a_newer_reign_was_acknowledged() {
-    let mut world = World::new();
-    let (mut old, mut new) = (world.coordinator("c1").await, world.coordinator("c2").await);
-    world.start(&[&old, &new]);
-    let (mut deposed, mut leader) = (old.peer().await, new.peer().await);
-    deposed.reign(1).await;
-    leader.reign(2).await;
-    let script = format!("echo done >> {}", world.shown("effects"));
+async fn deposed_leader_is_rejected_after_new_term() {
+    let mut env = AgentTestEnv::new();
+    let (mut old, mut new) = (env.coordinator("c1").await, env.coordinator("c2").await);
+    env.start(&[&old, &new]);
+    let (mut deposed, mut leader) = (old.accept_session().await, new.accept_session().await);
+    deposed.announce_leader(1).await;
+    leader.announce_leader(2).await;
+    let script = format!("echo done >> {}", env.path_string("effects"));
     let stale = order("db1", "1", (1, 10), &script, LONG);
     deposed.execute(&stale).await;
     assert_eq!(deposed.declined(&stale.task).await.code, "BTN-0431");
-    // The deposed leader cannot use the new term either, because another coordinator announced it.
+    // The deposed leader cannot send task orders under the new term either, because another coordinator announced that
+    // term.
     let forged = order("db1", "2", (2, 10), &script, LONG);
     deposed.execute(&forged).await;
     assert_eq!(deposed.declined(&forged.task).await.code, "BTN-0432");
     let good = order("db1", "3", (2, 10), &script, LONG);
     leader.execute(&good).await;
-    assert_eq!(leader.finished(&good.task).await.outcome, Outcome::Changed);
-    assert_eq!(world.lines("effects"), 1);
+    assert_eq!(leader.finished(&good.task).await.outcome, TaskOutcome::Changed);
+    assert_eq!(env.line_count("effects"), 1);
 }
 
 #[tokio::test]
-async fn an_outcome_goes_to_whoever_rules_when_it_is_known() {
-    let mut world = World::new();
-    let (mut old, mut new) = (world.coordinator("c1").await, world.coordinator("c2").await);
-    world.start(&[&old, &new]);
-    let (mut deposed, mut leader) = (old.peer().await, new.peer().await);
-    deposed.reign(1).await;
-    let gate = world.shown("gate");
+async fn task_outcome_is_sent_to_current_leader() {
+    let mut env = AgentTestEnv::new();
+    let (mut old, mut new) = (env.coordinator("c1").await, env.coordinator("c2").await);
+    env.start(&[&old, &new]);
+    let (mut deposed, mut leader) = (old.accept_session().await, new.accept_session().await);
+    deposed.announce_leader(1).await;
+    let gate = env.path_string("gate");
     let order = order("db1", "1", (1, 10), &format!("until [ -e {gate} ]; do sleep 0.05; done"), LONG);
     deposed.execute(&order).await;
     deposed.accepted(&order.task).await;
-    assert_eq!(leader.reign(2).await.open_tasks, std::slice::from_ref(&order.task));
-    std::fs::write(world.path("gate"), "").expect("written");
-    assert_eq!(leader.finished(&order.task).await.outcome, Outcome::Changed);
+    assert_eq!(leader.announce_leader(2).await.open_tasks, std::slice::from_ref(&order.task));
+    std::fs::write(env.path("gate"), "").expect("written");
+    assert_eq!(leader.finished(&order.task).await.outcome, TaskOutcome::Changed);
 }
 
 #[tokio::test]
-async fn a_raise_ends_what_is_older_before_it_is_acknowledged() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    let (pid, late) = (world.shown("pid"), world.shown("late"));
+async fn agent_cancels_older_tasks_before_acknowledging_raised_fence() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let (pid, late) = (env.path_string("pid"), env.path_string("late"));
     let order = order("db1", "1", (1, 10), &format!("echo $$ > {pid}; sleep 300; echo late > {late}"), LONG);
     peer.execute(&order).await;
-    until("the program", || world.lines("pid") == 1).await;
+    until("the program", || env.line_count("pid") == 1).await;
     let mut fence = order.fence;
     fence.index = 11;
-    let raised = wire::Raised { request: 99, run: order.task.run.clone(), fence };
+    let raised = wire::AdvanceFenceRequest { request: 99, run: order.task.run.clone(), fence };
     peer.send(Down::Raise(wire::raise(&raised))).await;
     let report = peer.finished(&order.task).await;
-    assert_eq!(report.outcome, Outcome::Unknown, "{report:?}");
+    assert_eq!(report.outcome, TaskOutcome::Unknown, "{report:?}");
     assert_eq!(report.fault.expect("a fault").code, "BTN-0462");
     assert_eq!(peer.acknowledged(99).await.index, 11);
     let pid: i32 = std::fs::read_to_string(&pid).expect("read").trim().parse().expect("a number");
@@ -274,19 +276,19 @@ async fn a_raise_ends_what_is_older_before_it_is_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_task_that_is_overdue_is_killed_with_all_that_it_started() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    let pids = world.shown("pids");
+async fn timed_out_task_is_killed_with_child_processes() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let pids = env.path_string("pids");
     let script = format!(
         "trap '' TERM; echo $$ >> {pids}; (trap '' TERM; sleep 300 & echo $! >> {pids}; wait) & wait; sleep 300"
     );
-    let order = order("db1", "1", (1, 10), &script, Span::from_secs(5));
+    let order = order("db1", "1", (1, 10), &script, TimeSpan::from_secs(5));
     peer.execute(&order).await;
     let report = peer.finished(&order.task).await;
     assert_eq!(report.fault.expect("a fault").code, "BTN-0461");
-    assert_eq!(report.outcome, Outcome::Unknown);
+    assert_eq!(report.outcome, TaskOutcome::Unknown);
     for pid in std::fs::read_to_string(&pids).expect("read").lines() {
         until("the end of its processes", || !is_running(pid)).await;
     }
@@ -298,19 +300,19 @@ fn is_running(pid: &str) -> bool {
 }
 
 #[tokio::test]
-async fn policy_secrets_dry_runs_and_files() {
+async fn agent_enforces_policy_and_redacts_secrets_in_output() {
     use std::os::unix::fs::PermissionsExt;
-    let mut world = World::new();
-    std::fs::create_dir(world.path("secrets")).expect("made");
-    std::fs::write(world.path("secrets/fdb"), "hunter2\n").expect("written");
-    std::fs::set_permissions(world.path("secrets/fdb"), std::fs::Permissions::from_mode(0o600)).expect("set");
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
+    let mut env = AgentTestEnv::new();
+    std::fs::create_dir(env.path("secrets")).expect("made");
+    std::fs::write(env.path("secrets/fdb"), "hunter2\n").expect("written");
+    std::fs::set_permissions(env.path("secrets/fdb"), std::fs::Permissions::from_mode(0o600)).expect("set");
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
 
     let denied = exec("db1", "1", (1, 10), serde_json::json!({ "argv": ["/bin/rm", "-rf", "/"] }), LONG);
     peer.execute(&denied).await;
     let report = peer.finished(&denied.task).await;
-    assert_eq!((report.outcome, report.fault.expect("a fault").code.as_str()), (Outcome::Refused, "BTN-0403"));
+    assert_eq!((report.outcome, report.fault.expect("a fault").code.as_str()), (TaskOutcome::Refused, "BTN-0403"));
 
     let params = serde_json::json!({
         "argv": ["/bin/sh", "-c", "i=0; while [ $i -lt 3000 ]; do echo \"$i $P\"; i=$((i+1)); done"],
@@ -319,7 +321,7 @@ async fn policy_secrets_dry_runs_and_files() {
     let secret = exec("db1", "2", (1, 10), params, LONG);
     peer.execute(&secret).await;
     let report = peer.finished(&secret.task).await;
-    assert_eq!(report.outcome, Outcome::Changed, "{report:?}");
+    assert_eq!(report.outcome, TaskOutcome::Changed, "{report:?}");
     assert!(report.output.head.contains("0 pw=[secret fdb]\n"), "{report:?}");
     assert!(report.output.omitted_bytes > 0);
 
@@ -374,15 +376,15 @@ async fn policy_secrets_dry_runs_and_files() {
             .await;
         match expected {
             Ok(()) => assert!(
-                matches!(answer, Ok(Observation::CannotTell { .. } | Observation::Differs { .. })),
+                matches!(answer, Ok(DryRunObservation::CannotTell { .. } | DryRunObservation::Differs { .. })),
                 "{answer:?}"
             ),
             Err(code) => assert_eq!(answer.expect_err("refused").code, code),
         }
     }
 
-    world.kill();
-    for entry in files_below(world.directory.path()) {
+    env.kill();
+    for entry in files_below(env.directory.path()) {
         if entry.ends_with("secrets/fdb") {
             continue;
         }
@@ -404,56 +406,57 @@ fn files_below(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn a_server_that_is_no_coordinator_gets_no_session() {
-    let mut world = World::new();
-    // This certificate is of the same authority and valid for the address, but it is an operator's.
-    let issued = world
+async fn agent_rejects_server_without_coordinator_certificate() {
+    let mut env = AgentTestEnv::new();
+    // This certificate is from the same CA and valid for the address, but belongs to an operator.
+    let issued = env
         .authority
         .issue(
             "baton://operator/eve?role=admin".parse().expect("an identity"),
             &["127.0.0.1".to_owned()],
-            &IssueOptions::default(),
+            &CertificateOptions::default(),
             &SystemClock::new(),
         )
         .expect("issued");
-    issued.write(&world.path("eve")).expect("written");
-    let mut eve = Coordinator::start_as("c1", &world.path("eve")).await;
-    let mut good = world.coordinator("c2").await;
-    world.start(&[&eve, &good]);
-    good.peer().await;
-    assert!(!eve.is_called(Duration::from_secs(1)).await);
+    issued.write(&env.path("eve")).expect("written");
+    let mut eve = MockCoordinator::start_as("c1", &env.path("eve")).await;
+    let mut good = env.coordinator("c2").await;
+    env.start(&[&eve, &good]);
+    good.accept_session().await;
+    assert!(!eve.receives_session(Duration::from_secs(1)).await);
 }
 
 #[tokio::test]
-async fn what_undoes_waits_for_what_it_undoes_and_a_raise_is_answered_with_its_own_index() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    let effects = world.shown("effects");
+async fn undo_task_waits_for_cancelled_task_to_exit() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let effects = env.path_string("effects");
     let script = format!(
         "trap 'sleep 0.3; echo ended >> {effects}; exit' TERM; echo begun >> {effects}; while :; do sleep 0.05; done"
     );
     let stale = order("db1", "1", (1, 10), &script, LONG);
     let undo = order("db1", "undo", (1, 20), &format!("echo undone >> {effects}"), LONG);
     peer.execute(&stale).await;
-    until("the effect", || world.lines("effects") == 1).await;
-    let fence = baton_model::fence::Fence { index: 15, ..stale.fence };
-    let raised = wire::Raised { request: 99, run: stale.task.run.clone(), fence };
+    until("the effect", || env.line_count("effects") == 1).await;
+    let fence = baton_model::fence::FencingToken { index: 15, ..stale.fence };
+    let raised = wire::AdvanceFenceRequest { request: 99, run: stale.task.run.clone(), fence };
     peer.send(Down::Raise(wire::raise(&raised))).await;
     peer.execute(&undo).await;
     let answer = peer.acknowledged(99).await;
     assert_eq!((answer.term, answer.index), (fence.leader_term(), 15));
-    assert_eq!(peer.finished(&undo.task).await.outcome, Outcome::Changed);
-    assert_eq!(std::fs::read_to_string(world.path("effects")).expect("read"), "begun\nended\nundone\n");
+    assert_eq!(peer.finished(&undo.task).await.outcome, TaskOutcome::Changed);
+    assert_eq!(std::fs::read_to_string(env.path("effects")).expect("read"), "begun\nended\nundone\n");
 }
 
-/// An abort can be given up while an undo action is still at work. The next run once began beside it.
+/// Regression test. An abort can be abandoned while an undo action is still running, and the next run used to start
+/// concurrently with that action.
 #[tokio::test]
-async fn a_new_run_begins_on_a_host_when_what_an_earlier_one_has_left_there_has_ended() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    let effects = world.shown("effects");
+async fn new_run_waits_for_earlier_runs_task_to_exit() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let effects = env.path_string("effects");
     let script = format!(
         "trap 'sleep 0.3; echo ended >> {effects}; exit' TERM; echo begun >> {effects}; while :; do sleep 0.05; done"
     );
@@ -461,44 +464,44 @@ async fn a_new_run_begins_on_a_host_when_what_an_earlier_one_has_left_there_has_
     let mut next = order("db1", "1", (1, 20), &format!("echo next >> {effects}"), LONG);
     next.task.run = "g-2".parse().expect("a run");
     peer.execute(&undo).await;
-    until("the effect", || world.lines("effects") == 1).await;
+    until("the effect", || env.line_count("effects") == 1).await;
     peer.execute(&next).await;
-    let told = |message: &Up| match message {
+    let extract = |message: &Up| match message {
         Up::Progress(progress) => (progress.task == Some(wire::task_id(&next.task))).then(|| progress.note.clone()),
         _ => None,
     };
-    let note = peer.wait("why it waits", told).await;
-    assert_eq!(note, "g-1/undo@db1#1 of an earlier run was still at work here, and is stopped first");
-    assert_eq!(peer.finished(&next.task).await.outcome, Outcome::Changed);
-    assert_eq!(std::fs::read_to_string(world.path("effects")).expect("read"), "begun\nended\nnext\n");
+    let note = peer.wait("why it waits", extract).await;
+    assert_eq!(note, "waiting to cancel g-1/undo@db1#1, which is still running from an earlier run");
+    assert_eq!(peer.finished(&next.task).await.outcome, TaskOutcome::Changed);
+    assert_eq!(std::fs::read_to_string(env.path("effects")).expect("read"), "begun\nended\nnext\n");
 }
 
 #[tokio::test]
-async fn a_coordinator_that_calls_itself_by_anothers_name_is_refused() {
-    let mut world = World::new();
-    let mut good = world.coordinator("c1").await;
-    let place = world.path("coordinator-c2");
-    drop(world.coordinator("c2").await);
-    let mut impostor = Coordinator::start_as("c1", &place).await;
-    world.start(&[&impostor, &good]);
-    good.peer().await.reign(1).await;
-    impostor.peer().await;
-    let log = || std::fs::read_to_string(world.path("log")).unwrap_or_default();
-    until("the refusal", || log().lines().any(|line| line.contains("a coordinator is refused") && line.contains("c2")))
+async fn coordinator_name_must_match_its_certificate() {
+    let mut env = AgentTestEnv::new();
+    let mut good = env.coordinator("c1").await;
+    let place = env.path("coordinator-c2");
+    drop(env.coordinator("c2").await);
+    let mut impostor = MockCoordinator::start_as("c1", &place).await;
+    env.start(&[&impostor, &good]);
+    good.accept_session().await.announce_leader(1).await;
+    impostor.accept_session().await;
+    let log = || std::fs::read_to_string(env.path("log")).unwrap_or_default();
+    until("the refusal", || log().lines().any(|line| line.contains("rejected a coordinator") && line.contains("c2")))
         .await;
-    // The agent ends the refused session and tries again, because the certificate may have been corrected.
-    impostor.peer().await;
+    // The agent closes the rejected session and retries, because the certificate may have been fixed.
+    impostor.accept_session().await;
 }
 
-/// logrotate renames the file like this.
+/// The test renames the log file and sends SIGHUP, as logrotate does.
 #[tokio::test]
-async fn a_log_that_was_renamed_goes_on_in_a_new_file() {
-    let mut world = World::new();
-    world.configuration = format!("log.file = {:?}\n", world.path("agent.log"));
-    let mut coordinator = world.coordinator("c1").await;
-    let _peer = ready(&mut world, &mut coordinator, 1).await;
-    until("a log", || world.lines("agent.log") > 0).await;
-    std::fs::rename(world.path("agent.log"), world.path("agent.log.1")).expect("renamed");
-    world.signal(libc::SIGHUP);
-    until("a log of that name", || world.lines("agent.log") > 0).await;
+async fn sighup_reopens_rotated_log_file() {
+    let mut env = AgentTestEnv::new();
+    env.configuration = format!("log.file = {:?}\n", env.path("agent.log"));
+    let mut coordinator = env.coordinator("c1").await;
+    let _peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    until("a log", || env.line_count("agent.log") > 0).await;
+    std::fs::rename(env.path("agent.log"), env.path("agent.log.1")).expect("renamed");
+    env.signal(libc::SIGHUP);
+    until("a log of that name", || env.line_count("agent.log") > 0).await;
 }

@@ -1,7 +1,7 @@
-//! The agent is killed at random moments during every action that can be observed. The next agent must complete the
-//! action without a second effect, and never report its outcome as unknown.
+//! Kills the agent at random times during each observable action. The restarted agent must complete the action without
+//! repeating its effect, and never report an unknown outcome.
 //!
-//! Needs PostgreSQL's server, and root to start it as another user, for `sql.exec`.
+//! `sql.exec` needs the PostgreSQL server, and root to start it as another user.
 
 #[path = "../actions/tests/slony/appliances.rs"]
 #[allow(dead_code, reason = "only a server is needed here")]
@@ -13,66 +13,72 @@ mod support;
 use std::{path::Path, time::Duration};
 
 use baton_model::{
-    fence::Fence,
+    fence::FencingToken,
     ids::{StepId, TaskId},
-    order::Order,
-    outcome::{Outcome, Report},
-    time::Span,
+    order::TaskOrder,
+    outcome::{TaskOutcome, TaskReport},
+    time::TimeSpan,
 };
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use support::world::{World, ready, until};
+use support::world::{AgentTestEnv, start_and_connect, until};
 
-/// Each case runs this often, with other moments.
+/// Number of rounds per test, each with different kill times.
 const ROUNDS: u64 = 5;
-/// The agent is killed at most this often in one round.
+/// Maximum number of kills per round.
 const KILLS_MAX: u32 = 3;
-/// Longer than any case takes, so some kills come after its end.
-const LATEST_MS: u64 = 700;
+/// Upper bound of the kill delay. Longer than any action takes, so some kills land after it has finished.
+const MAX_KILL_DELAY_MS: u64 = 700;
 
-fn order(action: &str, params: Value) -> Order {
+fn order(action: &str, params: Value) -> TaskOrder {
     let run = "g-1".parse().expect("a run");
     let task = TaskId { run, step: StepId("1".into()), host: "db1".parse().expect("a host"), attempt: 1 };
-    let fence = Fence { generation: 1, term: 1, index: 10 };
-    Order { task, fence, action: action.to_owned(), params, timeout: Span::from_secs(60) }
+    let fence = FencingToken { generation: 1, term: 1, index: 10 };
+    TaskOrder { task, fence, action: action.to_owned(), params, timeout: TimeSpan::from_secs(60) }
 }
 
-/// Orders the action, kills the agent, starts it again under the next leader, and waits for the end. The random moments
-/// are the kills, not waits for a condition.
-async fn play(world: &mut World, mut order: Order, seed: u64, between: impl AsyncFn(u32)) -> Report {
+/// Sends the task order, kills the agent, restarts it under the next leader, and waits for the report. The random
+/// sleeps only time the kills.
+async fn run_with_kills(
+    env: &mut AgentTestEnv,
+    mut order: TaskOrder,
+    seed: u64,
+    between: impl AsyncFn(u32),
+) -> TaskReport {
     let mut random = rand::rngs::StdRng::seed_from_u64(seed);
-    let mut coordinator = world.coordinator(&format!("c{seed}")).await;
+    let mut coordinator = env.coordinator(&format!("c{seed}")).await;
     let kills = random.random_range(1..=KILLS_MAX);
     for round in 0..=kills {
-        let mut peer = ready(world, &mut coordinator, u64::from(round) + 1).await;
-        // Each leader sends again what is due, possibly with a newer index.
+        let mut peer = start_and_connect(env, &mut coordinator, u64::from(round) + 1).await;
+        // Each new leader resends the pending task order, possibly with a newer Raft log index.
         order.fence.term = u64::from(round) + 1;
         order.fence.index += u64::from(round);
         peer.execute(&order).await;
         if round == kills {
             let report = peer.finished(&order.task).await;
-            world.kill();
+            env.kill();
             return report;
         }
-        tokio::time::sleep(Duration::from_millis(random.random_range(0..LATEST_MS))).await;
-        world.kill();
+        tokio::time::sleep(Duration::from_millis(random.random_range(0..MAX_KILL_DELAY_MS))).await;
+        env.kill();
         between(round).await;
     }
     unreachable!("the last round returns")
 }
 
-fn assert_good(report: &Report, seed: u64) {
-    assert!(matches!(report.outcome, Outcome::Changed | Outcome::Unchanged), "seed {seed}: {report:?}");
+fn assert_succeeded(report: &TaskReport, seed: u64) {
+    assert!(matches!(report.outcome, TaskOutcome::Changed | TaskOutcome::Unchanged), "seed {seed}: {report:?}");
 }
 
 async fn nothing(_: u32) {}
 
 #[tokio::test]
-async fn service_start_ends_with_one_service() {
+async fn service_start_survives_agent_crashes_without_duplicate_process() {
     for seed in 0..ROUNDS {
-        let mut world = World::new();
-        let (pids, pid) = (world.shown("pids"), world.shown("pid"));
-        // The script is slow before and after the effect. The service has a session of its own, like a daemon.
+        let mut env = AgentTestEnv::new();
+        let (pids, pid) = (env.path_string("pids"), env.path_string("pid"));
+        // The start script sleeps before and after it launches the service. The service runs in its own process
+        // session, like a daemon.
         let start = format!(
             "sleep 0.2; setsid sh -c 'echo $$ >> {pids}; echo $$ > {pid}; exec sleep 1000' >/dev/null 2>&1 & sleep 0.4"
         );
@@ -80,56 +86,61 @@ async fn service_start_ends_with_one_service() {
         let shell = |script: &str| json!({ "argv": ["/bin/sh", "-c", script] });
         let manager =
             json!({ "commands": { "start": shell(&start), "stop": shell("true"), "status": shell(&status) } });
-        world.policy.push_str("services = ['app']\n");
-        let report =
-            play(&mut world, order("service.start", json!({ "name": "app", "manager": manager })), seed, nothing).await;
+        env.policy.push_str("services = ['app']\n");
+        let report = run_with_kills(
+            &mut env,
+            order("service.start", json!({ "name": "app", "manager": manager })),
+            seed,
+            nothing,
+        )
+        .await;
         let text = std::fs::read_to_string(&pids).unwrap_or_default();
         let started: Vec<i32> = text.lines().map(|line| line.parse().expect("a pid")).collect();
         let running: Vec<&i32> = started.iter().filter(|pid| is_running(**pid)).collect();
         let count = running.len();
         running.into_iter().for_each(|pid| appliances::signal(*pid, 9));
-        assert_good(&report, seed);
+        assert_succeeded(&report, seed);
         assert_eq!(count, 1, "seed {seed}: one service runs, of {started:?}");
     }
 }
 
 #[tokio::test]
-async fn process_stop_ends_with_the_process_gone() {
+async fn process_stop_completes_despite_agent_crashes() {
     for seed in 0..ROUNDS {
-        let mut world = World::new();
-        let program = world.path("worker");
+        let mut env = AgentTestEnv::new();
+        let program = env.path("worker");
         let script = "#!/bin/bash\ntrap 'sleep 0.3; exit' TERM\nmkfifo $0.fifo; exec 3<> $0.fifo\n: > $0.up\nwhile :; do read -t 0.05 <&3; done\n";
         std::fs::write(&program, script).expect("written");
         std::fs::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("set");
         let mut child = std::process::Command::new(&program).spawn().expect("started");
-        until("the process", || world.path("worker.up").exists()).await;
-        world.policy = world.policy.replace("['/bin/sh']", &format!("['/bin/sh', '{}']", world.shown("worker")));
-        let params = json!({ "program": world.shown("worker"), "grace": "5s", "settle": "300ms" });
-        let report = play(&mut world, order("process.stop", params), seed, nothing).await;
+        until("the process", || env.path("worker.up").exists()).await;
+        env.policy = env.policy.replace("['/bin/sh']", &format!("['/bin/sh', '{}']", env.path_string("worker")));
+        let params = json!({ "program": env.path_string("worker"), "grace": "5s", "settle": "300ms" });
+        let report = run_with_kills(&mut env, order("process.stop", params), seed, nothing).await;
         let gone = !is_running(child.id().cast_signed());
         child.kill().ok();
         child.wait().expect("waited for");
-        assert_good(&report, seed);
+        assert_succeeded(&report, seed);
         assert!(gone, "seed {seed}");
     }
 }
 
 #[tokio::test]
-async fn file_properties_ends_with_the_file_edited_once() {
+async fn file_properties_action_edits_file_once_despite_agent_crashes() {
     for seed in 0..ROUNDS {
-        let mut world = World::new();
-        std::fs::write(world.path("a.properties"), "# kept\ndb.hosts = 10.0.0.1,10.0.0.2\nother=1\n").expect("written");
-        let params = json!({ "path": world.shown("a.properties"), "set": { "new": "x" }, "remove_from_list": { "db.hosts": ["10.0.0.1"] } });
-        let report = play(&mut world, order("file.properties", params), seed, nothing).await;
-        assert_good(&report, seed);
-        let text = std::fs::read_to_string(world.path("a.properties")).expect("read");
+        let mut env = AgentTestEnv::new();
+        std::fs::write(env.path("a.properties"), "# kept\ndb.hosts = 10.0.0.1,10.0.0.2\nother=1\n").expect("written");
+        let params = json!({ "path": env.path_string("a.properties"), "set": { "new": "x" }, "remove_from_list": { "db.hosts": ["10.0.0.1"] } });
+        let report = run_with_kills(&mut env, order("file.properties", params), seed, nothing).await;
+        assert_succeeded(&report, seed);
+        let text = std::fs::read_to_string(env.path("a.properties")).expect("read");
         assert_eq!(
             text.lines().take(3).collect::<Vec<_>>(),
             ["# kept", "db.hosts = 10.0.0.2", "other=1"],
             "seed {seed}"
         );
         assert_eq!(text.matches("new").count(), 1, "seed {seed}: {text}");
-        let beside = std::fs::read_dir(world.directory.path()).expect("read").flatten();
+        let beside = std::fs::read_dir(env.directory.path()).expect("read").flatten();
         let left: Vec<_> =
             beside.map(|one| one.file_name()).filter(|name| name.to_string_lossy().contains("a.properties")).collect();
         assert_eq!(left.len(), 1, "seed {seed}: {left:?}");
@@ -137,28 +148,28 @@ async fn file_properties_ends_with_the_file_edited_once() {
 }
 
 #[tokio::test]
-async fn exec_with_creates_ends_with_its_effect_there_once() {
+async fn exec_action_with_creates_guard_runs_once_despite_agent_crashes() {
     for seed in 0..ROUNDS {
-        let mut world = World::new();
-        let made = world.shown("made");
-        // A second run would fail.
-        let script = format!("sleep 0.2; mkdir {made} && echo x >> {}; sleep 0.2", world.shown("effects"));
+        let mut env = AgentTestEnv::new();
+        let made = env.path_string("made");
+        // The script fails if it runs twice, because the directory then already exists.
+        let script = format!("sleep 0.2; mkdir {made} && echo x >> {}; sleep 0.2", env.path_string("effects"));
         let params = json!({ "argv": ["/bin/sh", "-ec", script], "creates": made });
-        let report = play(&mut world, order("exec.run", params), seed, nothing).await;
-        assert_good(&report, seed);
-        assert!(Path::new(&world.path("made")).is_dir() && world.lines("effects") <= 1, "seed {seed}");
+        let report = run_with_kills(&mut env, order("exec.run", params), seed, nothing).await;
+        assert_succeeded(&report, seed);
+        assert!(Path::new(&env.path("made")).is_dir() && env.line_count("effects") <= 1, "seed {seed}");
     }
 }
 
 #[tokio::test]
-async fn wait_tcp_goes_on_waiting() {
+async fn wait_tcp_action_resumes_after_agent_crash() {
     for seed in 0..ROUNDS {
-        let mut world = World::new();
+        let mut env = AgentTestEnv::new();
         let reserved = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = reserved.local_addr().expect("a port").port();
         drop(reserved);
         let open = std::sync::Mutex::new(None);
-        // Nobody listens on the port before the first kill.
+        // The port is closed until the first kill.
         let between = async |round: u32| {
             if round == 0 {
                 let listener = std::net::TcpListener::bind(("127.0.0.1", port)).expect("the port is free");
@@ -166,14 +177,14 @@ async fn wait_tcp_goes_on_waiting() {
             }
         };
         let params = json!({ "host": "127.0.0.1", "port": port });
-        let report = play(&mut world, order("wait.tcp", params), seed, between).await;
-        assert_eq!(report.outcome, Outcome::Unchanged, "seed {seed}: {report:?}");
+        let report = run_with_kills(&mut env, order("wait.tcp", params), seed, between).await;
+        assert_eq!(report.outcome, TaskOutcome::Unchanged, "seed {seed}: {report:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sql_exec_with_unless_takes_effect_once() {
-    let servers = appliances::World::start().await;
+async fn sql_exec_action_with_unless_applies_once_despite_agent_crashes() {
+    let servers = appliances::SlonyFixture::start().await;
     let a = &servers.a;
     let connection = json!({ "host": a.address, "port": a.port, "database": "fdb", "user": "slony", "password": appliances::PASSWORD });
     for seed in 0..ROUNDS {
@@ -187,26 +198,26 @@ async fn sql_exec_with_unless_takes_effect_once() {
             "unless": { "sql": "SELECT capabilities > 0 FROM appliance WHERE name = $1", "params": [name] },
             "lock_timeout": "10s",
         });
-        let mut world = World::new();
-        world.policy.push_str("databases = ['fdb']\n");
-        let report = play(&mut world, order("sql.exec", params), seed, nothing).await;
-        assert_good(&report, seed);
+        let mut env = AgentTestEnv::new();
+        env.policy.push_str("databases = ['fdb']\n");
+        let report = run_with_kills(&mut env, order("sql.exec", params), seed, nothing).await;
+        assert_succeeded(&report, seed);
         let row = a.client("fdb").await.query_one("SELECT capabilities FROM appliance WHERE name = $1", &[&name]).await;
         assert_eq!(row.expect("a row").get::<_, i32>(0), 1, "seed {seed}: {report:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn slony_init_ends_with_one_whole_cluster() {
-    let servers = appliances::World::start().await;
+async fn slony_init_completes_despite_agent_crashes() {
+    let servers = appliances::SlonyFixture::start().await;
     let (a, b) = (&servers.a, &servers.b);
     for seed in 0..3 {
         let params = json!({ "databases": ["fdb"], "origin": a.server(), "subscriber": b.server(), "primary": "A" });
-        let mut world = World::new();
-        world.policy.push_str("databases = ['fdb']\n");
-        let report = play(&mut world, order("slony.init", params.clone()), seed, nothing).await;
-        assert_good(&report, seed);
-        servers.unchanged("slony.init", params).await;
+        let mut env = AgentTestEnv::new();
+        env.policy.push_str("databases = ['fdb']\n");
+        let report = run_with_kills(&mut env, order("slony.init", params.clone()), seed, nothing).await;
+        assert_succeeded(&report, seed);
+        servers.assert_unchanged("slony.init", params).await;
         for server in [a, b] {
             let params = json!({ "databases": ["fdb"], "server": server.server() });
             servers.act("slony.drop", params).await.expect("dropped for the next round");

@@ -1,5 +1,5 @@
-//! A real `baton-agent` process answers requests for samples. It reports what an action finds, and refuses actions that
-//! change something.
+//! Tests `Sample` requests, which run an action outside any run, against a real `baton-agent` process. The agent
+//! returns the results of read-only actions and rejects mutating ones.
 
 #[allow(dead_code, reason = "each file of tests uses a part")]
 #[path = "support/coordinator.rs"]
@@ -12,11 +12,11 @@ use baton_proto::v1::{self as pb, from_agent::Message as Up, to_agent::Message a
 use baton_wire::agent as wire;
 use serde_json::{Value, json};
 use support::{
-    Peer,
-    world::{World, ready},
+    AgentConnection,
+    world::{AgentTestEnv, start_and_connect},
 };
 
-async fn sample(peer: &mut Peer, action: &str, params: Value, timeout_ms: u64) -> Result<Value, Fault> {
+async fn sample(peer: &mut AgentConnection, action: &str, params: Value, timeout_ms: u64) -> Result<Value, Fault> {
     let params = params.to_string().into_bytes().into();
     peer.send(Down::Sample(pb::Sample { request: 9, action: action.into(), params, timeout_ms })).await;
     let (request, answer) = peer
@@ -30,24 +30,24 @@ async fn sample(peer: &mut Peer, action: &str, params: Value, timeout_ms: u64) -
 }
 
 #[tokio::test]
-async fn a_sample_is_an_answer_and_never_a_deed() {
-    let mut world = World::new();
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
+async fn agent_runs_only_read_only_actions_outside_a_run() {
+    let mut env = AgentTestEnv::new();
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let until = |script: &str| json!({ "argv": ["/bin/sh", "-c", script] });
     let found = |output: &str| Ok(json!({ "exit_code": 0, "output": output, "left_out": 0 }));
     assert_eq!(sample(&mut peer, "wait.until", until("echo lag 7"), 5000).await, found("lag 7"));
 
-    let (effects, marker) = (world.shown("effects"), world.shown("marker"));
+    let (effects, marker) = (env.path_string("effects"), env.path_string("marker"));
     std::fs::write(&effects, "").expect("written");
-    let deeds = [
+    let mutating_actions = [
         ("exec.run", until(&format!("echo done >> {effects}"))),
         ("file.line", json!({ "path": effects, "line": "done" })),
     ];
-    for (action, params) in deeds {
+    for (action, params) in mutating_actions {
         assert_eq!(sample(&mut peer, action, params, 5000).await.expect_err("refused").code, "BTN-0439", "{action}");
     }
-    assert_eq!(world.lines("effects"), 0, "nothing was done");
+    assert_eq!(env.line_count("effects"), 0, "nothing was done");
     let codes = [
         ("wait.until", json!({ "argv": ["/bin/rm", "-f", marker] }), "BTN-0403"),
         ("wait.until", json!({ "argw": [] }), "BTN-0497"),
@@ -57,11 +57,11 @@ async fn a_sample_is_an_answer_and_never_a_deed() {
         assert_eq!(sample(&mut peer, action, params, 5000).await.expect_err("refused").code, code, "{action}");
     }
 
-    // A wait in vain is answered with a fault, after the time that the coordinator gave.
+    // A wait that never succeeds returns an error after the requested timeout.
     let begun = Instant::now();
-    let fault = sample(&mut peer, "wait.until", until("exit 1"), 300).await.expect_err("in vain");
+    let fault = sample(&mut peer, "wait.until", until("exit 1"), 300).await.expect_err("it times out");
     assert!(["BTN-0440", "BTN-0541"].contains(&fault.code.as_str()), "{fault}");
     assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
-    // Afterwards the agent still answers.
+    // The agent still responds after the timeout.
     assert_eq!(sample(&mut peer, "exec.check", until("exit 0"), 5000).await, found(""));
 }

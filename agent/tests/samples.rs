@@ -1,19 +1,18 @@
-//! The configuration, policy and units that are shipped as samples can be used, and allow what the shipped runbooks
-//! need.
+//! Tests that the shipped sample configuration, policy and units are valid, and allow what the shipped runbooks need.
 
 use std::path::Path;
 
 use baton_agent::{
-    configuration::Configuration,
+    config::AgentConfig,
     policy::{Policy, PolicyFile},
 };
-use baton_platform::config::{keys_not_shown, parse};
+use baton_platform::config::{keys_missing_from_sample, parse};
 
 const AGENT: &str = include_str!("../../deploy/samples/agent.toml");
 const POLICY: &str = include_str!("../../deploy/samples/policy.toml");
 const UNIT: &str = include_str!("../../deploy/systemd/baton-agent.service");
 const COORDINATORS_UNIT: &str = include_str!("../../deploy/systemd/baton-coordinator.service");
-/// The sample for a product that Baton does not know: its policy, and the files that the policy is for.
+/// The example host policy for a custom product. The files that the policy covers are included below.
 const OWN_POLICY: &str = include_str!("../../deploy/samples/your-product/policy.toml");
 const OWN_FILES: [&str; 4] = [
     include_str!("../../deploy/samples/your-product/group.yaml"),
@@ -22,48 +21,49 @@ const OWN_FILES: [&str; 4] = [
     include_str!("../../deploy/samples/your-product/rejoin.yaml"),
 ];
 
-/// Whether a comment line offers a setting: "# key = …", or a table's "# [table]".
-fn is_offered(line: &str) -> bool {
+/// Whether the line is a commented-out setting: "# key = …" or "# [table]".
+fn is_commented_setting(line: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().collect();
     matches!(words.as_slice(), ["#", _, "=", _, ..])
         || matches!(words.as_slice(), ["#", table] if table.starts_with('['))
 }
 
-/// The sample with all offered lines switched on.
-fn all() -> String {
-    let taken = |line: &str| if is_offered(line) { line[2..].to_owned() } else { line.to_owned() };
+/// The sample configuration with every setting uncommented.
+fn uncommented_sample() -> String {
+    let taken = |line: &str| if is_commented_setting(line) { line[2..].to_owned() } else { line.to_owned() };
     AGENT.lines().map(taken).collect::<Vec<_>>().join("\n")
 }
 
 #[test]
-fn the_sample_is_usable_and_so_is_every_line_that_it_offers() {
-    assert_eq!(AGENT.lines().filter(|line| is_offered(line)).count(), 12, "lines that are offered");
-    for text in [AGENT, &all()] {
-        let read: Configuration = parse(text, Path::new("agent.toml")).expect("read");
+fn example_config_is_valid_with_all_settings_uncommented() {
+    assert_eq!(AGENT.lines().filter(|line| is_commented_setting(line)).count(), 12, "commented-out settings");
+    for text in [AGENT, &uncommented_sample()] {
+        let read: AgentConfig = parse(text, Path::new("agent.toml")).expect("read");
         read.check().expect("usable");
         assert_eq!(read.coordinators.len(), 3);
     }
-    let read: Configuration = parse(&all(), Path::new("agent.toml")).expect("read");
+    let read: AgentConfig = parse(&uncommented_sample(), Path::new("agent.toml")).expect("read");
     assert!(read.init_scripts.is_some() && read.bus.is_some() && read.log.file.is_some() && read.http.is_some());
-    assert!(read.secret_places(None).command.is_some());
+    assert!(read.secret_store_options(None).command.is_some());
 }
 
-/// The samples are the manual of these files.
+/// The example configuration and policy files serve as the reference documentation, so they must list every key.
 #[test]
-fn the_samples_show_every_key() {
-    assert_eq!(keys_not_shown::<Configuration>(&all()), [""; 0]);
-    assert_eq!(keys_not_shown::<PolicyFile>(POLICY), [""; 0]);
+fn example_config_and_policy_document_every_key() {
+    assert_eq!(keys_missing_from_sample::<AgentConfig>(&uncommented_sample()), [""; 0]);
+    assert_eq!(keys_missing_from_sample::<PolicyFile>(POLICY), [""; 0]);
 }
 
 #[test]
-fn a_shutdown_leaves_the_agent_the_bus_until_it_has_stopped_what_is_exclusive() {
+fn agent_systemd_unit_starts_after_dbus() {
     let mut after = UNIT.lines().filter_map(|line| line.strip_prefix("After=")).flat_map(str::split_whitespace);
     assert!(after.any(|unit| unit == "dbus.service"), "{UNIT}");
 }
 
-/// The setting has the name and the section that systemd before 230 knows too.
+/// The start limit setting had a different name and section before systemd 230, so the unit files must contain both
+/// forms.
 #[test]
-fn nobody_gives_up_after_five_starts_whichever_systemd_reads_the_unit() {
+fn systemd_units_disable_start_limit_on_old_and_new_systemd() {
     for unit in [UNIT, COORDINATORS_UNIT] {
         let (of_unit, of_service) = unit.split_once("[Service]").expect("two sections");
         let says = |section: &str, line: &str| section.lines().any(|one| one == line);
@@ -71,27 +71,27 @@ fn nobody_gives_up_after_five_starts_whichever_systemd_reads_the_unit() {
     }
 }
 
-/// A systemd that does not know a group of system calls skips it. That must allow more, not less.
+/// systemd ignores system call groups that it does not know, so only a deny list is safe on older versions.
 #[test]
-fn an_older_systemd_kills_no_service_for_its_system_calls() {
+fn systemd_unit_system_call_filters_are_deny_lists() {
     let lines = [UNIT, COORDINATORS_UNIT].into_iter().flat_map(str::lines);
     let filters: Vec<&str> = lines.filter_map(|line| line.strip_prefix("SystemCallFilter=")).collect();
     assert!(!filters.is_empty() && filters.iter().all(|filter| filter.starts_with('~')), "{filters:?}");
 }
 
-/// By default, systemd ends a service as soon as one of its processes was killed for lack of memory.
+/// By default, systemd stops a service as soon as one of its processes is OOM-killed.
 #[test]
-fn a_program_that_runs_out_of_memory_does_not_end_the_service_that_has_started_it() {
+fn systemd_units_survive_oom_kill_of_child_process() {
     for unit in [UNIT, COORDINATORS_UNIT] {
         let (_, of_service) = unit.split_once("[Service]").expect("two sections");
         assert!(of_service.lines().any(|line| line == "OOMPolicy=continue"), "{unit}");
     }
-    // systemd-oomd would end the agent with every daemon that it has started.
+    // Without this setting, systemd-oomd could kill the agent along with every daemon that it started.
     assert!(UNIT.lines().any(|line| line == "ManagedOOMPreference=avoid"), "{UNIT}");
 }
 
 #[test]
-fn the_sample_policy_allows_an_appliances_own_things_and_nothing_beside_them() {
+fn example_policy_allows_only_appliance_resources() {
     let policy = Policy::parse(Path::new("/etc/baton/policy.toml"), POLICY).expect("a policy");
     for service in ["dtService", "av-manager", "diagnose"] {
         policy.check_service(service).expect("allowed");
@@ -125,7 +125,7 @@ fn the_sample_policy_allows_an_appliances_own_things_and_nothing_beside_them() {
 }
 
 #[test]
-fn the_policy_of_ones_own_product_allows_what_the_files_beside_it_name() {
+fn custom_product_policy_allows_its_programs_and_secrets() {
     let policy = Policy::parse(Path::new("/etc/baton/policy.toml"), OWN_POLICY).expect("a policy");
     for file in OWN_FILES {
         let lines = || file.lines().filter(|line| !line.trim_start().starts_with('#'));

@@ -1,4 +1,4 @@
-//! `baton-agent self-test` on this machine, with a product's settings in a file of the test.
+//! Runs `baton-agent self-test` on this machine, against a temporary product settings file.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
 
@@ -12,7 +12,7 @@ hosts: { dm1: { address: 127.0.0.1 }, dm2: { address: 127.0.0.2 } }
 ";
 
 #[test]
-fn an_administrator_gets_one_file_without_passwords_and_is_told_what_would_not_do() {
+fn self_test_writes_redacted_report_and_prints_warnings() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
     fs::write(path("daemon.properties"), "# mine\n\njobs.max=20\ndb.password=hunter2\n").expect("written");
@@ -28,23 +28,23 @@ fn an_administrator_gets_one_file_without_passwords_and_is_told_what_would_not_d
         let output = agent.arg(path("site.yaml")).args(more).current_dir(directory.path()).output().expect("it runs");
         (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     };
-    let (is_good, told) = run(&["--host", "dm1", "--to", "answers.json"]);
-    assert!(is_good && told.contains("answers.json"), "{told}");
-    for doubt in
-        ["settings of the daemon: the daemon's settings name no broker.url", "service of no-such-daemon: BTN-05"]
+    let (succeeded, printed) = run(&["--host", "dm1", "--to", "answers.json"]);
+    assert!(succeeded && printed.contains("answers.json"), "{printed}");
+    for warning in
+        ["settings of the daemon: the daemon's settings have no broker.url", "service of no-such-daemon: BTN-05"]
     {
-        assert!(told.contains(doubt), "no {doubt:?} in\n{told}");
+        assert!(printed.contains(warning), "no {warning:?} in\n{printed}");
     }
     let mode = fs::metadata(path("answers.json")).expect("it is there").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     let text = fs::read_to_string(path("answers.json")).expect("read");
     assert!(!text.contains("hunter2"), "{text}");
-    let evidence: Value = serde_json::from_str(&text).expect("JSON");
-    assert_eq!((&evidence["evidence"], &evidence["host"]), (&1.into(), &"dm1".into()));
-    let answers = evidence["answers"].as_array().expect("answers");
+    let report: Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!((&report["evidence"], &report["host"]), (&1.into(), &"dm1".into()));
+    let answers = report["answers"].as_array().expect("answers");
     let settings = answers.iter().find(|answer| answer["question"] == "settings of the daemon").expect("it was asked");
     assert_eq!(settings["found"]["output"], "jobs.max=20\ndb.password=[hidden]");
 
-    let (is_good, told) = run(&["--host", "dm9"]);
-    assert!(!is_good && told.contains("BTN-0482") && told.contains("dm1, dm2"), "{told}");
+    let (succeeded, printed) = run(&["--host", "dm9"]);
+    assert!(!succeeded && printed.contains("BTN-0482") && printed.contains("dm1, dm2"), "{printed}");
 }

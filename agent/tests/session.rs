@@ -1,5 +1,5 @@
-//! A session and an executor in this process, with a clock that the test moves. Messages that were on their way for too
-//! long are refused.
+//! Tests an in-process session and executor with a controllable clock. Messages that were delayed too long are
+//! rejected.
 
 #[allow(dead_code, reason = "each file of tests uses a part")]
 #[path = "support/coordinator.rs"]
@@ -13,43 +13,41 @@ use std::sync::{
 use arc_swap::ArcSwap;
 use baton_agent::{
     action,
-    distrust::Distrust,
-    executor::{self, Executor, crash},
-    host::Host,
-    journal::Journal,
-    performer::Performer,
+    executor::{self, TaskExecutor, failpoints},
+    host::HostEnvironment,
     policy::Policy,
+    runner::ActionRunner,
     secrets::SecretStore,
-    session,
-    shared_state::SharedHostState,
+    session::{self, revoked_coordinators::RevokedCoordinators},
+    state::{journal::Journal, shared_state::SharedHostState},
 };
 use baton_model::{
-    assignment::{Assignment, Part},
+    assignment::{HostRole, RoleAssignment},
     group::Lease,
     ids::Epoch,
-    outcome::Outcome,
-    time::Span,
+    outcome::TaskOutcome,
+    time::TimeSpan,
 };
 use baton_platform::{
     backoff::BackoffOptions,
     clock::{Clock, SystemClock},
-    dial::TcpDial,
-    random::Random,
-    tls::{ConnectOptions, Connector, ReloadableTls},
+    dial::TcpDialer,
+    random::RandomSource,
+    tls::{ConnectOptions, MtlsConnector, ReloadableTlsIdentity},
 };
-use support::{Coordinator, agent_identity, authority, order};
+use support::{MockCoordinator, agent_identity, create_ca, order};
 use tokio_util::sync::CancellationToken;
 
-const LASTS: Span = Span(60_000);
+const LEASE_DURATION: TimeSpan = TimeSpan(60_000);
 
-/// The machine's clocks, plus a time for which the machine seems to have slept.
+/// The system clock plus a simulated suspend time.
 #[derive(Clone)]
-struct Slept {
+struct SuspendableClock {
     system: SystemClock,
     slept_ms: Arc<AtomicU64>,
 }
 
-impl Clock for Slept {
+impl Clock for SuspendableClock {
     fn now_unix_ms(&self) -> u64 {
         self.system.now_unix_ms()
     }
@@ -62,39 +60,40 @@ impl Clock for Slept {
 }
 
 #[tokio::test]
-async fn what_lay_on_the_way_while_the_machine_slept_is_not_taken_and_what_is_said_anew_is() {
+async fn task_order_delayed_by_system_suspend_is_dropped_until_resent() {
     baton_platform::tls::install_crypto_provider();
     let directory = tempfile::tempdir().expect("a directory");
-    let authority = authority(directory.path());
-    let mut coordinator = Coordinator::start(&authority, directory.path(), "c1").await;
-    let material = ReloadableTls::load(agent_identity(&authority, directory.path(), "db1")).expect("an identity");
+    let authority = create_ca(directory.path());
+    let mut coordinator = MockCoordinator::start(&authority, directory.path(), "c1").await;
+    let material =
+        ReloadableTlsIdentity::load(agent_identity(&authority, directory.path(), "db1")).expect("an identity");
     let journal = Journal::open(&directory.path().join("journal.redb")).expect("a journal");
-    let clock = Slept { system: SystemClock::new(), slept_ms: Arc::default() };
+    let clock = SuspendableClock { system: SystemClock::new(), slept_ms: Arc::default() };
     let shared: Arc<dyn Clock> = Arc::new(clock.clone());
     let host_state = SharedHostState::new(shared.clone(), journal.ledger());
     let policy = Policy::parse(&directory.path().join("policy.toml"), "programs = ['/bin/sh']").expect("a policy");
-    let options = executor::Options {
+    let options = executor::ExecutorOptions {
         host_name: "db1".parse().expect("a name"),
         state_directory: directory.path().to_owned(),
-        performer: Performer {
+        runner: ActionRunner {
             policy: Arc::new(ArcSwap::from_pointee(policy)),
             secrets: Arc::new(SecretStore::new(Default::default())),
-            host: Host::default(),
+            host: HostEnvironment::default(),
             bind: Arc::new(action::bind),
         },
         clock: shared.clone(),
         tasks_max: 4,
         observations_max: 4,
-        crash: Arc::new(crash::Never),
+        crash: Arc::new(failpoints::NoFailpoints),
         host_state: host_state.clone(),
     };
-    let (executor, handle) = Executor::new(options, journal);
+    let (executor, handle) = TaskExecutor::new(options, journal);
     let stop = CancellationToken::new();
     tokio::spawn(executor.run(stop.clone()));
-    let session = session::Options {
-        connector: Connector::new(Arc::new(TcpDial), material, ConnectOptions::default()),
+    let session = session::CoordinatorSessionOptions {
+        connector: MtlsConnector::new(Arc::new(TcpDialer), material, ConnectOptions::default()),
         clock: shared,
-        random: Random::from_seed(1),
+        random: RandomSource::from_seed(1),
         backoff: BackoffOptions::default(),
         cluster: String::new(),
         boot: "1".into(),
@@ -104,37 +103,46 @@ async fn what_lay_on_the_way_while_the_machine_slept_is_not_taken_and_what_is_sa
         confirmations: Default::default(),
         gauge: Default::default(),
         directory: Default::default(),
-        distrust: Distrust::new(1),
+        distrust: RevokedCoordinators::new(1),
     };
-    tokio::spawn(session::hold(session, coordinator.address.clone(), handle, stop.clone()));
+    tokio::spawn(session::maintain_session(session, coordinator.address.clone(), handle, stop.clone()));
 
-    let mut peer = coordinator.peer().await;
-    peer.reign(1).await;
-    let lease = Some(Lease { lasts: LASTS, stop_within: Span(1_000) });
+    let mut peer = coordinator.accept_session().await;
+    peer.announce_leader(1).await;
+    let lease = Some(Lease { lasts: LEASE_DURATION, stop_within: TimeSpan(1_000) });
     let group = "g".parse().expect("a name");
     let (epoch, member, components) = (Epoch(3), None, Vec::new());
-    peer.confirms = 1;
+    peer.confirmed_term = 1;
     peer.assign(
         (1, 10),
-        &[Assignment { group, epoch, index: 10, member, part: Part::Standby, lease, components, forced: false }],
+        &[RoleAssignment {
+            group,
+            epoch,
+            index: 10,
+            member,
+            part: HostRole::Standby,
+            lease,
+            components,
+            forced: false,
+        }],
     )
     .await;
     peer.assigned(10).await;
     let effects = directory.path().join("effects").display().to_string();
     let script = format!("echo done >> {effects}");
-    let before = order("db1", "1", (1, 10), &script, LASTS);
+    let before = order("db1", "1", (1, 10), &script, LEASE_DURATION);
     peer.execute(&before).await;
-    assert_eq!(peer.finished(&before.task).await.outcome, Outcome::Changed);
+    assert_eq!(peer.finished(&before.task).await.outcome, TaskOutcome::Changed);
 
-    // Nothing was paused here, so only the age of the last answer shows that the message is old.
-    clock.slept_ms.store(LASTS.0 + 1_000, Ordering::SeqCst);
-    let late = order("db1", "2", (1, 11), &script, LASTS);
+    // The process was not paused, so only the age of the last heartbeat response shows that the message is stale.
+    clock.slept_ms.store(LEASE_DURATION.0 + 1_000, Ordering::SeqCst);
+    let late = order("db1", "2", (1, 11), &script, LEASE_DURATION);
     peer.execute(&late).await;
-    let mut anew = coordinator.peer().await;
-    assert!(!anew.reign(1).await.open_tasks.contains(&late.task), "it was not taken");
-    anew.confirms = 1;
-    anew.execute(&late).await;
-    assert_eq!(anew.finished(&late.task).await.outcome, Outcome::Changed);
+    let mut new_peer = coordinator.accept_session().await;
+    assert!(!new_peer.announce_leader(1).await.open_tasks.contains(&late.task), "it was not taken");
+    new_peer.confirmed_term = 1;
+    new_peer.execute(&late).await;
+    assert_eq!(new_peer.finished(&late.task).await.outcome, TaskOutcome::Changed);
     assert_eq!(std::fs::read_to_string(&effects).expect("read").lines().count(), 2);
     stop.cancel();
 }

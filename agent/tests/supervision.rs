@@ -1,28 +1,29 @@
-//! The agent notices when its guard is gone.
+//! Tests that the agent detects a crash of its fencing supervisor.
 
 use std::{sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use baton_agent::{
     action,
-    executor::{self, Executor, crash},
-    guard,
-    host::Host,
-    journal::Journal,
-    performer::Performer,
+    executor::{self, TaskExecutor, failpoints},
+    fencing::{
+        supervisor,
+        watchdog::{SimulatedWatchdog, Watchdog},
+    },
+    host::HostEnvironment,
     policy::Policy,
+    runner::ActionRunner,
     secrets::SecretStore,
-    shared_state::SharedHostState,
-    watchdog::{Timer, Watchdog},
+    state::{journal::Journal, shared_state::SharedHostState},
 };
-use baton_model::time::Span;
-use baton_platform::{clock::SystemClock, random::Random};
+use baton_model::time::TimeSpan;
+use baton_platform::{clock::SystemClock, random::RandomSource};
 use tokio_util::sync::CancellationToken;
 
-struct PanickingTimer;
+struct PanickingWatchdogTimer;
 
-impl Timer for PanickingTimer {
-    fn alive(&mut self, _: Span) {
+impl SimulatedWatchdog for PanickingWatchdogTimer {
+    fn feed(&mut self, _: TimeSpan) {
         panic!("a bug in the guard");
     }
 
@@ -32,34 +33,35 @@ impl Timer for PanickingTimer {
 }
 
 #[tokio::test]
-async fn guard_that_panics_cancels_its_token() {
+async fn supervisor_panic_cancels_its_stop_token() {
     let directory = tempfile::tempdir().expect("a directory");
     let journal = Journal::open(&directory.path().join("journal.redb")).expect("a journal");
     let clock = Arc::new(SystemClock::new());
     let host_state = SharedHostState::new(clock.clone(), journal.ledger());
     let policy = Policy::parse(&directory.path().join("policy.toml"), "").expect("a policy");
-    let performer = Performer {
+    let performer = ActionRunner {
         policy: Arc::new(ArcSwap::from_pointee(policy)),
         secrets: Arc::new(SecretStore::new(Default::default())),
-        host: Host::default(),
+        host: HostEnvironment::default(),
         bind: Arc::new(action::bind),
     };
-    let options = executor::Options {
+    let options = executor::ExecutorOptions {
         host_name: "db1".parse().expect("a name"),
         state_directory: directory.path().to_owned(),
-        performer: performer.clone(),
+        runner: performer.clone(),
         clock: clock.clone(),
         tasks_max: 1,
         observations_max: 1,
-        crash: Arc::new(crash::Never),
+        crash: Arc::new(failpoints::NoFailpoints),
         host_state: host_state.clone(),
     };
     let host_name = options.host_name.clone();
-    let (_executor, executor) = Executor::new(options, journal);
-    let (random, watchdog) = (Random::from_seed(1), Watchdog::over(Box::new(PanickingTimer)));
-    let options = guard::Options { host_name, performer, clock, executor, permits: None, random, watchdog };
+    let (_executor, executor) = TaskExecutor::new(options, journal);
+    let (random, watchdog) = (RandomSource::from_seed(1), Watchdog::simulated(Box::new(PanickingWatchdogTimer)));
+    let options =
+        supervisor::SupervisorOptions { host_name, performer, clock, executor, permits: None, random, watchdog };
     let stop = CancellationToken::new();
-    let guard = guard::start(options, host_state, stop.clone()).expect("it starts");
+    let guard = supervisor::start(options, host_state, stop.clone()).expect("it starts");
     tokio::time::timeout(Duration::from_secs(30), stop.cancelled()).await.expect("the token is cancelled");
     assert!(guard.join().is_err());
 }

@@ -1,5 +1,5 @@
-//! The command line as a whole. Help, completion and parsing come from this one table; each command's own
-//! arguments stand with the command.
+//! The top-level command line. Parsing, help and shell completion all derive from this definition; each command
+//! declares its own arguments.
 
 use std::ffi::OsString;
 
@@ -7,43 +7,43 @@ use clap::{Parser, Subcommand};
 
 use crate::{
     command::{
-        adopt::Adopt,
-        apply::Apply,
-        audit::Audit,
-        auto::Auto,
-        booking::{Bookings, Unbook},
-        ca::Ca,
-        check::Check,
-        cluster::Cluster,
-        completion::Completion,
-        drill::Drill,
-        failover::Failover,
-        hosts::Hosts,
-        lost::Lost,
-        lost_rows::LostRows,
-        manual::Manual,
-        notices::Notices,
-        plan::Plan,
-        remove::Remove,
-        report::Report,
-        revoke::Revoke,
-        run::Run,
+        adopt::AdoptArgs,
+        apply::ApplyArgs,
+        audit::AuditArgs,
+        auto::AutoFailoverArgs,
+        ca::CaArgs,
+        check::CheckConfigArgs,
+        cluster::ClusterArgs,
+        completion::ShellCompletionArgs,
+        drill::FailoverDrillArgs,
+        failover::FailoverArgs,
+        hosts::ListHostsArgs,
+        lost::DeclareMemberLostArgs,
+        lost_rows::LostRowsArgs,
+        manual::ManPageCommandArgs,
+        notifications::NotificationsArgs,
+        plan::PlanCommandArgs,
+        remove::RemoveGroupArgs,
+        report::ReportCommandArgs,
+        revoke::RevokeCertificatesArgs,
+        run::RunRunbookArgs,
         run_commands,
-        runs::Runs,
-        schema::Schema,
-        show::Show,
-        status::Status,
-        switchover::Switchover,
-        task_output::TaskOutput,
-        version::Version,
-        watch::Watch,
-        web::Web,
+        runs::ListRunsArgs,
+        schedule::{CancelScheduledRunArgs, ListScheduledRunsArgs, ScheduleCommandArgs},
+        schema::PrintJsonSchemaArgs,
+        show::ShowRunArgs,
+        status::StatusArgs,
+        switchover::SwitchoverArgs,
+        task_output::TaskOutputArgs,
+        version::VersionArgs,
+        watch::WatchRunArgs,
+        web::WebConsoleArgs,
     },
     exit,
-    values::Global,
+    values::GlobalOptions,
 };
 
-/// Moves the primary role of a database, and of the applications that depend on it, from one place to another.
+/// Switch over or fail over databases and their applications.
 #[derive(Debug, Parser)]
 #[command(
     name = "baton",
@@ -53,60 +53,64 @@ use crate::{
     disable_help_subcommand = true,
     max_term_width = 110
 )]
-pub struct Arguments {
+pub struct BatonCliArgs {
     #[command(flatten)]
-    pub global: Global,
+    pub global: GlobalOptions,
     #[command(subcommand)]
-    pub command: Command,
+    pub command: BatonSubcommand,
 }
 
-/// Whether a command line asks for JSON, also if it cannot be parsed.
-pub fn ask_for_json(words: impl IntoIterator<Item = OsString>) -> bool {
-    let words = words.into_iter().map(|word| word.to_string_lossy().into_owned());
-    let words: Vec<String> = words.take_while(|word| word != "--").collect();
-    let apart = words.windows(2).any(|pair| matches!(pair[0].as_str(), "-o" | "--output") && pair[1] == "json");
-    apart || words.iter().any(|word| matches!(word.as_str(), "-ojson" | "-o=json" | "--output=json"))
+/// Whether a command line requests JSON output. Works even if the command line cannot be parsed.
+pub fn requests_json(args: impl IntoIterator<Item = OsString>) -> bool {
+    let args = args.into_iter().map(|arg| arg.to_string_lossy().into_owned());
+    let args: Vec<String> = args.take_while(|arg| arg != "--").collect();
+    let as_two_args = args.windows(2).any(|pair| matches!(pair[0].as_str(), "-o" | "--output") && pair[1] == "json");
+    as_two_args || args.iter().any(|arg| matches!(arg.as_str(), "-ojson" | "-o=json" | "--output=json"))
 }
 
 #[derive(Debug, Subcommand)]
-pub enum Command {
-    Status(Status),
-    Hosts(Hosts),
-    Notices(Notices),
-    Plan(Plan),
-    Switchover(Switchover),
-    Failover(Failover),
-    Adopt(Adopt),
-    Run(Run),
-    Bookings(Bookings),
-    Unbook(Unbook),
-    Drill(Drill),
-    Runs(Runs),
-    Show(Show),
-    Watch(Watch),
-    Resume(run_commands::Resume),
-    Retry(run_commands::Retry),
-    Skip(run_commands::Skip),
-    Abort(run_commands::Abort),
-    Confirm(run_commands::Confirm),
-    Approve(run_commands::Approve),
-    Override(run_commands::Override),
-    Auto(Auto),
-    Lost(Lost),
-    Output(TaskOutput),
-    LostRows(LostRows),
-    Web(Web),
-    Report(Report),
-    Check(Check),
-    Apply(Apply),
-    Remove(Remove),
-    Schema(Schema),
-    Cluster(Cluster),
-    Audit(Audit),
-    Ca(Ca),
-    Revoke(Revoke),
-    Completion(Completion),
+pub enum BatonSubcommand {
+    Status(StatusArgs),
+    Hosts(ListHostsArgs),
+    #[command(name = "notifications", alias = "notices")]
+    Notices(NotificationsArgs),
+    Plan(PlanCommandArgs),
+    Switchover(SwitchoverArgs),
+    Failover(FailoverArgs),
+    Adopt(AdoptArgs),
+    Run(RunRunbookArgs),
+    Schedule(ScheduleCommandArgs),
     #[command(hide = true)]
-    Manual(Manual),
-    Version(Version),
+    Bookings(ListScheduledRunsArgs),
+    #[command(hide = true)]
+    Unbook(CancelScheduledRunArgs),
+    Drill(FailoverDrillArgs),
+    Runs(ListRunsArgs),
+    Show(ShowRunArgs),
+    Watch(WatchRunArgs),
+    Resume(run_commands::ResumeRunArgs),
+    Retry(run_commands::RetryTasksArgs),
+    Skip(run_commands::SkipStepArgs),
+    Abort(run_commands::AbortRunArgs),
+    Confirm(run_commands::ConfirmStepArgs),
+    Approve(run_commands::ApproveStepArgs),
+    Override(run_commands::OverrideSafetyCheckArgs),
+    Auto(AutoFailoverArgs),
+    Lost(DeclareMemberLostArgs),
+    Output(TaskOutputArgs),
+    LostRows(LostRowsArgs),
+    Web(WebConsoleArgs),
+    Report(ReportCommandArgs),
+    Check(CheckConfigArgs),
+    Apply(ApplyArgs),
+    Remove(RemoveGroupArgs),
+    Schema(PrintJsonSchemaArgs),
+    Cluster(ClusterArgs),
+    Audit(AuditArgs),
+    Ca(CaArgs),
+    Revoke(RevokeCertificatesArgs),
+    Completion(ShellCompletionArgs),
+    #[command(hide = true)]
+    Manual(ManPageCommandArgs),
+    Version(VersionArgs),
 }

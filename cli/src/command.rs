@@ -1,21 +1,21 @@
-//! The commands, one file each: arguments, what is asked, what is shown.
+//! The CLI commands. Each file holds one command's arguments, requests and output.
 
 use serde::Serialize;
 
 use crate::{
-    arguments::Command,
-    client::Client,
-    exit::Exit,
-    failure::Failure,
-    output::{look::Look, text},
-    settings::Settings,
-    terminal::Stream,
-    values::{Format, Global},
+    arguments::BatonSubcommand,
+    client::CoordinatorClient,
+    exit::ExitStatus,
+    failure::CliError,
+    output::{style::OutputStyle, text},
+    settings::ConnectionSettings,
+    terminal::OutputStream,
+    values::{GlobalOptions, OutputFormat},
 };
 
 pub mod status;
 pub mod hosts;
-pub mod notices;
+pub mod notifications;
 
 pub mod plan_arguments;
 pub mod acceptance;
@@ -25,7 +25,7 @@ pub mod switchover;
 pub mod failover;
 pub mod adopt;
 pub mod run;
-pub mod booking;
+pub mod schedule;
 pub mod drill;
 
 pub mod runs;
@@ -53,117 +53,119 @@ pub mod completion;
 pub mod manual;
 pub mod version;
 
-/// What every command is given: how to reach coordinators, and how to show things.
-pub struct Session {
-    pub global: Global,
-    pub format: Format,
-    /// For data, on stdout.
-    pub look: Look,
-    /// For talk, on stderr.
-    pub talk_look: Look,
+/// Context shared by all commands: connection settings and output options.
+pub struct CliSession {
+    pub global: GlobalOptions,
+    pub format: OutputFormat,
+    /// The style for data on stdout.
+    pub style: OutputStyle,
+    /// The style for messages on stderr.
+    pub stderr_style: OutputStyle,
 }
 
-impl Session {
-    pub fn begin(global: Global) -> Result<Self, Failure> {
-        let (look, talk_look) = (Stream::Stdout.look(&global), Stream::Stderr.look(&global));
-        Ok(Self { format: global.output, look, talk_look, global })
+impl CliSession {
+    pub fn new(global: GlobalOptions) -> Result<Self, CliError> {
+        let (style, stderr_style) = (OutputStream::Stdout.style(&global), OutputStream::Stderr.style(&global));
+        Ok(Self { format: global.output, style, stderr_style, global })
     }
 
-    pub fn settings(&self) -> Result<Settings, Failure> {
-        Settings::read(&self.global)
+    pub fn settings(&self) -> Result<ConnectionSettings, CliError> {
+        ConnectionSettings::read(&self.global)
     }
 
-    pub fn client(&self) -> Result<Client, Failure> {
-        let client = Client::open(&self.settings()?)?;
+    pub fn client(&self) -> Result<CoordinatorClient, CliError> {
+        let client = CoordinatorClient::open(&self.settings()?)?;
         if let Some(days) = client.days_to_renew() {
             let days = text::count(usize::try_from(days).unwrap_or(usize::MAX).saturating_add(1), "day");
-            self.talk(format!(
-                "Your certificate ends within {days}. Renew it with \"baton ca operator NAME --role ROLE --replace\"."
+            self.print_message(format!(
+                "Your certificate expires within {days}. Renew it with \"baton ca operator NAME --role ROLE \
+                 --replace\"."
             ))?;
         }
         Ok(client)
     }
 
-    /// The document, or the text made of it.
-    pub fn data<T: Serialize>(&self, document: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
+    /// Prints a result to stdout: `document` as JSON, or `text` in table format.
+    pub fn print_result<T: Serialize>(&self, document: &T, text: impl FnOnce() -> String) -> Result<(), CliError> {
         match self.format {
-            Format::Table => Stream::Stdout.write(text().as_bytes()),
-            Format::Json => self.json(document),
+            OutputFormat::Table => OutputStream::Stdout.write(text().as_bytes()),
+            OutputFormat::Json => self.print_json(document),
         }
     }
 
-    /// One document, indented for people who read JSON too.
-    pub fn json<T: Serialize>(&self, document: &T) -> Result<(), Failure> {
+    /// Prints one pretty-printed JSON document.
+    pub fn print_json<T: Serialize>(&self, document: &T) -> Result<(), CliError> {
         let mut json = serde_json::to_vec_pretty(document).expect("documents have string keys");
         json.push(b'\n');
-        Stream::Stdout.write(&json)
+        OutputStream::Stdout.write(&json)
     }
 
-    /// One document of several: a line.
-    pub fn json_line<T: Serialize>(&self, document: &T) -> Result<(), Failure> {
+    /// Prints a JSON document on one line, for streams of documents.
+    pub fn print_json_line<T: Serialize>(&self, document: &T) -> Result<(), CliError> {
         let mut json = serde_json::to_vec(document).expect("documents have string keys");
         json.push(b'\n');
-        Stream::Stdout.write(&json)
+        OutputStream::Stdout.write(&json)
     }
 
     /// Prints a line to stderr.
-    pub fn talk(&self, words: impl AsRef<str>) -> Result<(), Failure> {
-        self.aside(&format!("{}\n", text::printable(words.as_ref())))
+    pub fn print_message(&self, message: impl AsRef<str>) -> Result<(), CliError> {
+        self.write_stderr(&format!("{}\n", text::printable(message.as_ref())))
     }
 
-    /// Prints to stderr what was drawn. It has colours, and text from elsewhere in it is printable already.
-    pub fn show(&self, drawn: &str) -> Result<(), Failure> {
-        self.aside(&format!("{drawn}\n"))
+    /// Prints rendered text to stderr unescaped. It contains colors, and any untrusted text in it is already escaped.
+    pub fn print_rendered(&self, rendered: &str) -> Result<(), CliError> {
+        self.write_stderr(&format!("{rendered}\n"))
     }
 
-    /// A program that asks for JSON finds nothing on stderr but the document of an error. A person at a terminal reads everything.
-    fn aside(&self, text: &str) -> Result<(), Failure> {
-        if self.format == Format::Json && !Stream::Stderr.is_terminal() {
+    /// Writes to stderr. With JSON output, stderr is reserved for the error document unless it is a terminal.
+    fn write_stderr(&self, text: &str) -> Result<(), CliError> {
+        if self.format == OutputFormat::Json && !OutputStream::Stderr.is_terminal() {
             return Ok(());
         }
-        Stream::Stderr.write(text.as_bytes())
+        OutputStream::Stderr.write(text.as_bytes())
     }
 }
 
-pub async fn perform(session: &Session, command: Command) -> Result<Exit, Failure> {
+pub async fn perform(session: &CliSession, command: BatonSubcommand) -> Result<ExitStatus, CliError> {
     match command {
-        Command::Status(command) => command.perform(session).await,
-        Command::Hosts(command) => command.perform(session).await,
-        Command::Notices(command) => command.perform(session).await,
-        Command::Plan(command) => command.perform(session).await,
-        Command::Switchover(command) => command.perform(session).await,
-        Command::Failover(command) => command.perform(session).await,
-        Command::Adopt(command) => command.perform(session).await,
-        Command::Run(command) => command.perform(session).await,
-        Command::Bookings(command) => command.perform(session).await,
-        Command::Unbook(command) => command.perform(session).await,
-        Command::Drill(command) => command.perform(session).await,
-        Command::Runs(command) => command.perform(session).await,
-        Command::Show(command) => command.perform(session).await,
-        Command::Watch(command) => command.perform(session).await,
-        Command::Resume(command) => command.perform(session).await,
-        Command::Retry(command) => command.perform(session).await,
-        Command::Skip(command) => command.perform(session).await,
-        Command::Abort(command) => command.perform(session).await,
-        Command::Confirm(command) => command.perform(session).await,
-        Command::Approve(command) => command.perform(session).await,
-        Command::Override(command) => command.perform(session).await,
-        Command::Auto(command) => command.perform(session).await,
-        Command::Lost(command) => command.perform(session).await,
-        Command::Output(command) => command.perform(session).await,
-        Command::LostRows(command) => command.perform(session).await,
-        Command::Web(command) => command.perform(session).await,
-        Command::Report(command) => command.perform(session).await,
-        Command::Check(command) => command.perform(session),
-        Command::Apply(command) => command.perform(session).await,
-        Command::Remove(command) => command.perform(session).await,
-        Command::Schema(command) => command.perform(session),
-        Command::Cluster(command) => command.perform(session).await,
-        Command::Audit(command) => command.perform(session).await,
-        Command::Ca(command) => command.perform(session).await,
-        Command::Revoke(command) => command.perform(session).await,
-        Command::Completion(command) => command.perform(),
-        Command::Manual(command) => command.perform(),
-        Command::Version(command) => command.perform(session),
+        BatonSubcommand::Status(command) => command.perform(session).await,
+        BatonSubcommand::Hosts(command) => command.perform(session).await,
+        BatonSubcommand::Notices(command) => command.perform(session).await,
+        BatonSubcommand::Plan(command) => command.perform(session).await,
+        BatonSubcommand::Switchover(command) => command.perform(session).await,
+        BatonSubcommand::Failover(command) => command.perform(session).await,
+        BatonSubcommand::Adopt(command) => command.perform(session).await,
+        BatonSubcommand::Run(command) => command.perform(session).await,
+        BatonSubcommand::Schedule(command) => command.perform(session).await,
+        BatonSubcommand::Bookings(command) => command.perform(session).await,
+        BatonSubcommand::Unbook(command) => command.perform(session).await,
+        BatonSubcommand::Drill(command) => command.perform(session).await,
+        BatonSubcommand::Runs(command) => command.perform(session).await,
+        BatonSubcommand::Show(command) => command.perform(session).await,
+        BatonSubcommand::Watch(command) => command.perform(session).await,
+        BatonSubcommand::Resume(command) => command.perform(session).await,
+        BatonSubcommand::Retry(command) => command.perform(session).await,
+        BatonSubcommand::Skip(command) => command.perform(session).await,
+        BatonSubcommand::Abort(command) => command.perform(session).await,
+        BatonSubcommand::Confirm(command) => command.perform(session).await,
+        BatonSubcommand::Approve(command) => command.perform(session).await,
+        BatonSubcommand::Override(command) => command.perform(session).await,
+        BatonSubcommand::Auto(command) => command.perform(session).await,
+        BatonSubcommand::Lost(command) => command.perform(session).await,
+        BatonSubcommand::Output(command) => command.perform(session).await,
+        BatonSubcommand::LostRows(command) => command.perform(session).await,
+        BatonSubcommand::Web(command) => command.perform(session).await,
+        BatonSubcommand::Report(command) => command.perform(session).await,
+        BatonSubcommand::Check(command) => command.perform(session),
+        BatonSubcommand::Apply(command) => command.perform(session).await,
+        BatonSubcommand::Remove(command) => command.perform(session).await,
+        BatonSubcommand::Schema(command) => command.perform(session),
+        BatonSubcommand::Cluster(command) => command.perform(session).await,
+        BatonSubcommand::Audit(command) => command.perform(session).await,
+        BatonSubcommand::Ca(command) => command.perform(session).await,
+        BatonSubcommand::Revoke(command) => command.perform(session).await,
+        BatonSubcommand::Completion(command) => command.perform(),
+        BatonSubcommand::Manual(command) => command.perform(),
+        BatonSubcommand::Version(command) => command.perform(session),
     }
 }

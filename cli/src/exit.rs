@@ -1,56 +1,56 @@
-//! The exit codes, on which scripts rely. `--help` prints them too.
+//! The exit codes. Scripts rely on them, and `--help` lists them.
 
 use std::process::ExitCode;
 
-/// How the command ended.
+/// The process exit status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exit {
-    /// What was asked for is done.
+pub enum ExitStatus {
+    /// The command succeeded.
     Done,
     /// The run failed, or was aborted.
     Failed,
-    /// Wrong usage, or a wrong file.
+    /// Invalid arguments or an invalid file.
     Usage,
-    /// The run is halted, or waits for a person.
+    /// The run is halted or waiting for an operator.
     Waiting,
     NotFound,
     /// Refused, and nothing was changed.
     Refused,
-    /// No coordinator answered.
+    /// No coordinator responded.
     Unreachable,
-    /// Ctrl-C: no longer watching; the run goes on. 128 + SIGINT, as shells expect.
+    /// Ctrl-C stopped the watch; the run continues. 128 + SIGINT, as shells expect.
     Detached,
 }
 
-/// For `--help`.
+/// The exit code list shown by `--help`.
 pub const HELP: &str = "\
 Exit codes:
-    0  done
-    1  failed: the run ended without success
-    2  wrong usage, or a wrong file
+    0  success
+    1  the run failed or was aborted
+    2  invalid arguments or invalid file
     3  halted, or waiting for an operator
-    4  there is no such group, runbook or run
+    4  group, runbook or run not found
     5  refused; nothing was changed
     6  no coordinator can be reached
-  130  Ctrl-C while watching; the run goes on";
+  130  Ctrl-C while watching; the run continues";
 
-impl Exit {
+impl ExitStatus {
     pub fn code(self) -> u8 {
         match self {
-            Exit::Done => 0,
-            Exit::Failed => 1,
-            Exit::Usage => 2,
-            Exit::Waiting => 3,
-            Exit::NotFound => 4,
-            Exit::Refused => 5,
-            Exit::Unreachable => 6,
-            Exit::Detached => 130,
+            ExitStatus::Done => 0,
+            ExitStatus::Failed => 1,
+            ExitStatus::Usage => 2,
+            ExitStatus::Waiting => 3,
+            ExitStatus::NotFound => 4,
+            ExitStatus::Refused => 5,
+            ExitStatus::Unreachable => 6,
+            ExitStatus::Detached => 130,
         }
     }
 }
 
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
+impl From<ExitStatus> for ExitCode {
+    fn from(exit: ExitStatus) -> Self {
         ExitCode::from(exit.code())
     }
 }

@@ -1,6 +1,6 @@
-//! Reads the files that the operator named, and the runbooks that group files name.
+//! Reads the files given on the command line, and the runbooks that group files refer to.
 //!
-//! `check` and `apply` both do it here, so that they see the very same files.
+//! `check` and `apply` share this code, so that they see exactly the same files.
 
 use std::{
     collections::BTreeSet,
@@ -9,128 +9,127 @@ use std::{
 };
 
 use baton_model::{
-    check::{FileKind, check_files, kind_of},
-    diagnostic::{Diagnostic, code as file_code},
+    diagnostic::{ConfigDiagnostic, code as file_code},
+    lint::{ConfigFileKind, check_files, detect_file_kind},
     parse::parse_group,
 };
 
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
+    exit::ExitStatus,
+    failure::{CliError, code},
 };
 
-/// The path and text of each file, in the order in which they were named or found. The separator is always `/`, as
-/// coordinators expect it.
-pub type Files = Vec<(String, String)>;
+/// The path and content of each file, in the order given or found. Paths always use `/`, as the coordinators expect.
+pub type SourceFiles = Vec<(String, String)>;
 
-/// What was read, and what is wrong with it.
-pub struct Gathered {
-    pub files: Files,
-    pub diagnostics: Vec<Diagnostic>,
+/// The loaded files and their diagnostics.
+pub struct LoadedConfigFiles {
+    pub files: SourceFiles,
+    pub diagnostics: Vec<ConfigDiagnostic>,
 }
 
-/// Reads the files and, for each group, the runbooks that it names (relative to the group's file), and checks them all.
-pub fn gather(named: &[PathBuf]) -> Result<Gathered, Failure> {
-    let mut groups = Files::new();
-    let mut others = Files::new();
+/// Reads and validates the files, including each group's runbooks (resolved relative to the group file).
+pub fn load_files(paths: &[PathBuf]) -> Result<LoadedConfigFiles, CliError> {
+    let mut groups = SourceFiles::new();
+    let mut others = SourceFiles::new();
     let mut diagnostics = Vec::new();
-    for path in named {
-        let saved = read(path).map_err(|error| {
+    for path in paths {
+        let decoded = read(path).map_err(|error| {
             let message = format!("cannot read {}: {error}.", path.display());
-            Failure::new(Exit::Usage, code::FILE, message, "Name a group file or a runbook file.")
+            CliError::new(ExitStatus::Usage, code::FILE, message, "Specify a group file or a runbook file.")
         })?;
-        let text = match saved {
+        let text = match decoded {
             Ok(text) => text,
             Err(foreign) => {
                 diagnostics.push(foreign);
                 continue;
             }
         };
-        let path = sent(path, MAIN_SEPARATOR);
-        let is_group = matches!(kind_of(&path, &text), Ok(FileKind::Group));
+        let path = normalize_path(path, MAIN_SEPARATOR);
+        let is_group = matches!(detect_file_kind(&path, &text), Ok(ConfigFileKind::Group));
         if is_group { &mut groups } else { &mut others }.push((path, text));
     }
-    let (runbooks, missing) = named_by(&groups);
+    let (runbooks, missing) = load_runbooks(&groups);
     let mut files = groups;
-    // A runbook that a group names goes under the path that the group gives it: so the coordinators find it again.
-    // Two hundred groups name as many runbooks, and often the same one.
-    let mut known: BTreeSet<PathBuf> = files.iter().map(|(path, _)| identity(path)).collect();
-    files.extend(runbooks.into_iter().chain(others).filter(|(path, _)| known.insert(identity(path))));
+    // Send each referenced runbook once, under the path that the group file uses, so that the coordinators can resolve
+    // it. Many groups often share one runbook.
+    let mut known: BTreeSet<PathBuf> = files.iter().map(|(path, _)| canonical_path(path)).collect();
+    files.extend(runbooks.into_iter().chain(others).filter(|(path, _)| known.insert(canonical_path(path))));
     diagnostics.extend(check_files(&files));
     diagnostics.extend(missing);
     diagnostics.sort_by(|a, b| (&a.file, a.line, a.column).cmp(&(&b.file, b.line, b.column)));
-    // A fault of a runbook that many groups name is reported once.
+    // Report an error in a shared runbook only once.
     diagnostics.dedup();
-    Ok(Gathered { files, diagnostics })
+    Ok(LoadedConfigFiles { files, diagnostics })
 }
 
-/// The runbooks of the groups, and what is wrong with the paths of those that cannot be read.
-fn named_by(groups: &Files) -> (Files, Vec<Diagnostic>) {
-    let (mut files, mut missing) = (Files::new(), Vec::new());
+/// Loads the groups' runbooks, with a diagnostic for each one that cannot be read.
+fn load_runbooks(groups: &SourceFiles) -> (SourceFiles, Vec<ConfigDiagnostic>) {
+    let (mut files, mut missing) = (SourceFiles::new(), Vec::new());
     for (path, text) in groups {
-        // A group that cannot be read names no runbooks; the check says what is wrong with it.
+        // Skip a group that does not parse; validation reports the error.
         let Ok(group) = parse_group(path, text) else { continue };
         for (name, runbook) in &group.runbooks {
-            let beside = Path::new(path).parent().unwrap_or(Path::new("")).join(runbook);
-            let found = if is_foreign(runbook, MAIN_SEPARATOR) {
-                Err(io::Error::other("write / between its folders and no drive, as coordinators do"))
+            let runbook_path = Path::new(path).parent().unwrap_or(Path::new("")).join(runbook);
+            let found = if is_platform_specific(runbook, MAIN_SEPARATOR) {
+                Err(io::Error::other("use / as the path separator and no drive letter, as the coordinators do"))
             } else {
-                read(&beside)
+                read(&runbook_path)
             };
             match found {
-                Ok(Ok(text)) => files.push((sent(&beside, MAIN_SEPARATOR), text)),
+                Ok(Ok(text)) => files.push((normalize_path(&runbook_path, MAIN_SEPARATOR), text)),
                 Ok(Err(foreign)) => missing.push(foreign),
-                Err(error) => missing.push(unreadable(path, text, name.as_str(), &beside, &error)),
+                Err(error) => missing.push(unreadable_runbook(path, text, name.as_str(), &runbook_path, &error)),
             }
         }
     }
     (files, missing)
 }
 
-/// A file's text, or what is wrong with how it was saved.
-fn read(path: &Path) -> io::Result<Result<String, Diagnostic>> {
+/// Returns a file's text, or a diagnostic if its encoding is unsupported.
+fn read(path: &Path) -> io::Result<Result<String, ConfigDiagnostic>> {
     let bytes = std::fs::read(path)?;
-    Ok(baton_encoding::decode(bytes).map_err(|foreign| Diagnostic {
+    Ok(baton_encoding::decode(bytes).map_err(|foreign| ConfigDiagnostic {
         file: path.display().to_string(),
         line: foreign.line as u32,
         column: foreign.column as u32,
         code: file_code::ENCODING,
-        message: foreign.what,
+        message: foreign.message,
         remedy: baton_encoding::REMEDY.to_owned(),
     }))
 }
 
-/// A path as coordinators expect it. `separator` is this system's.
-fn sent(path: &Path, separator: char) -> String {
+/// Converts a path to the form that the coordinators expect. `separator` is the local path separator.
+fn normalize_path(path: &Path, separator: char) -> String {
     path.display().to_string().replace(separator, "/")
 }
 
-/// Whether a group names a runbook in a way that only this system understands: with its separator, or with a drive.
-fn is_foreign(runbook: &str, separator: char) -> bool {
+/// Whether a runbook path is specific to this platform: it uses the local separator or a drive letter.
+fn is_platform_specific(runbook: &str, separator: char) -> bool {
     separator != '/' && runbook.contains([separator, ':'])
 }
 
-/// Identifies a file, so that one with two names counts once.
-fn identity(path: &str) -> PathBuf {
+/// Returns the canonical path, so that a file reached by two paths counts once.
+fn canonical_path(path: &str) -> PathBuf {
     Path::new(path).canonicalize().unwrap_or_else(|_| PathBuf::from(path))
 }
 
-fn unreadable(group: &str, text: &str, name: &str, path: &Path, error: &std::io::Error) -> Diagnostic {
-    // The line that names it, where it is written plainly.
+fn unreadable_runbook(group: &str, text: &str, name: &str, path: &Path, error: &std::io::Error) -> ConfigDiagnostic {
+    // Locate the line that names the runbook. This works only for plain block-style YAML.
     let begins =
         |line: &str| line.trim_start().strip_prefix(name).is_some_and(|rest| rest.trim_start().starts_with(':'));
-    let text = baton_encoding::line_feeds(text);
+    let text = baton_encoding::normalize_line_endings(text);
     let under = text.lines().position(|line| line.trim_end() == "runbooks:").unwrap_or(0);
     let found = text.lines().enumerate().skip(under).find(|(_, line)| begins(line));
     let (line, column) =
         found.map_or((1, 1), |(n, line)| (n + 1, line.chars().count() - line.trim_start().chars().count() + 1));
-    Diagnostic {
+    ConfigDiagnostic {
         file: group.to_owned(),
         line: line as u32,
         column: column as u32,
         code: file_code::UNKNOWN_NAME,
         message: format!("runbook {name}: cannot read {}: {error}", path.display()),
-        remedy: "a runbook's path is relative to the group's file".to_owned(),
+        remedy: "a runbook path is relative to the group file".to_owned(),
     }
 }
 
@@ -139,31 +138,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn coordinators_are_told_paths_with_slashes_whatever_the_system_writes() {
-        let told = |path: &str, separator| sent(Path::new(path), separator);
-        assert_eq!(told("groups\\pom.yaml", '\\'), "groups/pom.yaml");
-        assert_eq!((told("a/b", '/'), told("a\\b", '/')), ("a/b".to_owned(), "a\\b".to_owned()));
-        assert!(is_foreign("runbooks\\a.yaml", '\\') && !is_foreign("runbooks/a.yaml", '\\'));
-        assert!(!is_foreign("runbooks/a.yaml", '/') && !is_foreign("a\\b.yaml", '/'));
-        assert!(is_foreign("C:/runbooks/a.yaml", '\\') && !is_foreign("C:/a.yaml", '/'));
+    fn paths_are_sent_with_forward_slashes_on_every_platform() {
+        let normalize = |path: &str, separator| normalize_path(Path::new(path), separator);
+        assert_eq!(normalize("groups\\pom.yaml", '\\'), "groups/pom.yaml");
+        assert_eq!((normalize("a/b", '/'), normalize("a\\b", '/')), ("a/b".to_owned(), "a\\b".to_owned()));
+        assert!(is_platform_specific("runbooks\\a.yaml", '\\') && !is_platform_specific("runbooks/a.yaml", '\\'));
+        assert!(!is_platform_specific("runbooks/a.yaml", '/') && !is_platform_specific("a\\b.yaml", '/'));
+        assert!(is_platform_specific("C:/runbooks/a.yaml", '\\') && !is_platform_specific("C:/a.yaml", '/'));
     }
 
-    /// Coordinators join the folder of the group's file and the path in it, and look for a file with that name.
+    /// Coordinators resolve a runbook by joining the group file's directory with the path given in that file.
     #[test]
-    fn a_runbook_has_the_path_under_which_coordinators_look_for_it() {
+    fn runbook_path_matches_coordinator_lookup_path() {
         const GROUP: &str = "group: pom\nmembers:\n  db1: {hosts: {database: db1}}\n  db2: {hosts: {database: db2}}\n\
             primary: db1\nhosts:\n  db1: { address: 127.0.0.1 }\n  db2: { address: 127.0.0.2 }\n\
             runbooks:\n  switchover: books/switchover.yaml\n";
         const RUNBOOK: &str = "runbook: switchover\nkind: planned\nsteps:\n  - role.transfer: {}\n";
         let directory = tempfile::tempdir().unwrap();
-        let folder = directory.path().join("groups");
-        std::fs::create_dir_all(folder.join("books")).unwrap();
-        std::fs::write(folder.join("pom.yaml"), GROUP).unwrap();
-        std::fs::write(folder.join("books").join("switchover.yaml"), RUNBOOK).unwrap();
-        let gathered = gather(&[folder.join("pom.yaml")]).unwrap();
-        let paths: Vec<&str> = gathered.files.iter().map(|(path, _)| path.as_str()).collect();
-        let [group, runbook] = paths[..] else { panic!("{paths:?}: {:?}", gathered.diagnostics) };
+        let groups_dir = directory.path().join("groups");
+        std::fs::create_dir_all(groups_dir.join("books")).unwrap();
+        std::fs::write(groups_dir.join("pom.yaml"), GROUP).unwrap();
+        std::fs::write(groups_dir.join("books").join("switchover.yaml"), RUNBOOK).unwrap();
+        let loaded = load_files(&[groups_dir.join("pom.yaml")]).unwrap();
+        let paths: Vec<&str> = loaded.files.iter().map(|(path, _)| path.as_str()).collect();
+        let [group, runbook] = paths[..] else { panic!("{paths:?}: {:?}", loaded.diagnostics) };
         assert!(group.ends_with("/groups/pom.yaml"), "{group}");
-        assert_eq!(runbook, baton_model::check::named(group, "books/switchover.yaml"));
+        assert_eq!(runbook, baton_model::lint::resolve_runbook_path(group, "books/switchover.yaml"));
     }
 }

@@ -1,9 +1,10 @@
-//! The command that operators type: asks coordinators, and shows answers.
+//! The operator CLI: sends requests to the coordinators and prints the responses.
 //!
-//! It decides nothing: the coordinators say what a plan does, whether a run may start, and how it ended. A run goes on
-//! without the command. Data goes to stdout, talk to stderr. In reading order:
+//! It makes no decisions: the coordinators determine what a plan does, whether a run may start, and its outcome. A run
+//! continues without the CLI. Data goes to stdout, messages to stderr. Modules in reading order:
 
 pub mod arguments;
+pub mod help;
 pub mod values;
 pub mod settings;
 
@@ -19,34 +20,37 @@ pub mod terminal;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
+use clap::FromArgMatches as _;
 
-use crate::{arguments::Arguments, command::Session, failure::Failure, values::Format};
+use crate::{arguments::BatonCliArgs, command::CliSession, failure::CliError, values::OutputFormat};
 
-/// Reads the arguments of this process, does what they say, and gives the exit code ([`exit::Exit`]).
+/// Parses the process arguments, runs the command and returns the exit code ([`exit::ExitStatus`]).
 pub fn start() -> ExitCode {
     baton_platform::tls::install_crypto_provider();
-    let arguments = match Arguments::try_parse() {
+    let command_line: Vec<_> = std::env::args_os().collect();
+    let matches = help::command().try_get_matches_from(&command_line);
+    let parsed = matches.and_then(|matches| BatonCliArgs::from_arg_matches(&matches));
+    let arguments = match parsed.map_err(|error| help::with_hint(error, &command_line)) {
         Ok(arguments) => arguments,
-        Err(error) if error.use_stderr() && arguments::ask_for_json(std::env::args_os()) => {
-            let failure = Failure::of_arguments(&error);
-            failure.tell(Format::Json);
+        Err(error) if error.use_stderr() && arguments::requests_json(command_line) => {
+            let failure = CliError::from_clap_error(&error);
+            failure.print(OutputFormat::Json);
             return failure.exit.into();
         }
-        // Help and the version are no errors: clap prints each where it belongs.
+        // Help and version output are not errors: clap prints each to the right stream.
         Err(error) => error.exit(),
     };
     let format = arguments.global.output;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime needs only memory and an epoll descriptor");
     let done = runtime.block_on(async {
-        let session = Session::begin(arguments.global)?;
+        let session = CliSession::new(arguments.global)?;
         command::perform(&session, arguments.command).await
     });
     match done {
         Ok(exit) => exit.into(),
         Err(failure) => {
-            failure.tell(format);
+            failure.print(format);
             failure.exit.into()
         }
     }

@@ -1,4 +1,4 @@
-//! The `baton` command. Everything is in the library, so that tests can call what they do not need a process for.
+//! The `baton` binary. All logic is in the library, so that tests can call it without spawning a process.
 
 fn main() -> std::process::ExitCode {
     baton_cli::start()

@@ -1,13 +1,14 @@
-//! Turns documents into text. Width, colours, time zone and time are passed in, so that golden files can hold every picture.
+//! Renders API views as text. Width, color, time zone and the current time are parameters, so that all output can be
+//! golden-tested.
 
-pub mod look;
+pub mod style;
 pub mod text;
-pub use baton_model::time::shown as time;
+pub use baton_model::time::display as time;
 
 pub mod line;
 pub mod table;
 
-pub mod bill;
+pub mod data_loss;
 mod stdin;
 pub mod plan;
 pub mod replication;
@@ -17,11 +18,11 @@ pub mod drills;
 pub mod tree;
 pub mod changes;
 
-pub mod matters;
+pub mod alerts;
 pub mod groups;
 pub mod health;
 pub mod readiness;
 pub mod cluster;
 pub mod lost_rows;
-pub mod notices;
+pub mod notifications;
 pub mod quarter;

@@ -1,4 +1,5 @@
-//! Finds the coordinators and the caller's identity: in options, environment and a file, in this order. Nothing here connects.
+//! Resolves the coordinator addresses and the client identity from options, the environment and the config file, in
+//! that order. Does not connect.
 
 use std::{
     ffi::OsString,
@@ -6,85 +7,86 @@ use std::{
     time::Duration,
 };
 
-use baton_platform::{address::Address, config, system};
+use baton_platform::{address::HostPort, config, os};
 use serde::Deserialize;
 
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
-    values::{AddressList, Global},
+    exit::ExitStatus,
+    failure::{CliError, code},
+    values::{AddressList, GlobalOptions},
 };
 
-/// The default of `--timeout`, for every answer of a coordinator. For a dry run, it asks every host in this time.
+/// The default `--timeout` for each coordinator request. For a dry run, it includes querying every host.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 
-/// [`system::PERSONAL_CONFIGURATION`], or the file that `BATON_CONFIG` names.
+/// The CLI config file: [`os::PERSONAL_CONFIGURATION`], or the file named by `BATON_CONFIG`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ConfigFile {
+struct CliConfigFile {
     #[serde(default)]
-    coordinators: Vec<Address>,
-    /// Relative to the file.
+    coordinators: Vec<HostPort>,
+    /// The identity directory, relative to the config file.
     identity: Option<PathBuf>,
 }
 
-/// What a command that asks coordinators needs.
+/// The settings needed to connect to the coordinators.
 #[derive(Debug, Clone)]
-pub struct Settings {
-    /// At least one.
-    pub coordinators: Vec<Address>,
+pub struct ConnectionSettings {
+    /// The coordinator addresses. Never empty.
+    pub coordinators: Vec<HostPort>,
     /// The identity directory.
     pub identity: PathBuf,
     pub timeout: Duration,
 }
 
-impl Settings {
-    /// An option comes before the environment, and the environment before the file.
-    pub fn read(global: &Global) -> Result<Self, Failure> {
-        Self::of(global, &|name| std::env::var_os(name))
+impl ConnectionSettings {
+    /// Resolves the settings. Options override the environment, which overrides the config file.
+    pub fn read(global: &GlobalOptions) -> Result<Self, CliError> {
+        Self::resolve(global, &|name| std::env::var_os(name))
     }
 
-    /// Where the coordinators are, for a command that asks nobody.
-    pub fn coordinators(global: &Global) -> Result<Vec<Address>, Failure> {
-        let anybody = Global { identity: Some(PathBuf::new()), ..global.clone() };
-        Self::read(&anybody).map(|settings| settings.coordinators)
+    /// Resolves only the coordinator addresses, for commands that do not connect.
+    pub fn coordinators(global: &GlobalOptions) -> Result<Vec<HostPort>, CliError> {
+        let options = GlobalOptions { identity: Some(PathBuf::new()), ..global.clone() };
+        Self::read(&options).map(|settings| settings.coordinators)
     }
 
-    fn of(global: &Global, environment: &dyn Fn(&str) -> Option<OsString>) -> Result<Self, Failure> {
-        // A variable that is set to nothing is not set: that is how scripts take one back.
+    fn resolve(global: &GlobalOptions, environment: &dyn Fn(&str) -> Option<OsString>) -> Result<Self, CliError> {
+        // Treat an empty variable as unset, because scripts clear variables that way.
         let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
         let path = |name: &str| variable(name).map(PathBuf::from);
         let (file, directory) = match global.config.clone().or_else(|| path("BATON_CONFIG")) {
             Some(path) => (config::read(&path)?, directory_of(&path)),
             None => match default_path(&path) {
                 Some(path) => (config::read(&path)?, directory_of(&path)),
-                None => (ConfigFile::default(), PathBuf::new()),
+                None => (CliConfigFile::default(), PathBuf::new()),
             },
         };
-        let mut coordinators: Vec<Address> = global.coordinator.iter().flat_map(|list| list.0.clone()).collect();
+        let mut coordinators: Vec<HostPort> = global.coordinator.iter().flat_map(|list| list.0.clone()).collect();
         if let Some(value) = variable("BATON_COORDINATORS").filter(|_| coordinators.is_empty()) {
             coordinators = addresses(&value.to_string_lossy())?;
         }
         let coordinators = if coordinators.is_empty() { file.coordinators } else { coordinators };
         if coordinators.is_empty() {
-            return Err(Failure::new(
-                Exit::Usage,
+            return Err(CliError::new(
+                ExitStatus::Usage,
                 code::NO_COORDINATOR_NAMED,
-                "no coordinator is named.",
+                "no coordinator is configured.",
                 format!(
-                    "Give --coordinator HOST:PORT, or set BATON_COORDINATORS, or write coordinators = [\"HOST:PORT\"] into {}.",
-                    system::PERSONAL_CONFIGURATION
+                    "Pass --coordinator HOST:PORT, set BATON_COORDINATORS, or add coordinators = [\"HOST:PORT\"] to {}.",
+                    os::PERSONAL_CONFIGURATION
                 ),
             ));
         }
         let identity = global.identity.clone().or_else(|| path("BATON_IDENTITY"));
         let identity = identity.or_else(|| file.identity.map(|path| directory.join(path)));
         let Some(identity) = identity else {
-            return Err(Failure::new(
-                Exit::Usage,
+            return Err(CliError::new(
+                ExitStatus::Usage,
                 code::NO_IDENTITY_NAMED,
-                "no identity is named: coordinators answer to certificates only.",
-                "Give --identity DIR, or set BATON_IDENTITY; \"baton ca operator NAME --role operator\" makes one.",
+                "no identity is configured: the coordinators require a client certificate.",
+                "Pass --identity DIR or set BATON_IDENTITY. Create an identity with \"baton ca operator \
+                 NAME --role operator\".",
             ));
         };
         Ok(Self { coordinators, identity, timeout: global.timeout.unwrap_or(TIMEOUT_DEFAULT) })
@@ -95,23 +97,23 @@ fn directory_of(path: &Path) -> PathBuf {
     path.parent().unwrap_or(Path::new("")).to_owned()
 }
 
-/// The addresses in BATON_COORDINATORS.
-fn addresses(value: &str) -> Result<Vec<Address>, Failure> {
+/// Parses the value of BATON_COORDINATORS.
+fn addresses(value: &str) -> Result<Vec<HostPort>, CliError> {
     let list = value.parse::<AddressList>().map_err(|error| {
-        Failure::new(
-            Exit::Usage,
+        CliError::new(
+            ExitStatus::Usage,
             code::ARGUMENT,
             format!("BATON_COORDINATORS: {error}."),
-            "Separate several by commas.",
+            "Separate addresses with commas.",
         )
     })?;
     Ok(list.0)
 }
 
-/// `variable` gives a path from the environment.
+/// Returns the default config file, if it exists. `variable` looks up a path in the environment.
 fn default_path(variable: &dyn Fn(&str) -> Option<PathBuf>) -> Option<PathBuf> {
     let base = variable("XDG_CONFIG_HOME").or_else(|| variable("HOME").map(|home| home.join(".config")));
-    // Windows has APPDATA, and some shells there set HOME as well.
+    // Windows uses APPDATA, but some shells there also set HOME.
     let mut files = base.into_iter().chain(variable("APPDATA")).map(|base| base.join("baton/config.toml"));
     files.find(|path| path.exists())
 }
@@ -121,29 +123,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_come_before_the_environment_and_an_empty_variable_is_none() {
-        let read = |global: &Global, variables: &[(&str, &str)]| {
+    fn options_override_environment_and_empty_variables_are_ignored() {
+        let read = |global: &GlobalOptions, variables: &[(&str, &str)]| {
             let value =
                 |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| OsString::from(value));
-            Settings::of(global, &value).map(|settings| (settings.coordinators, settings.identity))
+            ConnectionSettings::resolve(global, &value).map(|settings| (settings.coordinators, settings.identity))
         };
         let addresses = |text: &str| text.parse::<AddressList>().unwrap().0;
         let set = [("BATON_COORDINATORS", "a:1, b:2"), ("BATON_IDENTITY", "me"), ("BATON_CONFIG", "")];
-        assert_eq!(read(&Global::default(), &set).unwrap(), (addresses("a:1,b:2"), "me".into()));
-        let typed = Global {
+        assert_eq!(read(&GlobalOptions::default(), &set).unwrap(), (addresses("a:1,b:2"), "me".into()));
+        let typed = GlobalOptions {
             coordinator: vec![AddressList(addresses("c:3"))],
             identity: Some("you".into()),
-            ..Global::default()
+            ..GlobalOptions::default()
         };
         assert_eq!(read(&typed, &set).unwrap(), (addresses("c:3"), "you".into()));
-        let refusal = |variables: &[(&str, &str)]| read(&Global::default(), variables).unwrap_err().fault.code;
+        let refusal = |variables: &[(&str, &str)]| read(&GlobalOptions::default(), variables).unwrap_err().fault.code;
         assert_eq!(refusal(&[("BATON_COORDINATORS", ""), ("BATON_IDENTITY", "me")]), code::NO_COORDINATOR_NAMED);
         assert_eq!(refusal(&[("BATON_COORDINATORS", "a:1"), ("BATON_IDENTITY", "")]), code::NO_IDENTITY_NAMED);
         assert_eq!(refusal(&[("BATON_COORDINATORS", "a")]), code::ARGUMENT);
     }
 
     #[test]
-    fn a_persons_file_is_found_where_each_system_has_it() {
+    fn default_config_file_is_found_on_each_platform() {
         let (home, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let found = || {
             default_path(&|name| match name {
@@ -162,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn no_table_of_the_file_swallows_a_misspelt_key() {
+    fn config_file_rejects_unknown_keys_in_every_table() {
         let sample = "coordinators = [\"127.0.0.1:7400\"]\nidentity = \"me\"\n";
-        assert_eq!(config::tables_that_take_anything::<ConfigFile>(sample), Vec::<String>::new());
+        assert_eq!(config::tables_accepting_unknown_keys::<CliConfigFile>(sample), Vec::<String>::new());
     }
 }

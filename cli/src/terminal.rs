@@ -1,60 +1,60 @@
-//! The terminal: whether there is one, how large it is, what is typed. What is drawn is made elsewhere, as text.
+//! Terminal detection, size and prompts. Rendering happens elsewhere.
 
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
-use baton_platform::system;
+use baton_platform::os;
 
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
-    output::look::Look,
-    values::Global,
+    exit::ExitStatus,
+    failure::{CliError, code},
+    output::style::OutputStyle,
+    values::GlobalOptions,
 };
 
-/// The width of a terminal that does not tell its own.
+/// The width assumed for a terminal that does not report its size.
 const WIDTH_DEFAULT: usize = 80;
-/// Narrower than this, nothing can be drawn sensibly; the terminal wraps.
+/// The minimum rendering width. A narrower terminal wraps the lines itself.
 const WIDTH_MIN: usize = 40;
 
-/// Which standard stream.
+/// A standard output stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stream {
-    /// Data.
+pub enum OutputStream {
+    /// Carries data.
     Stdout,
-    /// Talk.
+    /// Carries messages and prompts.
     Stderr,
 }
 
-impl Stream {
+impl OutputStream {
     pub fn is_terminal(self) -> bool {
         match self {
-            Stream::Stdout => io::stdout().is_terminal(),
-            Stream::Stderr => io::stderr().is_terminal(),
+            OutputStream::Stdout => io::stdout().is_terminal(),
+            OutputStream::Stderr => io::stderr().is_terminal(),
         }
     }
 
     /// Whether escape sequences may be written.
-    pub fn takes_escapes(self) -> bool {
-        is_drawn_on(self.is_terminal(), system::takes_escapes)
+    pub fn supports_escapes(self) -> bool {
+        interprets_escapes(self.is_terminal(), os::supports_ansi)
     }
 
-    /// Columns and rows now.
+    /// Returns the current size as (columns, rows).
     pub fn size(self) -> Option<(usize, usize)> {
         let size = match self {
-            Stream::Stdout => terminal_size::terminal_size_of(io::stdout()),
-            Stream::Stderr => terminal_size::terminal_size_of(io::stderr()),
+            OutputStream::Stdout => terminal_size::terminal_size_of(io::stdout()),
+            OutputStream::Stderr => terminal_size::terminal_size_of(io::stderr()),
         };
         size.map(|(width, height)| (usize::from(width.0), usize::from(height.0)))
     }
 
-    /// How text for this stream is to look.
-    pub fn look(self, global: &Global) -> Look {
+    /// Returns the output style for this stream.
+    pub fn style(self, global: &GlobalOptions) -> OutputStyle {
         let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        Look {
+        OutputStyle {
             width: self.width(),
-            color: !dumb && !global.no_color && !set("NO_COLOR") && self.takes_escapes(),
-            unicode: shows_unicode(self.is_terminal(), &|name| std::env::var(name).ok()),
+            color: !dumb && !global.no_color && !set("NO_COLOR") && self.supports_escapes(),
+            unicode: supports_unicode(self.is_terminal(), &|name| std::env::var(name).ok()),
             zone: jiff::tz::TimeZone::system(),
         }
     }
@@ -63,72 +63,74 @@ impl Stream {
         match self.size() {
             Some((width, _)) => width.max(WIDTH_MIN),
             None if self.is_terminal() => WIDTH_DEFAULT,
-            None => Look::WHOLE_LINES,
+            None => OutputStyle::UNLIMITED_WIDTH,
         }
     }
 
-    /// Writes everything. If the reader has gone (`| head`), the process ends as SIGPIPE would end it,
-    /// because nobody is left to tell.
-    pub fn write(self, bytes: &[u8]) -> Result<(), Failure> {
+    /// Writes all bytes. If the pipe is closed (`| head`), exits silently with the same status as SIGPIPE.
+    pub fn write(self, bytes: &[u8]) -> Result<(), CliError> {
         let written = match self {
-            Stream::Stdout => io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()),
-            Stream::Stderr => io::stderr().write_all(bytes),
+            OutputStream::Stdout => io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()),
+            OutputStream::Stderr => io::stderr().write_all(bytes),
         };
         match written {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(128 + 13),
             Err(error) => {
-                Err(Failure::new(Exit::Failed, code::OUTPUT, format!("cannot write the output: {error}."), ""))
+                Err(CliError::new(ExitStatus::Failed, code::OUTPUT, format!("cannot write the output: {error}."), ""))
             }
             Ok(()) => Ok(()),
         }
     }
 }
 
-/// Whether questions can be asked and answered.
-pub fn can_ask() -> bool {
+/// Whether interactive prompts are possible.
+pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// One line, typed after a question on stderr. Empty where the input has ended.
-pub fn ask(question: &str) -> Result<String, Failure> {
-    Stream::Stderr.write(question.as_bytes())?;
+/// Prints a prompt to stderr and reads one line. Returns an empty string at end of input.
+pub fn prompt(question: &str) -> Result<String, CliError> {
+    OutputStream::Stderr.write(question.as_bytes())?;
     let mut line = String::new();
     let read = io::stdin().lock().read_line(&mut line);
-    read.map_err(|error| Failure::new(Exit::Refused, code::NOT_CONFIRMED, format!("no answer: {error}."), ""))?;
+    read.map_err(|error| {
+        CliError::new(ExitStatus::Refused, code::NOT_CONFIRMED, format!("cannot read the answer: {error}."), "")
+    })?;
     Ok(line.trim().to_owned())
 }
 
-/// Asks for a `yes` before anything is changed.
-pub fn confirm(question: &str) -> Result<(), Failure> {
-    if !can_ask() {
-        let message = "this wants a confirmation, and there is no terminal to ask on.";
-        let remedy = "Nothing was changed. Give --yes where nobody can answer.";
-        return Err(Failure::new(Exit::Refused, code::NOT_CONFIRMED, message, remedy));
+/// Requires the operator to type `yes` before anything is changed.
+pub fn confirm(question: &str) -> Result<(), CliError> {
+    if !is_interactive() {
+        let message = "confirmation is required, but there is no terminal.";
+        let remedy = "Nothing was changed. Pass --yes in non-interactive use.";
+        return Err(CliError::new(ExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
     }
-    let answer = ask(question)?;
-    if answer == "yes" { Ok(()) } else { Err(not_yes(&answer, "changed")) }
+    let answer = prompt(question)?;
+    if answer == "yes" { Ok(()) } else { Err(not_confirmed(&answer, "changed")) }
 }
 
-/// The refusal after any other answer than `yes`. `what` is what did not happen: `changed`, `started`.
-pub fn not_yes(answer: &str, what: &str) -> Failure {
-    let message = format!("{answer:?} was typed, and not yes.");
-    Failure::new(
-        Exit::Refused,
+/// Returns the error for any answer other than `yes`. `action` is the verb for what did not happen: `changed` or
+/// `started`.
+pub fn not_confirmed(answer: &str, action: &str) -> CliError {
+    let message = format!("not confirmed: expected \"yes\", got {answer:?}.");
+    CliError::new(
+        ExitStatus::Refused,
         code::NOT_CONFIRMED,
         message,
-        format!("Nothing was {what}. To go on, type yes in full."),
+        format!("Nothing was {action}. To continue, type yes in full."),
     )
 }
 
-/// Whether a stream understands escape sequences. Consoles before Windows Server 2016 would show them as text.
-fn is_drawn_on(is_terminal: bool, takes_escapes: fn() -> bool) -> bool {
+/// Whether a stream interprets escape sequences. Consoles before Windows Server 2016 print them literally.
+fn interprets_escapes(is_terminal: bool, takes_escapes: fn() -> bool) -> bool {
     is_terminal && takes_escapes()
 }
 
-/// Whether all characters can be shown. The locale says it, by the first of these that is set: LC_ALL, LC_CTYPE, LANG.
-/// Windows has none of them, and its consoles show all characters.
-fn shows_unicode(is_terminal: bool, variable: &dyn Fn(&str) -> Option<String>) -> bool {
-    if !system::HAS_LOCALES {
+/// Whether Unicode can be displayed. The first of LC_ALL, LC_CTYPE and LANG that is set decides. Windows has no locale
+/// variables, and its consoles always support Unicode.
+fn supports_unicode(is_terminal: bool, variable: &dyn Fn(&str) -> Option<String>) -> bool {
+    if !os::HAS_LOCALES {
         return is_terminal;
     }
     let set = |name: &str| variable(name).filter(|value| !value.is_empty());
@@ -141,15 +143,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_drawn_on_a_console_that_shows_escape_sequences_as_text() {
-        assert!(is_drawn_on(true, || true));
-        assert!(!is_drawn_on(true, || false) && !is_drawn_on(false, || true));
+    fn escape_sequences_require_terminal_that_supports_them() {
+        assert!(interprets_escapes(true, || true));
+        assert!(!interprets_escapes(true, || false) && !interprets_escapes(false, || true));
     }
 
     #[test]
-    fn a_console_of_windows_shows_all_characters_and_elsewhere_the_locale_decides() {
+    fn unicode_support_follows_locale_except_on_windows() {
         let shows = |is_terminal: bool, locale: &str| {
-            shows_unicode(is_terminal, &|name| (name == "LANG").then(|| locale.to_owned()))
+            supports_unicode(is_terminal, &|name| (name == "LANG").then(|| locale.to_owned()))
         };
         let is_windows = cfg!(windows);
         assert_eq!((shows(true, ""), shows(true, "C")), (is_windows, is_windows));

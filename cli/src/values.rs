@@ -1,47 +1,48 @@
-//! The options that every command takes, and the values that several commands read in the same way.
+//! Global options, and value parsers shared by several commands.
 
 use std::{path::PathBuf, str::FromStr, time::Duration};
 
-use baton_model::time::Span;
-use baton_platform::address::{Address, AddressError};
+use baton_model::time::TimeSpan;
+use baton_platform::address::{AddressError, HostPort};
 use clap::{Args, ValueEnum};
 
-// The environment is read in settings.rs, not by clap: an empty variable counts as none, and the usage line of an error names only what was
-// typed.
+// Environment variables are read in settings.rs instead of by clap. This lets an empty variable count as unset, and
+// keeps usage errors limited to what the user typed.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Global options")]
-pub struct Global {
-    /// A coordinator, as HOST:PORT; repeat it, or separate several by commas [env: BATON_COORDINATORS]
+pub struct GlobalOptions {
+    /// A coordinator address, as HOST:PORT; can be repeated or comma-separated [env: BATON_COORDINATORS]
     #[arg(long, global = true, value_name = "ADDR")]
     pub coordinator: Vec<AddressList>,
-    /// The directory with ca.pem, cert.pem and key.pem of the one who asks [env: BATON_IDENTITY]
+    /// The directory with your ca.pem, cert.pem and key.pem [env: BATON_IDENTITY]
     #[arg(long, global = true, value_name = "DIR")]
     pub identity: Option<PathBuf>,
-    /// A file with `coordinators` and `identity` [default: ~/.config/baton/config.toml] [env: BATON_CONFIG]
+    /// The config file that sets `coordinators` and `identity` [default: ~/.config/baton/config.toml] [env:
+    /// BATON_CONFIG]
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Tables for people, or JSON documents for programs; errors too
+    /// The output format, which also applies to errors
     #[arg(short, long, global = true, value_enum, default_value_t)]
-    pub output: Format,
-    /// No colours; NO_COLOR in the environment does the same
+    pub output: OutputFormat,
+    /// Disable colors; same as setting NO_COLOR
     #[arg(long, global = true)]
     pub no_color: bool,
-    /// How long to wait for an answer, as in 500ms, 30s or 5m [default: 30s]
-    #[arg(long, global = true, value_name = "TIME", value_parser = span)]
+    /// The request timeout, such as 500ms, 30s or 5m [default: 30s]
+    #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
 }
 
-/// What stands on stdout.
+/// The format of data on stdout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Format {
+pub enum OutputFormat {
     #[default]
     Table,
     Json,
 }
 
-/// `a:1` or `a:1,b:2`.
+/// A comma-separated list of addresses, such as `a:1,b:2`.
 #[derive(Debug, Clone)]
-pub struct AddressList(pub Vec<Address>);
+pub struct AddressList(pub Vec<HostPort>);
 
 impl FromStr for AddressList {
     type Err = AddressError;
@@ -52,14 +53,14 @@ impl FromStr for AddressList {
     }
 }
 
-/// `name=value`, for inputs and overrides.
+/// A `name=value` argument, used for inputs and overrides.
 #[derive(Debug, Clone)]
-pub struct Assignment {
+pub struct KeyValueArg {
     pub name: String,
     pub value: String,
 }
 
-impl FromStr for Assignment {
+impl FromStr for KeyValueArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -67,18 +68,19 @@ impl FromStr for Assignment {
             Some((name, value)) if !name.trim().is_empty() => {
                 Ok(Self { name: name.trim().to_owned(), value: value.to_owned() })
             }
-            _ => Err("it is written name=value".to_owned()),
+            _ => Err("expected name=value".to_owned()),
         }
     }
 }
 
-/// A reason, for commands that need one. A script's variable may be empty, and then nobody knows later why a group was removed.
-pub(crate) fn reason(text: &str) -> Result<String, String> {
-    if text.trim().is_empty() { Err("it says nothing".to_owned()) } else { Ok(text.to_owned()) }
+/// Parses a required reason. Rejects blank text, such as an empty script variable, so that the audit trail stays
+/// meaningful.
+pub(crate) fn parse_reason(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() { Err("the reason must not be empty".to_owned()) } else { Ok(text.to_owned()) }
 }
 
-/// `30s` or `5m`, but never zero.
-pub(crate) fn span(text: &str) -> Result<Duration, String> {
-    let span: Span = text.parse().map_err(|error: baton_model::time::InvalidSpan| error.to_string())?;
-    if span.as_millis() == 0 { Err("no time at all is too short".to_owned()) } else { Ok(span.to_std()) }
+/// Parses a non-zero duration such as `30s` or `5m`.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let span: TimeSpan = text.parse().map_err(|error: baton_model::time::InvalidDuration| error.to_string())?;
+    if span.as_millis() == 0 { Err("the duration must be greater than zero".to_owned()) } else { Ok(span.to_std()) }
 }

@@ -1,25 +1,24 @@
-//! The gRPC services. They check the caller, translate the request, and hand it on.
+//! The gRPC services. They authorize the caller, translate the request, and delegate it.
 
 pub mod agent;
 pub mod operator;
-pub mod rights;
-pub mod host_access;
+mod permissions;
 mod apply;
 mod plan;
-mod booking;
-mod word;
+mod schedule;
+mod group_commands;
 mod revoke;
 mod drift;
-mod question;
-mod documents;
+mod confirm;
+mod views;
 mod members;
-mod force;
+mod force_quorum;
 mod recover;
-mod bounds;
-mod permits;
-mod notices;
-mod room;
+mod report_size;
+mod report_rate_limit;
+mod notifications;
+mod response_size;
 mod streams;
 pub mod peer;
 pub mod certificates;
-pub mod refusal;
+pub mod errors;

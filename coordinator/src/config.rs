@@ -1,4 +1,4 @@
-//! The coordinator's configuration file. An unknown key is an error, which names the nearest known one.
+//! The coordinator's configuration file. An unknown key is an error that suggests the closest known key.
 
 use std::{
     collections::BTreeMap,
@@ -7,64 +7,71 @@ use std::{
 };
 
 use baton_platform::{
-    address::Address,
-    config::Source,
-    named_files::{Named, Purpose},
+    address::HostPort,
+    config::ConfigSource,
+    path_checks::{ConfiguredPath, ConfiguredPathPurpose},
 };
 use serde::Deserialize;
 
-mod misfit;
+mod validate;
 
-pub use misfit::Misfit;
+pub use validate::InvalidSetting;
 
 /// `coordinator.toml`.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Config {
-    /// The installation's name: nodes of another one are refused.
+pub struct CoordinatorConfig {
+    /// The cluster name. Nodes with a different name are refused.
     #[serde(default = "cluster")]
     pub cluster: String,
     /// This coordinator's key in `members`. Its Raft node id is generated from it for each new log.
     pub id: u64,
     /// Where agents, operators and the other coordinators connect.
     pub listen: SocketAddr,
-    /// `ca.pem`, `cert.pem`, `key.pem`.
+    /// The directory with `ca.pem`, `cert.pem` and `key.pem`.
     pub identity: PathBuf,
-    /// The folder of the log and its snapshots.
+    /// The data directory, for the Raft log and its snapshots.
     pub data: PathBuf,
     /// Every coordinator of the cluster, this one included, by number.
-    pub members: BTreeMap<String, Member>,
+    pub members: BTreeMap<String, CoordinatorMemberConfig>,
     #[serde(default)]
-    pub raft: Raft,
+    pub raft: RaftConfig,
     #[serde(default)]
-    pub delivery: Delivery,
-    /// The pages for load balancers and scripts. Without this there are none.
+    pub delivery: AgentDeliveryConfig,
+    /// HTTP endpoints for load balancers and scripts. Disabled if omitted.
     #[serde(default)]
-    pub http: Option<baton_web::Http>,
-    /// How notices leave this coordinator.
+    pub http: Option<baton_web::HttpConfig>,
+    /// How this coordinator sends notifications.
     #[serde(default)]
-    pub notices: Notices,
-    /// Where the secrets are that notices.yaml names.
+    pub notices: NotificationsConfig,
+    /// The source of the secrets referenced in notices.yaml.
     #[serde(default)]
-    pub secrets: Secrets,
-    /// systemd's folder of credentials, from the environment.
+    pub secrets: SecretsConfig,
+    /// systemd's credentials directory, from the environment.
     #[serde(skip)]
     pub credentials_directory: Option<PathBuf>,
 }
 
-impl Config {
-    /// The files that notices need. `source` is the file that this was read from.
-    pub fn named_files(&self, source: &Source) -> Vec<Named> {
-        let of = |keys: &[&str], path: &Path, purpose| Named { place: source.place(keys), path: path.into(), purpose };
+impl CoordinatorConfig {
+    /// The files that notifications depend on. `source` is the configuration file.
+    pub fn named_files(&self, source: &ConfigSource) -> Vec<ConfiguredPath> {
+        let of = |keys: &[&str], path: &Path, purpose| ConfiguredPath {
+            location: source.location(keys),
+            path: path.into(),
+            purpose,
+        };
         let (notices, secrets) = (&self.notices, &self.secrets);
         let programs = notices.programs.iter().enumerate().map(|(number, program)| {
-            of(&["notices", "programs", &number.to_string()], Path::new(program), Purpose::Program)
+            of(&["notices", "programs", &number.to_string()], Path::new(program), ConfiguredPathPurpose::Program)
         });
-        let authorities = notices.ca_file.iter().map(|path| of(&["notices", "ca_file"], path, Purpose::Text));
-        let folder = secrets.directory.iter().map(|path| of(&["secrets", "directory"], path, Purpose::Secrets));
+        let authorities =
+            notices.ca_file.iter().map(|path| of(&["notices", "ca_file"], path, ConfiguredPathPurpose::Text));
+        let secrets_dir =
+            secrets.directory.iter().map(|path| of(&["secrets", "directory"], path, ConfiguredPathPurpose::Secrets));
         let command = secrets.command.first();
-        let command = command.map(|program| of(&["secrets", "command", "0"], Path::new(program), Purpose::Program));
-        programs.chain(authorities).chain(folder).chain(command).collect()
+        let command =
+            command.map(|program| of(&["secrets", "command", "0"], Path::new(program), ConfiguredPathPurpose::Program));
+        programs.chain(authorities).chain(secrets_dir).chain(command).collect()
     }
 }
 
@@ -74,16 +81,16 @@ fn cluster() -> String {
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Member {
+pub struct CoordinatorMemberConfig {
     pub name: String,
     /// `host:port` that agents, operators and coordinators dial.
     pub address: String,
 }
 
-/// Timing of the log, in milliseconds.
+/// Raft timing, in milliseconds.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Raft {
+pub struct RaftConfig {
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
     pub election_max_ms: u64,
@@ -91,8 +98,8 @@ pub struct Raft {
     pub snapshot_every: u64,
 }
 
-impl Default for Raft {
-    /// For a LAN: a killed leader is replaced within about a second.
+impl Default for RaftConfig {
+    /// The defaults suit a LAN: a killed leader is replaced within about a second.
     fn default() -> Self {
         Self { heartbeat_ms: 100, election_min_ms: 300, election_max_ms: 500, snapshot_every: 2_000 }
     }
@@ -100,35 +107,36 @@ impl Default for Raft {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Notices {
-    /// The programs that a channel may run. No others are run, whoever applies files.
+pub struct NotificationsConfig {
+    /// Allowlist of programs that a channel may run. Applying a file cannot extend it.
     pub programs: Vec<String>,
     /// Certificate authorities that are trusted in addition to those of the system.
     pub ca_file: Option<PathBuf>,
-    /// `host:port` of the proxy through which notices leave the network.
-    pub proxy: Option<Address>,
+    /// `host:port` of the proxy for outgoing notifications.
+    pub proxy: Option<HostPort>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Secrets {
-    /// The folder with one file for each secret, which only the coordinator's user can read.
+pub struct SecretsConfig {
+    /// A directory with one file per secret, readable only by the coordinator's user.
     pub directory: Option<PathBuf>,
-    /// A program and its arguments; the secret's name is added.
+    /// A command that prints a secret. The secret's name is appended to its arguments.
     pub command: Vec<String>,
 }
 
-/// How orders reach agents.
+/// Timing of agent heartbeats and order delivery.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Delivery {
+pub struct AgentDeliveryConfig {
     /// Time between an agent's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
-    /// How long a host must be out of reach of a majority before `unreachable: skip` skips it, in milliseconds.
+    /// How long a host must be unreachable from a majority of coordinators before `unreachable: skip` skips it, in
+    /// milliseconds.
     pub unreachable_after_ms: u64,
 }
 
-impl Default for Delivery {
+impl Default for AgentDeliveryConfig {
     fn default() -> Self {
         Self { heartbeat_ms: 2_000, unreachable_after_ms: 10_000 }
     }

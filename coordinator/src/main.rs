@@ -8,178 +8,185 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use baton_coordinator::{
-    anew,
-    config::Config,
-    node::{self, World},
-    turn,
+    cluster::{restart_check, restore},
+    config::CoordinatorConfig,
+    node::{self, CoordinatorDependencies},
 };
 use baton_platform::{
-    address::Address,
+    address::HostPort,
     ca::KEY_FILE,
-    causes,
     clock::SystemClock,
-    config::Source,
-    dial::TcpDial,
-    enrolment,
-    listen::TcpListen,
-    named_files, private,
-    shutdown::Signals,
-    supervisor::Supervisor,
-    systems,
+    config::ConfigSource,
+    dial::TcpDialer,
+    enrolment, error_chain,
+    listen::TcpConnectionListener,
+    os_version, path_checks, private_files,
+    shutdown::SignalHandler,
+    supervisor::TaskSupervisor,
     telemetry::{self, LogOptions},
-    tls::{self, ConnectOptions, Connector, ReloadableTls},
+    tls::{self, ConnectOptions, MtlsConnector, ReloadableTlsIdentity},
 };
 use clap::{Parser, Subcommand};
 use tokio_util::sync::CancellationToken;
 
-/// One node of the Baton cluster: holds who is primary, and gives ordered, fenced commands.
+/// A node of the Baton coordinator cluster. Records which member is primary, and sends ordered, fenced commands to
+/// agents.
 #[derive(Debug, Parser)]
 #[command(version)]
-struct Arguments {
+struct CoordinatorArgs {
     /// The configuration file.
     #[arg(long, default_value = "/etc/baton/coordinator.toml")]
     config: PathBuf,
-    /// Make the cluster of the configured members. On one of them, once; harmless afterwards.
+    /// Create the cluster from the configured members. Needed once, on one member; has no effect afterwards.
     #[arg(long)]
     bootstrap: bool,
-    /// Read the configuration and the identity, try the data folder, say whether they are good, and exit.
+    /// Check the configuration, the identity and the data directory, then exit.
     #[arg(long)]
     check_config: bool,
-    /// Wait for this coordinator's turn, say whether the cluster goes on while it is restarted, and exit: 0 for yes. For packages.
+    /// Wait for a restart slot, report whether the cluster stays available while this coordinator restarts, and exit (0
+    /// if it does). For package scripts.
     #[arg(long, conflicts_with = "check_config")]
     may_restart: bool,
-    /// Begin the cluster anew with a backup, in an empty data folder, and exit. What was done since the backup is not known then. `-` reads it
-    /// from the standard input.
+    /// Restore the cluster from a backup into an empty data directory, then exit. Changes made after the backup are
+    /// lost. Use `-` to read from standard input.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["bootstrap", "check_config", "may_restart"])]
     restore: Option<PathBuf>,
-    /// Print what was done by the log in this data folder, which no coordinator uses any more, and exit. A JSON document a line.
+    /// Print the changes recorded in the Raft log of this unused data directory, one JSON document per line, then exit.
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["bootstrap", "check_config", "may_restart", "restore"])]
     lost_entries: Option<PathBuf>,
-    /// Of that, only what came after this entry.
+    /// With --lost-entries, print only the entries after this index.
     #[arg(long, value_name = "ENTRY", default_value_t = 0, requires = "lost_entries")]
     after: u64,
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<CoordinatorCommand>,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
-    /// Ask for this coordinator's certificate, with the line that "baton ca invite coordinator NAME --address HOST" has printed.
+enum CoordinatorCommand {
+    /// Request this coordinator's certificate, using the invitation printed by
+    /// "baton ca invite coordinator NAME --address HOST".
     Join {
-        /// Left out, it is read from the standard input: no list of processes and no history has it then.
+        /// The invitation. If omitted, it is read from standard input, which keeps it out of the process list and shell
+        /// history.
         line: Option<String>,
     },
 }
 
 fn main() -> ExitCode {
-    match run(Arguments::parse()) {
+    match run(CoordinatorArgs::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Always without a backtrace, because an operator reads this.
-            eprintln!("baton-coordinator: {}", causes::told(error.as_ref()));
+            // Print the error chain without a backtrace, because this message is for operators.
+            eprintln!("baton-coordinator: {}", error_chain::format_error_chain(error.as_ref()));
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(arguments: Arguments) -> Result<()> {
+fn run(arguments: CoordinatorArgs) -> Result<()> {
     tls::install_crypto_provider();
-    // openraft logs every late heartbeat. What matters of that is logged by baton_log.
+    // openraft logs every late heartbeat. baton_log logs the relevant events instead.
     telemetry::init(&LogOptions { filter: "info,openraft=error".to_owned(), ..LogOptions::default() })?;
-    if let Some(Command::Join { line }) = arguments.command {
+    if let Some(CoordinatorCommand::Join { line }) = arguments.command {
         return join(&arguments.config, line);
     }
     if let Some(data) = arguments.lost_entries {
-        anew::lost_entries(&data, arguments.after)?.iter().for_each(|line| println!("{line}"));
+        restore::lost_entries(&data, arguments.after)?.iter().for_each(|line| println!("{line}"));
         return Ok(());
     }
-    let source = Source::read(&arguments.config)?;
-    let mut config: Config = source.parse()?;
+    let source = ConfigSource::read(&arguments.config)?;
+    let mut config: CoordinatorConfig = source.parse()?;
     config.credentials_directory = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-    if let Some(fault) = config.faults().into_iter().next() {
-        return Err(source.wrong(&fault.keys, fault.what).into());
+    if let Some(fault) = config.errors().into_iter().next() {
+        return Err(source.invalid_value(&fault.keys, fault.message).into());
     }
-    let tls = ReloadableTls::load(&config.identity).context("load the identity")?;
-    let doubts = config.doubts();
-    let doubts = doubts.iter().map(|doubt| format!("BTN-0323 {}: {}", source.place(&doubt.keys), doubt.what));
-    let not_certified = config.not_certified();
-    let not_certified = not_certified.map(|doubt| format!("BTN-0231 {}: {}", source.place(&doubt.keys), doubt.what));
-    let mut doubts: Vec<String> = doubts.chain(not_certified).chain(systems::doubts()).collect();
-    // Root may only look at the configuration, and the coordinator run as somebody else.
+    let tls =
+        ReloadableTlsIdentity::load(&config.identity).context("cannot load the coordinator's certificate and key")?;
+    let warnings = config.bootstrap_problems();
+    let warnings =
+        warnings.iter().map(|warning| format!("BTN-0323 {}: {}", source.location(&warning.keys), warning.message));
+    let not_certified = config.address_not_in_certificate();
+    let not_certified =
+        not_certified.map(|warning| format!("BTN-0231 {}: {}", source.location(&warning.keys), warning.message));
+    let mut warnings: Vec<String> = warnings.chain(not_certified).chain(os_version::version_warnings()).collect();
+    // Root may run the check while the coordinator itself runs as another user.
     let user = match arguments.check_config {
-        true => private::user_with(&config.identity.join(KEY_FILE)),
-        false => private::this_user(),
+        true => private_files::user_with(&config.identity.join(KEY_FILE)),
+        false => private_files::this_user(),
     };
-    doubts.extend(named_files::doubts(config.named_files(&source), user));
+    warnings.extend(path_checks::path_warnings(config.named_files(&source), user));
     if arguments.check_config {
-        node::check(&config, &tls)?;
-        doubts.extend(node::try_data(&config.data, user)?);
-        println!("{} is good: {}", arguments.config.display(), tls.identity());
-        doubts.iter().for_each(|doubt| println!("{doubt}"));
+        node::check_identity(&config, &tls)?;
+        warnings.extend(node::check_data_directory(&config.data, user)?);
+        println!("{} is valid: {}", arguments.config.display(), tls.identity());
+        warnings.iter().for_each(|warning| println!("{warning}"));
         return Ok(());
     }
     if arguments.may_restart {
-        let name = node::check(&config, &tls)?;
-        let connector = Connector::new(Arc::new(TcpDial), tls, ConnectOptions::default());
+        let name = node::check_identity(&config, &tls)?;
+        let connector = MtlsConnector::new(Arc::new(TcpDialer), tls, ConnectOptions::default());
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
-        return Ok(runtime.block_on(turn::may_restart(&config, &name, &connector, &SystemClock::new()))?);
+        return Ok(runtime.block_on(restart_check::may_restart(&config, &name, &connector, &SystemClock::new()))?);
     }
     if let Some(file) = arguments.restore {
-        node::check(&config, &tls)?;
+        node::check_identity(&config, &tls)?;
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
-        let (node, clock) = (node::itself(&config)?, SystemClock::new());
-        let connector = Connector::new(Arc::new(TcpDial), tls, ConnectOptions::default());
-        let silent = runtime.block_on(anew::survivors(&config, &node, &connector))?;
-        println!("{}", runtime.block_on(anew::restore(&config, node, &file, &clock))?);
-        if !silent.is_empty() {
-            println!("Make certain that these do not come back with their old disks: {}.", silent.join(", "));
+        let (node, clock) = (node::local_node(&config)?, SystemClock::new());
+        let connector = MtlsConnector::new(Arc::new(TcpDialer), tls, ConnectOptions::default());
+        let unreachable = runtime.block_on(restore::check_surviving_logs(&config, &node, &connector))?;
+        println!("{}", runtime.block_on(restore::restore(&config, node, &file, &clock))?);
+        if !unreachable.is_empty() {
+            println!(
+                "Make sure that these coordinators never restart with their old disks: {}.",
+                unreachable.join(", ")
+            );
         }
         return Ok(());
     }
-    doubts.iter().for_each(|doubt| tracing::warn!("{doubt}"));
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     loop {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
         runtime.block_on(serve(&config, &tls, arguments.bootstrap))?;
-        // The majority is gone, and an operator has told this coordinator to go on alone. It starts
-        // again for that.
-        if !anew::is_wished(&config.data) {
+        // After a loss of quorum, an operator may have requested force-quorum. That requires an in-process restart.
+        if !restore::is_requested(&config.data) {
             return Ok(());
         }
     }
 }
 
-/// Runs the coordinator until it is told to stop.
-async fn serve(config: &Config, tls: &Arc<ReloadableTls>, makes_cluster: bool) -> Result<()> {
+/// Runs the coordinator until it is asked to stop.
+async fn serve(config: &CoordinatorConfig, tls: &Arc<ReloadableTlsIdentity>, bootstrap: bool) -> Result<()> {
     let stop = CancellationToken::new();
     let reload = tls.clone();
-    let _signals = Signals::listen(stop.clone(), move || {
+    let _signals = SignalHandler::listen(stop.clone(), move || {
         reload.reload();
     })
     .context("listen for signals")?;
-    let listener = TcpListen::bind(config.listen).await.with_context(|| format!("listen on {}", config.listen))?;
-    let pages = match &config.http {
+    let listener =
+        TcpConnectionListener::bind(config.listen).await.with_context(|| format!("listen on {}", config.listen))?;
+    let http_listener = match &config.http {
         Some(http) => {
-            let bound = TcpListen::bind(http.listen).await;
+            let bound = TcpConnectionListener::bind(http.listen).await;
             Some(bound.with_context(|| format!("listen for load balancers on {}", http.listen))?)
         }
         None => None,
     };
-    let connector = Connector::new(Arc::new(TcpDial), tls.clone(), ConnectOptions::default());
-    let addresses = config.members.values().filter_map(|member| member.address.parse::<Address>().ok());
-    let coordinators: Vec<Address> = addresses.collect();
+    let connector = MtlsConnector::new(Arc::new(TcpDialer), tls.clone(), ConnectOptions::default());
+    let addresses = config.members.values().filter_map(|member| member.address.parse::<HostPort>().ok());
+    let coordinators: Vec<HostPort> = addresses.collect();
     let coordinators = move || coordinators.clone();
-    let every = enrolment::RENEW_EVERY;
-    let tasks = Supervisor::new(stop.clone());
+    let interval = enrolment::RENEWAL_INTERVAL;
+    let tasks = TaskSupervisor::new(stop.clone());
     tasks.spawn(
         "certificate renewal",
-        enrolment::keep(tls.clone(), connector.clone(), coordinators, every, stop.clone()),
+        enrolment::run_renewal_loop(tls.clone(), connector.clone(), coordinators, interval, stop.clone()),
     );
-    let world = World {
-        pages,
+    let environment = CoordinatorDependencies {
+        http_listener,
         clock: Arc::new(SystemClock::new()),
-        dial: Arc::new(TcpDial),
+        dial: Arc::new(TcpDialer),
         connector,
         storage: node::storage(&config.data)?,
         data: Some(config.data.clone()),
@@ -188,24 +195,27 @@ async fn serve(config: &Config, tls: &Arc<ReloadableTls>, makes_cluster: bool) -
         observer: None,
     };
     tokio::select! {
-        ended = node::run(config.clone(), world, makes_cluster, stop) => ended,
+        result = node::run(config.clone(), environment, bootstrap, stop) => result,
         failure = tasks.failed() => Err(failure.into()),
     }
 }
 
-/// The identity goes to the place in the configuration file, or beside that file if it does not exist yet.
+/// Writes the identity to the directory named in the configuration file, or next to that file if it does not exist yet.
 fn join(config: &Path, line: Option<String>) -> Result<()> {
-    let line = enrolment::line(line).context("read the invitation")?;
+    let line = enrolment::read_invitation(line).context("read the invitation")?;
     let identity = match config.exists() {
-        true => Source::read(config)?.parse::<Config>()?.identity,
-        false => enrolment::place(config, "coordinator"),
+        true => ConfigSource::read(config)?.parse::<CoordinatorConfig>()?.identity,
+        false => enrolment::default_identity_dir(config, "coordinator"),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("start the runtime")?;
-    let joining = enrolment::join(&line, "coordinator", &identity, |waits| eprintln!("{waits}"));
+    let joining = enrolment::join(&line, "coordinator", &identity, |progress| eprintln!("{progress}"));
     let joined = runtime.block_on(joining)?;
-    println!("{} is in {}", joined.identity, identity.display());
-    if private::belongs_to_root(&identity.join(KEY_FILE)) {
-        println!("It belongs to root. Where the coordinator runs as baton: chown -R baton: {}", identity.display());
+    println!("{} was written to {}", joined.identity, identity.display());
+    if private_files::belongs_to_root(&identity.join(KEY_FILE)) {
+        println!(
+            "The identity is owned by root. If the coordinator runs as baton, run: chown -R baton: {}",
+            identity.display()
+        );
     }
     Ok(())
 }

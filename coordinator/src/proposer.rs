@@ -7,257 +7,283 @@ use std::{
 
 use baton_engine::{
     audit,
-    codec::{self, CodecError},
-    command::{Answer, Command, Proposal},
-    level::{self, Level},
+    codec::{self, StateCodecError},
+    command::{LogCommand, Proposal, ProposalResult},
+    level::{self, FeatureLevel},
 };
-use baton_log::{Log, ProposeError};
+use baton_log::{ProposeError, RaftLog};
 use baton_model::{
-    author::{Actor, Author},
+    author::{ChangeActor, ChangeAuthor},
     outcome::Fault,
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
 };
 use baton_platform::clock::Clock;
 
-use crate::{aside, leader::Reachability, levels::Levels, log_time::LogTime, replica::Replica};
+use crate::{
+    blocking,
+    peers::{feature_levels::MemberFeatureLevels, reachability::ReachabilityPoller},
+    state::{entry_clock::LogEntryClock, replica::StateReplica},
+};
 
-/// How long one proposal may take before its outcome is called unknown.
+/// Timeout after which a proposal's outcome is reported as unknown.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Proposals from this size on contain a plan or a group's files. They take as long to read as a
-/// hundred reports.
-const LONG_BYTES: usize = 256 << 10;
+/// Size from which a proposal counts as large. Such proposals contain a plan or a group's files, and are slow to
+/// decode.
+const LARGE_PROPOSAL_BYTES: usize = 256 << 10;
 
-/// The id of a request includes its author, so that nobody gets the answer to somebody else's request.
-pub fn request_of(who: &Actor, id: &str) -> String {
-    format!("{who}: {id}")
+/// Prefixes a request id with its author, so that a client cannot receive the response to another client's request.
+pub fn scoped_request_id(actor: &ChangeActor, id: &str) -> String {
+    format!("{actor}: {id}")
 }
 
 #[derive(Clone)]
-pub struct Proposer {
-    log: Log<Replica>,
+pub struct RaftProposer {
+    log: RaftLog<StateReplica>,
     clock: Arc<dyn Clock>,
-    log_time: Arc<Mutex<LogTime>>,
+    log_time: Arc<Mutex<LogEntryClock>>,
     name: String,
-    reachability: Reachability,
+    reachability: ReachabilityPoller,
 }
 
-/// Why a proposal has no positive answer.
+/// Why a proposal did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProposalError {
     #[error(transparent)]
     Log(#[from] ProposeError),
-    /// The entry is committed, but the engine has refused it. Nothing changed.
+    /// The entry was committed, but the engine rejected it. Nothing changed.
     #[error("{0}")]
     Refused(Fault),
-    #[error("the log's answer was not understood: {0}")]
+    #[error("cannot decode the response from the Raft log: {0}")]
     Answer(String),
 }
 
-impl Proposer {
-    pub fn new(log: Log<Replica>, clock: Arc<dyn Clock>, name: String, reachability: Reachability) -> Self {
+impl RaftProposer {
+    pub fn new(
+        log: RaftLog<StateReplica>,
+        clock: Arc<dyn Clock>,
+        name: String,
+        reachability: ReachabilityPoller,
+    ) -> Self {
         Self { log, clock, log_time: Arc::default(), name, reachability }
     }
 
     /// The time of a majority of the coordinators' clocks, or this node's own while those are unknown.
-    fn wall(&self) -> Moment {
+    fn wall_time(&self) -> Moment {
         self.reachability.majority_time().unwrap_or_else(|| Moment(self.clock.now_unix_ms()))
     }
 
-    /// The present log time. It follows the majority's time, but is never before the latest entry, so that
-    /// nothing waits for a time that is over already. A clock that went back is handled by [`LogTime`].
+    /// Returns the current time for Raft log entries. It follows the majority of the coordinators' clocks, but is never
+    /// earlier than the latest entry.
     pub fn now(&self) -> Moment {
         let latest = self.log.with(|replica| replica.state.latest);
-        let wall = self.wall();
+        let wall = self.wall_time();
         let mut log_time = self.log_time.lock().expect("arithmetic does not panic");
         log_time.now(wall, latest, self.clock.monotonic_ms())
     }
 
-    /// How far the majority's time is behind the latest entry. Ages that are computed with
+    /// Returns how far the majority of the coordinators' clocks is behind the latest log entry. Ages computed with
     /// [`Self::now`] are too small by this much.
-    pub fn behind(&self) -> Span {
+    pub fn behind(&self) -> TimeSpan {
         let latest = self.log.with(|replica| replica.state.latest);
-        latest.since(self.wall())
+        latest.since(self.wall_time())
     }
 
-    /// This coordinator as an author.
-    pub fn itself(&self) -> Actor {
-        Actor::Coordinator(self.name.clone())
+    /// This coordinator as the author of a command.
+    pub fn local_actor(&self) -> ChangeActor {
+        ChangeActor::Coordinator(self.name.clone())
     }
 
-    /// Commits a command and returns the engine's answer. A repeated `request` id gets the first
-    /// answer and is not applied again, so a request may be repeated when its outcome is unknown.
+    /// Commits a command and returns the engine's response. A repeated `request` id returns the first response and is
+    /// not applied again, so a request with an unknown outcome is safe to retry.
     pub async fn propose(
         &self,
-        who: Actor,
-        why: &str,
+        actor: ChangeActor,
+        reason: &str,
         request: Option<String>,
-        command: Command,
-    ) -> Result<Answer, ProposalError> {
-        // A stamp that is too late cannot be taken back, because log time never decreases.
+        command: LogCommand,
+    ) -> Result<ProposalResult, ProposalError> {
+        // Get the majority's time before proposing. A timestamp from a fast local clock could not be corrected, because
+        // log time never decreases.
         if self.reachability.majority_time().is_none() {
             self.reachability.read_clocks().await;
         }
-        let request = request.map(|id| request_of(&who, &id));
-        let author = Author { who, when: self.now(), why: why.to_owned() };
+        let request = request.map(|id| scoped_request_id(&actor, &id));
+        let author = ChangeAuthor { who: actor, when: self.now(), why: reason.to_owned() };
         let proposal = Proposal { author, request, command };
-        self.known_to_all(&proposal).await?;
+        self.check_feature_level(&proposal).await?;
         self.write(&proposal).await
     }
 
-    /// Asks every coordinator for its level, and raises the cluster's level to the highest that all
-    /// of them understand.
-    pub async fn raise_level(&self) -> Result<Levels, ProposalError> {
-        let levels = self.reachability.survey().await.levels;
+    /// Polls every coordinator for its feature level, and raises the cluster's level to the highest that all of them
+    /// support.
+    pub async fn raise_level(&self) -> Result<MemberFeatureLevels, ProposalError> {
+        let levels = self.reachability.snapshot().await.levels;
         if let Some(level) = levels.common().filter(|common| *common > self.level()) {
-            let author =
-                Author { who: self.itself(), when: self.now(), why: format!("every coordinator knows it: {levels}") };
-            // Only this command may be above the cluster's level: every coordinator that must read
-            // it has just said that it can.
-            self.write(&Proposal { author, request: None, command: Command::RaiseLevel { level } }).await?;
-            tracing::info!(%level, "the cluster's level is raised");
+            let author = ChangeAuthor {
+                who: self.local_actor(),
+                when: self.now(),
+                why: format!("supported by every coordinator: {levels}"),
+            };
+            // Write directly, without the feature level check, because every coordinator has just confirmed that it
+            // supports the new level.
+            self.write(&Proposal { author, request: None, command: LogCommand::RaiseLevel { level } }).await?;
+            tracing::info!(%level, "raised the cluster's feature level");
         }
         Ok(levels)
     }
 
-    fn level(&self) -> Level {
+    fn level(&self) -> FeatureLevel {
         self.log.with(|replica| replica.state.level)
     }
 
-    /// An entry that some coordinator does not understand must not be written, because that
-    /// coordinator would stop there.
-    async fn known_to_all(&self, proposal: &Proposal) -> Result<(), ProposalError> {
-        // This program writes nothing above its own level.
-        if self.level() >= Level::OURS {
+    /// Rejects an entry that some coordinator does not support, because that coordinator would stop at it.
+    async fn check_feature_level(&self, proposal: &Proposal) -> Result<(), ProposalError> {
+        // No check is needed if the cluster is already at this binary's feature level, because this binary writes
+        // nothing newer.
+        if self.level() >= FeatureLevel::SUPPORTED {
             return Ok(());
         }
-        self.require(level::of_proposal(proposal)).await
+        self.require_level(level::required_for_proposal(proposal)).await
     }
 
-    /// Refuses what the cluster's level does not allow, after an attempt to raise it.
-    pub async fn require(&self, needed: Level) -> Result<(), ProposalError> {
+    /// Fails if the cluster's feature level is below `needed`, after trying to raise it.
+    pub async fn require_level(&self, needed: FeatureLevel) -> Result<(), ProposalError> {
         if needed <= self.level() {
             return Ok(());
         }
-        // A node that does not lead fails here. A leader has the newest state afterwards.
+        // Confirm leadership and bring the state up to date. This fails on a follower.
         self.log.read_index().await?;
         let levels = self.raise_level().await?;
-        if needed <= self.level() { Ok(()) } else { Err(ProposalError::Refused(levels.refusal(needed))) }
+        if needed <= self.level() {
+            Ok(())
+        } else {
+            Err(ProposalError::Refused(levels.unsupported_level_error(needed)))
+        }
     }
 
-    async fn write(&self, proposal: &Proposal) -> Result<Answer, ProposalError> {
+    async fn write(&self, proposal: &Proposal) -> Result<ProposalResult, ProposalError> {
         let payload = codec::encode_proposal(proposal);
-        // An entry that cannot be read would stop every coordinator, also at each later start, so
-        // it must not get into the log. JSON that is nested too deeply can be written but not read,
-        // and an agent's data can have any form.
+        // Check that the entry can be decoded, because an undecodable entry would stop every coordinator permanently.
+        // Deeply nested JSON from an agent can be encoded but not decoded.
         let read = || codec::decode_proposal(&payload).map(drop);
-        let read = if payload.len() > LONG_BYTES { aside::now(read) } else { read() };
-        read.map_err(|error| ProposalError::Refused(unreadable(&error)))?;
+        let read = if payload.len() > LARGE_PROPOSAL_BYTES { blocking::run_now(read) } else { read() };
+        read.map_err(|error| ProposalError::Refused(undecodable_entry_error(&error)))?;
         let proposed = self.log.propose(payload, PROPOSE_TIMEOUT).await?;
         match codec::decode_answer(&proposed.response).map_err(|error| ProposalError::Answer(error.to_string()))? {
-            Answer::Refused { fault } => Err(ProposalError::Refused(fault)),
+            ProposalResult::Refused { fault } => Err(ProposalError::Refused(fault)),
             answer => {
-                self.tell(proposal, &answer);
+                self.log_operator_change(proposal, &answer);
                 Ok(answer)
             }
         }
     }
 
-    /// Logs an operator's change with the head of the audit trail. Whoever collects this program's
-    /// log then has a proof that no coordinator can change.
-    fn tell(&self, proposal: &Proposal, answer: &Answer) {
-        let Author { who, why, .. } = &proposal.author;
-        if !matches!(who, Actor::Operator(_)) || *answer == Answer::Already {
+    /// Logs an operator's change together with the head of the audit trail. An external log collector then holds
+    /// evidence that no coordinator can alter.
+    fn log_operator_change(&self, proposal: &Proposal, answer: &ProposalResult) {
+        let ChangeAuthor { who: actor, why: reason, .. } = &proposal.author;
+        if !matches!(actor, ChangeActor::Operator(_)) || *answer == ProposalResult::Already {
             return;
         }
         let head = self.log.with(|replica| replica.state.audit.trail.clone());
         let head = head.map(tracing::field::display);
-        tracing::info!(%who, why, audit = head, "{}", audit::what(&proposal.command, answer));
+        tracing::info!(who = %actor, why = reason, audit = head, "{}", audit::describe_command(&proposal.command, answer, self.level()));
     }
 }
 
 #[cfg(test)]
-impl Proposer {
-    /// A proposer that has no other coordinators to ask.
-    pub fn alone(log: Log<Replica>, name: &str) -> Self {
-        use baton_platform::{clock::SystemClock, dial::TcpDial};
+impl RaftProposer {
+    /// A proposer without peers.
+    pub fn standalone(log: RaftLog<StateReplica>, name: &str) -> Self {
+        use baton_platform::{clock::SystemClock, dial::TcpDialer};
 
         let clock = Arc::new(SystemClock::new());
-        let (sessions, _) = crate::sessions::Sessions::new();
-        let probes = crate::probes::Probes::new(Arc::new(TcpDial));
-        let reachability = Reachability::new(log.clone(), sessions, name.to_owned(), clock.clone(), probes);
+        let (sessions, _) = crate::agents::sessions::AgentSessionRegistry::new();
+        let probes = crate::peers::tcp_probe::TcpProber::new(Arc::new(TcpDialer));
+        let reachability = ReachabilityPoller::new(log.clone(), sessions, name.to_owned(), clock.clone(), probes);
         Self::new(log, clock, name.to_owned(), reachability)
     }
 }
 
-/// The refusal of an entry that could not be read again.
-fn unreadable(error: &CodecError) -> Fault {
+/// The error for an entry that could not be decoded after encoding.
+fn undecodable_entry_error(error: &StateCodecError) -> Fault {
     let message = format!("the request contains data that is nested too deeply: {error}.");
     Fault::new("BTN-0154", message, "Nothing was changed. Send it again with data that is less deeply nested.")
 }
 
 #[cfg(test)]
 mod tests {
-    use baton_log::{Node, Options, Storage};
+    use baton_log::{RaftNode, RaftOptions, StorageOptions};
 
     use super::*;
 
-    /// A cluster in which this coordinator has the only vote.
-    async fn cluster_of_one(directory: &std::path::Path) -> Log<Replica> {
-        let nobody = |_: u64, node: &Node| Err(format!("{node} is not there"));
-        let storage = Storage::file(directory.join("log.redb"));
-        let log = Log::open(Options::new(1, "c1"), storage, Replica::default(), nobody).await.expect("it opens");
+    /// A cluster in which this coordinator is the only voter.
+    async fn cluster_of_one(directory: &std::path::Path) -> RaftLog<StateReplica> {
+        let unreachable_peer = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
+        let storage = StorageOptions::file(directory.join("log.redb"));
+        let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
+            .await
+            .expect("it opens");
         log.initialize([(1, node("c1"))].into()).await.expect("a cluster");
         log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
         log
     }
 
-    fn node(name: &str) -> Node {
-        Node { name: name.to_owned(), address: "127.0.0.1:1".to_owned() }
+    fn node(name: &str) -> RaftNode {
+        RaftNode { name: name.to_owned(), address: "127.0.0.1:1".to_owned() }
     }
 
-    async fn say_what_is_new(proposer: &Proposer) -> Result<Answer, ProposalError> {
-        proposer.propose(proposer.itself(), "", None, Command::RaiseLevel { level: Level::OURS }).await
-    }
-
-    #[tokio::test]
-    async fn what_is_new_is_written_as_soon_as_every_coordinator_knows_it() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let log = cluster_of_one(directory.path()).await;
-        let proposer = Proposer::alone(log, "c1");
-        assert_eq!(proposer.level(), Level::FIRST);
-        // The proposer has raised the level by itself.
-        assert_eq!(say_what_is_new(&proposer).await.expect("an answer"), Answer::Already);
-        assert_eq!(proposer.level(), Level::OURS);
+    async fn propose_newest_command(proposer: &RaftProposer) -> Result<ProposalResult, ProposalError> {
+        proposer
+            .propose(proposer.local_actor(), "", None, LogCommand::RaiseLevel { level: FeatureLevel::SUPPORTED })
+            .await
     }
 
     #[tokio::test]
-    async fn what_a_silent_spare_may_not_know_is_refused_before_it_is_written() {
+    async fn proposal_raises_feature_level_when_all_coordinators_support_it() {
         let directory = tempfile::tempdir().expect("a directory");
         let log = cluster_of_one(directory.path()).await;
-        // The spare has no vote and never answers. It is a member anyway, and reads the log when it starts.
+        let proposer = RaftProposer::standalone(log, "c1");
+        assert_eq!(proposer.level(), FeatureLevel::FIRST);
+        // The proposer has already raised the feature level automatically.
+        assert_eq!(propose_newest_command(&proposer).await.expect("an answer"), ProposalResult::Already);
+        assert_eq!(proposer.level(), FeatureLevel::SUPPORTED);
+    }
+
+    #[tokio::test]
+    async fn command_needing_newer_feature_level_is_rejected_while_learner_unreachable() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let log = cluster_of_one(directory.path()).await;
+        // The learner never responds. It is still a member, and will read the log when it starts.
         log.add_learner(2, node("c2"), Duration::from_secs(5)).await.expect("a member");
         assert_eq!(log.status().members.len(), 2);
-        let proposer = Proposer::alone(log.clone(), "c1");
+        let proposer = RaftProposer::standalone(log.clone(), "c1");
         let before = *log.applied().borrow();
-        let refused = say_what_is_new(&proposer).await.expect_err("refused").to_string();
-        for words in ["BTN-0188", "c2 does not answer", "docs/upgrade.md"] {
-            assert!(refused.contains(words), "no {words:?} in {refused}");
+        let refused = propose_newest_command(&proposer).await.expect_err("refused").to_string();
+        for expected in ["BTN-0188", "c2 is unreachable", "docs/upgrade.md"] {
+            assert!(refused.contains(expected), "no {expected:?} in {refused}");
         }
         assert!(!refused.contains("c1"), "{refused}");
-        assert_eq!((proposer.level(), *log.applied().borrow()), (Level::FIRST, before));
-        // A command that the first release knows is written.
-        let known = Command::RaiseGeneration { generation: 1 };
-        assert_eq!(proposer.propose(proposer.itself(), "", None, known).await.expect("an answer"), Answer::Done);
+        assert_eq!((proposer.level(), *log.applied().borrow()), (FeatureLevel::FIRST, before));
+        // A command that the first release supports is committed.
+        let known = LogCommand::RaiseGeneration { generation: 1 };
+        assert_eq!(
+            proposer.propose(proposer.local_actor(), "", None, known).await.expect("an answer"),
+            ProposalResult::Done
+        );
     }
 
     #[tokio::test]
-    async fn who_does_not_lead_says_so() {
+    async fn proposal_on_non_leader_returns_raft_log_error() {
         let directory = tempfile::tempdir().expect("a directory");
-        let nobody = |_: u64, node: &Node| Err(format!("{node} is not there"));
-        let storage = Storage::file(directory.path().join("log.redb"));
-        let log = Log::open(Options::new(1, "c1"), storage, Replica::default(), nobody).await.expect("it opens");
-        let refused = say_what_is_new(&Proposer::alone(log, "c1")).await.expect_err("nobody leads");
+        let unreachable_peer = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
+        let storage = StorageOptions::file(directory.path().join("log.redb"));
+        let log = RaftLog::open(RaftOptions::new(1, "c1"), storage, StateReplica::default(), unreachable_peer)
+            .await
+            .expect("it opens");
+        let refused =
+            propose_newest_command(&RaftProposer::standalone(log, "c1")).await.expect_err("there is no leader");
         assert!(matches!(refused, ProposalError::Log(_)), "{refused}");
     }
 }

@@ -1,18 +1,18 @@
-//! The documents that people and scripts see, made from the replicated state and the sessions. They
-//! are made anew each time, and not kept.
+//! Views for operators and scripts, built from the replicated state and the sessions. They are rebuilt for each request
+//! and not cached.
 
-pub mod booking;
+pub mod schedule;
 pub mod cluster;
 mod expected_down;
 pub mod group;
 pub mod health;
-pub mod holders;
-pub mod notices;
+pub mod fencing_waits;
+pub mod notifications;
 pub mod plan;
 pub mod quarter;
 pub mod run;
 pub mod waits;
-pub mod words;
+pub mod run_commands;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,4 +1,4 @@
-//! A coordinator does not stay up without one of its background tasks.
+//! Checks that a coordinator exits when one of its background tasks fails.
 
 use std::{
     io,
@@ -12,13 +12,13 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_coordinator::{config::Config, node};
+use baton_coordinator::{config::CoordinatorConfig, node};
 use baton_platform::{
-    ca::{CertificateAuthority, CreateOptions, IssueOptions},
+    ca::{CaOptions, CertificateAuthority, CertificateOptions},
     clock::{Clock, SystemClock},
-    dial::{BoxedIo, TcpDial},
-    listen::Listen,
-    tls::{ConnectOptions, Connector, ReloadableTls, install_crypto_provider},
+    dial::{BoxedByteStream, TcpDialer},
+    listen::ConnectionListener,
+    tls::{ConnectOptions, MtlsConnector, ReloadableTlsIdentity, install_crypto_provider},
 };
 use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
@@ -29,8 +29,8 @@ struct IdleListener {
 }
 
 #[async_trait]
-impl Listen for IdleListener {
-    async fn accept(&mut self) -> io::Result<(BoxedIo, SocketAddr)> {
+impl ConnectionListener for IdleListener {
+    async fn accept(&mut self) -> io::Result<(BoxedByteStream, SocketAddr)> {
         assert!(!self.panics, "a bug in the listener");
         std::future::pending().await
     }
@@ -41,12 +41,12 @@ impl Listen for IdleListener {
 }
 
 /// Panics once, when the monotonic time is first read. Only leader tasks read it on an idle coordinator.
-struct FaultyClock {
+struct PanickingClock {
     system: SystemClock,
     panics: AtomicBool,
 }
 
-impl Clock for FaultyClock {
+impl Clock for PanickingClock {
     fn now_unix_ms(&self) -> u64 {
         self.system.now_unix_ms()
     }
@@ -62,37 +62,38 @@ impl Clock for FaultyClock {
 }
 
 #[derive(PartialEq)]
-enum Bug {
+enum InjectedPanicLocation {
     LeaderTask,
     HttpListener,
     GrpcListener,
 }
 
-/// Runs a cluster of one coordinator until it ends by itself.
-async fn run_with(bug: Bug) -> Result<anyhow::Result<()>, JoinError> {
+/// Runs a single-node cluster until the coordinator exits.
+async fn run_with(bug: InjectedPanicLocation) -> Result<anyhow::Result<()>, JoinError> {
     install_crypto_provider();
     let directory = tempfile::tempdir().expect("a directory");
     let (identity, data) = (directory.path().join("identity"), directory.path().join("data"));
     let system = SystemClock::new();
-    let options = CreateOptions::named("test".parse().expect("a name"));
+    let options = CaOptions::named("test".parse().expect("a name"));
     let authority = CertificateAuthority::create(&directory.path().join("ca"), &options, &system).expect("a CA");
     let (name, addresses) = ("c1".parse().expect("a name"), ["127.0.0.1".to_owned()]);
-    let issued = authority.issue_coordinator(&name, &addresses, &IssueOptions::default(), &system);
+    let issued = authority.issue_coordinator(&name, &addresses, &CertificateOptions::default(), &system);
     issued.expect("issued").write(&identity).expect("written");
-    let tls = ReloadableTls::load(&identity).expect("an identity");
+    let tls = ReloadableTlsIdentity::load(&identity).expect("an identity");
 
     let sample = include_str!("../../deploy/samples/coordinator.toml").replace("c1.example.org:7400", "127.0.0.1:1");
-    let mut config: Config = baton_platform::config::parse(&sample, Path::new("coordinator.toml")).expect("valid");
+    let mut config: CoordinatorConfig =
+        baton_platform::config::parse(&sample, Path::new("coordinator.toml")).expect("valid");
     config.members.retain(|_, member| member.name == "c1");
-    let world = node::World {
-        clock: Arc::new(FaultyClock { system, panics: AtomicBool::new(bug == Bug::LeaderTask) }),
-        connector: Connector::new(Arc::new(TcpDial), tls.clone(), ConnectOptions::default()),
+    let world = node::CoordinatorDependencies {
+        clock: Arc::new(PanickingClock { system, panics: AtomicBool::new(bug == InjectedPanicLocation::LeaderTask) }),
+        connector: MtlsConnector::new(Arc::new(TcpDialer), tls.clone(), ConnectOptions::default()),
         tls,
-        dial: Arc::new(TcpDial),
-        listener: IdleListener { panics: bug == Bug::GrpcListener },
+        dial: Arc::new(TcpDialer),
+        listener: IdleListener { panics: bug == InjectedPanicLocation::GrpcListener },
         storage: node::storage(&data).expect("a data directory"),
         data: None,
-        pages: Some(IdleListener { panics: bug == Bug::HttpListener }),
+        http_listener: Some(IdleListener { panics: bug == InjectedPanicLocation::HttpListener }),
         observer: None,
     };
     let running = tokio::spawn(node::run(config, world, true, CancellationToken::new()));
@@ -101,17 +102,22 @@ async fn run_with(bug: Bug) -> Result<anyhow::Result<()>, JoinError> {
 
 #[tokio::test]
 async fn panic_in_leader_task_ends_coordinator_with_error() {
-    let error = run_with(Bug::LeaderTask).await.expect("no panic escapes").expect_err("it fails").to_string();
+    let error =
+        run_with(InjectedPanicLocation::LeaderTask).await.expect("no panic escapes").expect_err("it fails").to_string();
     assert!(error.starts_with("BTN-0232 background task ") && error.contains("a bug in the clock"), "{error}");
 }
 
 #[tokio::test]
 async fn panic_in_http_server_ends_coordinator_with_error() {
-    let error = run_with(Bug::HttpListener).await.expect("no panic escapes").expect_err("it fails").to_string();
+    let error = run_with(InjectedPanicLocation::HttpListener)
+        .await
+        .expect("no panic escapes")
+        .expect_err("it fails")
+        .to_string();
     assert!(error.starts_with("BTN-0232 background task \"HTTP server\" panicked: a bug in the listener"), "{error}");
 }
 
 #[tokio::test]
 async fn panic_in_grpc_listener_is_not_a_clean_shutdown() {
-    assert!(run_with(Bug::GrpcListener).await.expect_err("the panic reaches the caller").is_panic());
+    assert!(run_with(InjectedPanicLocation::GrpcListener).await.expect_err("the panic reaches the caller").is_panic());
 }

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs parts of Baton from this archive, or this version over another one, as the packages for Debian and Red Hat do.
+# Installs or upgrades Baton components from this archive, in the same way as the Debian and Red Hat packages.
 set -eu
 usage='usage: ./install.sh [--remove] PART...
   PART  command, agent or coordinator'
@@ -18,13 +18,13 @@ for part; do
     esac
 done
 
-# A disk that is full, or a Ctrl-C, must leave the version before as it was.
+# A full disk or Ctrl-C must leave the previous version intact.
 files=''
 clean() { for file in $files; do rm -f "$root$file.baton-new"; done; }
 trap clean EXIT
 trap 'exit 1' HUP INT TERM
 
-# As packages do it; the command has none.
+# Runs a maintainer script, as a package manager would. The CLI has none.
 script() { [ ! -x "scripts/$package/$1" ] || "scripts/$package/$1" "$2"; }
 
 for part; do
@@ -39,25 +39,25 @@ for part; do
         echo "$package is removed"
         continue
     fi
-    # What an installation that was killed has left.
+    # Remove leftovers of an interrupted installation.
     clean
     for file in $files; do
         mode=644
         [ ! -x "packages/$package$file" ] || mode=755
         case $file in
-        # The administrator's own by now.
+        # Keep existing configuration files, which the administrator may have edited.
         /etc/*) [ ! -e "$root$file" ] || continue ;;
         esac
         install -D -m "$mode" "packages/$package$file" "$root$file.baton-new"
     done
-    # Everything is written: from here on a file only changes its name.
+    # All files are written; only renames remain.
     for file in $files; do
         [ ! -e "$root$file.baton-new" ] || mv -f "$root$file.baton-new" "$root$file"
     done
-    # Where no systemd reads its unit.
+    # Install the init script on hosts without systemd.
     if [ "$part" = agent ] && [ ! -d "$root/run/systemd/system" ] && [ -d "$root/etc/init.d" ]; then
         install -m 755 baton-agent.init "$root/etc/init.d/baton-agent"
-        echo "no systemd here: start it with \"service baton-agent start\", and at boot by update-rc.d or chkconfig"
+        echo "systemd not found: start the agent with \"service baton-agent start\", and enable it at boot with update-rc.d or chkconfig"
     fi
     script postinst configure
     echo "$package is installed"

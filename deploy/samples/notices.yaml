@@ -1,19 +1,19 @@
-# Where the coordinators send notices when something needs a person. docs/notices.md explains every key.
-# "baton check notices.yaml" checks this file, and "baton apply notices.yaml" puts it into force.
+# Where the coordinators send notifications when something needs attention. docs/notices.md explains every key.
+# "baton check notices.yaml" validates this file, and "baton apply notices.yaml" activates it.
 notices: watch-room
 
 channels:
-  # Each notice as JSON, signed. Every coordinator needs the secret.
+  # Posts each notification as signed JSON. Every coordinator needs the secret.
   pager:
     webhook: https://alerts.example.org/baton
     secret: "${secret('pager')}"
     from: critical
-  # A chat. Whoever has the address of its webhook can write there, so the address is a secret too.
+  # A chat channel. Anyone with the webhook URL can post there, so the URL is a secret too.
   chat:
     webhook: "${secret('chat-url')}"
     form: teams
     groups: [orders, billing]
-  # People who read it in the morning.
+  # Email, with quiet hours overnight.
   mail:
     mail: [ops@example.org]
     via: smtp.example.org:587
@@ -21,10 +21,10 @@ channels:
     user: baton
     password: "${secret('smtp')}"
     quiet: { from: "18:00", to: "08:00", time_zone: Europe/Berlin }
-  # A program of your own: each notice as JSON on its standard input. Every coordinator.toml must list it.
+  # Your own program, which receives each notification as JSON on stdin. It must be listed in every coordinator.toml.
   own:
     program: [/usr/local/bin/notify, --group, databases]
     quiet: { from: "22:00", to: "07:00", time_zone: Europe/Berlin }
 
-# Without a leading coordinator no notice is sent. This dead man's switch calls somebody when the requests to its address stop.
+# No notifications are sent without a leader. This dead man's switch alerts you when the requests to its URL stop.
 alive: { url: "${secret('alive-url')}", every: 1m }

@@ -1,4 +1,4 @@
-//! The wire contract: what `baton/v1/*.proto` generates, and nothing else. No logic lives here.
+//! The gRPC types generated from `baton/v1/*.proto`. This crate contains no logic.
 
 /// Messages and services of `baton.v1`.
 pub mod v1 {

@@ -1,7 +1,7 @@
-//! What programs of this version say to each other: every message, field number and method stands in a golden file, so that no change
-//! takes back what an older program still says.
+//! Checks wire compatibility. A golden file lists every message, field number and method, so that nothing that older
+//! versions use is removed or changed.
 //!
-//! `BATON_GOLDEN=write` adds what is new.
+//! `BATON_GOLDEN=write` adds new entries.
 
 use std::{collections::BTreeSet, fmt::Write as _, fs, path::PathBuf};
 
@@ -25,7 +25,7 @@ fn fields(name: &str, message: &DescriptorProto, lines: &mut BTreeSet<String>) {
     }
 }
 
-fn today() -> BTreeSet<String> {
+fn current_wire_schema() -> BTreeSet<String> {
     let set = FileDescriptorSet::decode(baton_proto::DESCRIPTORS).expect("the build wrote it");
     let mut lines = BTreeSet::new();
     for file in set.file.iter().filter(|file| file.package().starts_with("baton.")) {
@@ -55,18 +55,18 @@ fn today() -> BTreeSet<String> {
 }
 
 #[test]
-fn nothing_that_was_ever_said_is_taken_back_or_means_something_else() {
+fn protobuf_schema_stays_backward_compatible() {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v1.txt");
-    let today = today();
-    assert!(today.len() > 100, "only {} lines", today.len());
-    let known: BTreeSet<String> = fs::read_to_string(&path).unwrap_or_default().lines().map(str::to_owned).collect();
-    let gone: Vec<&String> = known.difference(&today).collect();
-    assert!(gone.is_empty(), "older programs say this, and it is gone or another: {gone:#?}");
+    let current = current_wire_schema();
+    assert!(current.len() > 100, "only {} lines", current.len());
+    let golden: BTreeSet<String> = fs::read_to_string(&path).unwrap_or_default().lines().map(str::to_owned).collect();
+    let removed: Vec<&String> = golden.difference(&current).collect();
+    assert!(removed.is_empty(), "removed or changed, but still used by older versions: {removed:#?}");
     if std::env::var_os("BATON_GOLDEN").is_some() {
-        let text: String = today.iter().map(|line| format!("{line}\n")).collect();
+        let text: String = current.iter().map(|line| format!("{line}\n")).collect();
         fs::write(&path, text).expect("write the golden file");
         return;
     }
-    let new: Vec<&String> = today.difference(&known).collect();
+    let new: Vec<&String> = current.difference(&golden).collect();
     assert!(new.is_empty(), "new, and not in {}: {new:#?}", path.display());
 }

@@ -1,4 +1,4 @@
-//! Compiles the few fields of etcd's interface that the benchmark uses, without protoc.
+//! Compiles the subset of etcd's API that the benchmark uses, without protoc.
 
 use std::error::Error;
 

@@ -1,84 +1,94 @@
-//! Access to the machine: programs, processes, users, services, databases. Actions decide what to do; only this folder
-//! touches the host. Tests replace parts of it through [`Host`]. It knows nothing of runs and runbooks.
+//! Access to the machine: programs, processes, users, services and databases. Actions decide what to do, and only this
+//! module touches the host. Tests replace parts of it through [`HostEnvironment`]. It is independent of runs and runbooks.
 
 use std::{fmt, path::PathBuf, sync::Arc};
 
 use async_trait::async_trait;
 use baton_model::{group::ComponentProbe, outcome::Fault};
 
-use crate::probe::Answer;
+use crate::probe::ProbeResult;
 
 pub mod addresses;
 pub mod blocking;
+pub mod deadline;
 #[cfg(test)]
 pub(crate) mod loopback;
 pub mod ownership;
 pub mod paths;
-pub mod place;
+pub mod replace_file;
 pub mod postgres;
 pub mod postmaster;
 pub mod processes;
 pub mod program;
-pub mod reach;
+pub mod supported_actions;
 #[cfg_attr(windows, path = "host/real_path/windows.rs")]
 pub mod real_path;
-pub mod room;
+pub mod resources;
 pub mod services;
 pub mod sqlserver;
 pub mod start_condition;
-pub mod trust;
+pub mod tls_client;
 #[cfg_attr(windows, path = "host/users/windows.rs")]
 pub mod users;
-#[cfg_attr(windows, path = "host/writers/windows.rs")]
-pub mod writers;
+#[cfg_attr(windows, path = "host/file_permissions/windows.rs")]
+pub mod file_permissions;
 
-use start_condition::Permits;
+use start_condition::StartPermitProvider;
 
-/// Where to reach the machine's services. Tests and simulated hosts set their own.
+/// How to reach the machine's services. Tests and simulated hosts override it.
 #[derive(Debug, Clone)]
-pub struct Host {
-    /// The D-Bus address of the system bus; `None` for the usual one.
+pub struct HostEnvironment {
+    /// The D-Bus address of the system bus, or `None` for the default.
     pub bus: Option<String>,
-    /// The folder of the SysV scripts.
+    /// The directory of the SysV init scripts.
     pub init_scripts: PathBuf,
-    /// Answers probes in place of the machine, on a simulated host.
-    pub respondent: Option<Arc<dyn Respond>>,
-    /// Who answers systemd units that ask whether they may start; `None` if this agent holds none of them back.
-    pub permits: Option<Arc<dyn Permits>>,
-    /// Probes that can find programs which a service's manager does not see. The guard has none: it asks its
-    /// component's own probe.
-    pub witnesses: Option<Arc<dyn Witnesses>>,
-    /// Units that other groups' components name on this host. Under a unit that stands for several, as Debian's
-    /// `postgresql` does, they do not count as its parts. Set by the guard and for start conditions; orders leave it
-    /// empty.
-    pub apart: Vec<String>,
+    /// On a simulated host, the simulator that answers probes in place of the real machine.
+    pub simulator: Option<Arc<dyn HostSimulator>>,
+    /// The source of start permits, which systemd units check before they start. It is `None` if this agent controls
+    /// the start of no systemd units.
+    pub permits: Option<Arc<dyn StartPermitProvider>>,
+    /// Finds processes of a service that its service manager does not know about. It is `None` when the agent fences a
+    /// component, which uses that component's own probe instead.
+    pub stray_process_detector: Option<Arc<dyn StrayProcessDetector>>,
+    /// The systemd units on this host that belong to other groups' components. They are not treated as members of a
+    /// wrapper unit such as Debian's `postgresql`.
+    ///
+    /// The list is set for fencing and for start conditions, and is empty for runbook tasks.
+    pub other_groups_units: Vec<String>,
 }
 
-/// Replaces the machine for probes and for forced stops.
+/// Simulates the machine for probes and forced stops.
 #[async_trait]
-pub trait Respond: Send + Sync {
-    async fn answer(&self, probe: &ComponentProbe) -> Answer;
-    /// Kills everything that the service runs. The caller checks afterwards whether it is gone.
+pub trait HostSimulator: Send + Sync {
+    async fn answer(&self, probe: &ComponentProbe) -> ProbeResult;
+    /// Kills all of the service's processes. The caller then checks that it has stopped.
     async fn kill(&self, service: &str) -> Result<(), Fault>;
 }
 
-/// Finds programs that run although the manager of their service calls it stopped: a person started them by hand, or
-/// the service's script does not know them.
+/// Finds processes that are running although their service manager reports the service stopped, because they were
+/// started manually or the init script does not track them.
 #[async_trait]
-pub trait Witnesses: fmt::Debug + Send + Sync {
-    /// What still runs of this service, and which probe found it.
-    async fn of(&self, service: &str) -> Option<String>;
+pub trait StrayProcessDetector: fmt::Debug + Send + Sync {
+    /// Describes a process of this service that is still running, and the probe that found it.
+    async fn find_stray(&self, service: &str) -> Option<String>;
 }
 
-impl fmt::Debug for dyn Respond {
+impl fmt::Debug for dyn HostSimulator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Respond")
+        f.write_str("HostSimulator")
     }
 }
 
-impl Default for Host {
+impl Default for HostEnvironment {
     fn default() -> Self {
         let init_scripts = PathBuf::from("/etc/init.d");
-        Self { bus: None, init_scripts, respondent: None, permits: None, witnesses: None, apart: Vec::new() }
+        Self {
+            bus: None,
+            init_scripts,
+            simulator: None,
+            permits: None,
+            stray_process_detector: None,
+            other_groups_units: Vec::new(),
+        }
     }
 }

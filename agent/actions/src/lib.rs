@@ -1,7 +1,7 @@
-//! Everything that observes or changes a host: the actions, and the access to the machine below them.
+//! Everything that observes or changes a host: the actions, and the host access layer below them.
 //!
-//! The modules are listed in reading order. Orders, fences, leases and the journal are absent on purpose: whether
-//! something may run is decided before it is called.
+//! The modules are listed in reading order. Orders, fences, leases and the journal are deliberately absent: the caller
+//! decides whether an action may run.
 
 pub mod policy;
 pub mod secrets;
@@ -9,5 +9,5 @@ pub mod output;
 pub mod host;
 pub mod action;
 pub mod probe;
-pub mod clean;
-pub mod performer;
+pub mod sanitize;
+pub mod runner;

@@ -1,6 +1,5 @@
-//! A task's output. The report gets its beginning and its end, and a file on the host has more of it ([`kept`]). Output
-//! is limited and cleaned of secrets as it comes, before it is kept anywhere. So it never takes more memory than these
-//! limits, whatever a program prints.
+//! Collects a task's output. The report gets its head and tail, and a file on the host holds more ([`file`]). Output is
+//! truncated and redacted as it arrives, before it is stored, so memory use is bounded whatever a program prints.
 
 use std::{
     collections::VecDeque,
@@ -9,38 +8,38 @@ use std::{
     sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
 };
 
-use baton_model::outcome::{Attachment, OUTPUT_BYTES_MAX, OUTPUT_HEAD_BYTES, Output};
+use baton_model::outcome::{OUTPUT_BYTES_MAX, OUTPUT_HEAD_BYTES, TaskAttachment, TaskOutput};
 use regex::Regex;
 
-use crate::secrets::{Redactor, redaction::Stream};
+use crate::secrets::{SecretRedactor, redaction::RedactingStream};
 
-mod kept;
+mod file;
 
-use kept::Kept;
+use file::TaskOutputFile;
 
 const TAIL_BYTES: usize = OUTPUT_BYTES_MAX - OUTPUT_HEAD_BYTES;
-/// The length of a line that a fault repeats.
+/// Maximum length of an output line quoted in an error.
 const LINE_CHARACTERS_MAX: usize = 300;
 
 /// Collects the output of a task. It is cheap to share within the task.
-pub struct OutputSink {
-    inner: Mutex<Inner>,
+pub struct TaskOutputSink {
+    inner: Mutex<TaskOutputBuffer>,
 }
 
-struct Inner {
-    stream: Stream,
+struct TaskOutputBuffer {
+    stream: RedactingStream,
     head: Vec<u8>,
     tail: VecDeque<u8>,
     omitted: u64,
-    kept: Option<Kept>,
+    file: Option<TaskOutputFile>,
 }
 
-impl OutputSink {
+impl TaskOutputSink {
     /// Opens the output, with a file if there is a directory.
-    pub fn open(directory: Option<&Path>, redactor: Arc<Redactor>) -> io::Result<Self> {
-        let kept = directory.map(Kept::open).transpose()?;
-        let stream = Stream::new(redactor);
-        let inner = Inner { stream, head: Vec::new(), tail: VecDeque::new(), omitted: 0, kept };
+    pub fn open(directory: Option<&Path>, redactor: Arc<SecretRedactor>) -> io::Result<Self> {
+        let file = directory.map(TaskOutputFile::open).transpose()?;
+        let stream = RedactingStream::new(redactor);
+        let inner = TaskOutputBuffer { stream, head: Vec::new(), tail: VecDeque::new(), omitted: 0, file };
         Ok(Self { inner: Mutex::new(inner) })
     }
 
@@ -54,61 +53,60 @@ impl OutputSink {
     pub fn bytes(&self, bytes: &[u8]) {
         let mut inner = self.lock();
         let clean = inner.stream.push(bytes);
-        inner.keep(&clean);
+        inner.store(&clean);
     }
 
-    /// The amount of output so far, for [`OutputSink::last_line`].
+    /// The amount of output so far, for [`TaskOutputSink::last_line`].
     pub fn length(&self) -> u64 {
         self.lock().length()
     }
-    /// The last line that is not empty among those after `since`, in the form for a fault.
+    /// Returns the last non-empty line after offset `since`, formatted for an error message.
     pub fn last_line(&self, since: u64) -> Option<String> {
         let inner = self.lock();
         let mut recent: Vec<u8> = if inner.omitted == 0 { inner.head.clone() } else { Vec::new() };
         recent.extend(&inner.tail);
         let before = since.saturating_sub(inner.length() - recent.len() as u64).min(recent.len() as u64);
         recent.drain(..before as usize);
-        recent.extend(inner.stream.held());
+        recent.extend(inner.stream.pending_redacted());
         last_line(&String::from_utf8_lossy(&recent))
     }
 
-    /// Returns the beginning and the end for the report, and the file as an attachment if it contains more than the
-    /// report.
-    pub fn finish(&self) -> (Output, Option<Attachment>) {
+    /// Returns the head and tail for the report, and the file as an attachment if it contains more than the report.
+    pub fn finish(&self) -> (TaskOutput, Option<TaskAttachment>) {
         let mut inner = self.lock();
         let rest = inner.stream.finish();
-        inner.keep(&rest);
+        inner.store(&rest);
         let head = String::from_utf8_lossy(&inner.head).into_owned();
         let tail: Vec<u8> = inner.tail.iter().copied().collect();
         let output = if inner.omitted == 0 {
             let mut whole = inner.head.clone();
             whole.extend(&tail);
-            Output::bounded(&String::from_utf8_lossy(&whole))
+            TaskOutput::bounded(&String::from_utf8_lossy(&whole))
         } else {
-            Output { head, omitted_bytes: inner.omitted, tail: String::from_utf8_lossy(&tail).into_owned() }
+            TaskOutput { head, omitted_bytes: inner.omitted, tail: String::from_utf8_lossy(&tail).into_owned() }
         };
         let is_more = inner.omitted > 0;
-        let kept = inner.kept.as_mut().filter(|kept| is_more || kept.continued);
-        (output, kept.and_then(Kept::finish))
+        let file = inner.file.as_mut().filter(|file| is_more || file.continued);
+        (output, file.and_then(TaskOutputFile::finish))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, TaskOutputBuffer> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Inner {
-    fn keep(&mut self, bytes: &[u8]) {
-        let room = OUTPUT_HEAD_BYTES.saturating_sub(self.head.len()).min(bytes.len());
-        self.head.extend_from_slice(&bytes[..room]);
-        let rest = &bytes[room..];
+impl TaskOutputBuffer {
+    fn store(&mut self, bytes: &[u8]) {
+        let head_space = OUTPUT_HEAD_BYTES.saturating_sub(self.head.len()).min(bytes.len());
+        self.head.extend_from_slice(&bytes[..head_space]);
+        let rest = &bytes[head_space..];
         let end = &rest[rest.len().saturating_sub(TAIL_BYTES)..];
         self.tail.extend(end);
         let excess = self.tail.len().saturating_sub(TAIL_BYTES);
         self.tail.drain(..excess);
         self.omitted += (rest.len() - end.len() + excess) as u64;
-        if let Some(kept) = &mut self.kept {
-            kept.write(bytes);
+        if let Some(file) = &mut self.file {
+            file.write(bytes);
         }
     }
 
@@ -117,8 +115,8 @@ impl Inner {
     }
 }
 
-/// The last line with text, without colours and shortened for a fault. If no line has any text, the last one that is
-/// not empty. Secrets must already be removed.
+/// Returns the last line with alphanumeric text, without colours and truncated for an error message. Falls back to the
+/// last non-empty line. Secrets must already be redacted.
 pub fn last_line(text: &str) -> Option<String> {
     static ESCAPES: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"\x1b\[[0-9;?]*[A-Za-z]").expect("the pattern is fixed and a test uses it"));
@@ -129,9 +127,9 @@ pub fn last_line(text: &str) -> Option<String> {
     });
     let mut lines = lines.map(|line| line.trim().to_owned()).filter(|line| !line.is_empty());
     let last = lines.next()?;
-    // A mark under the place of an error, or the bracket that ends a document, has no meaning by itself.
-    let says = |line: &String| line.contains(char::is_alphanumeric);
-    let line = if says(&last) { last } else { lines.find(says).unwrap_or(last) };
+    // A caret under an error position, or a document's closing bracket, is meaningless alone.
+    let has_text = |line: &String| line.contains(char::is_alphanumeric);
+    let line = if has_text(&last) { last } else { lines.find(has_text).unwrap_or(last) };
     match line.char_indices().nth(LINE_CHARACTERS_MAX) {
         None => Some(line),
         Some((end, _)) => Some(format!("{}…", &line[..end])),

@@ -1,6 +1,6 @@
-//! The agent's own policy: what it may touch on this host. It is checked last before every effect, and with
-//! `probes = true` before every probe. Only the host's administrator can change it; nothing that comes over the network
-//! can. What it does not list is not allowed.
+//! The agent's local policy: what it may access on this host. It is the last check before every change and, with
+//! `probes = true`, before every probe. Only the host's administrator can change it; nothing received over the network
+//! can. Anything not listed is denied.
 
 use std::{
     io,
@@ -9,23 +9,23 @@ use std::{
 
 use baton_model::outcome::Fault;
 use baton_platform::{
-    config::{ConfigError, Source},
-    system,
+    config::{ConfigError, ConfigSource},
+    os,
 };
 use glob::Pattern;
 use serde::Deserialize;
 
-mod doubt;
+mod lint;
 mod environment;
-mod folders;
-pub mod need;
-mod within;
+mod search_paths;
+pub mod requirements;
+mod nonblocking;
 
-pub use need::{Need, needs};
+pub use requirements::{PolicyRequirement, policy_requirements};
 
 use crate::host::{
-    paths::{self, OF_NAMES, OF_PATHS, is_above, is_normal},
-    real_path::{Enter, anywhere, real_path},
+    paths::{self, NAME_MATCH_OPTIONS, PATH_MATCH_OPTIONS, is_ancestor, is_normal},
+    real_path::{PathAccessHook, allow_any_path, real_path},
     users,
 };
 
@@ -38,24 +38,25 @@ pub struct PolicyFile {
     pub services: Vec<String>,
     /// Files that may be read and changed.
     pub paths: Vec<String>,
-    /// Programs that may be run, and whose processes may be ended.
+    /// Programs that may be run, and whose processes may be stopped.
     pub programs: Vec<String>,
-    /// `fdb` (on any server), or `HOST:PORT/fdb`.
+    /// The databases that may be accessed, each as a name on any server (`fdb`) or on one server (`HOST:PORT/fdb`).
     pub databases: Vec<String>,
     /// Users other than the agent's own that programs may run as.
     pub users: Vec<String>,
     /// Names of secrets.
     pub secrets: Vec<String>,
-    /// Variables that programs may be given although these decide what else runs. They are full names, not patterns.
+    /// Environment variables that programs may receive although they affect which code runs. Exact names, not patterns.
     pub environment: Vec<String>,
     /// PowerShell cmdlets. The shell itself must also be among `programs`.
     pub cmdlets: Vec<String>,
-    /// Services whose units may get a condition from this agent, so that they start only if it permits that.
+    /// The services to whose systemd units this agent may add a start condition, so that they start only when the agent
+    /// permits it.
     pub start_conditions: Vec<String>,
     /// PostgreSQL servers that may be stopped, started, promoted and overwritten: `15/main`, or a data directory.
     pub postgres: Vec<String>,
-    /// Whether probes of group files, too, ask only what this policy allows. Files of older versions lack this key, and
-    /// their groups' probes must go on.
+    /// Whether the policy also applies to the probes in group files. Files from older versions lack this key, and their
+    /// groups' probes must keep working.
     pub probes: bool,
 }
 
@@ -65,7 +66,7 @@ pub struct Policy {
     file: PathBuf,
     services: Vec<Pattern>,
     paths: Vec<Pattern>,
-    /// The paths themselves, and the directories whose files `paths` allows.
+    /// The allowed directories: the entries of `paths`, plus the directories whose files those entries allow.
     directories: Vec<Pattern>,
     programs: Vec<Pattern>,
     databases: Vec<Pattern>,
@@ -76,7 +77,7 @@ pub struct Policy {
     start_conditions: Vec<Pattern>,
     postgres: Vec<Pattern>,
     probes: bool,
-    doubts: Vec<String>,
+    warnings: Vec<String>,
 }
 
 /// Why a policy file cannot be used.
@@ -84,21 +85,21 @@ pub struct Policy {
 pub enum PolicyError {
     #[error("BTN-0409 cannot read the policy file {}: {source}. {}", .path.display(), remedy(.source))]
     Read { path: PathBuf, source: io::Error },
-    #[error("BTN-0409 the policy file {} is not understood: {reason}", .path.display())]
+    #[error("BTN-0409 invalid policy file {}: {reason}", .path.display())]
     Unusable { path: PathBuf, reason: String },
 }
 
 impl Policy {
     /// Reads a policy file.
     pub fn load(path: &Path) -> Result<Self, PolicyError> {
-        let source = Source::read(path).map_err(|error| match error {
+        let source = ConfigSource::read(path).map_err(|error| match error {
             ConfigError::Read { path, source } => PolicyError::Read { path, source },
             error => PolicyError::Unusable { path: path.to_owned(), reason: error.reason() },
         })?;
-        Self::of(path, &source)
+        Self::from_source(path, &source)
     }
 
-    /// Allows everything, for questions that an administrator asks with their own rights.
+    /// Allows everything. For checks that an administrator runs with their own permissions.
     pub fn unlimited() -> Self {
         let all = |pattern: &str| vec![Pattern::new(pattern).expect("a pattern")];
         Self {
@@ -116,24 +117,24 @@ impl Policy {
 
     /// Parses the text of the file at `path`.
     pub fn parse(path: &Path, text: &str) -> Result<Self, PolicyError> {
-        Self::of(path, &Source::new(path, text))
+        Self::from_source(path, &ConfigSource::new(path, text))
     }
 
-    fn of(path: &Path, source: &Source) -> Result<Self, PolicyError> {
+    fn from_source(path: &Path, source: &ConfigSource) -> Result<Self, PolicyError> {
         let unusable = |error: ConfigError| PolicyError::Unusable { path: path.to_owned(), reason: error.reason() };
         let file: PolicyFile = source.parse().map_err(unusable)?;
         let list = |key: &str, texts: &[String]| -> Result<Vec<Pattern>, PolicyError> {
             let pattern = |(number, text): (usize, &String)| {
-                let wrong = |what: String| unusable(source.wrong(&[key, &number.to_string()], what));
-                if matches!(key, "paths" | "programs") && !paths::is_whole(text) {
-                    return Err(wrong(format!("{key}: {text:?} must begin with {}", paths::BEGINNING)));
+                let wrong = |kind: String| unusable(source.invalid_value(&[key, &number.to_string()], kind));
+                if matches!(key, "paths" | "programs") && !paths::is_absolute(text) {
+                    return Err(wrong(format!("{key}: {text:?} must begin with {}", paths::ABSOLUTE_PREFIX)));
                 }
                 Pattern::new(text).map_err(|error| wrong(format!("{key}: {text:?}: {error}")))
             };
             texts.iter().enumerate().map(pattern).collect()
         };
         Ok(Self {
-            doubts: doubt::of(&file, source),
+            warnings: lint::lint_policy(&file, source),
             file: path.to_owned(),
             services: list("services", &file.services)?,
             paths: list("paths", &file.paths)?,
@@ -150,110 +151,120 @@ impl Policy {
         })
     }
 
-    /// Warnings for a person: what allows less than it looks like, or more.
-    pub fn doubts(&self) -> &[String] {
-        &self.doubts
+    /// Returns warnings about entries that allow less, or more, than they appear to.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
-    /// Whether a probe, too, needs what an action needs.
-    pub fn is_for_probes(&self) -> bool {
+    /// Whether the policy also applies to probes.
+    pub fn applies_to_probes(&self) -> bool {
         self.probes
     }
 
-    /// Whether everything that an action will touch is allowed. A check of a path may never return. On threads that
-    /// must not hang use [`Policy::check_within`], [`Policy::path_within`] and [`Policy::program_within`].
-    pub fn check(&self, needs: &[Need]) -> Result<(), Fault> {
-        self.check_by(needs, &anywhere)
+    /// Checks that everything an action will access is allowed. A path check may hang, so threads that must not block
+    /// use [`Policy::check_within`], [`Policy::path_within`] and [`Policy::program_within`].
+    pub fn check(&self, needs: &[PolicyRequirement]) -> Result<(), Fault> {
+        self.check_with_hook(needs, &allow_any_path)
     }
-    /// As [`Policy::check`], and calls `enter` with each place before it is read.
-    pub fn check_by(&self, needs: &[Need], enter: Enter<'_>) -> Result<(), Fault> {
+    /// Like [`Policy::check`], but calls `enter` with each path before accessing it.
+    pub fn check_with_hook(&self, needs: &[PolicyRequirement], enter: PathAccessHook<'_>) -> Result<(), Fault> {
         needs.iter().try_for_each(|need| match need {
-            Need::Service(name) => self.check_service(name),
-            Need::Path(path) => self.path_by(path, enter).map(drop),
-            Need::Program(program) => self.program_by(program, enter).map(drop),
-            Need::Process(program) => self.process_by(program, enter),
-            Need::Database { host, port, database } => self.check_database(host, *port, database),
-            Need::User(user) => self.check_user(user),
-            Need::Secret(name) => self.check_secret(name),
-            Need::Variable(name) => self.check_variable(name),
-            Need::Folders { variable, value, user } => self.folders_by(variable, value, user.as_deref(), enter),
-            Need::Directory { directory, program } => self.directory_by(directory, program, enter),
-            Need::Cmdlet(name) => self.check_cmdlet(name),
-            Need::Postgres(server) => self.check_postgres(server),
+            PolicyRequirement::Service(name) => self.check_service(name),
+            PolicyRequirement::Path(path) => self.check_path_with_hook(path, enter).map(drop),
+            PolicyRequirement::Program(program) => self.check_program_with_hook(program, enter).map(drop),
+            PolicyRequirement::Process(program) => self.check_process_with_hook(program, enter),
+            PolicyRequirement::Database { host, port, database } => self.check_database(host, *port, database),
+            PolicyRequirement::User(user) => self.check_user(user),
+            PolicyRequirement::Secret(name) => self.check_secret(name),
+            PolicyRequirement::Variable(name) => self.check_variable(name),
+            PolicyRequirement::SearchPath { variable, value, user } => {
+                self.check_directories_with_hook(variable, value, user.as_deref(), enter)
+            }
+            PolicyRequirement::Directory { directory, program } => {
+                self.check_directory_with_hook(directory, program, enter)
+            }
+            PolicyRequirement::Cmdlet(name) => self.check_cmdlet(name),
+            PolicyRequirement::Postgres(server) => self.check_postgres(server),
         })
     }
 
     pub fn check_service(&self, name: &str) -> Result<(), Fault> {
-        self.name("BTN-0401", "service", "services", &self.services, name)
+        self.check_name("BTN-0401", "service", "services", &self.services, name)
     }
     /// Returns the real path: absolute, without `..`, all links followed. The caller must use this path, because it is
     /// the one that was checked.
     pub fn check_path(&self, path: &str) -> Result<PathBuf, Fault> {
-        self.path_by(path, &anywhere)
+        self.check_path_with_hook(path, &allow_any_path)
     }
-    /// As [`Policy::check_path`]; see [`Policy::check_by`].
-    pub fn path_by(&self, path: &str, enter: Enter<'_>) -> Result<PathBuf, Fault> {
-        self.path("BTN-0402", "path", "paths", &self.paths, path, enter)
+    /// Checks a path like [`Policy::check_path`], but calls `enter` with each path before accessing it.
+    pub fn check_path_with_hook(&self, path: &str, enter: PathAccessHook<'_>) -> Result<PathBuf, Fault> {
+        self.resolve_and_check("BTN-0402", "path", "paths", &self.paths, path, enter)
     }
-    /// As [`Policy::check_path`]. A program that is a link may be listed by its own name or by its target.
-    /// Distributions install programs through such links, and a listed name is trusted.
+    /// Checks that a program may be run, and returns its real path. A symlinked program may be listed by its own path
+    /// or by its target, because distributions install programs through such links.
     pub fn check_program(&self, program: &str) -> Result<PathBuf, Fault> {
-        self.program_by(program, &anywhere)
+        self.check_program_with_hook(program, &allow_any_path)
     }
-    fn program_by(&self, program: &str, enter: Enter<'_>) -> Result<PathBuf, Fault> {
-        if self.lists(program) {
+    fn check_program_with_hook(&self, program: &str, enter: PathAccessHook<'_>) -> Result<PathBuf, Fault> {
+        if self.lists_program(program) {
             return Ok(PathBuf::from(program));
         }
-        self.path("BTN-0403", "program", "programs", &self.programs, program, enter)
+        self.resolve_and_check("BTN-0403", "program", "programs", &self.programs, program, enter)
     }
-    /// Whether a program is listed by the name as written, wherever that leads. `/opt/./start` counts as `/opt/start`,
-    /// and not as a program in a subdirectory.
-    fn lists(&self, program: &str) -> bool {
+    /// Whether a program is listed under the path as written, without resolving symlinks. `/opt/./start` counts as
+    /// `/opt/start`, not as a program in a subdirectory.
+    fn lists_program(&self, program: &str) -> bool {
         let path: PathBuf = Path::new(program).components().collect();
-        is_normal(&path) && self.programs.iter().any(|pattern| pattern.matches_path_with(&path, OF_PATHS))
+        is_normal(&path) && self.programs.iter().any(|pattern| pattern.matches_path_with(&path, PATH_MATCH_OPTIONS))
     }
-    /// Whether a program may be started in this directory. Allowed are all directories above the program, and those
-    /// whose files `paths` allows.
-    fn directory_by(&self, directory: &str, program: &str, enter: Enter<'_>) -> Result<(), Fault> {
-        if is_above(directory, program) {
+    /// Checks that a program may be started in this working directory. The directory must be an ancestor of the
+    /// program, or one whose files `paths` allows.
+    fn check_directory_with_hook(
+        &self,
+        directory: &str,
+        program: &str,
+        enter: PathAccessHook<'_>,
+    ) -> Result<(), Fault> {
+        if is_ancestor(directory, program) {
             return Ok(());
         }
-        self.path("BTN-0402", "directory", "paths", &self.directories, directory, enter).map(drop)
+        self.resolve_and_check("BTN-0402", "directory", "paths", &self.directories, directory, enter).map(drop)
     }
-    /// Whether processes of this program may be looked for or ended. It is a path, or a file name with which a pattern
-    /// ends. A pattern for many files of a directory allows no bare names, because such a name would match processes
-    /// from any directory.
+    /// Checks that processes of this program may be searched for or stopped.
+    ///
+    /// `program` is a path or a bare file name. A bare name is allowed only if a policy entry ends with that name. A
+    /// directory wildcard is not enough, because the name would match processes from any directory.
     pub fn check_process(&self, program: &str) -> Result<(), Fault> {
-        self.process_by(program, &anywhere)
+        self.check_process_with_hook(program, &allow_any_path)
     }
-    fn process_by(&self, program: &str, enter: Enter<'_>) -> Result<(), Fault> {
-        if paths::has_folder(program) {
-            return self.program_by(program, enter).map(drop);
+    fn check_process_with_hook(&self, program: &str, enter: PathAccessHook<'_>) -> Result<(), Fault> {
+        if paths::has_directory(program) {
+            return self.check_program_with_hook(program, enter).map(drop);
         }
         let named = |pattern: &Pattern| {
-            let last = paths::program_name(paths::last(pattern.as_str()));
-            let is_named = |last: Pattern| last.matches_with(paths::program_name(program), OF_NAMES);
+            let last = paths::program_name(paths::last_component(pattern.as_str()));
+            let is_named = |last: Pattern| last.matches_with(paths::program_name(program), NAME_MATCH_OPTIONS);
             is_literal(last) && Pattern::new(last).is_ok_and(is_named)
         };
         if self.programs.iter().any(named) {
             Ok(())
         } else {
-            // The remedy names a path, because a bare name is no valid entry.
-            let example = format!("{}{}", paths::PROGRAMS, Pattern::escape(program));
-            let mut fault = self.refusal("BTN-0403", "program", "programs", program);
+            // Suggest a full path in the remedy, because a bare program name is not a valid policy entry.
+            let example = format!("{}{}", paths::EXAMPLE_PROGRAM_DIRECTORY, Pattern::escape(program));
+            let mut fault = self.denial("BTN-0403", "program", "programs", program);
             fault.remedy = format!(
-                "If it should, its administrator adds the path of each program of that name in {}, such as programs = \
-                 [{example:?}], and {}.",
+                "To allow it, the host's administrator adds the path of each program of that name to {}, \
+                 such as programs = [{example:?}], and {}.",
                 self.file.display(),
-                system::TO_RELOAD
+                os::RELOAD_HINT
             );
             Err(fault)
         }
     }
-    /// Whether a process with this executable may be ended. The path is the one from the kernel. If a link is listed,
-    /// its target counts. See [`Policy::check_by`].
-    pub fn executable_by(&self, executable: &Path, enter: Enter<'_>) -> Result<(), Fault> {
-        let listed = |pattern: &Pattern| pattern.matches_path_with(executable, OF_PATHS);
+    /// Checks that a process with this executable may be stopped. The path comes from the kernel. A listed symlink
+    /// allows its target. See [`Policy::check_with_hook`].
+    pub fn check_executable_with_hook(&self, executable: &Path, enter: PathAccessHook<'_>) -> Result<(), Fault> {
+        let listed = |pattern: &Pattern| pattern.matches_path_with(executable, PATH_MATCH_OPTIONS);
         let leads_there = |pattern: &Pattern| {
             is_literal(pattern.as_str())
                 && real_path(Path::new(pattern.as_str()), enter)
@@ -263,105 +274,106 @@ impl Policy {
         if self.programs.iter().any(listed) || self.programs.iter().any(leads_there) {
             Ok(())
         } else {
-            Err(self.refusal("BTN-0403", "program", "programs", &executable.display().to_string()))
+            Err(self.denial("BTN-0403", "program", "programs", &executable.display().to_string()))
         }
     }
     pub fn check_database(&self, host: &str, port: u16, database: &str) -> Result<(), Fault> {
         let whole = format!("{host}:{port}/{database}");
         let allowed = self.databases.iter().any(|pattern| {
             let value = if pattern.as_str().contains('/') { whole.as_str() } else { database };
-            pattern.matches_with(value, OF_NAMES)
+            pattern.matches_with(value, NAME_MATCH_OPTIONS)
         });
-        if allowed { Ok(()) } else { Err(self.refusal("BTN-0404", "database", "databases", &whole)) }
+        if allowed { Ok(()) } else { Err(self.denial("BTN-0404", "database", "databases", &whole)) }
     }
     /// The agent's own user is always allowed: without `user`, a program runs as that user anyway.
     pub fn check_user(&self, user: &str) -> Result<(), Fault> {
-        if users::is_own(user) {
+        if users::is_agent_user(user) {
             return Ok(());
         }
-        self.name("BTN-0405", "user", "users", &self.users, user)
+        self.check_name("BTN-0405", "user", "users", &self.users, user)
     }
     pub fn check_secret(&self, name: &str) -> Result<(), Fault> {
-        self.name("BTN-0406", "secret", "secrets", &self.secrets, name)
+        self.check_name("BTN-0406", "secret", "secrets", &self.secrets, name)
     }
-    /// Whether a program may get this variable, which decides what else it runs.
+    /// Checks that a program may receive this environment variable, which affects which code it runs.
     pub fn check_variable(&self, name: &str) -> Result<(), Fault> {
         if self.environment.iter().any(|listed| listed == name) {
             return Ok(());
         }
-        let mut fault = self.refusal("BTN-0410", "variable", "environment", name);
-        fault.message.push_str(" in a program's environment: it decides what else runs there");
+        let mut fault = self.denial("BTN-0410", "variable", "environment", name);
+        fault.message.push_str(" in a program's environment: it affects which code runs");
         Err(fault)
     }
     pub fn check_cmdlet(&self, name: &str) -> Result<(), Fault> {
-        self.name("BTN-0407", "cmdlet", "cmdlets", &self.cmdlets, name)
+        self.check_name("BTN-0407", "cmdlet", "cmdlets", &self.cmdlets, name)
     }
-    /// `server` is the name as the step gives it.
+    /// Checks that the policy allows this PostgreSQL server. `server` is the name as written in the step.
     pub fn check_postgres(&self, server: &str) -> Result<(), Fault> {
-        self.name("BTN-0844", "PostgreSQL server", "postgres", &self.postgres, server)
+        self.check_name("BTN-0844", "PostgreSQL server", "postgres", &self.postgres, server)
     }
-    /// Whether the units of this service may be made to ask the agent before they start. The service has the same name
+    /// Checks that this service's units may be made to require the agent's start permit. The service has the same name
     /// as in `services`.
     pub fn check_start_condition(&self, service: &str) -> Result<(), Fault> {
-        self.name("BTN-0519", "start condition of", "start_conditions", &self.start_conditions, service)
+        self.check_name("BTN-0519", "start condition of", "start_conditions", &self.start_conditions, service)
     }
 
-    fn name(&self, code: &str, what: &str, key: &str, patterns: &[Pattern], value: &str) -> Result<(), Fault> {
-        let allowed = patterns.iter().any(|pattern| pattern.matches_with(value, OF_NAMES));
-        if allowed { Ok(()) } else { Err(self.refusal(code, what, key, value)) }
+    fn check_name(&self, code: &str, kind: &str, key: &str, patterns: &[Pattern], value: &str) -> Result<(), Fault> {
+        let allowed = patterns.iter().any(|pattern| pattern.matches_with(value, NAME_MATCH_OPTIONS));
+        if allowed { Ok(()) } else { Err(self.denial(code, kind, key, value)) }
     }
 
-    fn path(
+    fn resolve_and_check(
         &self,
         code: &str,
-        what: &str,
+        kind: &str,
         key: &str,
         patterns: &[Pattern],
         value: &str,
-        enter: Enter<'_>,
+        enter: PathAccessHook<'_>,
     ) -> Result<PathBuf, Fault> {
         let path = Path::new(value);
         if !is_normal(path) {
-            let message = format!("the {what} {value:?} must be absolute and without \"..\"");
+            let message = format!("the {kind} {value:?} must be absolute and must not contain \"..\"");
             return Err(Fault::new("BTN-0408", message, "Correct the runbook."));
         }
         let real = real_path(path, enter)
-            .map_err(|error| Fault::new("BTN-0408", format!("the {what} {value:?} cannot be resolved: {error}"), ""))?;
-        if patterns.iter().any(|pattern| pattern.matches_path_with(&real, OF_PATHS)) {
+            .map_err(|error| Fault::new("BTN-0408", format!("cannot resolve the {kind} {value:?}: {error}"), ""))?;
+        if patterns.iter().any(|pattern| pattern.matches_path_with(&real, PATH_MATCH_OPTIONS)) {
             Ok(real)
         } else if real == path {
-            Err(self.refusal(code, what, key, value))
+            Err(self.denial(code, kind, key, value))
         } else {
-            let mut fault = self.refusal(code, what, key, &real.display().to_string());
-            fault.message = format!("{} (that is where {value} leads)", fault.message);
+            let mut fault = self.denial(code, kind, key, &real.display().to_string());
+            fault.message = format!("{} (resolved from {value})", fault.message);
             Err(fault)
         }
     }
 
-    fn refusal(&self, code: &str, what: &str, key: &str, value: &str) -> Fault {
+    fn denial(&self, code: &str, kind: &str, key: &str, value: &str) -> Fault {
         Fault::new(
             code,
-            format!("this host's policy does not allow the {what} {value:?}"),
+            format!("this host's policy does not allow the {kind} {value:?}"),
             format!(
-                "If it should, its administrator adds it in {}, {key} = [{:?}], and {}.",
+                "To allow it, the host's administrator edits {} to add {key} = [{:?}] and {}.",
                 self.file.display(),
                 Pattern::escape(value),
-                system::TO_RELOAD
+                os::RELOAD_HINT
             ),
         )
     }
 }
 
-fn remedy(unread: &io::Error) -> &'static str {
-    match unread.kind() {
-        io::ErrorKind::NotFound => "Create it; with the line \"probes = true\" alone it allows nothing",
-        _ => "See that it is a file which the agent's user can read",
+fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::NotFound => "Create it; a file with only the line \"probes = true\" allows nothing",
+        _ => "Check that it is a file that the agent's user can read",
     }
 }
 
-/// The paths themselves, and for `/srv/app/*` and `/srv/app/**` the directory too.
+/// Returns the directory patterns that `paths` allows: each entry itself and, for an entry such as `/srv/app/*` or
+/// `/srv/app/**`, also its directory.
 fn directories(paths: &[String]) -> Vec<Pattern> {
-    let opened = paths.iter().filter_map(|path| paths::opened(path));
+    let opened = paths.iter().filter_map(|path| paths::wildcard_directory(path));
     paths.iter().map(String::as_str).chain(opened).filter_map(|path| Pattern::new(path).ok()).collect()
 }
 

@@ -1,131 +1,138 @@
-//! Asks a component whether it runs. Each kind of probe asks one question, and the caller decides when to ask, how many
-//! answers make a verdict, and what to do about it. Probes change nothing. A question that could not be asked never
-//! counts as "it does not run".
+//! Probes whether a component is running. Each probe performs one check; the caller decides when to probe, how many
+//! results make a verdict, and how to react. Probes change nothing. A check that could not be performed never counts as
+//! "not running".
 
 use baton_model::{
-    action::{Action, exec, process, service, sql::Query, wait},
+    action::{Action, exec, process::ProcessRunningParams, service, sql::SqlQueryParams, wait},
     group::ComponentProbe,
     outcome::Fault,
 };
 
 use crate::{
-    action::{Context, bind},
-    host::room::is_out_of_files,
-    policy::needs,
+    action::{ActionContext, bind},
+    host::resources::is_out_of_files,
+    policy::policy_requirements,
 };
 
-mod process_life;
-mod program_answer;
+mod process;
+mod command;
 mod query;
-mod question;
+mod network;
 mod service_state;
 
-use process_life::ProcessLife;
-use program_answer::ProgramAnswer;
-use question::Question;
-use service_state::ServiceState;
+use command::CommandProbeRunner;
+use network::NetworkProbe;
+use process::ProcessProbe;
+use service_state::ServiceStateProbe;
 
-/// The answer is in the component's own words, of at most this many characters.
-pub const WORDS_MAX: usize = 300;
+/// Maximum length of a probe result's text, which quotes the component's output.
+pub const RESULT_CHARS_MAX: usize = 300;
 
-/// The answer, with one line for a person.
+/// The result of a probe, with a one-line description.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum ProbeResult {
     Healthy(String),
-    /// It is starting or stopping: it does not serve, but is not gone.
-    Changing(String),
-    /// It does not answer as it should, but may still run.
+    /// The component is starting or stopping: not serving, but not gone.
+    Transitioning(String),
+    /// The component does not respond correctly, but may still be running.
     Unhealthy(String),
-    /// It does not run, as proven by the rule in the group's file.
+    /// The component is not running, as proven by the rule in the group file.
     Stopped(String),
-    /// It was seen alive, and the kernel or systemd reports its death. This is reported once; later answers are
-    /// `Unhealthy`.
+    /// The component was running earlier, and the kernel or systemd has reported that it died. This is returned only
+    /// once; later checks return `Unhealthy`.
     Died(String),
-    /// The question could not be asked, or the answer proves nothing.
-    CannotTell(String),
+    /// The check could not be performed, or its result is inconclusive.
+    Unknown(String),
 }
 
-impl Answer {
-    /// The answer in one line.
+impl ProbeResult {
+    /// Returns the one-line description.
     pub fn text(&self) -> &str {
-        let (Answer::Healthy(seen)
-        | Answer::Changing(seen)
-        | Answer::Unhealthy(seen)
-        | Answer::Stopped(seen)
-        | Answer::Died(seen)
-        | Answer::CannotTell(seen)) = self;
+        let (ProbeResult::Healthy(seen)
+        | ProbeResult::Transitioning(seen)
+        | ProbeResult::Unhealthy(seen)
+        | ProbeResult::Stopped(seen)
+        | ProbeResult::Died(seen)
+        | ProbeResult::Unknown(seen)) = self;
         seen
     }
 
-    fn reworded(mut self, words: impl FnOnce(&str) -> String) -> Self {
-        let (Answer::Healthy(seen)
-        | Answer::Changing(seen)
-        | Answer::Unhealthy(seen)
-        | Answer::Stopped(seen)
-        | Answer::Died(seen)
-        | Answer::CannotTell(seen)) = &mut self;
-        *seen = words(seen);
+    fn map_text(mut self, rewrite: impl FnOnce(&str) -> String) -> Self {
+        let (ProbeResult::Healthy(text)
+        | ProbeResult::Transitioning(text)
+        | ProbeResult::Unhealthy(text)
+        | ProbeResult::Stopped(text)
+        | ProbeResult::Died(text)
+        | ProbeResult::Unknown(text)) = &mut self;
+        *text = rewrite(text);
         self
     }
 }
 
-/// The question for one component, and what has to be remembered between two answers.
-pub struct Probe {
-    asked: ComponentProbe,
-    kind: Kind,
+/// The probe of one component, with the state it keeps between checks.
+pub struct HealthProbe {
+    spec: ComponentProbe,
+    kind: HealthProbeKind,
 }
 
-enum Kind {
-    Service(Box<ServiceState>),
-    Process(ProcessLife),
-    Program(ProgramAnswer),
-    Question(Question),
-    Query(Query),
+enum HealthProbeKind {
+    Service(Box<ServiceStateProbe>),
+    Process(ProcessProbe),
+    Program(CommandProbeRunner),
+    Endpoint(NetworkProbe),
+    Query(SqlQueryParams),
 }
 
-impl Probe {
-    /// Fails if the parameters make no sense, with the same fault as the equivalent action.
+impl HealthProbe {
+    /// Fails on invalid parameters, with the same error as the equivalent action.
     pub fn new(probe: &ComponentProbe) -> Result<Self, Fault> {
         bind(&Self::action(probe))?;
         let kind = match probe {
-            ComponentProbe::Service(service) => Kind::Service(Box::new(ServiceState::new(service))),
-            ComponentProbe::Process(selector) => Kind::Process(ProcessLife::new(selector)?),
-            ComponentProbe::Tcp(port) => Kind::Question(Question(wait::Probe::Tcp(port.clone()))),
-            ComponentProbe::Http(page) => Kind::Question(Question(wait::Probe::Http(page.clone()))),
-            ComponentProbe::Command(command) => Kind::Program(ProgramAnswer::new(command)?),
-            // The probe is repeated in any case.
-            ComponentProbe::Sql(query) => Kind::Query(Query { wait: false, ..query.clone() }),
+            ComponentProbe::Service(service) => HealthProbeKind::Service(Box::new(ServiceStateProbe::new(service))),
+            ComponentProbe::Process(selector) => HealthProbeKind::Process(ProcessProbe::new(selector)?),
+            ComponentProbe::Tcp(port) => {
+                HealthProbeKind::Endpoint(NetworkProbe(wait::ReadinessProbe::Tcp(port.clone())))
+            }
+            ComponentProbe::Http(page) => {
+                HealthProbeKind::Endpoint(NetworkProbe(wait::ReadinessProbe::Http(page.clone())))
+            }
+            ComponentProbe::Command(command) => HealthProbeKind::Program(CommandProbeRunner::new(command)?),
+            // Disable the query's own `wait` loop, because the probe itself is run repeatedly.
+            ComponentProbe::Sql(query) => HealthProbeKind::Query(SqlQueryParams { wait: false, ..query.clone() }),
         };
-        Ok(Self { asked: probe.clone(), kind })
+        Ok(Self { spec: probe.clone(), kind })
     }
 
-    /// An action that touches the same things as this probe. The agent's policy is asked for what that needs.
+    /// Returns an action that accesses the same resources as this probe, for checking against the agent's policy.
     pub fn action(probe: &ComponentProbe) -> Action {
         match probe {
-            ComponentProbe::Service(service) => Action::ServiceRunning(service::Running {
+            ComponentProbe::Service(service) => Action::ServiceRunning(service::ServiceRunningParams {
                 name: service.name.clone(),
                 manager: service.manager.clone(),
                 ready: None,
             }),
-            ComponentProbe::Process(selector) => Action::ProcessRunning(process::Running {
+            ComponentProbe::Process(selector) => Action::ProcessRunning(ProcessRunningParams {
                 program: selector.program.clone(),
                 arguments_contain: selector.arguments_contain.clone(),
                 user: selector.user.clone(),
                 running: true,
             }),
-            ComponentProbe::Tcp(port) => {
-                Action::WaitTcp(wait::Tcp { host: port.host.clone(), port: port.port, closed: false, every: EVERY })
-            }
-            ComponentProbe::Http(page) => Action::WaitHttp(wait::Http {
+            ComponentProbe::Tcp(port) => Action::WaitTcp(wait::WaitTcpParams {
+                host: port.host.clone(),
+                port: port.port,
+                closed: false,
+                every: UNUSED_POLL_INTERVAL,
+            }),
+            ComponentProbe::Http(page) => Action::WaitHttp(wait::WaitHttpParams {
                 url: page.url.clone(),
                 status: page.status,
                 body_contains: page.body_contains.clone(),
                 ca_file: page.ca_file.clone(),
                 verify: page.verify,
-                every: EVERY,
+                every: UNUSED_POLL_INTERVAL,
             }),
             // The policy also checks the program's user and environment, as for a step.
-            ComponentProbe::Command(command) => Action::ExecRun(exec::Run {
+            ComponentProbe::Command(command) => Action::ExecRun(exec::ExecRunParams {
                 argv: command.argv.clone(),
                 environment: command.environment.clone(),
                 user: command.user.clone(),
@@ -141,57 +148,63 @@ impl Probe {
         }
     }
 
-    /// Asks once. It ends by the context's deadline; a program may take two seconds more, its grace between TERM and
-    /// KILL. Without an answer by then, the component is unhealthy. Dropping this future is safe: it kills what was
-    /// started.
-    pub async fn ask(&mut self, context: &Context) -> Answer {
-        if let Some(respondent) = &context.host().respondent {
-            return respondent.answer(&self.asked).await;
+    /// Runs one health check, which finishes by the context's deadline. A component that has not responded by then is
+    /// unhealthy. Terminating a probe command may take two more seconds.
+    ///
+    /// This is cancel safe: dropping the future kills any program that it started.
+    pub async fn check(&mut self, context: &ActionContext) -> ProbeResult {
+        if let Some(respondent) = &context.host().simulator {
+            return respondent.answer(&self.spec).await;
         }
-        // The policy may have changed since the last question.
+        // The policy may have changed since the last check.
         let policy = context.policy();
-        let allowed = match policy.is_for_probes() {
-            true => policy.check_within(needs(&Self::action(&self.asked)), context.patience()).await,
+        let allowed = match policy.applies_to_probes() {
+            true => {
+                policy
+                    .check_with_timeout(policy_requirements(&Self::action(&self.spec)), context.lookup_timeout())
+                    .await
+            }
             false => Ok(()),
         };
-        let answer = match (allowed, &mut self.kind) {
-            (Err(fault), _) => Answer::CannotTell(fault.to_string()),
-            (Ok(()), Kind::Service(service)) => service.ask(context).await,
-            (Ok(()), Kind::Process(process)) => process.ask().await,
-            (Ok(()), Kind::Program(program)) => program.ask(context).await,
-            (Ok(()), Kind::Question(question)) => question.ask(context).await,
-            (Ok(()), Kind::Query(query)) => query::ask(query, context).await,
+        let result = match (allowed, &mut self.kind) {
+            (Err(fault), _) => ProbeResult::Unknown(fault.to_string()),
+            (Ok(()), HealthProbeKind::Service(service)) => service.check(context).await,
+            (Ok(()), HealthProbeKind::Process(process)) => process.check().await,
+            (Ok(()), HealthProbeKind::Program(program)) => program.check(context).await,
+            (Ok(()), HealthProbeKind::Endpoint(question)) => question.check(context).await,
+            (Ok(()), HealthProbeKind::Query(query)) => query::check(query, context).await,
         };
-        let answer = match answer {
-            Answer::Unhealthy(seen) if is_out_of_files(&seen) => Answer::CannotTell(seen),
-            answer => answer,
+        let result = match result {
+            ProbeResult::Unhealthy(text) if is_out_of_files(&text) => ProbeResult::Unknown(text),
+            result => result,
         };
-        answer.reworded(|seen| {
-            let line = seen.split_whitespace().collect::<Vec<_>>().join(" ");
-            context.redact(&line).chars().take(WORDS_MAX).collect()
+        result.map_text(|text| {
+            let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            context.redact(&line).chars().take(RESULT_CHARS_MAX).collect()
         })
     }
 
-    /// Whether the component's process was certainly down at the last question, although the same program runs in a
-    /// container. That one was running beside it before, so it is another.
-    pub fn is_down_beside_containers(&self) -> bool {
-        matches!(&self.kind, Kind::Process(process) if process.is_down_beside_containers())
+    /// Whether the last check found the component's process down although the same program runs in a container. The
+    /// containerized process is known to be a different one, because both ran at the same time earlier.
+    pub fn is_down_despite_container_match(&self) -> bool {
+        matches!(&self.kind, HealthProbeKind::Process(process) if process.is_down_despite_container_match())
     }
 
-    /// Resolves when the component should be asked again, because it has changed since the last question or since this
-    /// last resolved. Each change is reported once. Never resolves for probes without notifications. Dropping this
-    /// future is safe.
-    pub async fn disturbed(&mut self) {
+    /// Resolves when the component should be checked again, because it has changed since the last check or
+    /// notification. Each change is reported once. Never resolves for probes without notifications. Cancel safe.
+    pub async fn changed(&mut self) {
         match &mut self.kind {
-            Kind::Service(service) => service.disturbed().await,
-            Kind::Process(process) => process.disturbed().await,
-            Kind::Program(_) | Kind::Question(_) | Kind::Query(_) => std::future::pending().await,
+            HealthProbeKind::Service(service) => service.changed().await,
+            HealthProbeKind::Process(process) => process.changed().await,
+            HealthProbeKind::Program(_) | HealthProbeKind::Endpoint(_) | HealthProbeKind::Query(_) => {
+                std::future::pending().await
+            }
         }
     }
 }
 
-/// The interval of a wait, which has no meaning here.
-const EVERY: baton_model::time::Span = baton_model::time::Span(500);
+/// Poll interval for the equivalent wait action; unused by probes.
+const UNUSED_POLL_INTERVAL: baton_model::time::TimeSpan = baton_model::time::TimeSpan(500);
 
 #[cfg(test)]
 mod tests;

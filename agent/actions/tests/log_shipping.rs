@@ -1,8 +1,8 @@
 //! Tests backups, restores and log shipping against simulated instances of SQL Server. Each is a process that can
 //! be killed.
 
-#[path = "log_shipping/world.rs"]
-mod world;
+#[path = "log_shipping/fixture.rs"]
+mod fixture;
 
 #[path = "log_shipping/applying.rs"]
 mod applying;
@@ -15,9 +15,9 @@ mod restores;
 #[path = "log_shipping/shipping.rs"]
 mod shipping;
 
-/// Not a test: this is the process of one instance (see [`world::World::start`]).
+/// Not a test: this is the process of one instance (see [`fixture::World::start`]).
 #[test]
 #[ignore = "the process of one instance, started by the tests"]
 fn instance_process() {
-    world::be_instance();
+    fixture::serve_instance();
 }

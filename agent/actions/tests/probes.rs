@@ -13,48 +13,48 @@ use std::{
 
 use async_trait::async_trait;
 use baton_agent_actions::{
-    action::{Context, ContextOptions, Failure, bind},
-    host::{Host, users},
+    action::{ActionContext, ActionContextOptions, ActionFailure, bind},
+    host::{HostEnvironment, users},
     policy::Policy,
-    probe::{Answer, Probe},
-    secrets::{Secret, Secrets},
+    probe::{HealthProbe, ProbeResult},
+    secrets::{Secret, SecretProvider},
 };
 use baton_model::{
     action::Action,
     ids::{StepId, TaskId},
-    outcome::{Fault, Observation},
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-struct Nobodys;
+struct EmptySecretProvider;
 
 #[async_trait]
-impl Secrets for Nobodys {
+impl SecretProvider for EmptySecretProvider {
     async fn secret(&self, name: &str) -> Result<Secret, Fault> {
         Err(Fault::new("BTN-0421", format!("there is no secret {name:?}"), "Make it."))
     }
 }
 
-fn context() -> Context {
+fn context() -> ActionContext {
     context_of(None)
 }
 
 /// The context of a run's step, or of an observation without a run.
-fn context_of(step: Option<&str>) -> Context {
+fn context_of(step: Option<&str>) -> ActionContext {
     let task = |step: &str| TaskId {
         run: "pom-1".parse().expect("a run"),
         step: StepId(step.to_owned()),
         host: "h1".parse().expect("a host"),
         attempt: 1,
     };
-    Context::new(ContextOptions {
+    ActionContext::new(ActionContextOptions {
         task: step.map(task),
         directory: None,
         run_directory: None,
         policy: Arc::new(Policy::parse(Path::new("/policy"), "databases = ['*']\nsecrets = ['*']").expect("a policy")),
-        secrets: Arc::new(Nobodys),
-        host: Host::default(),
+        secrets: Arc::new(EmptySecretProvider),
+        host: HostEnvironment::default(),
         timeout: Duration::from_secs(10),
         cancel: CancellationToken::new(),
         progress: None,
@@ -62,21 +62,21 @@ fn context_of(step: Option<&str>) -> Context {
     .expect("a context")
 }
 
-/// A PostgreSQL server that is stopped with the test.
-struct Server {
+/// A PostgreSQL server that is stopped when the test ends.
+struct TestPostgresServer {
     home: tempfile::TempDir,
     port: u16,
 }
 
 fn program(name: &str) -> PathBuf {
-    let places = fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL's server programs are installed");
-    let mut found: Vec<PathBuf> = places.flatten().map(|place| place.path().join("bin").join(name)).collect();
+    let versions = fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL's server programs are installed");
+    let mut found: Vec<PathBuf> = versions.flatten().map(|version| version.path().join("bin").join(name)).collect();
     found.retain(|path| path.exists());
     found.sort();
     found.pop().expect("PostgreSQL's server programs are installed")
 }
 
-impl Server {
+impl TestPostgresServer {
     fn start() -> Self {
         let home = tempfile::tempdir().expect("a directory");
         let mut server = Self { home, port: 0 };
@@ -113,7 +113,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for TestPostgresServer {
     fn drop(&mut self) {
         let _ = Command::new(program("pg_ctl"))
             .args(["stop", "-m", "immediate", "-D"])
@@ -124,20 +124,21 @@ impl Drop for Server {
     }
 }
 
-fn question(sql: &str, expect: &str, connection: &Value) -> Probe {
+fn sql_probe(sql: &str, expect: &str, connection: &Value) -> HealthProbe {
     let probe = json!({ "sql": { "connection": connection, "sql": sql, "expect": expect } });
-    Probe::new(&serde_json::from_value(probe).expect("a probe")).expect("it makes sense")
+    HealthProbe::new(&serde_json::from_value(probe).expect("a probe")).expect("it makes sense")
 }
 
-/// Dry runs, prechecks, probes and samples change nothing. A step of a run does what its text says.
-async fn looking_changes_nothing(connection: &Value) {
-    let asked = |name: &str, mut params: Value| {
+/// Asserts that dry runs, prechecks, probes and replication samples cannot write to the database, while a runbook step
+/// can.
+async fn assert_observations_are_read_only(connection: &Value) {
+    let build_action = |name: &str, mut params: Value| {
         params["connection"] = connection.clone();
         bind(&Action::parse(name, &params).expect("parameters")).expect("they make sense")
     };
     let table =
         json!({ "statements": [{ "sql": "CREATE TABLE t (n bigint)" }, { "sql": "INSERT INTO t VALUES (0)" }] });
-    asked("sql.exec", table).act(&context()).await.expect("made");
+    build_action("sql.exec", table).act(&context()).await.expect("made");
     for (sql, code) in [
         ("UPDATE t SET n = n + 1 RETURNING n", "BTN-0725"),
         ("WITH gone AS (DELETE FROM t RETURNING n) SELECT n FROM gone", "BTN-0725"),
@@ -146,63 +147,67 @@ async fn looking_changes_nothing(connection: &Value) {
         ("SELECT pg_switch_wal() AS at", "BTN-0724"),
         ("SELECT pg_terminate_backend(pid) FROM pg_stat_activity", "BTN-0724"),
     ] {
-        let query = asked("sql.query", json!({ "sql": sql, "wait": true }));
+        let query = build_action("sql.query", json!({ "sql": sql, "wait": true }));
         let fault = query.observe(&context()).await.expect_err(sql);
         assert_eq!(fault.code, code, "{fault}");
         for step in [None, Some("p1")] {
             match query.act(&context_of(step)).await {
-                Err(Failure::Failed(fault)) => assert_eq!(fault.code, code, "{fault}"),
+                Err(ActionFailure::Failed(fault)) => assert_eq!(fault.code, code, "{fault}"),
                 other => panic!("{sql}: {other:?}"),
             }
         }
-        // This says nothing about the server, so it must not cause a failover.
-        let answer = question(sql, "true", connection).ask(&context()).await;
-        assert!(matches!(&answer, Answer::CannotTell(seen) if seen.contains(code)), "{sql}: {answer:?}");
+        // A probe query that tries to write says nothing about the server's health, so it must not cause a failover.
+        let answer = sql_probe(sql, "true", connection).check(&context()).await;
+        assert!(matches!(&answer, ProbeResult::Unknown(observed) if observed.contains(code)), "{sql}: {answer:?}");
     }
     let unless = json!({ "sql": "UPDATE t SET n = n + 100 RETURNING false" });
-    let exec = asked("sql.exec", json!({ "statements": [], "unless": unless }));
+    let exec = build_action("sql.exec", json!({ "statements": [], "unless": unless }));
     assert_eq!(exec.observe(&context()).await.expect_err("refused").code, "BTN-0725");
 
     // PostgreSQL's sum of bigint is numeric, which can have more digits than a JSON number.
     let total = |expected: u32| {
         let expect = format!("rows[0].total == {expected} && rows[0].total == '{expected}'");
-        asked("sql.query", json!({ "sql": "SELECT sum(n) AS total FROM t", "expect": expect }))
+        build_action("sql.query", json!({ "sql": "SELECT sum(n) AS total FROM t", "expect": expect }))
     };
-    let seen = total(0).observe(&context()).await.expect("a sum");
-    assert!(matches!(seen, Observation::InPlace { .. }), "{seen:?}");
-    let step = asked("sql.query", json!({ "sql": "UPDATE t SET n = n + 1 RETURNING n", "expect": "rows[0].n == 1" }));
+    let observed = total(0).observe(&context()).await.expect("a sum");
+    assert!(matches!(observed, DryRunObservation::InPlace { .. }), "{observed:?}");
+    let step =
+        build_action("sql.query", json!({ "sql": "UPDATE t SET n = n + 1 RETURNING n", "expect": "rows[0].n == 1" }));
     step.act(&context_of(Some("1"))).await.expect("as it always did");
-    let seen = total(1).observe(&context()).await.expect("a sum");
-    assert!(matches!(seen, Observation::InPlace { .. }), "{seen:?}");
+    let observed = total(1).observe(&context()).await.expect("a sum");
+    assert!(matches!(observed, DryRunObservation::InPlace { .. }), "{observed:?}");
 }
 
 #[tokio::test]
-async fn a_query_is_healthy_by_its_rows_and_its_server_and_changes_nothing() {
-    let server = Server::start();
+async fn sql_probe_checks_query_result_without_writing() {
+    let server = TestPostgresServer::start();
     let connection = json!({ "host": "127.0.0.1", "port": server.port, "database": "postgres", "user": "dm" });
-    looking_changes_nothing(&connection).await;
-    let mut primary = question("SELECT pg_is_in_recovery() AS standby", "!rows[0].standby", &connection);
-    assert_eq!(primary.ask(&context()).await, Answer::Healthy("1 rows, as expected".to_owned()));
+    assert_observations_are_read_only(&connection).await;
+    let mut primary = sql_probe("SELECT pg_is_in_recovery() AS standby", "!rows[0].standby", &connection);
+    assert_eq!(primary.check(&context()).await, ProbeResult::Healthy("1 rows, as expected".to_owned()));
 
-    let mut standby = question("SELECT pg_is_in_recovery() AS standby", "rows[0].standby", &connection);
-    let answer = standby.ask(&context()).await;
-    assert!(matches!(&answer, Answer::Unhealthy(seen) if seen.contains("false")), "{answer:?}");
+    let mut standby = sql_probe("SELECT pg_is_in_recovery() AS standby", "rows[0].standby", &connection);
+    let answer = standby.check(&context()).await;
+    assert!(matches!(&answer, ProbeResult::Unhealthy(observed) if observed.contains("false")), "{answer:?}");
 
-    let mut mistaken = question("SELECT 1 AS one", "rows[0].two", &connection);
-    let answer = mistaken.ask(&context()).await;
-    assert!(matches!(answer, Answer::CannotTell(_)), "an expectation that has no value is ours: {answer:?}");
+    let mut mistaken = sql_probe("SELECT 1 AS one", "rows[0].two", &connection);
+    let answer = mistaken.check(&context()).await;
+    assert!(
+        matches!(answer, ProbeResult::Unknown(_)),
+        "an expectation that cannot be evaluated is a probe error: {answer:?}"
+    );
 
     let mut without = connection.clone();
     without["password"] = json!({ "pieces": [{ "secret": "repository" }] });
-    let answer = question("SELECT 1", "true", &without).ask(&context()).await;
-    assert!(matches!(answer, Answer::CannotTell(_)), "a secret that is missing is ours: {answer:?}");
+    let answer = sql_probe("SELECT 1", "true", &without).check(&context()).await;
+    assert!(matches!(answer, ProbeResult::Unknown(_)), "a missing secret is a probe error: {answer:?}");
 
-    let mut stranger = connection.clone();
-    stranger["user"] = json!("stranger");
-    let answer = question("SELECT 1", "true", &stranger).ask(&context()).await;
-    assert!(matches!(answer, Answer::CannotTell(_)), "a server that refuses us is not down: {answer:?}");
+    let mut unknown_user = connection.clone();
+    unknown_user["user"] = json!("stranger");
+    let answer = sql_probe("SELECT 1", "true", &unknown_user).check(&context()).await;
+    assert!(matches!(answer, ProbeResult::Unknown(_)), "a server that refuses us is not down: {answer:?}");
 
     drop(server);
-    let answer = primary.ask(&context()).await;
-    assert!(matches!(&answer, Answer::Unhealthy(seen) if seen.contains("BTN-0710")), "{answer:?}");
+    let answer = primary.check(&context()).await;
+    assert!(matches!(&answer, ProbeResult::Unhealthy(observed) if observed.contains("BTN-0710")), "{answer:?}");
 }

@@ -1,5 +1,5 @@
-//! Tests every Slony action with real servers and slons. This needs PostgreSQL's server, Slony-I and root: the servers
-//! are started as the user postgres, because they refuse to run as root.
+//! Tests every Slony action with real servers and slon daemons. Needs the PostgreSQL server, Slony-I and root: the
+//! servers refuse to run as root, so they are started as the user postgres.
 
 use std::{
     collections::BTreeSet,
@@ -15,10 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 #[path = "slony/appliances.rs"]
 mod appliances;
-#[path = "slony/held_up.rs"]
-mod held_up;
+#[path = "slony/blocked.rs"]
+mod blocked;
 
-use appliances::{Appliance, DATABASES, World, signal, wait_until};
+use appliances::{DATABASES, SlonyFixture, SlonyTestServer, signal, wait_until};
 
 /// Inserts rows as fast as possible, and returns those that were acknowledged.
 fn writer(client: tokio_postgres::Client, stop: Arc<AtomicBool>) -> tokio::task::JoinHandle<BTreeSet<i64>> {
@@ -41,21 +41,21 @@ fn writer(client: tokio_postgres::Client, stop: Arc<AtomicBool>) -> tokio::task:
     })
 }
 
-async fn ids(appliance: &Appliance, database: &str) -> BTreeSet<i64> {
+async fn ids(appliance: &SlonyTestServer, database: &str) -> BTreeSet<i64> {
     let rows = appliance.client(database).await.query("SELECT id FROM session", &[]).await.expect("rows");
     rows.iter().map(|row| row.get(0)).collect()
 }
 
-async fn wait_for_rows(appliance: &Appliance, database: &str, count: i64) {
+async fn wait_for_rows(appliance: &SlonyTestServer, database: &str, count: i64) {
     let client = appliance.client(database).await;
-    let until = tokio::time::Instant::now() + Duration::from_secs(30);
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     while client.query_one("SELECT count(*) FROM session", &[]).await.expect("rows").get::<_, i64>(0) < count {
-        assert!(tokio::time::Instant::now() < until, "never: {count} rows");
+        assert!(tokio::time::Instant::now() < deadline, "never: {count} rows");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-fn inserted(sql: &str) -> BTreeSet<i64> {
+fn parse_inserted_ids(sql: &str) -> BTreeSet<i64> {
     let lines = sql.lines().filter_map(|line| line.strip_prefix("INSERT INTO \"public\".\"session\" "));
     lines
         .map(|line| {
@@ -70,8 +70,8 @@ fn inserted(sql: &str) -> BTreeSet<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn forced_failover_keeps_the_evidence_and_lists_exactly_what_was_lost() {
-    let world = World::replicated().await;
+async fn forced_failover_lists_exactly_the_lost_rows() {
+    let world = SlonyFixture::replicated().await;
     let (a, b) = (&world.a, &world.b);
     let both = json!({ "origin": a.server(), "subscriber": b.server() });
     let proven = world.act("slony.verify", both.clone()).await.expect("replication is proven");
@@ -82,9 +82,10 @@ async fn forced_failover_keeps_the_evidence_and_lists_exactly_what_was_lost() {
     );
     world.act("slony.origin", json!({ "server": a.server(), "local_id": 1 })).await.expect("A is origin");
     world.act("slony.origin", json!({ "server": b.server(), "is": false })).await.expect("B is not");
-    world.refused("slony.origin", json!({ "server": b.server() }), "BTN-0741").await;
+    world.assert_fails_with("slony.origin", json!({ "server": b.server() }), "BTN-0741").await;
 
-    // A dies while clients write. B's slons were stopped a moment before, so that some rows are certainly lost.
+    // The origin (appliance A) dies while clients write. The subscriber's slon daemons are stopped just before, so that
+    // some rows are certainly lost.
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = Vec::new();
     for database in DATABASES {
@@ -108,9 +109,9 @@ async fn forced_failover_keeps_the_evidence_and_lists_exactly_what_was_lost() {
     }
 
     let evidence = world.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
-    // More numbers than A can give out during this test, even on a slow machine.
+    // Advance the sequences by more values than the old origin can allocate during this test, even on a slow machine.
     let advance = json!({ "server": b.server(), "by": 1_000_000 });
-    world.changes("slony.advance_sequences", advance.clone()).await;
+    world.assert_changes("slony.advance_sequences", advance.clone()).await;
     let last = b
         .client("fdb")
         .await
@@ -119,11 +120,11 @@ async fn forced_failover_keeps_the_evidence_and_lists_exactly_what_was_lost() {
         .expect("a row")
         .get::<_, i64>(0);
     let only_fdb = json!({ "fdb": evidence["fdb"] });
-    world.refused("slony.drop", json!({ "server": b.server(), "evidence": only_fdb }), "BTN-0748").await;
+    world.assert_fails_with("slony.drop", json!({ "server": b.server(), "evidence": only_fdb }), "BTN-0748").await;
     let state = world.act("slony.state", json!({ "server": b.server() })).await.expect("a state").data;
     assert_eq!(state["fdb"]["role"], "subscriber", "nothing was dropped");
-    world.changes("slony.drop", json!({ "server": b.server(), "evidence": evidence })).await;
-    world.unchanged("slony.advance_sequences", advance).await;
+    world.assert_changes("slony.drop", json!({ "server": b.server(), "evidence": evidence })).await;
+    world.assert_unchanged("slony.advance_sequences", advance).await;
     let after = b
         .client("fdb")
         .await
@@ -133,14 +134,14 @@ async fn forced_failover_keeps_the_evidence_and_lists_exactly_what_was_lost() {
         .get::<_, i64>(0);
     assert_eq!(last, after, "moved once");
 
-    world.refused("slony.init", json!({ "origin": b.server(), "primary": "A" }), "BTN-0740").await;
+    world.assert_fails_with("slony.init", json!({ "origin": b.server(), "primary": "A" }), "BTN-0740").await;
     let baton = async || {
         let row = b.client("fdb").await.query_one("SELECT to_regnamespace('baton') IS NOT NULL", &[]).await;
         row.expect("a row").get::<_, bool>(0)
     };
     assert!(baton().await, "the record of the move");
-    world.changes("slony.init", json!({ "origin": b.server(), "primary": "B" })).await;
-    assert!(!baton().await, "a new life: nothing of ours is left that a judge could find");
+    world.assert_changes("slony.init", json!({ "origin": b.server(), "primary": "B" })).await;
+    assert!(!baton().await, "Baton's schema is gone after re-initialization");
     world.act("slony.origin", json!({ "server": b.server(), "local_id": 1 })).await.expect("B is node 1");
     world.act("slony.verify", json!({ "origin": b.server() })).await.expect("the origin's side is proven");
     for database in DATABASES {
@@ -151,7 +152,7 @@ async fn forced_failover_keeps_the_evidence_and_lists_exactly_what_was_lost() {
             .expect("B takes writes");
     }
 
-    // A comes back with its slons and takes a write that should not have happened.
+    // The old origin restarts with its slon daemons, and wrongly accepts a write.
     a.start();
     let late = a
         .client("fdb")
@@ -161,55 +162,57 @@ async fn forced_failover_keeps_the_evidence_and_lists_exactly_what_was_lost() {
         .expect("A takes it");
     ledgers[0].insert(late.get(0));
     let lost = json!({ "server": a.server(), "evidence": evidence });
-    world.refused("slony.lost_rows", lost.clone(), "BTN-0782").await;
+    world.assert_fails_with("slony.lost_rows", lost.clone(), "BTN-0782").await;
     world.stop_slons(a).await;
-    let told = world.act("slony.lost_rows", lost.clone()).await.expect("the list").data;
+    let report = world.act("slony.lost_rows", lost.clone()).await.expect("the list").data;
     for (database, ledger) in DATABASES.iter().zip(&ledgers) {
         let survived = ids(b, database).await;
         let expected: BTreeSet<i64> = ledger.difference(&survived).copied().collect();
-        let listed = inserted(&world.task_file(&format!("lost-rows-{database}.sql")));
+        let listed = parse_inserted_ids(&world.task_file(&format!("lost-rows-{database}.sql")));
         assert!(expected.len() >= 50 && expected.is_subset(&listed), "every acknowledged row that B lacks is listed");
-        // If the crash prevented an acknowledgement, the row is on A but not in the ledger.
-        let unheard: Vec<i64> = listed.difference(&expected).copied().collect();
+        // If the crash prevented a commit from being acknowledged, the row is on the old origin but not in the test's
+        // list of acknowledged writes.
+        let unacknowledged: Vec<i64> = listed.difference(&expected).copied().collect();
         let on_a = ids(a, database).await;
-        assert!(unheard.len() <= 1 && unheard.iter().all(|id| on_a.contains(id)), "{unheard:?}");
-        assert_eq!(told[database]["tables"]["public.session"]["inserted"], json!(listed.len()));
+        assert!(unacknowledged.len() <= 1 && unacknowledged.iter().all(|id| on_a.contains(id)), "{unacknowledged:?}");
+        assert_eq!(report[database]["tables"]["public.session"]["inserted"], json!(listed.len()));
         assert_eq!(world.task_file(&format!("lost-rows-{database}.csv")).lines().count(), listed.len() + 1);
     }
-    let counted: u64 = DATABASES.iter().map(|database| told[*database]["count"].as_u64().expect("a count")).sum();
-    assert_eq!(told["rows"], json!(counted), "what a runbook asks before it goes on");
+    let counted: u64 = DATABASES.iter().map(|database| report[*database]["count"].as_u64().expect("a count")).sum();
+    assert_eq!(report["rows"], json!(counted), "runbooks check this total before continuing");
     let swapped = json!({ "origin": a.server(), "subscriber": b.server(), "primary": "A" });
-    world.refused("slony.subscribe", swapped, "BTN-0766").await;
+    world.assert_fails_with("slony.subscribe", swapped, "BTN-0766").await;
     let join = json!({ "origin": b.server(), "subscriber": a.server(), "primary": "B" });
-    world.refused("slony.join", join.clone(), "BTN-0765").await;
-    world.refused("slony.drop", json!({ "server": a.server(), "evidence": evidence }), "BTN-0748").await;
-    world.changes("slony.drop", json!({ "server": a.server(), "evidence": told })).await;
+    world.assert_fails_with("slony.join", join.clone(), "BTN-0765").await;
+    world.assert_fails_with("slony.drop", json!({ "server": a.server(), "evidence": evidence }), "BTN-0748").await;
+    world.assert_changes("slony.drop", json!({ "server": a.server(), "evidence": report })).await;
 
-    // A rejoin is repeated from its first step: once after its drop, and once after its join.
+    // Repeat the rejoin from its first step twice: once after the Slony schema was dropped, and once after the node has
+    // joined.
     let listed = world.task_file("lost-rows-fdb.sql");
-    world.forget_task();
+    world.clear_task_directory();
     let again = world.act("slony.lost_rows", lost.clone()).await.expect("listed before");
-    assert_eq!(again.data, told);
-    assert!(again.summary.contains("listed before"), "{}", again.summary);
+    assert_eq!(again.data, report);
+    assert!(again.summary.contains("listed earlier"), "{}", again.summary);
     assert_eq!(world.task_file("lost-rows-fdb.sql"), listed);
-    world.unchanged("slony.drop", json!({ "server": a.server(), "evidence": told })).await;
-    world.changes("slony.join", join.clone()).await;
+    world.assert_unchanged("slony.drop", json!({ "server": a.server(), "evidence": report })).await;
+    world.assert_changes("slony.join", join.clone()).await;
     let again = world.act("slony.lost_rows", lost.clone()).await.expect("listed before").data;
-    assert_eq!(again["rows"], told["rows"]);
-    world.refused("slony.drop", json!({ "server": a.server(), "evidence": told }), "BTN-0748").await;
-    world.changes("slony.drop", json!({ "server": a.server(), "evidence": again })).await;
-    // There is no list for other evidence, so the lost rows are then unknown.
+    assert_eq!(again["rows"], report["rows"]);
+    world.assert_fails_with("slony.drop", json!({ "server": a.server(), "evidence": report }), "BTN-0748").await;
+    world.assert_changes("slony.drop", json!({ "server": a.server(), "evidence": again })).await;
+    // No list was archived for a different `slony.evidence` result, so with that result the lost rows are unknown.
     let mut foreign = evidence.clone();
     foreign["fdb"]["applied"]["seqno"] = json!(1);
-    world.refused("slony.lost_rows", json!({ "server": a.server(), "evidence": foreign }), "BTN-0783").await;
+    world.assert_fails_with("slony.lost_rows", json!({ "server": a.server(), "evidence": foreign }), "BTN-0783").await;
 
-    world.changes("slony.join", join.clone()).await;
+    world.assert_changes("slony.join", join.clone()).await;
     let turned = json!({ "origin": a.server(), "subscriber": b.server(), "primary": "B" });
-    world.refused("slony.subscribe", turned, "BTN-0740").await;
-    world.refused("slony.subscribe", join.clone(), "BTN-0767").await;
+    world.assert_fails_with("slony.subscribe", turned, "BTN-0740").await;
+    world.assert_fails_with("slony.subscribe", join.clone(), "BTN-0767").await;
     world.start_slons(b).await;
     world.start_slons(a).await;
-    let copied = world.changes("slony.subscribe", join).await;
+    let copied = world.assert_changes("slony.subscribe", join).await;
     assert!(copied.summary.contains("rows in 3 tables were replaced"), "{}", copied.summary);
     let back = json!({ "origin": b.server(), "subscriber": a.server() });
     world.act("slony.verify", back.clone()).await.expect("replication is proven the other way");
@@ -223,25 +226,26 @@ async fn forced_failover_keeps_the_evidence_and_lists_exactly_what_was_lost() {
     }
 }
 
-/// The vendor's case "if the database on the primary appliance is still accessible": everything but the replication is
-/// copied.
+/// This covers the vendor's procedure for "if the database on the primary appliance is still accessible". Everything
+/// except the Slony schema is copied.
 #[tokio::test(flavor = "multi_thread")]
-async fn databases_that_can_still_be_read_are_copied_without_the_replication() {
-    let world = World::replicated().await;
+async fn slony_copy_transfers_readable_databases_without_replication_schema() {
+    let world = SlonyFixture::replicated().await;
     let (a, b) = (&world.a, &world.b);
     let copy = json!({ "from": a.server(), "to": b.server() });
-    world.refused("slony.copy", copy.clone(), "BTN-0786").await;
+    world.assert_fails_with("slony.copy", copy.clone(), "BTN-0786").await;
     world.stop_slons(a).await;
     world.stop_slons(b).await;
-    // More than replication would bring: rows in a table without a key, and rows after the last SYNC.
+    // Add data that Slony would not replicate: rows in a table without a primary key, and rows written after the last
+    // SYNC.
     for database in DATABASES {
         let sql = "INSERT INTO session (note) SELECT 'late ' || n FROM generate_series(1, 500) n;
                    INSERT INTO keyless VALUES ('x'), (NULL); UPDATE appliance SET capabilities = 7 WHERE name = 'B'";
         a.client(database).await.batch_execute(sql).await.expect("written");
     }
     b.client("fdb").await.batch_execute("INSERT INTO keyless VALUES ('only on B')").await.expect("written");
-    world.changes("slony.drop", json!({ "server": b.server() })).await;
-    let copied = world.changes("slony.copy", copy.clone()).await;
+    world.assert_changes("slony.drop", json!({ "server": b.server() })).await;
+    let copied = world.assert_changes("slony.copy", copy.clone()).await;
     let saved = copied.data["fdb"]["saved_to"].as_str().expect("the replaced tables are saved");
     let restored = std::process::Command::new("pg_restore").args(["-f", "-", saved]).output().expect("it starts");
     assert!(String::from_utf8_lossy(&restored.stdout).contains("only on B"), "{restored:?}");
@@ -259,22 +263,26 @@ async fn databases_that_can_still_be_read_are_copied_without_the_replication() {
             .await
             .expect("B takes writes, with a free key");
     }
-    // A column may have the same name as the statement's alias for the table. The rows then differ in the other column.
+    // Add a column with the same name as the table alias in the checksum query. The two servers' rows differ only in
+    // another column, which the checksum must still detect.
     for (appliance, note) in [(a, "of A"), (b, "of B")] {
         let sql = format!("CREATE TABLE odd (t text, note text); INSERT INTO odd VALUES ('same', '{note}')");
         appliance.client(DATABASES[0]).await.batch_execute(&sql).await.expect("made");
     }
-    let seen = format!("{:?}", world.observe("slony.copy", copy.clone()).await);
-    assert!(seen.contains("session has 501 rows instead of 500") && seen.contains("odd has other contents"), "{seen}");
+    let observed = format!("{:?}", world.observe("slony.copy", copy.clone()).await);
+    assert!(
+        observed.contains("session has 501 rows instead of 500") && observed.contains("odd has different contents"),
+        "{observed}"
+    );
     a.kill();
-    let seen = world.observe("slony.copy", copy.clone()).await;
-    assert!(matches!(seen, Ok(baton_model::outcome::Observation::CannotTell { .. })), "{seen:?}");
-    world.refused("slony.copy", copy, "BTN-0710").await;
+    let observed = world.observe("slony.copy", copy.clone()).await;
+    assert!(matches!(observed, Ok(baton_model::outcome::DryRunObservation::CannotTell { .. })), "{observed:?}");
+    world.assert_fails_with("slony.copy", copy, "BTN-0710").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn truncated_list_of_lost_rows_is_marked_incomplete() {
-    let world = World::replicated().await;
+    let world = SlonyFixture::replicated().await;
     let (a, b) = (&world.a, &world.b);
     world.stop_slons(a).await;
     let evidence = world.act("slony.evidence", json!({ "server": b.server() })).await.expect("evidence").data;
@@ -288,15 +296,15 @@ async fn truncated_list_of_lost_rows_is_marked_incomplete() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn set_moves_there_and_back_under_a_writer_without_loss() {
-    let world = World::replicated().await;
+async fn slony_switchover_and_switchback_lose_no_concurrent_writes() {
+    let world = SlonyFixture::replicated().await;
     let (a, b) = (&world.a, &world.b);
-    let there = json!({ "old_origin": a.server(), "new_origin": b.server() });
+    let forward = json!({ "old_origin": a.server(), "new_origin": b.server() });
     let back = json!({ "old_origin": b.server(), "new_origin": a.server() });
 
-    // A slon that is down is found before anything is locked.
+    // A stopped slon daemon is detected before anything is locked.
     world.stop_slons(b).await;
-    world.refused("slony.move_set", there.clone(), "BTN-0771").await;
+    world.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
     a.client("fdb")
         .await
         .execute("INSERT INTO session (note) VALUES ('still')", &[])
@@ -310,14 +318,14 @@ async fn set_moves_there_and_back_under_a_writer_without_loss() {
         writers.push(writer(appliance.client("fdb").await, stop.clone()));
     }
     wait_for_rows(b, "fdb", 20).await;
-    let moved = world.changes("slony.move_set", there.clone()).await;
+    let moved = world.assert_changes("slony.move_set", forward.clone()).await;
     assert!(moved.data["outage_ms"].as_u64().is_some_and(|outage| outage > 0), "{moved:?}");
     world.act("slony.verify", json!({ "origin": b.server(), "subscriber": a.server() })).await.expect("proven");
-    // A slon that has lost its server comes back after ten seconds, and the action waits for it.
+    // A slon daemon that loses its connection reconnects after ten seconds, and the action waits for it.
     let lost = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity \
                 WHERE datname = current_database() AND application_name LIKE 'slon.local%'";
     assert_ne!(a.client("fdb").await.execute(lost, &[]).await.expect("ended"), 0, "sessions of A's slon");
-    world.changes("slony.move_set", back).await;
+    world.assert_changes("slony.move_set", back).await;
     stop.store(true, Ordering::Relaxed);
     let mut ledger = BTreeSet::new();
     for writer in writers {
@@ -331,17 +339,17 @@ async fn set_moves_there_and_back_under_a_writer_without_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn split_brain_is_seen_where_the_vendors_row_is_content() {
-    let world = World::replicated().await;
+async fn slony_verify_detects_split_brain_missed_by_origin_check() {
+    let world = SlonyFixture::replicated().await;
     let (a, b) = (&world.a, &world.b);
     // Slony's FAILOVER is refused while the old origin answers.
     let failover = json!({ "failed": a.server(), "backup": b.server() });
-    world.refused("slony.failover", failover.clone(), "BTN-0774").await;
+    world.assert_fails_with("slony.failover", failover.clone(), "BTN-0774").await;
     world.stop_slons(a).await;
     world.stop_slons(b).await;
     a.kill();
-    world.changes("slony.failover", failover).await;
-    // It does not stop the old origin: A comes back and also reports that it is the origin.
+    world.assert_changes("slony.failover", failover).await;
+    // Slony's FAILOVER does not fence the old origin, so after a restart it also reports that it is the origin.
     a.start();
     for appliance in [a, b] {
         world
@@ -349,14 +357,15 @@ async fn split_brain_is_seen_where_the_vendors_row_is_content() {
             .await
             .expect("the vendor's row says t, on both");
     }
-    let fault =
-        world.refused("slony.verify", json!({ "origin": b.server(), "subscriber": a.server() }), "BTN-0776").await;
+    let fault = world
+        .assert_fails_with("slony.verify", json!({ "origin": b.server(), "subscriber": a.server() }), "BTN-0776")
+        .await;
     assert!(fault.message.contains("split brain"), "{fault}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn frozen_server_ends_in_a_fault_and_not_in_a_wait() {
-    let world = World::start().await;
+async fn frozen_server_causes_error_instead_of_hang() {
+    let world = SlonyFixture::start().await;
     let a = &world.a;
     let postmaster = appliances::processes(|arguments| {
         arguments.iter().any(|one| one.starts_with(&format!("{}/A/data", world.home.path().display())))
@@ -364,20 +373,20 @@ async fn frozen_server_ends_in_a_fault_and_not_in_a_wait() {
     assert!(!postmaster.is_empty());
     postmaster.iter().for_each(|pid| signal(*pid, libc::SIGSTOP));
     let started = std::time::Instant::now();
-    let fault = world.refused("slony.evidence", json!({ "server": a.server() }), "BTN-0710").await;
+    let fault = world.assert_fails_with("slony.evidence", json!({ "server": a.server() }), "BTN-0710").await;
     assert!(started.elapsed() < Duration::from_secs(8) && fault.message.contains("frozen"), "{fault}");
     postmaster.iter().for_each(|pid| signal(*pid, libc::SIGCONT));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn orphaned_worker_is_ended_and_no_second_slon_is_started() {
-    let world = World::replicated().await;
+async fn slony_start_is_idempotent_and_stop_kills_orphaned_workers() {
+    let world = SlonyFixture::replicated().await;
     let b = &world.b;
     let start = json!({ "server": b.server(), "scripts": b.scripts() });
     let before = b.slon_pids();
-    world.unchanged("slony.start", start).await;
+    world.assert_unchanged("slony.start", start).await;
     assert_eq!(b.slon_pids(), before, "no second slon");
-    // The watchdogs are killed. Their workers go on and ignore TERM.
+    // The watchdogs are killed. Their workers keep running and ignore TERM.
     let watchdogs: Vec<i32> = DATABASES
         .iter()
         .map(|database| {
@@ -395,8 +404,8 @@ async fn orphaned_worker_is_ended_and_no_second_slon_is_started() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_are_one_transaction_with_bound_values() {
-    let world = World::start().await;
+async fn sql_exec_runs_one_transaction_with_bound_parameters() {
+    let world = SlonyFixture::start().await;
     let a = &world.a;
     let connection = json!({ "host": a.address, "port": a.port, "database": "fdb", "user": "slony", "password": appliances::PASSWORD });
     let grant = |name: &str| {
@@ -407,7 +416,7 @@ async fn statements_are_one_transaction_with_bound_values() {
             "unless": { "sql": "SELECT capabilities & 192 = 192 FROM appliance WHERE name = $1", "params": ["B"] } })
     };
     a.client("fdb").await.execute("UPDATE appliance SET capabilities = 255 WHERE name = 'A'", &[]).await.expect("set");
-    world.refused("sql.exec", grant("nobody'; DROP TABLE session; --"), "BTN-0720").await;
+    world.assert_fails_with("sql.exec", grant("nobody'; DROP TABLE session; --"), "BTN-0720").await;
     let query = |expect: &str, wait: bool| {
         json!({ "connection": connection, "sql": "SELECT name, capabilities, now() AS at, 1.50::numeric AS n, ARRAY[1,2] AS list, NULL::text AS none FROM appliance ORDER BY name",
             "expect": expect, "wait": wait })
@@ -415,17 +424,17 @@ async fn statements_are_one_transaction_with_bound_values() {
     world.act("sql.query", query("rows[0].capabilities == 255 && size(rows) == 2", false)).await.expect("rolled back");
     let effect = world.act("sql.exec", grant("B")).await.expect("granted");
     assert_eq!(effect.data, json!({ "rows": [1, 1] }));
-    let seen = world.observe("sql.exec", grant("B")).await;
-    assert!(matches!(seen, Ok(baton_model::outcome::Observation::InPlace { .. })), "{seen:?}");
+    let observed = world.observe("sql.exec", grant("B")).await;
+    assert!(matches!(observed, Ok(baton_model::outcome::DryRunObservation::InPlace { .. })), "{observed:?}");
     let rows = world
         .act("sql.query", query("rows[0].capabilities == 63 && rows[1].capabilities == 192", false))
         .await
         .expect("as expected");
     let row: &Value = &rows.data["rows"][0];
     assert_eq!((&row["n"], &row["list"], &row["none"]), (&json!("1.50"), &json!([1, 2]), &Value::Null));
-    world.refused("sql.query", query("rows[0].capabilities == 1", false), "BTN-0723").await;
+    world.assert_fails_with("sql.query", query("rows[0].capabilities == 1", false), "BTN-0723").await;
 
-    // A query that waits sees the change. One that is cancelled also ends on the server.
+    // A waiting query sees the change. A cancelled query is also cancelled on the server.
     let client = a.client("fdb").await;
     let (waited, _) = tokio::join!(world.act("sql.query", query("rows[0].capabilities == 7", true)), async {
         client.execute("UPDATE appliance SET capabilities = 7 WHERE name = 'A'", &[]).await.expect("set")
@@ -434,7 +443,7 @@ async fn statements_are_one_transaction_with_bound_values() {
     let cancel = CancellationToken::new();
     let context = world.context(cancel.clone(), Duration::from_secs(60));
     let sleeping =
-        World::action("sql.query", json!({ "connection": connection, "sql": "SELECT pg_sleep(3600)::text" }));
+        SlonyFixture::action("sql.query", json!({ "connection": connection, "sql": "SELECT pg_sleep(3600)::text" }));
     let running = tokio::spawn(async move { sleeping.act(&context).await });
     let sleepers = async || {
         client
@@ -443,16 +452,16 @@ async fn statements_are_one_transaction_with_bound_values() {
             .expect("rows")
             .len()
     };
-    let until = tokio::time::Instant::now() + Duration::from_secs(30);
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
     while sleepers().await == 0 {
-        assert!(tokio::time::Instant::now() < until, "the server is never asked");
+        assert!(tokio::time::Instant::now() < deadline, "the server is never asked");
         tokio::task::yield_now().await;
     }
     cancel.cancel();
     running.await.expect("no panic").expect_err("cancelled");
-    let until = tokio::time::Instant::now() + Duration::from_secs(10);
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
     while sleepers().await > 0 {
-        assert!(tokio::time::Instant::now() < until, "the server goes on");
+        assert!(tokio::time::Instant::now() < deadline, "the query is still running on the server");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -11,27 +11,28 @@ use std::{
 };
 
 use baton_agent_actions::{
-    action::{Context, ContextOptions, Effect, Failure, bind},
+    action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, bind},
     host::{
-        Host,
-        blocking::Silence,
+        HostEnvironment,
+        blocking::BlockingCallError,
+        deadline::DatabaseOperationLimits,
         paths,
-        postgres::{self, Limits, Session},
-        processes::{self, Held, Matcher, Signal},
-        program::{Capture, Program},
-        real_path, room,
-        services::{self, State},
-        trust,
+        postgres::{self, PgSession},
+        processes::{self, ProcessHandle, ProcessMatcher, Signal},
+        program::{OutputCaptureMode, ProgramSpec},
+        real_path, resources,
+        services::{self, ManagedServiceState},
+        tls_client,
     },
     policy::Policy,
     secrets::{Secret, SecretStore, SecretStoreOptions},
 };
 use baton_model::{
-    action::{Action, exec, process::Selector, service::Manager},
+    action::{Action, exec, process::ProcessSelector, service::ServiceManagerSpec},
     ids::{StepId, TaskId},
     outcome::Fault,
 };
-use baton_platform::private;
+use baton_platform::private_files;
 use serde_json::{Value, json};
 use tokio::{
     io::AsyncWriteExt as _,
@@ -40,7 +41,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-const LONG: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SHELL: &str = r"C:\windows\system32\cmd.exe";
 const POLICY: &str = "services = ['*']\npaths = ['C:\\**', 'Z:\\**']\nprograms = ['C:\\**', 'Z:\\**']";
 
@@ -48,106 +49,106 @@ fn policy(text: &str) -> Policy {
     Policy::parse(Path::new(r"C:\policy.toml"), text).expect("a policy")
 }
 
-fn context(timeout: Duration) -> Context {
+fn context(timeout: Duration) -> ActionContext {
     context_in(None, timeout)
 }
 
-/// `run` is the folder of a run. Without it the context belongs to no task.
-fn context_in(run: Option<&Path>, timeout: Duration) -> Context {
+/// `run` is the directory of a run. Without it the context belongs to no task.
+fn context_in(run: Option<&Path>, timeout: Duration) -> ActionContext {
     let task = |_: &Path| TaskId {
         run: "pom-1".parse().expect("a run"),
         step: StepId("1".to_owned()),
         host: "h1".parse().expect("a host"),
         attempt: 1,
     };
-    let options = ContextOptions {
+    let options = ActionContextOptions {
         task: run.map(task),
         directory: run.map(Path::to_owned),
         run_directory: run.map(Path::to_owned),
         policy: Arc::new(policy(POLICY)),
         secrets: Arc::new(SecretStore::default()),
-        host: Host::default(),
+        host: HostEnvironment::default(),
         timeout,
         cancel: CancellationToken::new(),
         progress: None,
     };
-    Context::new(options).expect("a context")
+    ActionContext::new(options).expect("a context")
 }
 
-async fn act(name: &str, params: Value) -> Result<Effect, Failure> {
+async fn act(name: &str, params: Value) -> Result<ActionEffect, ActionFailure> {
     let run = tempfile::tempdir().expect("a directory");
     let perform = bind(&Action::parse(name, &params).expect("parameters"))?;
-    perform.act(&context_in(Some(run.path()), LONG)).await
+    perform.act(&context_in(Some(run.path()), TIMEOUT)).await
 }
 
-fn code(refused: Result<Effect, Failure>) -> String {
-    match refused.expect_err("refused") {
-        Failure::Failed(fault) | Failure::Unclear(fault) => fault.code,
+fn fault_code(result: Result<ActionEffect, ActionFailure>) -> String {
+    match result.expect_err("refused") {
+        ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault) => fault.code,
     }
 }
 
-/// A product's own commands, which all end with this code.
-fn commands(code: u8) -> Manager {
+/// Returns custom service commands that all exit with this code.
+fn commands(code: u8) -> ServiceManagerSpec {
     let argv = [SHELL, "/c", &format!("exit {code}")].map(str::to_owned).into();
-    let command = exec::Command { argv, environment: BTreeMap::new(), user: None, directory: None };
-    Manager::Commands { start: command.clone(), stop: command.clone(), status: command }
+    let command = exec::CommandSpec { argv, environment: BTreeMap::new(), user: None, directory: None };
+    ServiceManagerSpec::Commands { start: command.clone(), stop: command.clone(), status: command }
 }
 
-/// The command line that starts this test program as one of the parts below.
-fn part(name: &str) -> Vec<String> {
-    let own = std::env::current_exe().expect("a program");
-    [own.to_str().expect("text"), "--ignored", "--exact", name, "--nocapture"].map(str::to_owned).into()
+/// Returns the command line that runs this test binary as one of the helpers below.
+fn helper_argv(name: &str) -> Vec<String> {
+    let test_binary = std::env::current_exe().expect("a program");
+    [test_binary.to_str().expect("text"), "--ignored", "--exact", name, "--nocapture"].map(str::to_owned).into()
 }
 
-fn started(name: &str) -> Child {
-    let argv = part(name);
+fn spawn_helper(name: &str) -> Child {
+    let argv = helper_argv(name);
     Command::new(&argv[0]).args(&argv[1..]).stdout(Stdio::null()).spawn().expect("it starts")
 }
 
 #[test]
-#[ignore = "a part of other tests"]
-fn sleeps() {
+#[ignore = "helper process for other tests"]
+fn helper_process_sleeps() {
     std::thread::sleep(Duration::from_secs(600));
 }
 
 #[test]
-#[ignore = "a part of other tests"]
-fn starts_another_and_sleeps() {
-    let mut other = started("sleeps");
-    println!("other={}", other.id());
+#[ignore = "helper process for other tests"]
+fn helper_process_spawns_child_and_waits() {
+    let mut child = spawn_helper("helper_process_sleeps");
+    println!("child={}", child.id());
     std::io::stdout().flush().expect("written");
-    other.wait().expect("it ends");
+    child.wait().expect("the process exits");
 }
 
-/// Writes in the console's code page, as old programs do, and errors in UTF-16 with its mark.
+/// Writes stdout in the console code page, as legacy programs do, and stderr in UTF-16 with a BOM.
 #[test]
-#[ignore = "a part of other tests"]
-fn speaks() {
+#[ignore = "helper process for other tests"]
+fn helper_process_writes_legacy_encodings() {
     std::io::stdout().write_all(b"gr\x81n\n").expect("written");
-    std::io::stderr().write_all(&wide("\u{feff}nicht grün\r\n")).expect("written");
+    std::io::stderr().write_all(&utf16("\u{feff}nicht grün\r\n")).expect("written");
 }
 
-fn wide(text: &str) -> Vec<u8> {
+fn utf16(text: &str) -> Vec<u8> {
     text.encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// Nobody speaks TLS there: the error says whether the authorities were found.
+/// The peer does not speak TLS; the error shows whether the system CAs were loaded.
 #[tokio::test]
-#[ignore = "a part of another test"]
-async fn relies_on_the_authorities_of_windows() {
+#[ignore = "helper process for another test"]
+async fn helper_process_loads_windows_ca_store() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let stream = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
-    drop(listener.accept().await.expect("somebody connects"));
-    let shaken = trust::shake_hands(stream, "localhost", None, true).await;
-    let told = shaken.err().expect("nobody speaks TLS there").to_string();
-    let has_none = told.contains("the authorities of Windows") && told.contains("give a ca_file");
-    assert!(told.starts_with("no TLS") || has_none, "{told}");
+    drop(listener.accept().await.expect("the client connects"));
+    let result = tls_client::handshake(stream, "localhost", None, true).await;
+    let error = result.expect_err("the peer does not speak TLS").to_string();
+    let is_store_empty = error.contains("the Windows certificate store") && error.contains("set ca_file");
+    assert!(error.starts_with("TLS handshake failed") || is_store_empty, "{error}");
 }
 
 #[test]
-fn a_path_with_another_way_to_write_it_is_refused() {
+fn non_canonical_windows_paths_are_rejected() {
     for path in [r"C:\Program Files\App\a.ini", r"\\srv\logs\a.trn", "D:/data/x", r"C:\common\nulls\com"] {
-        assert!(paths::is_normal(Path::new(path)) && paths::is_whole(path), "{path}");
+        assert!(paths::is_normal(Path::new(path)) && paths::is_absolute(path), "{path}");
     }
     for path in [
         "C:relative",
@@ -167,119 +168,130 @@ fn a_path_with_another_way_to_write_it_is_refused() {
 }
 
 #[test]
-fn a_resolved_path_is_written_as_in_a_policy() {
+fn resolved_path_drops_verbatim_prefix() {
     for (resolved, written) in [(r"\\?\C:\logs\a", r"C:\logs\a"), (r"\\?\UNC\srv\logs\a", r"\\srv\logs\a")] {
-        assert_eq!(real_path::as_people_write(Path::new(resolved)), Path::new(written));
+        assert_eq!(real_path::strip_verbatim_prefix(Path::new(resolved)), Path::new(written));
     }
 }
 
 #[test]
-fn room_is_asked_for_on_a_drive() {
+fn disk_space_check_requires_absolute_drive_path() {
     let bound = |path: &str| bind(&Action::parse("host.room", &json!({ "path": path })).expect("parameters"));
     assert!(bound(r"D:\data").is_ok());
     assert_eq!(bound("data").err().expect("refused").code, "BTN-0498");
 }
 
 #[test]
-fn case_and_endings_of_programs_do_not_count() {
+fn program_names_ignore_case_and_exe_extension() {
     assert!(paths::is_same(r"C:\App\Server.exe", "c:/app/server.EXE") && !paths::is_same(r"C:\App", r"C:\Apps"));
-    let folders: BTreeSet<String> = ["pom", "POM", "Pom", "aux", "a."].map(|name| paths::folder(name).into()).into();
-    assert_eq!(folders.len(), 5, "{folders:?}");
+    let names: BTreeSet<String> =
+        ["pom", "POM", "Pom", "aux", "a."].map(|name| paths::directory_name(name).into()).into();
+    assert_eq!(names.len(), 5, "{names:?}");
     assert_eq!((paths::program_name("sqlservr.EXE"), paths::program_name("exe")), ("sqlservr", "exe"));
-    assert!(paths::steers("Path") && paths::steers("ComSpec") && !paths::steers("TEMP"));
+    assert!(
+        paths::affects_code_loading("Path")
+            && paths::affects_code_loading("ComSpec")
+            && !paths::affects_code_loading("TEMP")
+    );
 }
 
 #[test]
-fn a_policy_allows_paths_as_windows_writes_them() {
+fn policy_matches_windows_paths_case_insensitively() {
     let directory = tempfile::tempdir().expect("a directory");
-    let folder = directory.path().canonicalize().expect("real");
-    let folder = folder.to_str().expect("text").trim_start_matches(r"\\?\").to_owned();
-    let policy = policy(&format!("paths = ['{folder}\\*.ini']\nprograms = ['C:\\App\\Server.exe']"));
-    assert!(policy.check_path(&format!(r"{folder}\App.INI")).is_ok(), "{folder}");
-    let refused = policy.check_path(&format!(r"{folder}\app.txt")).expect_err("another");
+    let directory_path = directory.path().canonicalize().expect("real");
+    let directory_path = directory_path.to_str().expect("text").trim_start_matches(r"\\?\").to_owned();
+    let policy = policy(&format!("paths = ['{directory_path}\\*.ini']\nprograms = ['C:\\App\\Server.exe']"));
+    assert!(policy.check_path(&format!(r"{directory_path}\App.INI")).is_ok(), "{directory_path}");
+    let refused = policy.check_path(&format!(r"{directory_path}\app.txt")).expect_err("not in the policy");
     assert_eq!(refused.code, "BTN-0402");
     assert!(refused.remedy.contains("sc.exe control BatonAgent paramchange"), "{refused}");
-    assert_eq!(policy.check_path(&format!(r"{folder}\a.ini:b.ini")).expect_err("a stream").code, "BTN-0408");
+    assert_eq!(policy.check_path(&format!(r"{directory_path}\a.ini:b.ini")).expect_err("a stream").code, "BTN-0408");
     assert!(policy.check_program(r"c:\app\SERVER.exe").is_ok() && policy.check_program(SHELL).is_err());
     assert!(policy.check_process("server").is_ok() && policy.check_process("server2.exe").is_err());
-    let unnamed = policy.check_process("slon").expect_err("another");
+    let unnamed = policy.check_process("slon").expect_err("not in the policy");
     assert!(unnamed.remedy.contains(r#"["C:\\Program Files\\App\\slon"]"#), "{unnamed}");
     let wrong = Policy::parse(Path::new("policy.toml"), "paths = ['/etc/**']").expect_err("no drive").to_string();
     assert!(wrong.contains("must begin with C:"), "{wrong}");
 }
 
 #[test]
-fn the_shipped_policy_is_for_the_shell_of_persistent_chat() {
+fn shipped_persistent_chat_policy_allows_powershell_cmdlets() {
     let policy = policy(include_str!("../../../deploy/runbooks/persistent-chat/policy.toml"));
     policy.check_program(r"C:\Windows\System32\WindowsPowerShell\v1.0\powershell.exe").expect("allowed");
     for cmdlet in ["Get-CsPersistentChatState", "Install-CsMirrorDatabase", "Uninstall-CsMirrorDatabase"] {
         policy.check_cmdlet(cmdlet).expect("allowed");
     }
-    assert!(policy.doubts().is_empty() && policy.check_program(SHELL).is_err(), "{:?}", policy.doubts());
+    assert!(policy.warnings().is_empty() && policy.check_program(SHELL).is_err(), "{:?}", policy.warnings());
 }
 
 #[test]
-fn a_self_test_may_ask_for_everything() {
+fn unlimited_policy_allows_windows_programs_and_paths() {
     let policy = Policy::unlimited();
     assert!(policy.check_program(SHELL).is_ok() && policy.check_path(r"C:\windows").is_ok());
 }
 
 #[tokio::test]
-async fn a_program_has_what_windows_needs_around_it_and_tells_its_code() {
-    let ask = |script: &str| json!({ "argv": [SHELL, "/c", script], "exit_codes": [7] });
-    let done = act("exec.run", ask("if defined SystemRoot exit 7")).await.expect("it ends so");
+async fn program_gets_windows_environment_and_reports_exit_code() {
+    let params = |script: &str| json!({ "argv": [SHELL, "/c", script], "exit_codes": [7] });
+    let done = act("exec.run", params("if defined SystemRoot exit 7")).await.expect("exit code 7 is accepted");
     assert_eq!(done.data["exit_code"], 7);
-    assert_eq!(code(act("exec.run", ask("exit 3")).await), "BTN-0533");
-    assert_eq!(code(act("exec.run", json!({ "argv": ["/bin/true"] })).await), "BTN-0531");
+    assert_eq!(fault_code(act("exec.run", params("exit 3")).await), "BTN-0533");
+    assert_eq!(fault_code(act("exec.run", json!({ "argv": ["/bin/true"] })).await), "BTN-0531");
 }
 
-/// The agent's own variables are as old as its process.
+/// The agent's own environment dates from its start.
 #[tokio::test]
-async fn a_program_has_the_variables_that_were_set_after_the_agents_start() {
+async fn program_sees_variables_set_after_agent_start() {
     let registry = |verb: &str, rest: &[&str]| {
         let mut command = Command::new(r"C:\windows\system32\reg.exe");
         command.args([verb, r"HKCU\Environment", "/v", "BATON_TRIAL", "/f"]).args(rest);
-        let ended = command.output().expect("it starts");
-        assert!(ended.status.success(), "{ended:?}");
+        let finished = command.output().expect("it starts");
+        assert!(finished.status.success(), "{finished:?}");
     };
     registry("add", &["/d", "new"]);
-    let ask = json!({ "argv": [SHELL, "/c", "if defined BATON_TRIAL exit 7"], "exit_codes": [7] });
-    let done = act("exec.run", ask).await;
+    let params = json!({ "argv": [SHELL, "/c", "if defined BATON_TRIAL exit 7"], "exit_codes": [7] });
+    let done = act("exec.run", params).await;
     registry("delete", &[]);
     done.expect("the variable is there");
 }
 
 #[tokio::test]
-async fn what_a_program_says_in_the_consoles_letters_is_understood() {
-    let program = Program { capture: Capture::Copy, ..Program::new(part("speaks")) };
-    let ended = program.run(&context(LONG)).await.expect("it ends");
-    let said = String::from_utf8(ended.stdout).expect("UTF-8");
-    assert!(said.contains("grün"), "{said}");
-    let complained = String::from_utf8(ended.stderr).expect("UTF-8");
-    assert!(complained.contains("nicht grün"), "{complained}");
+async fn program_output_in_console_code_page_is_decoded() {
+    let program = ProgramSpec {
+        capture: OutputCaptureMode::Copy,
+        ..ProgramSpec::new(helper_argv("helper_process_writes_legacy_encodings"))
+    };
+    let finished = program.run(&context(TIMEOUT)).await.expect("the process exits");
+    let output = String::from_utf8(finished.stdout).expect("UTF-8");
+    assert!(output.contains("grün"), "{output}");
+    let stderr = String::from_utf8(finished.stderr).expect("UTF-8");
+    assert!(stderr.contains("nicht grün"), "{stderr}");
 }
 
 #[tokio::test]
-async fn a_secret_in_the_consoles_letters_is_hidden() {
-    let context = context(LONG);
+async fn secret_in_console_code_page_is_redacted() {
+    let context = context(TIMEOUT);
     context.redactor().remember("color", &Secret::new("grün".to_owned()));
-    Program::new(part("speaks")).run(&context).await.expect("it ends");
-    let (said, _) = context.output().finish();
-    let said = said.head + &said.tail;
-    assert!(said.contains("[secret color]") && !said.contains("grün"), "{said}");
+    ProgramSpec::new(helper_argv("helper_process_writes_legacy_encodings"))
+        .run(&context)
+        .await
+        .expect("the process exits");
+    let (output, _) = context.output().finish();
+    let output = output.head + &output.tail;
+    assert!(output.contains("[secret color]") && !output.contains("grün"), "{output}");
 }
 
 #[tokio::test]
-async fn what_powershell_has_saved_is_read_without_its_mark() {
+async fn files_saved_by_powershell_are_read_without_bom() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("policy.toml");
-    std::fs::write(&file, wide("\u{feff}secrets = ['sql']\r\n")).expect("written");
+    std::fs::write(&file, utf16("\u{feff}secrets = ['sql']\r\n")).expect("written");
     assert!(Policy::load(&file).expect("a policy").check_secret("sql").is_ok());
 
-    for (name, bytes) in [("marked", "\u{feff}grün\r\n".as_bytes().to_vec()), ("wide", wide("\u{feff}grün\r\n"))] {
+    for (name, bytes) in [("marked", "\u{feff}grün\r\n".as_bytes().to_vec()), ("wide", utf16("\u{feff}grün\r\n"))] {
         let path = directory.path().join(name);
         std::fs::write(&path, bytes).expect("written");
-        private::protect(&path).expect("protected");
+        private_files::protect(&path).expect("protected");
     }
     let directory = Some(directory.path().to_owned());
     let store = SecretStore::new(SecretStoreOptions { directory, ..SecretStoreOptions::default() });
@@ -289,133 +301,145 @@ async fn what_powershell_has_saved_is_read_without_its_mark() {
 }
 
 #[test]
-fn the_authorities_of_windows_count_or_a_file_of_them_is_asked_for() {
-    // Under Wine the current drive has the files of Linux, and among them one with its authorities. This drive has not.
-    let argv = part("relies_on_the_authorities_of_windows");
-    let ended = Command::new(&argv[0]).args(&argv[1..]).current_dir(r"C:\").output().expect("it starts");
-    let said = String::from_utf8_lossy(&ended.stdout) + String::from_utf8_lossy(&ended.stderr);
-    assert!(ended.status.success() && said.contains("1 passed"), "{said}");
+fn tls_uses_windows_ca_store_or_requests_ca_file() {
+    // Under Wine the current drive exposes the Linux files, including the CA bundle. Drive C: does not.
+    let argv = helper_argv("helper_process_loads_windows_ca_store");
+    let finished = Command::new(&argv[0]).args(&argv[1..]).current_dir(r"C:\").output().expect("it starts");
+    let output = String::from_utf8_lossy(&finished.stdout) + String::from_utf8_lossy(&finished.stderr);
+    assert!(finished.status.success() && output.contains("1 passed"), "{output}");
 }
 
-/// Linux has `tcp_user_timeout` for this, and Windows has not.
+/// Linux has `tcp_user_timeout` for this; Windows does not.
 #[tokio::test]
-async fn a_database_that_falls_silent_is_waited_for_until_the_deadline() {
+async fn query_to_unresponsive_database_times_out_at_deadline() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let target = postgres::Target {
+    let target = postgres::PgConnectParams {
         host: "127.0.0.1".to_owned(),
         port: listener.local_addr().expect("an address").port(),
         database: "shop".to_owned(),
         user: "baton".to_owned(),
         password: None,
-        encryption: postgres::Encryption::Off,
-        connect_timeout: LONG,
+        encryption: postgres::PgTlsMode::Off,
+        connect_timeout: TIMEOUT,
     };
-    let within =
-        |time: Duration| Limits { cancel: CancellationToken::new(), deadline: tokio::time::Instant::now() + time };
-    let limits = within(LONG);
-    let (session, _silent) = tokio::join!(Session::open(&target, &limits), async {
-        let (mut caller, _) = listener.accept().await.expect("a caller");
-        caller.write_all(b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I").await.expect("let in");
-        caller
+    let within = |time: Duration| DatabaseOperationLimits {
+        cancel: CancellationToken::new(),
+        deadline: tokio::time::Instant::now() + time,
+    };
+    let limits = within(TIMEOUT);
+    let (session, _connection) = tokio::join!(PgSession::open(&target, &limits), async {
+        let (mut connection, _) = listener.accept().await.expect("a connection");
+        connection.write_all(b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I").await.expect("the login response is sent");
+        connection
     });
-    let mut session = session.expect("it lets everybody in");
-    session.limit(within(Duration::from_millis(100)));
-    let told = timeout(LONG, session.batch("SELECT 1")).await.expect("it is given up");
-    assert!(matches!(told, Err(postgres::Error::TooSlow { .. })), "{told:?}");
+    let mut session = session.expect("the session opens");
+    session.replace_limits(within(Duration::from_millis(100)));
+    let result = timeout(TIMEOUT, session.batch("SELECT 1")).await.expect("the query times out");
+    assert!(matches!(result, Err(postgres::PgError::TooSlow { .. })), "{result:?}");
 }
 
 #[tokio::test]
-async fn advice_names_nothing_that_only_linux_has() {
-    let (context, directory) = (context(LONG), tempfile::tempdir().expect("a directory"));
+async fn windows_remedies_mention_no_linux_tools() {
+    let (context, directory) = (context(TIMEOUT), tempfile::tempdir().expect("a directory"));
     let secrets = SecretStoreOptions { directory: Some(directory.path().to_owned()), ..Default::default() };
-    let manager = services::manager(&commands(0), &context).await.expect("there is one");
-    for advice in [
-        Fault::from(Silence::Processes(String::new())).remedy,
-        SecretStore::new(secrets).read("sql").await.expect_err("there is none").remedy,
-        private::remedy(directory.path(), private::this_user()),
-        manager.kill("app", &context).await.expect_err("nobody knows its processes").remedy,
-        room::TO_READ_LOAD.to_owned(),
+    let manager = services::manager(&commands(0), &context).await.expect("a service manager");
+    for remedy in [
+        Fault::from(BlockingCallError::Processes(String::new())).remedy,
+        SecretStore::new(secrets).read("sql").await.expect_err("the secret is missing").remedy,
+        private_files::remedy(directory.path(), private_files::this_user()),
+        manager.kill("app", &context).await.expect_err("its processes are untracked").remedy,
+        resources::READ_LOAD_REMEDY.to_owned(),
         policy("").check_process("server").expect_err("nothing is allowed").remedy,
     ] {
-        let is_linuxs = |word: &&str| advice.contains(*word);
-        let linuxs = ["LimitNOFILE", "SIGHUP", "chmod", "chown", "mode 0600", "systemd", "/proc", "/usr/"];
-        let found = linuxs.into_iter().find(is_linuxs);
-        assert_eq!(found, None, "{advice}");
+        let is_mentioned = |term: &&str| remedy.contains(*term);
+        let linux_terms = ["LimitNOFILE", "SIGHUP", "chmod", "chown", "mode 0600", "systemd", "/proc", "/usr/"];
+        let found = linux_terms.into_iter().find(is_mentioned);
+        assert_eq!(found, None, "{remedy}");
     }
 }
 
 #[tokio::test]
-async fn a_program_whose_time_is_over_ends_with_all_that_it_has_started() {
-    let program = Program { capture: Capture::Copy, ..Program::new(part("starts_another_and_sleeps")) };
+async fn timed_out_program_is_killed_with_children() {
+    let program = ProgramSpec {
+        capture: OutputCaptureMode::Copy,
+        ..ProgramSpec::new(helper_argv("helper_process_spawns_child_and_waits"))
+    };
     let context = context(Duration::from_secs(5));
-    let (running, looking) = (program.run(&context), async {
-        let begun = Instant::now();
+    let (running, find_child) = (program.run(&context), async {
+        let started_at = Instant::now();
         loop {
-            let said = context.output().last_line(0).unwrap_or_default();
-            if let Some(pid) = said.split("other=").nth(1).and_then(|pid| pid.trim().parse::<i32>().ok()) {
-                return processes::look(pid).expect("it runs");
+            let output = context.output().last_line(0).unwrap_or_default();
+            if let Some(pid) = output.split("child=").nth(1).and_then(|pid| pid.trim().parse::<i32>().ok()) {
+                return processes::read_process(pid).expect("it runs");
             }
-            assert!(begun.elapsed() < LONG, "it has not started the other one");
+            assert!(started_at.elapsed() < TIMEOUT, "the helper did not spawn its child");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     });
-    let (ended, other) = tokio::join!(running, looking);
-    assert_eq!(ended.expect_err("its time was over").fault().code, "BTN-0442");
-    assert!(!other.alive(), "{other}");
+    let (finished, child) = tokio::join!(running, find_child);
+    assert_eq!(finished.expect_err("the program timed out").fault().code, "BTN-0442");
+    assert!(!child.is_alive(), "{child}");
 }
 
 #[tokio::test]
-async fn a_process_is_found_by_its_name_and_nobody_else_is_ended_for_it() {
-    let mut child = started("sleeps");
-    let own = std::env::current_exe().expect("a program");
-    let name = own.file_stem().and_then(|name| name.to_str()).expect("text").to_uppercase();
-    let matcher = Matcher::new(&Selector { program: Some(name), ..Selector::default() }).expect("a selector");
-    let found = processes::find(&matcher).await.expect("a list").seen;
-    let seen = found.iter().find(|seen| seen.pid == child.id().cast_signed()).expect("it is among them");
-    assert!(found.iter().all(|seen| seen.pid != std::process::id().cast_signed()), "never this one");
-    let younger = processes::Seen { started_ticks: seen.started_ticks + 1, ..seen.clone() };
-    assert!(Held::hold(&younger).expect("looked at").is_none(), "another one had this number");
-    let held = Held::hold(seen).expect("looked at").expect("it runs");
-    held.signal(Signal::KILL).expect("ended");
-    timeout(LONG, held.exit().ended()).await.expect("it ends");
+async fn process_is_found_by_name_and_reused_pid_is_spared() {
+    let mut child = spawn_helper("helper_process_sleeps");
+    let test_binary = std::env::current_exe().expect("a program");
+    let name = test_binary.file_stem().and_then(|name| name.to_str()).expect("text").to_uppercase();
+    let matcher = ProcessMatcher::new(&ProcessSelector { program: Some(name), ..ProcessSelector::default() })
+        .expect("a selector");
+    let found = processes::find(&matcher).await.expect("a list").matching;
+    let process = found.iter().find(|process| process.pid == child.id().cast_signed()).expect("the child matches");
+    assert!(
+        found.iter().all(|process| process.pid != std::process::id().cast_signed()),
+        "the current process must not match"
+    );
+    let reused_pid = processes::ProcessInfo { started_ticks: process.started_ticks + 1, ..process.clone() };
+    assert!(
+        ProcessHandle::open(&reused_pid).expect("the process can be queried").is_none(),
+        "a different process had this pid"
+    );
+    let handle = ProcessHandle::open(process).expect("the process can be queried").expect("it runs");
+    handle.signal(Signal::KILL).expect("ended");
+    timeout(TIMEOUT, handle.exit_waiter().wait()).await.expect("the process exits");
     child.wait().expect("waited for");
 }
 
 #[test]
-fn an_administrator_can_reach_what_other_users_run() {
-    processes::reach_all().expect("nothing refuses the request");
+fn administrator_can_enable_debug_privilege() {
+    processes::enable_debug_privilege().expect("the privilege is enabled");
 }
 
 #[tokio::test]
-async fn a_service_is_asked_for_at_the_manager_of_windows() {
-    let context = context(LONG);
-    let manager = services::manager(&Manager::Auto, &context).await.expect("there is one");
-    assert!(matches!(manager.state("NoSuchService", &context).await, Ok(State::Missing(_))));
+async fn service_state_comes_from_windows_service_manager() {
+    let context = context(TIMEOUT);
+    let manager = services::manager(&ServiceManagerSpec::Auto, &context).await.expect("a service manager");
+    assert!(matches!(manager.state("NoSuchService", &context).await, Ok(ManagedServiceState::Missing(_))));
     assert!(!matches!(
-        manager.state("rpcss", &context).await.expect("an answer"),
-        State::Missing(_) | State::Unknown(_)
+        manager.state("rpcss", &context).await.expect("a state"),
+        ManagedServiceState::Missing(_) | ManagedServiceState::Unknown(_)
     ));
-    let refused = services::manager(&Manager::Systemd, &context).await.err().expect("refused");
+    let refused = services::manager(&ServiceManagerSpec::Systemd, &context).await.err().expect("refused");
     assert_eq!(refused.code, "BTN-0563");
-    assert_eq!(code(act("pg.stop", json!({ "server": "15/main" })).await), "BTN-0562");
+    assert_eq!(fault_code(act("pg.stop", json!({ "server": "15/main" })).await), "BTN-0562");
 }
 
 #[tokio::test]
-async fn a_status_command_that_fails_does_not_say_that_its_service_is_stopped() {
-    let asked = async |code: u8| {
-        let context = context(LONG);
-        let manager = services::manager(&commands(code), &context).await.expect("there is one");
-        manager.state("app", &context).await.expect("an answer")
+async fn failed_status_command_does_not_mean_service_stopped() {
+    let state_for = async |code: u8| {
+        let context = context(TIMEOUT);
+        let manager = services::manager(&commands(code), &context).await.expect("a service manager");
+        manager.state("app", &context).await.expect("a state")
     };
-    assert!(matches!(asked(0).await, State::Running(_)));
+    assert!(matches!(state_for(0).await, ManagedServiceState::Running(_)));
     for code in [1, 2, 4] {
-        assert!(matches!(asked(code).await, State::Unknown(_)), "{code}");
+        assert!(matches!(state_for(code).await, ManagedServiceState::Unknown(_)), "{code}");
     }
-    assert!(matches!(asked(3).await, State::Stopped(_)));
+    assert!(matches!(state_for(3).await, ManagedServiceState::Stopped(_)));
 }
 
 #[tokio::test]
-async fn a_file_is_edited_as_a_whole_and_a_mode_is_refused() {
+async fn windows_file_edit_works_and_unix_mode_is_rejected() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| -> PathBuf { directory.path().join(name) };
     std::fs::write(path("app.properties"), "host = a\r\nport = 1\r\n").expect("written");
@@ -423,6 +447,6 @@ async fn a_file_is_edited_as_a_whole_and_a_mode_is_refused() {
     act("file.properties", edit).await.expect("edited");
     assert_eq!(std::fs::read_to_string(path("app.properties")).expect("read"), "host = b\r\nport = 1\r\n");
     let with_mode = json!({ "path": path("new"), "content": "x", "mode": "0640" });
-    assert_eq!(code(act("file.template", with_mode).await), "BTN-0522");
+    assert_eq!(fault_code(act("file.template", with_mode).await), "BTN-0522");
     assert!(!path("new").exists());
 }

@@ -1,118 +1,131 @@
-//! Decides which assignments this host accepts from a coordinator. An older one never replaces a newer one.
+//! Decides which assignments this host accepts from a coordinator. An older assignment never replaces a newer one.
 //!
-//! A new list may leave out a group that this host belonged to. Its exclusive components may still be installed here,
-//! with the data of an old primary, and a unit or a person may start them. So the host goes on guarding them, as a
-//! standby that belongs to no member. Such a *former group* ends when a list names the group again, even with nothing
-//! exclusive. Components that another group now has here are not guarded for it. On disk it is an ordinary assignment,
-//! so older agents guard it too.
+//! A new list may omit a group that this host belonged to. The group's exclusive components may still be installed,
+//! with an old primary's data, and systemd or an operator could start them. The host therefore keeps supervising them,
+//! as a standby that belongs to no member. Such a *former group* lasts until a list includes the group again, even
+//! without exclusive components. Components that another group now uses on this host are excluded. On disk it is an
+//! ordinary assignment, so older agents supervise it too.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use baton_model::{
-    action::{Action, pg::Place},
-    assignment::{Assigning, Assignment, GROUPS_MAX, Part, Watched},
+    action::{Action, pg::PgServer},
+    assignment::{AssignedComponent, GROUPS_MAX, HostRole, RoleAssignment, RoleAssignmentList},
     group::Lease,
     ids::GroupName,
     outcome::Fault,
-    time::Span,
+    time::TimeSpan,
 };
 
 use crate::{
     decide,
-    ledger::{Assigned, Change, Ledger},
+    ledger::{JournalChange, JournalLedger, StoredAssignments},
 };
 
 mod footprint;
 
-pub use footprint::Footprint;
+pub use footprint::ComponentResourceFootprint;
 
-/// Returns the changes that must be on disk before the assignments take effect, or why they are refused.
-pub fn admit(ledger: &Ledger, from: &str, assigning: &Assigning) -> Result<Vec<Change>, Fault> {
+/// Validates a list of role assignments. Returns the journal changes to persist before they take effect, or the reason
+/// for rejecting them.
+pub fn admit(ledger: &JournalLedger, from: &str, assigning: &RoleAssignmentList) -> Result<Vec<JournalChange>, Fault> {
     let fence = assigning.fence;
-    decide::obeys(ledger, from, fence.leader_term())?;
-    let seen = &ledger.assigned;
-    if (fence.generation, fence.index) < (seen.generation, seen.index) {
+    decide::check_leader(ledger, from, fence.leader_term())?;
+    let current = &ledger.assigned;
+    if (fence.generation, fence.index) < (current.generation, current.index) {
         let message = format!(
-            "the assignment is of index {}.{}, and this host has one of {}.{}",
-            fence.generation, fence.index, seen.generation, seen.index
+            "stale role assignment rejected: its position in the coordinator log is {}.{}, but this host \
+             already has {}.{}",
+            fence.generation, fence.index, current.generation, current.index
         );
         return Err(Fault::new("BTN-0444", message, ""));
     }
-    // Indexes of two generations cannot be compared, so a new generation must begin with a whole list.
-    if !assigning.is_whole && fence.generation != seen.generation && !seen.list.is_empty() {
+    // Raft log indexes are not comparable across cluster generations, so the first update of a new generation must be a
+    // complete list of role assignments.
+    if !assigning.is_complete && fence.generation != current.generation && !current.list.is_empty() {
         let message = format!(
-            "the assignment leaves groups as they were in generation {}, and is of {}",
-            seen.generation, fence.generation
+            "partial update of role assignments rejected: this host's assignments are from cluster \
+             generation {}, but the update is from generation {}",
+            current.generation, fence.generation
         );
         return Err(Fault::new("BTN-0444", message, ""));
     }
     let mut groups = BTreeSet::new();
     for assignment in &assigning.assignments {
         if !groups.insert(&assignment.group) {
-            let message = format!("group {} is assigned twice in one message", assignment.group);
+            let message = format!("role assignments rejected: group {} appears twice in one message", assignment.group);
             return Err(Fault::new("BTN-0444", message, "Install the same version on agents and coordinators."));
         }
         if assignment.index > fence.index {
             let message = format!(
-                "the assignment of {} is of index {}, and came with one of {}",
+                "invalid role assignment for group {}: its Raft log index {} is higher than the index {} of \
+                 the message that carries it",
                 assignment.group, assignment.index, fence.index
             );
             return Err(Fault::new("BTN-0444", message, "Install the same version on agents and coordinators."));
         }
-        let known = seen.of(&assignment.group).filter(|_| fence.generation == seen.generation);
-        if let Some(known) = known.filter(|known| assignment.index < known.index || assignment.epoch < known.epoch) {
+        let existing = current.of(&assignment.group).filter(|_| fence.generation == current.generation);
+        if let Some(existing) =
+            existing.filter(|existing| assignment.index < existing.index || assignment.epoch < existing.epoch)
+        {
             let message = format!(
-                "the assignment of {} is of index {} and epoch {}, and this host has one of index {} and epoch {}",
-                assignment.group, assignment.index, assignment.epoch, known.index, known.epoch
+                "stale role assignment for group {} rejected: it has Raft log index {} and epoch {}, but \
+                 this host already has index {} and epoch {}",
+                assignment.group, assignment.index, assignment.epoch, existing.index, existing.epoch
             );
             return Err(Fault::new("BTN-0444", message, ""));
         }
     }
     let mut list = assigning.assignments.clone();
-    let given: Vec<Footprint> =
-        assigning.assignments.iter().flat_map(|assignment| &assignment.components).map(Footprint::of).collect();
-    let left = seen.list.iter().filter(|known| !groups.contains(&known.group));
-    let kept = left.filter_map(|known| {
-        let is_left = !assigning.is_whole && !is_former(known);
-        if is_left { Some(known.clone()) } else { former(known, &given) }
+    let in_use: Vec<ComponentResourceFootprint> = assigning
+        .assignments
+        .iter()
+        .flat_map(|assignment| &assignment.components)
+        .map(ComponentResourceFootprint::of)
+        .collect();
+    let omitted = current.list.iter().filter(|existing| !groups.contains(&existing.group));
+    let retained = omitted.filter_map(|existing| {
+        let is_unchanged = !assigning.is_complete && !is_former(existing);
+        if is_unchanged { Some(existing.clone()) } else { former_assignment(existing, &in_use) }
     });
-    // More groups would not fit into a heartbeat.
-    list.extend(kept.take(GROUPS_MAX.saturating_sub(assigning.assignments.len())));
-    let assigned = Assigned { generation: fence.generation, index: fence.index, list };
-    if assigned == **seen {
+    // Limit the number of former groups that are retained, because more groups would not fit into a heartbeat.
+    list.extend(retained.take(GROUPS_MAX.saturating_sub(assigning.assignments.len())));
+    let assigned = StoredAssignments { generation: fence.generation, index: fence.index, list };
+    if assigned == **current {
         return Ok(Vec::new());
     }
-    Ok(vec![Change::Assignments(Arc::new(assigned))])
+    Ok(vec![JournalChange::Assignments(Arc::new(assigned))])
 }
 
-/// What stays of an assignment whose group no longer names this host. `given`: the components that the present groups
-/// have here.
-fn former(known: &Assignment, given: &[Footprint]) -> Option<Assignment> {
-    let is_guarded = match known.part {
-        Part::Standby | Part::Yielding => true,
-        // Without a lease, nobody promised that an old primary stops, so it may be in use.
-        Part::Primary => known.lease.is_some(),
-        Part::Shared => false,
+/// Returns the role assignment to retain for a group that no longer includes this host. `in_use` holds the components
+/// that current groups use on this host.
+fn former_assignment(existing: &RoleAssignment, in_use: &[ComponentResourceFootprint]) -> Option<RoleAssignment> {
+    let is_supervised = match existing.part {
+        HostRole::Standby | HostRole::Yielding => true,
+        // Keep supervising a former primary only if its group uses a lease. Without a lease, nothing guarantees that an
+        // old primary stops, so it may still be in use.
+        HostRole::Primary => existing.lease.is_some(),
+        HostRole::Shared => false,
     };
-    let is_given = |watched: &Watched| {
-        let footprint = Footprint::of(watched);
-        given.iter().any(|other| other.meets(&footprint))
+    let is_in_use = |component: &AssignedComponent| {
+        let footprint = ComponentResourceFootprint::of(component);
+        in_use.iter().any(|other| other.overlaps(&footprint))
     };
-    let exclusive = known.components.iter().filter(|watched| watched.exclusive && !is_given(watched));
-    let components: Vec<Watched> = exclusive.cloned().collect();
-    let is_guarded = is_guarded && !components.is_empty();
-    is_guarded.then(|| Assignment { member: None, part: Part::Standby, components, ..known.clone() })
+    let exclusive = existing.components.iter().filter(|component| component.exclusive && !is_in_use(component));
+    let components: Vec<AssignedComponent> = exclusive.cloned().collect();
+    let is_supervised = is_supervised && !components.is_empty();
+    is_supervised.then(|| RoleAssignment { member: None, part: HostRole::Standby, components, ..existing.clone() })
 }
 
-/// Whether this is a former group: one that no longer names this host.
-pub fn is_former(assignment: &Assignment) -> bool {
-    assignment.part == Part::Standby && assignment.member.is_none()
+/// Whether this is a former group, which no longer includes this host.
+pub fn is_former(assignment: &RoleAssignment) -> bool {
+    assignment.part == HostRole::Standby && assignment.member.is_none()
 }
 
-/// Whether the component may run and answer while it counts as stopped, as a replica does. A stop with a condition of
-/// its own defines that; `pg.stop` includes such a condition.
-pub fn may_serve_stopped(watched: &Watched) -> bool {
-    let stop = watched.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
+/// Whether the component may keep running while it counts as stopped, as a read-only replica does. This is the case if
+/// its stop action defines its own stopped state, as `pg.stop` does.
+pub fn may_serve_stopped(component: &AssignedComponent) -> bool {
+    let stop = component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
     match stop {
         Some(Action::ExecRun(run)) => run.unless.is_some() || run.creates.is_some(),
         Some(Action::PgStop(_)) => true,
@@ -120,16 +133,17 @@ pub fn may_serve_stopped(watched: &Watched) -> bool {
     }
 }
 
-/// The component's PostgreSQL server, if `pg.stop` stops it. It may run on every host, and accepts writes on one.
-pub fn server_of(watched: &Watched) -> Option<Place> {
-    match watched.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok()) {
+/// The component's PostgreSQL server, if its stop action is `pg.stop`. The server may run on every host, but accepts
+/// writes on only one.
+pub fn server_of(component: &AssignedComponent) -> Option<PgServer> {
+    match component.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok()) {
         Some(Action::PgStop(stop)) => Some(stop.server),
         _ => None,
     }
 }
 
-impl Assigned {
-    pub fn of(&self, group: &GroupName) -> Option<&Assignment> {
+impl StoredAssignments {
+    pub fn of(&self, group: &GroupName) -> Option<&RoleAssignment> {
         self.list.iter().find(|assignment| assignment.group == *group)
     }
     pub fn lease(&self, group: &GroupName) -> Option<Lease> {
@@ -137,20 +151,23 @@ impl Assigned {
     }
 }
 
-/// The units of exclusive components that other groups have on this host.
-pub fn units_apart(list: &[Assignment], group: &GroupName) -> Vec<String> {
+/// Returns the systemd units of the exclusive components that other groups have on this host.
+pub fn units_of_other_groups(list: &[RoleAssignment], group: &GroupName) -> Vec<String> {
     let others = list.iter().filter(|of| of.group != *group).flat_map(|of| &of.components);
-    others.filter(|watched| watched.exclusive).flat_map(|watched| Footprint::of(watched).units().to_vec()).collect()
+    others
+        .filter(|component| component.exclusive)
+        .flat_map(|component| ComponentResourceFootprint::of(component).units().to_vec())
+        .collect()
 }
 
-/// The shortest lease among these groups. The host acts on no message that is older.
-pub fn shortest(list: &[Assignment]) -> Option<Span> {
+/// The shortest lease duration among these groups. The host ignores messages older than this.
+pub fn shortest_lease(list: &[RoleAssignment]) -> Option<TimeSpan> {
     list.iter().filter_map(|assignment| assignment.lease).map(|lease| lease.lasts).min()
 }
 
-/// The shortest time that these groups' leases allow for stopping components of this host.
-pub fn shortest_stop(list: &[Assignment]) -> Option<Span> {
-    let must_stop = |assignment: &&Assignment| assignment.components.iter().any(|watched| watched.exclusive);
+/// The shortest `stop_within` among the current groups that have exclusive components on this host.
+pub fn shortest_stop(list: &[RoleAssignment]) -> Option<TimeSpan> {
+    let must_stop = |assignment: &&RoleAssignment| assignment.components.iter().any(|component| component.exclusive);
     let present = list.iter().filter(|assignment| !is_former(assignment));
     present.filter(must_stop).filter_map(|assignment| assignment.lease).map(|lease| lease.stop_within).min()
 }

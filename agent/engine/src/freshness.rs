@@ -1,79 +1,89 @@
-//! Decides whether an order is recent enough to begin. After a pause, or a gap in the leader's confirmations, earlier
-//! orders do not begin.
+//! Decides whether an order is recent enough to start. After a pause, or a gap in the leader's confirmations, earlier
+//! orders are rejected.
 //!
-//! Times are milliseconds of a clock that also counts while the machine sleeps. An answer counts from when its
-//! heartbeat was sent: it may have arrived long after.
+//! Times are milliseconds on a clock that keeps counting during suspend. A response is dated from when its heartbeat
+//! was sent, because it may have arrived much later.
 
-use baton_model::{outcome::Fault, time::Span};
+use baton_model::{outcome::Fault, time::TimeSpan};
 
-use crate::ledger::Leader;
+use crate::ledger::AcceptedLeader;
 
-/// The last answer of a leader whose leadership was confirmed.
+/// Tracks the last heartbeat response from a quorum-confirmed leader.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Freshness {
-    confirmed: Option<Confirmed>,
-    /// The end of the last period with a confirmed leader. Orders from before it must be sent again.
+pub struct LeaderContactTracker {
+    confirmed: Option<LeaderConfirmation>,
+    /// When contact with a confirmed leader was last lost. Task orders received before then must be resent.
     lost_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Confirmed {
-    by: Leader,
+struct LeaderConfirmation {
+    by: AcceptedLeader,
     sent_ms: u64,
 }
 
-impl Freshness {
-    /// A majority confirmed the leader after this host sent a heartbeat at `sent_ms`. `shortest` is the shortest lease
-    /// of this host. If the answer ends a gap that was longer, returns when the gap began: earlier orders must be sent
-    /// again.
-    pub fn confirm(&mut self, by: &Leader, sent_ms: u64, shortest: Option<Span>) -> Option<u64> {
+impl LeaderContactTracker {
+    /// Records that a quorum confirmed the leader after this host sent a heartbeat at `sent_ms`. `shortest` is this
+    /// host's shortest lease duration.
+    ///
+    /// If contact was interrupted for longer than that, returns when the interruption began. Task orders received
+    /// before then must be resent.
+    pub fn confirm(&mut self, by: &AcceptedLeader, sent_ms: u64, shortest: Option<TimeSpan>) -> Option<u64> {
         let mut gap = None;
         if let Some(before) = &self.confirmed {
             if sent_ms < before.sent_ms {
                 return None;
             }
-            if let Some(lasts) = shortest.filter(|lasts| sent_ms - before.sent_ms > lasts.0) {
-                self.lost_ms = self.lost_ms.max(before.sent_ms + lasts.0);
+            if let Some(lease_duration) = shortest.filter(|lease_duration| sent_ms - before.sent_ms > lease_duration.0)
+            {
+                self.lost_ms = self.lost_ms.max(before.sent_ms + lease_duration.0);
                 gap = Some(self.lost_ms);
             }
         }
-        self.confirmed = Some(Confirmed { by: by.clone(), sent_ms });
+        self.confirmed = Some(LeaderConfirmation { by: by.clone(), sent_ms });
         gap
     }
 
-    /// This process, or the whole machine, was paused until now.
+    /// Records that this process, or the whole machine, was paused until now.
     pub fn paused(&mut self, now_ms: u64) {
         self.lost_ms = now_ms;
         self.confirmed = None;
     }
 
-    /// Whether a confirmed leader has answered this host less than a lease ago. A leader that was replaced since counts
-    /// too, because its successor waits as long before it gives this host up.
-    pub fn is_heard(&self, lasts: Span, now_ms: u64) -> bool {
-        self.confirmed.as_ref().is_some_and(|confirmed| now_ms.saturating_sub(confirmed.sent_ms) < lasts.0)
+    /// Whether a confirmed leader has responded within the last lease duration. A leader that has since been replaced
+    /// also counts, because its successor waits equally long before treating this host as lost.
+    pub fn has_recent_contact(&self, lease_duration: TimeSpan, now_ms: u64) -> bool {
+        self.confirmed.as_ref().is_some_and(|confirmed| now_ms.saturating_sub(confirmed.sent_ms) < lease_duration.0)
     }
 
-    /// Whether an order may begin that was last received at `told_ms`, in a group whose lease lasts `lasts`.
-    pub fn may_begin(&self, leader: &Leader, lasts: Span, told_ms: Option<u64>, now_ms: u64) -> Result<(), Fault> {
-        let remedy = "See whether this host reaches the leader; retry the step when it does.";
+    /// Checks that a task order last received at `received_ms` is recent enough to start, given its group's lease
+    /// duration.
+    pub fn may_begin(
+        &self,
+        leader: &AcceptedLeader,
+        lease_duration: TimeSpan,
+        received_ms: Option<u64>,
+        now_ms: u64,
+    ) -> Result<(), Fault> {
+        let remedy = "Check that this host can reach the leader, then retry the step.";
         let refuse = |message: String| Err(Fault::new("BTN-0445", message, remedy));
         let Some(confirmed) = self.confirmed.as_ref().filter(|confirmed| confirmed.by == *leader) else {
             return refuse(format!(
-                "no leader whose leadership is confirmed has answered this host in term {}",
+                "order not started: this host has had no response from a quorum-confirmed leader in term {}",
                 leader.term
             ));
         };
         let age = now_ms.saturating_sub(confirmed.sent_ms);
-        if age >= lasts.0 {
-            let age = Span(age);
+        if age >= lease_duration.0 {
+            let age = TimeSpan(age);
             return refuse(format!(
-                "the last heartbeat that the leader confirmed is {age} old, and the lease lasts {lasts}"
+                "order not started: the last heartbeat confirmed by the leader is {age} old, and the lease \
+                 duration is {lease_duration}"
             ));
         }
-        if told_ms.is_none_or(|told_ms| told_ms <= self.lost_ms) {
+        if received_ms.is_none_or(|received_ms| received_ms <= self.lost_ms) {
             return refuse(
-                "the order is older than this host's last loss of contact with the leader, so it was not started"
-                    .to_owned(),
+                "order not started: it was received before this host last lost contact with the leader".to_owned(),
             );
         }
         Ok(())
@@ -86,49 +96,56 @@ mod tests {
 
     use super::*;
 
-    const LASTS: Span = Span(1_000);
+    const LEASE_DURATION: TimeSpan = TimeSpan(1_000);
 
-    fn leader(term: u64) -> Leader {
-        Leader { term: LeaderTerm { generation: 1, term }, coordinator: "c1".into() }
+    fn leader(term: u64) -> AcceptedLeader {
+        AcceptedLeader { term: LeaderTerm { generation: 1, term }, coordinator: "c1".into() }
     }
 
-    fn may(freshness: &Freshness, told_ms: u64, now_ms: u64) -> bool {
-        freshness.may_begin(&leader(1), LASTS, Some(told_ms), now_ms).is_ok()
-    }
-
-    #[test]
-    fn an_order_begins_while_the_leader_is_certain_and_not_after_a_gap() {
-        let mut freshness = Freshness::default();
-        assert!(!may(&freshness, 10, 10), "nobody has confirmed anything");
-        freshness.confirm(&leader(1), 100, Some(LASTS));
-        assert!(may(&freshness, 50, 1_099) && !may(&freshness, 50, 1_100));
-        assert!(freshness.may_begin(&leader(2), LASTS, Some(50), 200).is_err(), "somebody else rules");
-        assert!(freshness.may_begin(&leader(1), LASTS, None, 200).is_err(), "of an earlier process");
-        // Without a gap, an old order begins too.
-        freshness.confirm(&leader(1), 1_100, Some(LASTS));
-        assert!(may(&freshness, 50, 1_200));
-        // After a gap, only orders that arrived since it began.
-        freshness.confirm(&leader(1), 2_101, Some(LASTS));
-        assert!(!may(&freshness, 50, 2_102) && !may(&freshness, 2_100, 2_102) && may(&freshness, 2_101, 2_102));
+    fn may_start(freshness: &LeaderContactTracker, received_ms: u64, now_ms: u64) -> bool {
+        freshness.may_begin(&leader(1), LEASE_DURATION, Some(received_ms), now_ms).is_ok()
     }
 
     #[test]
-    fn after_a_pause_everything_is_to_be_said_again() {
-        let mut freshness = Freshness::default();
-        freshness.confirm(&leader(1), 100, Some(LASTS));
+    fn task_starts_only_if_leader_contact_was_uninterrupted() {
+        let mut freshness = LeaderContactTracker::default();
+        assert!(!may_start(&freshness, 10, 10), "no leader is confirmed yet");
+        freshness.confirm(&leader(1), 100, Some(LEASE_DURATION));
+        assert!(may_start(&freshness, 50, 1_099) && !may_start(&freshness, 50, 1_100));
+        assert!(freshness.may_begin(&leader(2), LEASE_DURATION, Some(50), 200).is_err(), "the leader has changed");
+        assert!(
+            freshness.may_begin(&leader(1), LEASE_DURATION, None, 200).is_err(),
+            "the order predates an agent restart"
+        );
+        // As long as contact with the leader is uninterrupted, even an old task order may start.
+        freshness.confirm(&leader(1), 1_100, Some(LEASE_DURATION));
+        assert!(may_start(&freshness, 50, 1_200));
+        // After an interruption in contact with the leader, only task orders received since it began may start.
+        freshness.confirm(&leader(1), 2_101, Some(LEASE_DURATION));
+        assert!(
+            !may_start(&freshness, 50, 2_102)
+                && !may_start(&freshness, 2_100, 2_102)
+                && may_start(&freshness, 2_101, 2_102)
+        );
+    }
+
+    #[test]
+    fn task_orders_received_before_process_pause_must_be_resent() {
+        let mut freshness = LeaderContactTracker::default();
+        freshness.confirm(&leader(1), 100, Some(LEASE_DURATION));
         freshness.paused(500);
-        assert!(!may(&freshness, 400, 501));
-        freshness.confirm(&leader(1), 510, Some(LASTS));
-        assert!(!may(&freshness, 400, 520) && may(&freshness, 505, 520));
+        assert!(!may_start(&freshness, 400, 501));
+        freshness.confirm(&leader(1), 510, Some(LEASE_DURATION));
+        assert!(!may_start(&freshness, 400, 520) && may_start(&freshness, 505, 520));
     }
 
     #[test]
-    fn a_late_answer_is_as_old_as_its_question() {
-        let mut freshness = Freshness::default();
-        freshness.confirm(&leader(1), 5_000, Some(LASTS));
-        freshness.confirm(&leader(1), 100, Some(LASTS));
-        assert!(may(&freshness, 4_000, 5_500), "an older answer takes nothing away");
-        let fault = freshness.may_begin(&leader(1), LASTS, Some(1), 7_000).expect_err("too old");
+    fn late_heartbeat_response_counts_from_request_send_time() {
+        let mut freshness = LeaderContactTracker::default();
+        freshness.confirm(&leader(1), 5_000, Some(LEASE_DURATION));
+        freshness.confirm(&leader(1), 100, Some(LEASE_DURATION));
+        assert!(may_start(&freshness, 4_000, 5_500), "an older response must not replace a newer one");
+        let fault = freshness.may_begin(&leader(1), LEASE_DURATION, Some(1), 7_000).expect_err("too old");
         assert!(fault.to_string().contains("BTN-0445") && fault.message.contains("2s"), "{fault}");
     }
 }

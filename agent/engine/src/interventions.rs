@@ -1,78 +1,87 @@
-//! Interventions: what the agent did without an order. Each has a number, and the journal keeps it until the
+//! Interventions: actions that the agent took without an order. Each is numbered and stays in the journal until the
 //! coordinators have recorded it.
 
 use baton_model::{
-    assignment::{INTERVENTIONS_MAX, Intervention, WORDS_BYTES_MAX},
+    assignment::{AgentIntervention, DESCRIPTION_BYTES_MAX, INTERVENTIONS_MAX},
     ids::{ComponentName, GroupName},
     time::Moment,
 };
 
-use crate::ledger::{Change, Ledger};
+use crate::ledger::{JournalChange, JournalLedger};
 
-/// So many are kept at most, because a host that reaches no coordinator must not fill its disk. The oldest
-/// successful one goes first.
-pub const KEPT_MAX: usize = 1000;
+/// Maximum number of stored interventions, which are actions that the agent took on its own. It keeps a host that is
+/// cut off from the coordinators from filling its disk. The oldest successful intervention is dropped first.
+pub const STORED_INTERVENTIONS_MAX: usize = 1000;
 
-/// An intervention to record. Its number follows from the journal.
+/// An action that the agent took on its own, to be recorded in the journal. The journal assigns its number.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Happened {
+pub struct NewAgentIntervention {
     pub group: GroupName,
     pub component: ComponentName,
     pub at: Moment,
-    pub what: String,
+    pub description: String,
     pub failed: bool,
-    /// Whether it ends the component's pending intervention.
-    pub ends: bool,
+    /// Whether this completes the component's pending intervention.
+    pub completes_pending: bool,
 }
 
 /// Records an intervention. If the journal is full, an older one is dropped.
-pub fn record(ledger: &Ledger, happened: Happened) -> Vec<Change> {
-    let Happened { group, component, at, mut what, failed, ends } = happened;
-    if what.len() > WORDS_BYTES_MAX {
-        what.truncate(what.floor_char_boundary(WORDS_BYTES_MAX));
+pub fn record(ledger: &JournalLedger, new_intervention: NewAgentIntervention) -> Vec<JournalChange> {
+    let NewAgentIntervention { group, component, at, description: mut what, failed, completes_pending: ends } =
+        new_intervention;
+    if what.len() > DESCRIPTION_BYTES_MAX {
+        what.truncate(what.floor_char_boundary(DESCRIPTION_BYTES_MAX));
     }
     let mut changes = Vec::new();
     if ends {
-        changes.push(Change::Ended(group.clone(), component.clone()));
+        changes.push(JournalChange::InterventionFinished(group.clone(), component.clone()));
     }
-    if ledger.interventions.len() >= KEPT_MAX {
-        let good = ledger.interventions.values().find(|intervention| !intervention.failed);
-        let oldest = good.or_else(|| ledger.interventions.values().next());
-        changes.extend(oldest.map(|intervention| Change::DropIntervention(intervention.number)));
+    if ledger.interventions.len() >= STORED_INTERVENTIONS_MAX {
+        let succeeded = ledger.interventions.values().find(|intervention| !intervention.failed);
+        let oldest = succeeded.or_else(|| ledger.interventions.values().next());
+        changes.extend(oldest.map(|intervention| JournalChange::DropIntervention(intervention.number)));
     }
-    // Numbers are at least the wall clock's milliseconds, so a host that has lost its journal does not repeat
-    // one.
+    // Make the number at least the wall-clock time in milliseconds, so that a host that has lost its journal does not
+    // reuse a number.
     let number = (ledger.intervention_last + 1).max(at.0);
-    changes.push(Change::Intervention(Intervention { number, group, component: Some(component), at, what, failed }));
+    changes.push(JournalChange::Intervention(AgentIntervention {
+        number,
+        group,
+        component: Some(component),
+        at,
+        what,
+        failed,
+    }));
     changes
 }
 
-/// The coordinators have recorded all interventions up to this number. Only the leader can say so.
-pub fn kept(ledger: &Ledger, from: &str, number: u64) -> Vec<Change> {
+/// Drops all interventions up to this number once the coordinators have recorded them. Accepted only from the leader.
+pub fn acknowledge(ledger: &JournalLedger, from: &str, number: u64) -> Vec<JournalChange> {
     if from != ledger.leader.coordinator {
         return Vec::new();
     }
-    ledger.interventions.range(..=number).map(|(number, _)| Change::DropIntervention(*number)).collect()
+    ledger.interventions.range(..=number).map(|(number, _)| JournalChange::DropIntervention(*number)).collect()
 }
 
-/// Interventions that an earlier process had begun. Nobody knows whether they succeeded, and their text says so.
-pub fn interrupted(ledger: &Ledger, now: Moment) -> Vec<Happened> {
+/// Returns records for the interventions that an earlier agent process started but did not finish. Their outcome is
+/// unknown.
+pub fn interrupted(ledger: &JournalLedger, now: Moment) -> Vec<NewAgentIntervention> {
     let of = |((group, component), pending_intervention): (
         &(GroupName, ComponentName),
         &crate::ledger::PendingIntervention,
-    )| Happened {
+    )| NewAgentIntervention {
         group: group.clone(),
         component: component.clone(),
         at: now,
-        what: format!("the agent ended while it was at this, and looks again: {}", pending_intervention.what),
+        description: format!("interrupted by an agent exit, checking again: {}", pending_intervention.what),
         failed: false,
-        ends: true,
+        completes_pending: true,
     };
     ledger.pending_interventions.iter().map(of).collect()
 }
 
 /// The oldest interventions, as many as fit into one message.
-pub fn next(ledger: &Ledger) -> Vec<Intervention> {
+pub fn next_batch(ledger: &JournalLedger) -> Vec<AgentIntervention> {
     ledger.interventions.values().take(INTERVENTIONS_MAX).cloned().collect()
 }
 
@@ -80,60 +89,60 @@ pub fn next(ledger: &Ledger) -> Vec<Intervention> {
 mod tests {
     use super::*;
 
-    fn happened(at: u64, failed: bool) -> Happened {
-        Happened {
+    fn new_intervention(at: u64, failed: bool) -> NewAgentIntervention {
+        NewAgentIntervention {
             group: "g".parse().expect("a name"),
             component: "c".parse().expect("a name"),
             at: Moment(at),
-            what: "stopped c".into(),
+            description: "stopped c".into(),
             failed,
-            ends: true,
+            completes_pending: true,
         }
     }
 
-    fn put(ledger: &mut Ledger, happened: Happened) -> u64 {
-        record(ledger, happened).into_iter().for_each(|change| ledger.apply(change));
+    fn store(ledger: &mut JournalLedger, new_intervention: NewAgentIntervention) -> u64 {
+        record(ledger, new_intervention).into_iter().for_each(|change| ledger.apply(change));
         ledger.intervention_last
     }
 
     #[test]
-    fn numbers_rise_and_are_never_used_again() {
-        let mut ledger = Ledger::default();
-        let first = put(&mut ledger, happened(500, false));
+    fn agent_intervention_numbers_are_never_reused() {
+        let mut ledger = JournalLedger::default();
+        let first = store(&mut ledger, new_intervention(500, false));
         // The wall clock went back.
-        let second = put(&mut ledger, happened(100, false));
+        let second = store(&mut ledger, new_intervention(100, false));
         assert!(second > first);
-        kept(&ledger, "", second).into_iter().for_each(|change| ledger.apply(change));
+        acknowledge(&ledger, "", second).into_iter().for_each(|change| ledger.apply(change));
         assert!(ledger.interventions.is_empty());
-        assert!(put(&mut ledger, happened(100, true)) > second);
-        // A journal that was lost.
-        assert!(put(&mut Ledger::default(), happened(900, false)) > first);
+        assert!(store(&mut ledger, new_intervention(100, true)) > second);
+        // Simulate a lost journal.
+        assert!(store(&mut JournalLedger::default(), new_intervention(900, false)) > first);
     }
 
     #[test]
-    fn only_the_leaders_word_ends_them_and_only_up_to_its_number() {
-        let mut ledger = Ledger::default();
+    fn only_leader_can_acknowledge_agent_interventions() {
+        let mut ledger = JournalLedger::default();
         ledger.leader.coordinator = "c1".into();
-        let first = put(&mut ledger, happened(1, false));
-        put(&mut ledger, happened(2, true));
-        assert_eq!(kept(&ledger, "c2", u64::MAX), []);
-        assert_eq!(kept(&ledger, "c1", first), [Change::DropIntervention(first)]);
+        let first = store(&mut ledger, new_intervention(1, false));
+        store(&mut ledger, new_intervention(2, true));
+        assert_eq!(acknowledge(&ledger, "c2", u64::MAX), []);
+        assert_eq!(acknowledge(&ledger, "c1", first), [JournalChange::DropIntervention(first)]);
     }
 
     #[test]
-    fn what_failed_outlives_what_went_well() {
-        let mut ledger = Ledger::default();
-        let failed = put(&mut ledger, happened(1, true));
-        for _ in 0..KEPT_MAX + 5 {
-            put(&mut ledger, happened(2, false));
+    fn full_journal_evicts_successful_interventions_first() {
+        let mut ledger = JournalLedger::default();
+        let failed = store(&mut ledger, new_intervention(1, true));
+        for _ in 0..STORED_INTERVENTIONS_MAX + 5 {
+            store(&mut ledger, new_intervention(2, false));
         }
-        assert_eq!(ledger.interventions.len(), KEPT_MAX);
+        assert_eq!(ledger.interventions.len(), STORED_INTERVENTIONS_MAX);
         assert!(ledger.interventions.contains_key(&failed));
-        for _ in 0..2 * KEPT_MAX {
-            put(&mut ledger, happened(3, true));
+        for _ in 0..2 * STORED_INTERVENTIONS_MAX {
+            store(&mut ledger, new_intervention(3, true));
         }
-        assert_eq!(ledger.interventions.len(), KEPT_MAX);
+        assert_eq!(ledger.interventions.len(), STORED_INTERVENTIONS_MAX);
         assert!(!ledger.interventions.contains_key(&failed));
-        assert_eq!(next(&ledger).len(), INTERVENTIONS_MAX);
+        assert_eq!(next_batch(&ledger).len(), INTERVENTIONS_MAX);
     }
 }

@@ -1,111 +1,122 @@
-//! The leases of this host: how long it may serve without a renewal.
+//! This host's leases: how long it may serve without a renewal.
 //!
-//! Times are milliseconds of a clock that also counts while the machine sleeps. A lease counts from the moment at which
-//! the agent *sent* its heartbeat, so it never lasts longer than the coordinator assumes.
+//! Times are milliseconds on a clock that keeps counting during suspend. A lease starts when the agent *sent* its
+//! heartbeat, so it never lasts longer than the coordinator assumes.
 
 use std::collections::BTreeMap;
 
 use baton_model::{
-    assignment::{Assignment, Part, Renewal},
-    group::FIRST_WORD,
+    assignment::{HostRole, LeaseRenewalMessage, RoleAssignment},
+    group::FIRST_MESSAGE_TIMEOUT,
     ids::{Epoch, GroupName},
-    time::Span,
+    time::TimeSpan,
 };
 
-use crate::ledger::Waiting;
+use crate::ledger::FirstRenewalWait;
 
-/// Since when this host waits for its first renewal. `known` is what an earlier process wrote down: its wait goes on,
-/// unless the machine has booted since.
-pub fn waiting(known: Option<&Waiting>, machine: &str, rebooted: bool, now_ms: u64) -> Waiting {
-    // What came up with the machine was started by nobody who asked: it is stopped before anything is waited for.
+/// Returns when the agent began waiting for its first lease renewal. `known` is the wait recorded by an earlier agent
+/// process, which continues unless the machine has rebooted since.
+pub fn first_renewal_wait(
+    known: Option<&FirstRenewalWait>,
+    machine: &str,
+    rebooted: bool,
+    now_ms: u64,
+) -> FirstRenewalWait {
+    // Services that started at boot were not authorized, so they are stopped without a grace period.
     if rebooted {
-        return Waiting { machine: machine.to_owned(), since_ms: now_ms.saturating_sub(FIRST_WORD.0) };
+        return FirstRenewalWait {
+            machine: machine.to_owned(),
+            since_ms: now_ms.saturating_sub(FIRST_MESSAGE_TIMEOUT.0),
+        };
     }
     let known = known.filter(|known| known.machine == machine && known.since_ms <= now_ms);
-    known.cloned().unwrap_or_else(|| Waiting { machine: machine.to_owned(), since_ms: now_ms })
+    known.cloned().unwrap_or_else(|| FirstRenewalWait { machine: machine.to_owned(), since_ms: now_ms })
 }
 
-/// The leases of all groups. They are in memory only, so an agent that has just started holds none.
+/// The leases of all groups. Held in memory only, so a newly started agent has none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Leases {
-    terms: BTreeMap<GroupName, Term>,
-    /// Heartbeats that were sent before this moment renew nothing.
-    doubted_ms: u64,
+pub struct LeaseTable {
+    terms: BTreeMap<GroupName, GroupLease>,
+    /// Heartbeats sent before this time do not renew a lease.
+    invalidated_ms: u64,
 }
 
 /// The lease of one group in one epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Term {
+struct GroupLease {
     epoch: Epoch,
-    /// False until the first renewal. Until then there is no lease, only a short time to wait for it.
+    /// False until the first renewal. Until then there is no lease, only a short grace period.
     renewed: bool,
     until_ms: u64,
 }
 
-impl Leases {
-    /// Takes new assignments. A group whose primary is elsewhere now, or whose epoch has changed, loses its lease. A
-    /// group whose primary is here now gets the time to wait for its first renewal. An expired lease does not begin
-    /// anew when the same epoch is assigned again.
-    pub fn assigned(&mut self, list: &[Assignment], now_ms: u64) {
+impl LeaseTable {
+    /// Applies new role assignments. A group loses its lease if its primary has moved or its epoch has changed. A new
+    /// primary gets a grace period for its first renewal. Repeating an assignment with the same epoch does not restart
+    /// an expired lease.
+    pub fn apply_assignments(&mut self, list: &[RoleAssignment], now_ms: u64) {
         let of = |group: &GroupName| list.iter().find(|assignment| assignment.group == *group);
         self.terms.retain(|group, term| {
             of(group).is_some_and(|assignment| is_leased(assignment) && assignment.epoch == term.epoch)
         });
         for assignment in list.iter().filter(|assignment| is_leased(assignment)) {
-            let first = Term { epoch: assignment.epoch, renewed: false, until_ms: now_ms + FIRST_WORD.0 };
+            let first =
+                GroupLease { epoch: assignment.epoch, renewed: false, until_ms: now_ms + FIRST_MESSAGE_TIMEOUT.0 };
             self.terms.entry(assignment.group.clone()).or_insert(first);
         }
     }
 
-    /// An unknown time has passed, so no lease is certain any more. The agent then holds none, as after its start.
-    pub fn doubt(&mut self, now_ms: u64) {
-        self.doubted_ms = now_ms;
+    /// Invalidates all leases after an unknown amount of time has passed. The agent then holds none, as after a
+    /// restart.
+    pub fn invalidate(&mut self, now_ms: u64) {
+        self.invalidated_ms = now_ms;
         for term in self.terms.values_mut() {
-            (term.renewed, term.until_ms) = (false, term.until_ms.min(now_ms + FIRST_WORD.0));
+            (term.renewed, term.until_ms) = (false, term.until_ms.min(now_ms + FIRST_MESSAGE_TIMEOUT.0));
         }
     }
 
-    /// Takes the renewal that answers a heartbeat sent at `sent_ms`. It must match the assignment, and never shortens a
-    /// lease.
-    pub fn renew(&mut self, assignment: &Assignment, renewal: &Renewal, sent_ms: u64) -> bool {
+    /// Applies the lease renewal for a heartbeat sent at `sent_ms`. A renewal must match the role assignment, and never
+    /// shortens a lease.
+    pub fn renew(&mut self, assignment: &RoleAssignment, renewal: &LeaseRenewalMessage, sent_ms: u64) -> bool {
         let Some(lease) = assignment.lease.filter(|_| is_leased(assignment)) else { return false };
         let (epoch, index) = (assignment.epoch, assignment.index);
-        let is_meant = renewal.group == assignment.group && renewal.epoch == epoch && renewal.index == index;
-        if !is_meant || sent_ms < self.doubted_ms {
+        let matches_assignment = renewal.group == assignment.group && renewal.epoch == epoch && renewal.index == index;
+        if !matches_assignment || sent_ms < self.invalidated_ms {
             return false;
         }
         let Some(term) = self.terms.get_mut(&assignment.group).filter(|term| term.epoch == epoch) else {
             return false;
         };
-        // The shorter of both counts: the group's file may have changed between the assignment and the renewal.
+        // Use the shorter of the two durations, because the lease may have been reconfigured since the role assignment
+        // was sent.
         let until_ms = sent_ms + renewal.lasts.0.min(lease.lasts.0);
         let until_ms = if term.renewed { until_ms.max(term.until_ms) } else { until_ms };
-        *term = Term { epoch, renewed: true, until_ms };
+        *term = GroupLease { epoch, renewed: true, until_ms };
         true
     }
 
     /// The remaining time of the lease; zero if none is held.
-    pub fn left(&self, group: &GroupName, now_ms: u64) -> Span {
+    pub fn remaining(&self, group: &GroupName, now_ms: u64) -> TimeSpan {
         let held = self.terms.get(group).filter(|term| term.renewed);
-        Span(held.map_or(0, |term| term.until_ms.saturating_sub(now_ms)))
+        TimeSpan(held.map_or(0, |term| term.until_ms.saturating_sub(now_ms)))
     }
 
-    /// Whether exclusive components may run here: the lease is valid, or the time to wait for the first renewal has not
-    /// passed.
-    pub fn allows(&self, group: &GroupName, now_ms: u64) -> bool {
+    /// Whether exclusive components may run: the lease is valid, or the grace period for the first renewal has not
+    /// expired.
+    pub fn allows_serving(&self, group: &GroupName, now_ms: u64) -> bool {
         self.terms.get(group).is_some_and(|term| now_ms < term.until_ms)
     }
 
-    /// The next moment at which a lease expires.
-    pub fn next_end(&self, now_ms: u64) -> Option<u64> {
+    /// The time of the next lease expiry.
+    pub fn next_expiry(&self, now_ms: u64) -> Option<u64> {
         self.terms.values().map(|term| term.until_ms).filter(|until_ms| now_ms < *until_ms).min()
     }
 }
 
 /// Whether this host is primary of the group and may serve only while it holds a lease.
-pub fn is_leased(assignment: &Assignment) -> bool {
+pub fn is_leased(assignment: &RoleAssignment) -> bool {
     let exclusive = || assignment.components.iter().any(|watched| watched.exclusive);
-    assignment.part == Part::Primary && assignment.lease.is_some() && exclusive()
+    assignment.part == HostRole::Primary && assignment.lease.is_some() && exclusive()
 }
 
 #[cfg(test)]

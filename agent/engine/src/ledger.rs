@@ -1,84 +1,88 @@
-//! The journal's content in memory: the limits below which no order begins, and the tasks of this host.
+//! In-memory view of the agent's journal: this host's tasks, and the low-water marks used to reject stale task orders.
 //!
-//! A change is written to disk first, and then passed to [`Ledger::apply`]. The only exceptions are changes that a crash
-//! may take back.
+//! A change is written to disk before it is passed to [`JournalLedger::apply`], unless it is safe to lose in a crash.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use baton_model::{
-    assignment::{Assignment, Intervention},
-    fence::{Fence, LeaderTerm},
+    assignment::{AgentIntervention, RoleAssignment},
+    fence::{FencingToken, LeaderTerm},
     ids::{ComponentName, GroupName, RunId, TaskId},
-    order::Order,
-    outcome::Report,
+    order::TaskOrder,
+    outcome::TaskReport,
     time::Moment,
 };
 use serde::{Deserialize, Serialize};
 
-/// Everything in the journal.
+/// The full contents of the agent's journal, in memory.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Ledger {
-    pub leader: Leader,
+pub struct JournalLedger {
+    pub leader: AcceptedLeader,
     /// The cluster that this host belongs to, if a leader has announced its id.
     pub cluster: Option<ClusterIdentity>,
-    /// For each run, the highest log index that this host has seen, in orders too. An unknown order with a lower index
-    /// has arrived late.
+    /// The highest Raft log index that this host has seen for each run, including indexes in task orders. An order for
+    /// a new task is stale if its index is lower.
     pub marks: BTreeMap<RunId, u64>,
-    /// For each run, the log index below which no task may begin. Only a new leader or a raised fence lifts it, so a
-    /// later order of the same run does not cancel an earlier one that waits in the queue.
+    /// For each run, the Raft log index below which no task may start.
+    ///
+    /// Only a leader announcement or a fence advance raises this index. A later task order does not raise it, so it
+    /// cannot cancel a queued task of the same run.
     pub raised: BTreeMap<RunId, u64>,
-    /// For each group, a run number: all runs with a lower number have ended.
+    /// Per group, the low-water mark of run numbers: all lower-numbered runs have finished.
     pub floors: BTreeMap<GroupName, u64>,
-    pub tasks: BTreeMap<TaskId, Entry>,
-    /// The assignments of this host. Shared, because the ledger is copied for each commit.
-    pub assigned: Arc<Assigned>,
-    /// Interventions that have begun and not ended, by component.
+    pub tasks: BTreeMap<TaskId, JournaledTaskState>,
+    /// This host's role assignments. They are in an `Arc` because the ledger is cloned for each journal commit.
+    pub assigned: Arc<StoredAssignments>,
+    /// Interventions in progress, by component. An intervention is a stop that the agent performs on its own
+    /// initiative.
     pub pending_interventions: BTreeMap<(GroupName, ComponentName), PendingIntervention>,
-    /// Interventions that the coordinators have not yet recorded.
-    pub interventions: BTreeMap<u64, Intervention>,
-    /// The highest number of an intervention; it is never used again.
+    /// Interventions (component stops initiated by the agent) that the coordinators have not yet recorded.
+    pub interventions: BTreeMap<u64, AgentIntervention>,
+    /// The highest sequence number given to an intervention (a component stop initiated by the agent). Numbers are
+    /// never reused.
     pub intervention_last: u64,
-    /// Since when this host has waited for its first lease renewal. An agent that restarts goes on with the same wait.
-    pub waiting: Option<Waiting>,
+    /// When the wait for the first lease renewal began. A restarted agent continues the same wait.
+    pub waiting: Option<FirstRenewalWait>,
 }
 
-/// Since when this host, primary of a group with a lease, has waited for a first renewal. It is kept on disk. Otherwise
-/// an agent that crashes again and again would begin a new wait each time, and its services would run on without a
-/// lease.
+/// When this host, as primary of a leased group, began waiting for its first renewal. Persisted so that a crash-looping
+/// agent cannot restart the wait each time and leave its services running without a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Waiting {
-    /// The kernel's id of this boot. `since_ms` is of a clock that begins anew with each boot.
+pub struct FirstRenewalWait {
+    /// The kernel's boot id. `since_ms` uses a clock that resets at each boot.
     pub machine: String,
     pub since_ms: u64,
 }
 
-/// The last assignments that a coordinator sent for this host's groups.
+/// The latest role assignments that a coordinator sent for this host's groups.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub struct Assigned {
-    /// The cluster's generation that the index belongs to: a cluster that begins anew has another log.
+pub struct StoredAssignments {
+    /// The cluster generation that `index` belongs to. Disaster recovery starts a new generation with a different Raft
+    /// log.
     pub generation: u64,
-    /// The highest index that was seen. An older message is refused.
+    /// The highest Raft log index seen in a role assignment message. Messages with a lower index are rejected.
     pub index: u64,
-    pub list: Vec<Assignment>,
+    pub list: Vec<RoleAssignment>,
 }
 
-/// An intervention that has begun. It is on disk before the agent acts.
+/// A component stop that the agent has initiated itself and not yet finished. It is journaled before the stop begins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingIntervention {
     pub at: Moment,
     pub what: String,
 }
 
-/// The leader whose orders this host obeys.
+/// The coordinator leader from which this host accepts task orders.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Leader {
+pub struct AcceptedLeader {
     #[serde(rename = "reign")]
     pub term: LeaderTerm,
-    /// The coordinator that announced it: two that claim one leader term are never both obeyed.
+    /// The coordinator that announced the term. If two claim the same term, only one is accepted.
     pub coordinator: String,
 }
 
-/// A cluster's random id. Only a recovery, which raises the generation, can move a host to a cluster with another id.
+/// The random id of the coordinator cluster. A host accepts a different id only after disaster recovery, which
+/// increments the cluster generation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterIdentity {
     pub id: String,
@@ -88,107 +92,112 @@ pub struct ClusterIdentity {
 /// The state of a task.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(clippy::large_enum_variant, reason = "few at a time; a box would be one more thing to follow")]
-pub enum Entry {
-    /// Ordered. No effect has begun.
-    Received { order: Order, received: Moment },
-    /// An effect may have happened.
-    Started { order: Order, received: Moment, started: Moment },
-    /// The task has ended. The coordinator may not know it yet.
-    Finished { order: Order, report: Report },
-    /// The outcome is committed. This entry refuses late copies of the order, until the group's floor refuses them.
-    Forgotten { fence: Fence },
+#[expect(clippy::large_enum_variant, reason = "few exist at a time, so boxing is not worth the indirection")]
+pub enum JournaledTaskState {
+    /// The agent has received the task order but has not started the action.
+    Received { order: TaskOrder, received: Moment },
+    /// The agent has started the action, so the action may already have taken effect.
+    Started { order: TaskOrder, received: Moment, started: Moment },
+    /// The task has finished. The coordinator may not know yet.
+    Finished { order: TaskOrder, report: TaskReport },
+    /// The coordinators have committed the task's outcome. This entry remains to reject late duplicates of the task
+    /// order, until the group's low-water mark passes the run.
+    Forgotten { fence: FencingToken },
 }
 
-impl Entry {
-    pub fn order(&self) -> Option<&Order> {
+impl JournaledTaskState {
+    pub fn order(&self) -> Option<&TaskOrder> {
         match self {
-            Entry::Received { order, .. } | Entry::Started { order, .. } | Entry::Finished { order, .. } => Some(order),
-            Entry::Forgotten { .. } => None,
+            JournaledTaskState::Received { order, .. }
+            | JournaledTaskState::Started { order, .. }
+            | JournaledTaskState::Finished { order, .. } => Some(order),
+            JournaledTaskState::Forgotten { .. } => None,
         }
     }
-    /// Neither finished nor forgotten.
+    /// Whether the task has not finished yet.
     pub fn is_open(&self) -> bool {
-        matches!(self, Entry::Received { .. } | Entry::Started { .. })
+        matches!(self, JournaledTaskState::Received { .. } | JournaledTaskState::Started { .. })
     }
 }
 
-/// One change of the journal.
+/// A single change to the journal.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "lives for one commit")]
-pub enum Change {
-    Leader(Leader),
+pub enum JournalChange {
+    Leader(AcceptedLeader),
     Cluster(ClusterIdentity),
     Mark(RunId, u64),
     Raised(RunId, u64),
     Floor(GroupName, u64),
-    Task(TaskId, Entry),
-    /// A mark or a forgotten task that a floor has made superfluous.
+    Task(TaskId, JournaledTaskState),
+    /// Removes a run's high-water mark, or an acknowledged task, once the run is below the group's low-water mark and
+    /// has therefore finished.
     DropMark(RunId),
     DropTask(TaskId),
-    Assignments(Arc<Assigned>),
+    Assignments(Arc<StoredAssignments>),
     PendingIntervention(GroupName, ComponentName, PendingIntervention),
-    /// The pending intervention has ended. A [`Change::Intervention`] records its result.
-    Ended(GroupName, ComponentName),
-    Intervention(Intervention),
-    /// The coordinators have recorded it, or the journal has no room for it.
+    /// The agent has finished stopping this component. A separate [`JournalChange::Intervention`] records the result.
+    InterventionFinished(GroupName, ComponentName),
+    Intervention(AgentIntervention),
+    /// Removes the record of an agent-initiated stop, because the coordinators have stored it or the journal has no
+    /// room for it.
     DropIntervention(u64),
-    Waiting(Option<Waiting>),
+    Waiting(Option<FirstRenewalWait>),
 }
 
-impl Ledger {
-    pub fn apply(&mut self, change: Change) {
+impl JournalLedger {
+    pub fn apply(&mut self, change: JournalChange) {
         match change {
-            Change::Leader(leader) => {
-                assert!(leader.term >= self.leader.term, "a leader term never sinks");
+            JournalChange::Leader(leader) => {
+                assert!(leader.term >= self.leader.term, "the leader term must not decrease");
                 self.leader = leader;
             }
-            Change::Cluster(cluster) => self.cluster = Some(cluster),
-            Change::Mark(run, index) => {
+            JournalChange::Cluster(cluster) => self.cluster = Some(cluster),
+            JournalChange::Mark(run, index) => {
                 let mark = self.marks.entry(run).or_default();
-                assert!(index >= *mark, "a mark never sinks");
+                assert!(index >= *mark, "a run's high-water mark must not decrease");
                 *mark = index;
             }
-            Change::Raised(run, index) => {
+            JournalChange::Raised(run, index) => {
                 let raised = self.raised.entry(run).or_default();
-                assert!(index >= *raised, "a raised fence never sinks");
+                assert!(index >= *raised, "a run's fence index must not decrease");
                 *raised = index;
             }
-            Change::Floor(group, number) => {
+            JournalChange::Floor(group, number) => {
                 let floor = self.floors.entry(group).or_default();
-                assert!(number >= *floor, "a floor never sinks");
+                assert!(number >= *floor, "a group's low-water mark must not decrease");
                 *floor = number;
             }
-            Change::Task(task, entry) => {
+            JournalChange::Task(task, entry) => {
                 self.tasks.insert(task, entry);
             }
-            Change::DropMark(run) => {
+            JournalChange::DropMark(run) => {
                 self.marks.remove(&run);
                 self.raised.remove(&run);
             }
-            Change::DropTask(task) => {
+            JournalChange::DropTask(task) => {
                 self.tasks.remove(&task);
             }
-            Change::Assignments(assigned) => {
-                let seen = |of: &Assigned| (of.generation, of.index);
-                assert!(seen(&assigned) >= seen(&self.assigned), "an assignment's index never sinks");
+            JournalChange::Assignments(assigned) => {
+                let position = |of: &StoredAssignments| (of.generation, of.index);
+                assert!(position(&assigned) >= position(&self.assigned), "the assignment index must not decrease");
                 self.assigned = assigned;
             }
-            Change::PendingIntervention(group, component, pending_intervention) => {
+            JournalChange::PendingIntervention(group, component, pending_intervention) => {
                 self.pending_interventions.insert((group, component), pending_intervention);
             }
-            Change::Ended(group, component) => {
+            JournalChange::InterventionFinished(group, component) => {
                 self.pending_interventions.remove(&(group, component));
             }
-            Change::Intervention(intervention) => {
-                assert!(intervention.number > self.intervention_last, "a deed's number is never used again");
+            JournalChange::Intervention(intervention) => {
+                assert!(intervention.number > self.intervention_last, "intervention numbers must not be reused");
                 self.intervention_last = intervention.number;
                 self.interventions.insert(intervention.number, intervention);
             }
-            Change::DropIntervention(number) => {
+            JournalChange::DropIntervention(number) => {
                 self.interventions.remove(&number);
             }
-            Change::Waiting(waiting) => self.waiting = waiting,
+            JournalChange::Waiting(waiting) => self.waiting = waiting,
         }
     }
 
@@ -196,27 +205,35 @@ impl Ledger {
     pub fn cluster_id(&self, generation: u64) -> Option<&str> {
         self.cluster.as_ref().filter(|cluster| cluster.generation == generation).map(|cluster| cluster.id.as_str())
     }
-    pub fn mark(&self, run: &RunId) -> u64 {
+    pub fn high_water_mark(&self, run: &RunId) -> u64 {
         self.marks.get(run).copied().unwrap_or(0)
     }
-    pub fn raised(&self, run: &RunId) -> u64 {
+    pub fn fence_index(&self, run: &RunId) -> u64 {
         self.raised.get(run).copied().unwrap_or(0)
     }
-    pub fn floor(&self, group: &GroupName) -> u64 {
+    pub fn low_water_mark(&self, group: &GroupName) -> u64 {
         self.floors.get(group).copied().unwrap_or(0)
     }
     /// Tasks that the coordinator has not acknowledged.
-    pub fn unforgotten(&self) -> impl Iterator<Item = (&TaskId, &Entry)> {
-        self.tasks.iter().filter(|(_, entry)| !matches!(entry, Entry::Forgotten { .. }))
+    pub fn unacknowledged(&self) -> impl Iterator<Item = (&TaskId, &JournaledTaskState)> {
+        self.tasks.iter().filter(|(_, entry)| !matches!(entry, JournaledTaskState::Forgotten { .. }))
     }
-    /// Entries that can be deleted, because a floor refuses their orders anyway. A mark would not be enough: the same
-    /// task could be ordered again with a higher index.
-    pub fn superfluous(&self) -> Vec<Change> {
-        let over = |run: &RunId| run.number < self.floor(&run.group);
-        let tasks =
-            self.tasks.iter().filter(|(task, entry)| matches!(entry, Entry::Forgotten { .. }) && over(&task.run));
-        let marks = self.marks.keys().filter(|run| over(run) && !self.unforgotten().any(|(task, _)| task.run == **run));
-        let tasks = tasks.map(|(task, _)| Change::DropTask(task.clone()));
-        tasks.chain(marks.map(|run| Change::DropMark(run.clone()))).collect()
+    /// Returns deletions for the entries of runs below the group's low-water mark, whose task orders are rejected
+    /// anyway.
+    ///
+    /// A run's high-water mark does not make an entry safe to delete, because the same task could be sent again with a
+    /// higher Raft log index.
+    pub fn prunable_entries(&self) -> Vec<JournalChange> {
+        let is_finished = |run: &RunId| run.number < self.low_water_mark(&run.group);
+        let tasks = self
+            .tasks
+            .iter()
+            .filter(|(task, entry)| matches!(entry, JournaledTaskState::Forgotten { .. }) && is_finished(&task.run));
+        let marks = self
+            .marks
+            .keys()
+            .filter(|run| is_finished(run) && !self.unacknowledged().any(|(task, _)| task.run == **run));
+        let tasks = tasks.map(|(task, _)| JournalChange::DropTask(task.clone()));
+        tasks.chain(marks.map(|run| JournalChange::DropMark(run.clone()))).collect()
     }
 }

@@ -1,5 +1,5 @@
-//! The agent's rules: what its journal and its leases allow on this host. The crate is pure: it has no clock, disk or
-//! network, and the caller passes the time in. It decides, and cannot carry out what it decides.
+//! The agent's decision logic: what its journal and leases allow on this host. The crate is pure: it has no clock, disk
+//! or network access, and the caller passes in the time and carries out the decisions.
 //!
 //! Read the modules in this order.
 

@@ -1,7 +1,7 @@
-//! One attempt at one task: prepare, observe, write the start to the journal, act, observe again, report.
+//! One attempt at a task: prepare, observe, journal the start, act, observe again, report.
 //!
-//! The start is on disk before the action begins. If nobody can tell how the action ended, the outcome is *unknown* and
-//! not *failed*.
+//! The start is on disk before the action begins. If the result of the action cannot be determined, the outcome is
+//! *unknown*, not *failed*.
 
 use std::{
     future::Future,
@@ -12,8 +12,8 @@ use std::{
 use baton_model::{
     action::Action,
     ids::TaskId,
-    order::Order,
-    outcome::{Fault, Observation, Outcome, Report},
+    order::TaskOrder,
+    outcome::{DryRunObservation, Fault, TaskOutcome, TaskReport},
     time::Moment,
 };
 use tokio::{
@@ -22,269 +22,312 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Options, crash::Point, cut_off, directories::Directories, report::report};
+use super::{ExecutorOptions, cancelled, directories::RunDirectories, failpoints::Failpoint, report::build_report};
 use crate::{
-    action::{Context, ContextOptions, Effect, Failure, Note, Pauses, Perform},
-    decide::{self, Beginning, Recovery},
+    action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, HostAction, PollBackoff, ProgressNote},
+    decide::{self, CrashRecoveryDecision, TaskStartDecision},
     host::{
-        program::{STILL_RUNS, leftovers},
-        room,
+        program::{KILL_INCOMPLETE, orphans},
+        resources,
     },
-    performer::{STOP_PATIENCE, bounded, ended_in_time},
+    runner::{CANCEL_TIMEOUT, observation_or_timeout, run_until_abandoned},
 };
 
-/// How long the observation after an action may take, even if the task's time has passed. Programs and servers are
-/// still asked only within the task's time, and give no answer after it. Otherwise "not yet" would count as a failure,
-/// although the effect may still come.
-const OBSERVE_PATIENCE: Duration = Duration::from_secs(10);
-/// A successful action may not be visible at once: a service that was ready can be busy. After this time, something
-/// else must be undoing it.
-const SETTLES_WITHIN: Duration = Duration::from_secs(10);
-/// The longest pause between two observations.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// Timeout for checking the host's state after an action. It applies even past the task's deadline.
+///
+/// Checks that run commands or query servers are made only before the deadline. Otherwise an effect that is merely late
+/// would count as a failure.
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for a successful action's effect to become visible; a service that has just started can be busy.
+/// After this timeout, the agent assumes that something else is reverting the effect.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum delay between two checks of whether an action has taken effect.
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What an attempt asks of the executor.
-pub(super) enum Ask {
-    /// The action is about to begin. The answer comes when that is on disk, or is a refusal if the fence was raised.
+/// A request from a task attempt to the executor.
+pub(super) enum TaskAttemptRequest {
+    /// The action is about to start. The executor replies once the start is journaled, or refuses if the fence has
+    /// advanced.
     Begin {
         task: TaskId,
-        answer: oneshot::Sender<Result<(), Fault>>,
+        reply: oneshot::Sender<Result<(), Fault>>,
     },
     Progress {
         task: TaskId,
-        note: Note,
+        note: ProgressNote,
     },
 }
 
-pub(super) struct Attempt {
-    pub order: Order,
+pub(super) struct TaskAttempt {
+    pub order: TaskOrder,
     pub received: Moment,
-    /// An earlier process had begun the task.
+    /// An earlier agent process had already started this task.
     pub interrupted: bool,
-    /// The task's fence was raised since. The attempt only observes.
+    /// Whether a newer fence has superseded this task. If so, the attempt only checks the host's state and changes
+    /// nothing.
     pub superseded: bool,
     pub cancel: CancellationToken,
-    pub options: Options,
-    pub directories: Directories,
-    pub asks: mpsc::Sender<Ask>,
+    pub options: ExecutorOptions,
+    pub directories: RunDirectories,
+    pub requests: mpsc::Sender<TaskAttemptRequest>,
 }
 
-/// How the attempt ended. The report is made from this.
-pub(super) struct End {
-    pub outcome: Outcome,
+/// The result of an attempt, from which the task report is built.
+pub(super) struct TaskAttemptResult {
+    pub outcome: TaskOutcome,
     pub summary: String,
     pub fault: Option<Fault>,
     pub data: serde_json::Value,
 }
 
-impl End {
-    fn good(outcome: Outcome, summary: impl Into<String>) -> Self {
+impl TaskAttemptResult {
+    fn success(outcome: TaskOutcome, summary: impl Into<String>) -> Self {
         Self { outcome, summary: summary.into(), fault: None, data: serde_json::Value::Null }
     }
-    fn bad(outcome: Outcome, fault: Fault) -> Self {
+    fn failure(outcome: TaskOutcome, fault: Fault) -> Self {
         Self { outcome, summary: fault.message.clone(), fault: Some(fault), data: serde_json::Value::Null }
     }
-    /// An earlier process had begun the task. "Unchanged" and "refused" mean that the task has no effect, and an abort
-    /// then undoes nothing. This process knows that only of itself.
-    fn of_interrupted(self) -> Self {
+    /// Adjusts the outcome of a task that an earlier agent process had started.
+    ///
+    /// That process may have changed the host, so the task must not be reported as "unchanged" or "refused". An abort
+    /// does not undo tasks with those outcomes.
+    fn adjust_for_interruption(self) -> Self {
         let outcome = match self.outcome {
-            Outcome::Unchanged => Outcome::Changed,
-            Outcome::Refused => Outcome::Failed,
-            known @ (Outcome::Changed | Outcome::Failed | Outcome::Unknown) => known,
+            TaskOutcome::Unchanged => TaskOutcome::Changed,
+            TaskOutcome::Refused => TaskOutcome::Failed,
+            known @ (TaskOutcome::Changed | TaskOutcome::Failed | TaskOutcome::Unknown) => known,
         };
         Self { outcome, ..self }
     }
 }
 
-/// Without its directory a task cannot keep its output.
-fn no_place(directory: &Path, error: &std::io::Error) -> Fault {
-    let message = format!("the task's directory {} cannot be made or written: {error}", directory.display());
+/// The error for a task directory that cannot be created. The task needs it to store its output.
+fn task_directory_error(directory: &Path, error: &std::io::Error) -> Fault {
+    let message = format!("cannot create or write task directory {}: {error}", directory.display());
     let remedy = format!(
-        "See that the agent's state directory can be written and its disk has room; where too many files are open, {}. \
-         Then retry the step.",
-        room::TO_OPEN_MORE
+        "Check that the agent's state directory is writable and has free disk space. If too many files are \
+         open, {}. Then retry the step.",
+        resources::OPEN_FILES_REMEDY
     );
     Fault::new("BTN-0491", message, remedy)
 }
 
-impl Attempt {
-    pub async fn perform(self) -> Report {
+impl TaskAttempt {
+    pub async fn perform(self) -> TaskReport {
         let started = self.now();
         let task = self.order.task.clone();
         let directory = match self.directories.create(&task) {
             Ok(directory) => directory,
             Err(error) => {
-                let end = self.not_possible(no_place(&self.directories.of_task(&task), &error));
-                return report(end, None, started, self.now());
+                let result = self.cannot_perform(task_directory_error(&self.directories.task_directory(&task), &error));
+                return build_report(result, None, started, self.now());
             }
         };
         if self.interrupted
-            && let Err(error) = leftovers::end(&directory, &task, STOP_PATIENCE).await
+            && let Err(error) = orphans::kill_orphans(&directory, &task, CANCEL_TIMEOUT).await
         {
-            let fault =
-                Fault::new("BTN-0492", format!("what {task} had started still runs: {error}"), "End it by hand.");
-            return report(End::bad(Outcome::Unknown, fault), None, started, self.now());
+            let fault = Fault::new(
+                "BTN-0492",
+                format!("processes started by {task} are still running: {error}"),
+                "Kill them manually.",
+            );
+            return build_report(TaskAttemptResult::failure(TaskOutcome::Unknown, fault), None, started, self.now());
         }
         let (progress, notes) = mpsc::channel(16);
         let context = match self.context(directory, progress) {
             Ok(context) => context,
             Err(error) => {
-                let end = self.not_possible(no_place(&self.directories.of_task(&task), &error));
-                return report(end, None, started, self.now());
+                let result = self.cannot_perform(task_directory_error(&self.directories.task_directory(&task), &error));
+                return build_report(result, None, started, self.now());
             }
         };
-        let end = tokio::select! {
-            end = self.work(&context) => end,
-            never = forward(notes, &self.asks, &task) => match never {},
+        let result = tokio::select! {
+            result = self.execute(&context) => result,
+            never = forward_progress(notes, &self.requests, &task) => match never {},
         };
-        report(end, Some(&context), started, self.now())
+        build_report(result, Some(&context), started, self.now())
     }
 
-    async fn work(&self, context: &Context) -> End {
+    async fn execute(&self, context: &ActionContext) -> TaskAttemptResult {
         let action = match Action::parse(&self.order.action, &self.order.params) {
             Ok(action) => action,
             Err(error) => {
                 let fault =
                     Fault::new("BTN-0497", error.to_string(), "Install the same version on agents and coordinators.");
-                return self.not_possible(fault);
+                return self.cannot_perform(fault);
             }
         };
-        let perform = match self.options.performer.prepare(&action, context.patience()).await {
+        let perform = match self.options.runner.prepare(&action, context.lookup_timeout()).await {
             Ok(perform) => perform,
-            Err(fault) => return self.not_possible(fault),
+            Err(fault) => return self.cannot_perform(fault),
         };
-        if perform.only_observes() {
-            return self.check(perform.as_ref(), context).await;
+        if perform.is_read_only() {
+            return self.run_check(perform.as_ref(), context).await;
         }
-        let end = self.change(perform.as_ref(), context).await;
-        if self.interrupted { end.of_interrupted() } else { end }
+        let result = self.apply_change(perform.as_ref(), context).await;
+        if self.interrupted { result.adjust_for_interruption() } else { result }
     }
 
-    /// Performs an action that changes something, unless its effect is there already.
-    async fn change(&self, perform: &dyn Perform, context: &Context) -> End {
-        let observed = bounded(self.patience(context), perform.observe(context)).await;
+    /// Performs a mutating action, unless the host is already in the desired state.
+    async fn apply_change(&self, perform: &dyn HostAction, context: &ActionContext) -> TaskAttemptResult {
+        let observed = observation_or_timeout(self.observe_timeout(context), perform.observe(context)).await;
         let observation = match observed {
             Ok(observation) => observation,
-            // An earlier process may have acted, and this fault says nothing about that.
-            Err(fault) if self.interrupted => return End::bad(Outcome::Unknown, fault),
-            Err(fault) => return End::bad(refused_or_failed(&fault), fault),
+            // An earlier agent process may have acted; this error does not show whether it did.
+            Err(fault) if self.interrupted => return TaskAttemptResult::failure(TaskOutcome::Unknown, fault),
+            Err(fault) => return TaskAttemptResult::failure(refused_or_failed(&fault), fault),
         };
-        let (repeatable, blind) = (perform.repeatable(), perform.repeatable_blind());
+        let (repeatable, blind) = (perform.repeatable(), perform.repeatable_without_check());
         if self.interrupted {
             match decide::recover(&observation, repeatable, blind, !self.superseded && !context.is_cancelled()) {
-                Recovery::Act => {
-                    context.output().line("The agent was restarted in the middle of this task; it is done again.")
+                CrashRecoveryDecision::Act => {
+                    context.output().line("The agent restarted during this task. Running the task again.")
                 }
-                Recovery::InPlace => {
-                    let note = seen(&observation);
-                    let words = format!("was interrupted by the end of the agent; found in place: {note}");
-                    let end = End::good(Outcome::Changed, words);
-                    return with_found(perform, context, end).await;
+                CrashRecoveryDecision::InPlace => {
+                    let note = observation_text(&observation);
+                    let text = format!("interrupted by an agent restart; already in the desired state: {note}");
+                    let result = TaskAttemptResult::success(TaskOutcome::Changed, text);
+                    return with_result_data(perform, context, result).await;
                 }
-                Recovery::NotDone => return End::bad(Outcome::Failed, self.interrupted_fault(&observation)),
-                Recovery::Unknown => return End::bad(Outcome::Unknown, self.interrupted_fault(&observation)),
+                CrashRecoveryDecision::NotDone => {
+                    return TaskAttemptResult::failure(TaskOutcome::Failed, self.interrupted_fault(&observation));
+                }
+                CrashRecoveryDecision::Unknown => {
+                    return TaskAttemptResult::failure(TaskOutcome::Unknown, self.interrupted_fault(&observation));
+                }
             }
         } else {
             match decide::begin(&observation, repeatable, blind, self.cancel.is_cancelled()) {
-                Beginning::Act => {}
-                Beginning::InPlace => {
-                    let end = End::good(Outcome::Unchanged, seen(&observation));
-                    return with_found(perform, context, end).await;
+                TaskStartDecision::Act => {}
+                TaskStartDecision::InPlace => {
+                    let result = TaskAttemptResult::success(TaskOutcome::Unchanged, observation_text(&observation));
+                    return with_result_data(perform, context, result).await;
                 }
-                Beginning::Ended => return End::bad(Outcome::Refused, self.stopped_fault(context)),
-                Beginning::Unanswered => {
-                    let (task, why) = (&self.order.task, seen(&observation));
-                    let message = format!("cannot determine whether {task} was already done: {why}");
-                    let remedy = "Nothing was changed. Find out why there is no answer, then retry the step.";
-                    return End::bad(Outcome::Failed, Fault::new("BTN-0466", message, remedy));
+                TaskStartDecision::Fenced => {
+                    return TaskAttemptResult::failure(TaskOutcome::Refused, self.stopped_fault(context));
+                }
+                TaskStartDecision::ObservationFailed => {
+                    let (task, reason) = (&self.order.task, observation_text(&observation));
+                    let message = format!("cannot determine whether {task} was already done: {reason}");
+                    let remedy = "Nothing was changed. Find out why the state cannot be checked, then retry the step.";
+                    return TaskAttemptResult::failure(TaskOutcome::Failed, Fault::new("BTN-0466", message, remedy));
                 }
             }
         }
-        // Nobody has seen what the earlier process did.
-        let unseen = self.interrupted && matches!(observation, Observation::CannotTell { .. });
+        // The outcome is unknown if an earlier agent process started the task and its effect cannot be checked.
+        let prior_outcome_unknown = self.interrupted && matches!(observation, DryRunObservation::CannotTell { .. });
         match self.begin(context).await {
-            Ok(()) => self.act(perform, context, unseen).await,
-            Err(fault) if unseen => End::bad(Outcome::Unknown, self.unseen_fault(fault)),
-            Err(fault) => End::bad(Outcome::Refused, fault),
+            Ok(()) => self.act(perform, context, prior_outcome_unknown).await,
+            Err(fault) if prior_outcome_unknown => {
+                TaskAttemptResult::failure(TaskOutcome::Unknown, self.unknown_prior_outcome_fault(fault))
+            }
+            Err(fault) => TaskAttemptResult::failure(TaskOutcome::Refused, fault),
         }
     }
 
-    /// The task cannot be performed. This process did nothing; if an earlier one had begun, the outcome is unknown.
-    fn not_possible(&self, fault: Fault) -> End {
-        let outcome = if self.interrupted { Outcome::Unknown } else { refused_or_failed(&fault) };
-        End::bad(outcome, fault)
+    /// The result for a task that cannot be performed. The outcome is unknown if an earlier agent process had started
+    /// it.
+    fn cannot_perform(&self, fault: Fault) -> TaskAttemptResult {
+        let outcome = if self.interrupted { TaskOutcome::Unknown } else { refused_or_failed(&fault) };
+        TaskAttemptResult::failure(outcome, fault)
     }
 
-    async fn check(&self, perform: &dyn Perform, context: &Context) -> End {
-        tracing::info!(task = %self.order.task, "task begins");
-        match ended_in_time(context, perform.act(context)).await {
-            Some(Ok(effect)) => End { data: effect.data, ..End::good(Outcome::Unchanged, effect.summary) },
-            // A check that was stopped has shown nothing, so its condition counts as not met.
-            Some(Err(Failure::Failed(fault) | Failure::Unclear(fault))) => End::bad(refused_or_failed(&fault), fault),
-            None => End::bad(Outcome::Failed, self.stopped_fault(context)),
+    async fn run_check(&self, perform: &dyn HostAction, context: &ActionContext) -> TaskAttemptResult {
+        tracing::info!(task = %self.order.task, "task started");
+        match run_until_abandoned(context, perform.act(context)).await {
+            Some(Ok(effect)) => TaskAttemptResult {
+                data: effect.data,
+                ..TaskAttemptResult::success(TaskOutcome::Unchanged, effect.summary)
+            },
+            // An interrupted check proves nothing, so its condition counts as not met.
+            Some(Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault))) => {
+                TaskAttemptResult::failure(refused_or_failed(&fault), fault)
+            }
+            None => TaskAttemptResult::failure(TaskOutcome::Failed, self.stopped_fault(context)),
         }
     }
 
-    /// `unseen`: an earlier process may have performed the task, so a failure of this attempt does not decide the
-    /// outcome.
-    async fn act(&self, perform: &dyn Perform, context: &Context, unseen: bool) -> End {
-        let acted = ended_in_time(context, perform.act(context)).await;
-        self.options.crash.at(Point::Acted);
-        // This is read before the observation, which may outlast the task's time.
+    /// Performs the action. If an earlier agent process may already have performed it, a failure of this attempt leaves
+    /// the task's outcome unknown.
+    async fn act(
+        &self,
+        perform: &dyn HostAction,
+        context: &ActionContext,
+        prior_outcome_unknown: bool,
+    ) -> TaskAttemptResult {
+        let action_result = run_until_abandoned(context, perform.act(context)).await;
+        self.options.crash.at(Failpoint::Acted);
+        // Read the cancellation flag before checking the host, because that check may run past the task's deadline.
         let stopped = context.is_cancelled();
-        let mut left = None;
-        if acted.is_none()
+        let mut leftover_fault = None;
+        if action_result.is_none()
             && let Some(directory) = context.directory()
-            && let Err(error) = leftovers::end(directory, &self.order.task, STOP_PATIENCE).await
+            && let Err(error) = orphans::kill_orphans(directory, &self.order.task, CANCEL_TIMEOUT).await
         {
-            tracing::warn!(task = %self.order.task, %error, "what the task had started still runs");
-            let message = format!("what it had started still runs: {error}");
-            left = Some(Fault::new(STILL_RUNS, message, "See on the host what it hangs on, and end it by hand."));
+            tracing::warn!(task = %self.order.task, %error, "processes started by the task are still running");
+            let message = format!("processes started by the task are still running: {error}");
+            leftover_fault = Some(Fault::new(
+                KILL_INCOMPLETE,
+                message,
+                "Find out on the host why they hang, then kill them manually.",
+            ));
         }
-        let fault = match acted {
-            Some(Ok(effect)) => return self.confirm(perform, context, effect).await,
-            Some(Err(Failure::Failed(fault))) if !stopped && !unseen => {
-                return End::bad(refused_or_failed(&fault), fault);
+        let fault = match action_result {
+            Some(Ok(effect)) => return self.verify_effect(perform, context, effect).await,
+            Some(Err(ActionFailure::Failed(fault))) if !stopped && !prior_outcome_unknown => {
+                return TaskAttemptResult::failure(refused_or_failed(&fault), fault);
             }
-            Some(Err(Failure::Failed(fault) | Failure::Unclear(fault))) if !stopped => fault,
-            Some(Err(Failure::Failed(fault) | Failure::Unclear(fault))) => {
-                cut_off::fault(self.stopped_fault(context), &fault, perform.repeatable_blind())
+            Some(Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault))) if !stopped => fault,
+            Some(Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault))) => {
+                cancelled::cancellation_fault(self.stopped_fault(context), &fault, perform.repeatable_without_check())
             }
-            None => match left {
-                Some(left) => cut_off::fault(self.stopped_fault(context), &left, false),
+            None => match leftover_fault {
+                Some(leftover_fault) => {
+                    cancelled::cancellation_fault(self.stopped_fault(context), &leftover_fault, false)
+                }
                 None => self.stopped_fault(context),
             },
         };
-        // A program that still runs may have its effect after this observation.
-        let still_runs = fault.code == STILL_RUNS;
-        match seen_in_time(context, perform.observe(context)).await {
-            Some(Ok(Observation::InPlace { note })) => {
-                End::good(Outcome::Changed, format!("found in place ({note}), although: {}", fault.message))
+        // If the command could not be killed, it may still take effect after the host has been checked.
+        let still_runs = fault.code == KILL_INCOMPLETE;
+        match observe_with_timeout(context, perform.observe(context)).await {
+            Some(Ok(DryRunObservation::InPlace { note })) => TaskAttemptResult::success(
+                TaskOutcome::Changed,
+                format!("desired state reached ({note}) despite an error: {}", fault.message),
+            ),
+            Some(Ok(DryRunObservation::Differs { .. })) if !still_runs => {
+                TaskAttemptResult::failure(TaskOutcome::Failed, fault)
             }
-            Some(Ok(Observation::Differs { .. })) if !still_runs => End::bad(Outcome::Failed, fault),
-            Some(Ok(Observation::CannotTell { .. } | Observation::Differs { .. }) | Err(_)) | None if unseen => {
-                End::bad(Outcome::Unknown, self.unseen_fault(fault))
+            Some(Ok(DryRunObservation::CannotTell { .. } | DryRunObservation::Differs { .. }) | Err(_)) | None
+                if prior_outcome_unknown =>
+            {
+                TaskAttemptResult::failure(TaskOutcome::Unknown, self.unknown_prior_outcome_fault(fault))
             }
-            Some(Ok(Observation::CannotTell { .. } | Observation::Differs { .. }) | Err(_)) | None => {
-                End::bad(Outcome::Unknown, fault)
+            Some(Ok(DryRunObservation::CannotTell { .. } | DryRunObservation::Differs { .. }) | Err(_)) | None => {
+                TaskAttemptResult::failure(TaskOutcome::Unknown, fault)
             }
         }
     }
 
-    /// The second observation. An effect counts if it can be seen, or if it cannot be observed at all.
-    async fn confirm(&self, perform: &dyn Perform, context: &Context, effect: Effect) -> End {
-        let outcome = if effect.changed == Some(false) { Outcome::Unchanged } else { Outcome::Changed };
-        match settled(perform, context).await {
-            Some(Ok(Observation::InPlace { .. } | Observation::CannotTell { .. })) => {
-                End { data: effect.data, ..End::good(outcome, effect.summary) }
+    /// Observes the host after the action. The action succeeded if its effect is visible, or cannot be observed at all.
+    async fn verify_effect(
+        &self,
+        perform: &dyn HostAction,
+        context: &ActionContext,
+        effect: ActionEffect,
+    ) -> TaskAttemptResult {
+        let outcome = if effect.changed == Some(false) { TaskOutcome::Unchanged } else { TaskOutcome::Changed };
+        match wait_for_effect(perform, context).await {
+            Some(Ok(DryRunObservation::InPlace { .. } | DryRunObservation::CannotTell { .. })) => {
+                TaskAttemptResult { data: effect.data, ..TaskAttemptResult::success(outcome, effect.summary) }
             }
-            Some(Ok(Observation::Differs { change })) => {
+            Some(Ok(DryRunObservation::Differs { change })) => {
                 let message = format!(
                     "the action succeeded ({}), but the host is not in the expected state: {change}",
                     effect.summary
                 );
-                End::bad(
-                    Outcome::Failed,
+                TaskAttemptResult::failure(
+                    TaskOutcome::Failed,
                     Fault::new(
                         "BTN-0460",
                         message,
@@ -292,42 +335,45 @@ impl Attempt {
                     ),
                 )
             }
-            Some(Err(fault)) => End::bad(Outcome::Unknown, fault),
+            Some(Err(fault)) => TaskAttemptResult::failure(TaskOutcome::Unknown, fault),
             None => {
                 let mut fault = self.stopped_fault(context);
-                fault.message = format!("{}; what came of it was not seen: {}", fault.message, effect.summary);
-                End::bad(Outcome::Unknown, fault)
+                fault.message = format!("{}; the result could not be verified: {}", fault.message, effect.summary);
+                TaskAttemptResult::failure(TaskOutcome::Unknown, fault)
             }
         }
     }
 
-    async fn begin(&self, context: &Context) -> Result<(), Fault> {
+    async fn begin(&self, context: &ActionContext) -> Result<(), Fault> {
         if context.is_cancelled() {
             return Err(self.stopped_fault(context));
         }
         self.options.host_state.may_take_over(Some(&self.order.task.run.group))?;
-        let (answer, verdict) = oneshot::channel();
-        let gone = || Fault::new("BTN-0493", "the agent is ending", "");
-        self.asks.send(Ask::Begin { task: self.order.task.clone(), answer }).await.map_err(|_| gone())?;
+        let (reply_tx, reply) = oneshot::channel();
+        let gone = || Fault::new("BTN-0493", "the agent is shutting down", "");
+        self.requests
+            .send(TaskAttemptRequest::Begin { task: self.order.task.clone(), reply: reply_tx })
+            .await
+            .map_err(|_| gone())?;
         tokio::select! {
             biased;
-            verdict = verdict => verdict.map_err(|_| gone())??,
-            // The task may have waited in vain for a confirmed leader.
+            reply = reply => reply.map_err(|_| gone())??,
+            // The task may have timed out waiting for a confirmed leader.
             () = context.cancelled() => {
                 self.options.host_state.may_begin(&self.order.task.run.group, Some(u64::MAX))?;
                 return Err(self.stopped_fault(context));
             }
         }
-        // The disk may have been slow, so this is checked again.
+        // Check again that the task may begin, because the journal write may have taken a long time.
         self.options.host_state.may_begin(&self.order.task.run.group, Some(u64::MAX))
     }
 
-    fn context(&self, directory: PathBuf, progress: mpsc::Sender<Note>) -> std::io::Result<Context> {
-        let performer = &self.options.performer;
-        Context::new(ContextOptions {
+    fn context(&self, directory: PathBuf, progress: mpsc::Sender<ProgressNote>) -> std::io::Result<ActionContext> {
+        let performer = &self.options.runner;
+        ActionContext::new(ActionContextOptions {
             task: Some(self.order.task.clone()),
             directory: Some(directory),
-            run_directory: Some(self.directories.of_run(&self.order.task.run)),
+            run_directory: Some(self.directories.run_directory(&self.order.task.run)),
             policy: performer.policy.load_full(),
             secrets: performer.secrets.clone(),
             host: performer.host.clone(),
@@ -337,23 +383,26 @@ impl Attempt {
         })
     }
 
-    /// The remaining time, by the wall clock, because an earlier process may have received the order. A clock that was
-    /// set back does not extend it.
+    /// Returns the time until the task's deadline.
+    ///
+    /// This uses the wall clock, because an earlier agent process may have received the task. The result never exceeds
+    /// the task's timeout, even if the clock is set back.
     fn time_left(&self) -> Duration {
         let deadline = self.received.plus(self.order.timeout);
         deadline.since(self.now()).to_std().min(self.order.timeout.to_std())
     }
 
-    /// An interrupted task is observed even if its time has passed.
-    fn patience(&self, context: &Context) -> Duration {
-        if self.interrupted { context.time_left().max(OBSERVE_PATIENCE) } else { context.time_left() }
+    /// Returns the timeout for checking the host's state. A task interrupted by an agent restart gets extra time, even
+    /// past its deadline.
+    fn observe_timeout(&self, context: &ActionContext) -> Duration {
+        if self.interrupted { context.time_left().max(OBSERVE_TIMEOUT) } else { context.time_left() }
     }
 
-    fn stopped_fault(&self, context: &Context) -> Fault {
+    fn stopped_fault(&self, context: &ActionContext) -> Fault {
         let task = &self.order.task;
         if context.is_overdue() && !self.cancel.is_cancelled() {
-            let message = format!("{task} did not end within {}", self.order.timeout);
-            Fault::new("BTN-0461", message, "See what held it up; give the step a longer timeout if it needs one.")
+            let message = format!("{task} timed out after {}", self.order.timeout);
+            Fault::new("BTN-0461", message, "Find out what blocked it, and increase the step's timeout if necessary.")
         } else {
             Fault::new(
                 "BTN-0462",
@@ -363,26 +412,28 @@ impl Attempt {
         }
     }
 
-    fn unseen_fault(&self, mut fault: Fault) -> Fault {
+    fn unknown_prior_outcome_fault(&self, mut fault: Fault) -> Fault {
         let task = &self.order.task;
         fault.message = format!(
-            "{task} was interrupted by the end of the agent; what it had done by then nobody has seen, and now: {}",
+            "{task} was interrupted by an agent restart, its effect is unknown, and the retry failed: {}",
             fault.message
         );
         if fault.remedy.is_empty() {
-            fault.remedy = "Look at the host, then retry or skip the step.".to_owned();
+            fault.remedy = "Check the host, then retry or skip the step.".to_owned();
         }
         fault
     }
 
-    fn interrupted_fault(&self, observation: &Observation) -> Fault {
+    fn interrupted_fault(&self, observation: &DryRunObservation) -> Fault {
         let found = match observation {
-            Observation::Differs { change } => format!("it is not in place: {change}"),
-            Observation::CannotTell { why } => format!("nobody can tell whether it happened: {why}"),
-            Observation::InPlace { note } => note.clone(),
+            DryRunObservation::Differs { change } => format!("the host is not in the desired state: {change}"),
+            DryRunObservation::CannotTell { why: reason } => {
+                format!("cannot determine whether it took effect: {reason}")
+            }
+            DryRunObservation::InPlace { note } => note.clone(),
         };
-        let message = format!("{} was interrupted by the end of the agent; {found}", self.order.task);
-        Fault::new("BTN-0463", message, "Look at the host, then retry or skip the step.")
+        let message = format!("{} was interrupted by an agent restart; {found}", self.order.task);
+        Fault::new("BTN-0463", message, "Check the host, then retry or skip the step.")
     }
 
     fn now(&self) -> Moment {
@@ -390,66 +441,81 @@ impl Attempt {
     }
 }
 
-/// Later steps may need the task's data, even if nothing had to be done.
-async fn with_found(perform: &dyn Perform, context: &Context, end: End) -> End {
-    match tokio::time::timeout(OBSERVE_PATIENCE.max(context.time_left()), perform.found(context)).await {
-        Ok(Ok(data)) => End { data, ..end },
-        Ok(Err(fault)) => End::bad(refused_or_failed(&fault), fault),
+/// Attaches the action's result data. Later steps may need it even if nothing changed.
+async fn with_result_data(
+    perform: &dyn HostAction,
+    context: &ActionContext,
+    result: TaskAttemptResult,
+) -> TaskAttemptResult {
+    match tokio::time::timeout(OBSERVE_TIMEOUT.max(context.time_left()), perform.unchanged_data(context)).await {
+        Ok(Ok(data)) => TaskAttemptResult { data, ..result },
+        Ok(Err(fault)) => TaskAttemptResult::failure(refused_or_failed(&fault), fault),
         Err(_) => {
-            let message = format!("{}; but the data that later steps need could not be read in time", end.summary);
-            End::bad(Outcome::Failed, Fault::new("BTN-0465", message, "Retry the step."))
+            let message = format!(
+                "{}; however, the agent timed out reading the action's result data, which later steps need",
+                result.summary
+            );
+            TaskAttemptResult::failure(TaskOutcome::Failed, Fault::new("BTN-0465", message, "Retry the step."))
         }
     }
 }
 
-/// The text of an observation.
-fn seen(observation: &Observation) -> &str {
+fn observation_text(observation: &DryRunObservation) -> &str {
     match observation {
-        Observation::InPlace { note: words }
-        | Observation::Differs { change: words }
-        | Observation::CannotTell { why: words } => words,
+        DryRunObservation::InPlace { note: text }
+        | DryRunObservation::Differs { change: text }
+        | DryRunObservation::CannotTell { why: text } => text,
     }
 }
 
-/// A fault of the policy means *refused*; any other means *failed*.
-fn refused_or_failed(fault: &Fault) -> Outcome {
-    if fault.is_refusal() { Outcome::Refused } else { Outcome::Failed }
+/// A policy violation maps to *refused*; any other error maps to *failed*.
+fn refused_or_failed(fault: &Fault) -> TaskOutcome {
+    if fault.is_refusal() { TaskOutcome::Refused } else { TaskOutcome::Failed }
 }
 
-/// Waits for an observation as long as the task may take, and a little longer: a slow observation is not a missing one.
-/// None if it did not end.
-async fn seen_in_time<T>(context: &Context, observing: impl Future<Output = T>) -> Option<T> {
+/// Waits for an observation until the task's deadline plus a grace period. Returns `None` on timeout.
+async fn observe_with_timeout<T>(context: &ActionContext, observing: impl Future<Output = T>) -> Option<T> {
     let observing = std::pin::pin!(observing);
-    let patience = async {
+    let timeout = async {
         context.cancelled().await;
-        tokio::time::sleep(OBSERVE_PATIENCE).await;
+        tokio::time::sleep(OBSERVE_TIMEOUT).await;
     };
     tokio::select! {
         biased;
-        seen = observing => Some(seen),
-        () = patience => None,
+        observed = observing => Some(observed),
+        () = timeout => None,
     }
 }
 
-/// Observes until the effect is visible, or `SETTLES_WITHIN` has passed. An observation without an answer does not end
-/// the wait.
-async fn settled(perform: &dyn Perform, context: &Context) -> Option<Result<Observation, Fault>> {
-    let end = Instant::now() + SETTLES_WITHIN;
-    let mut seen = seen_in_time(context, perform.observe(context)).await;
-    let mut pauses = Pauses::up_to(LOOK_AGAIN);
-    while matches!(seen, Some(Ok(Observation::Differs { .. }))) && Instant::now() < end && pauses.pause(context).await {
-        let again = seen_in_time(context, perform.observe(context)).await;
-        if matches!(again, Some(Ok(Observation::InPlace { .. } | Observation::Differs { .. }))) {
-            seen = again;
+/// Polls until the effect is visible or `SETTLE_TIMEOUT` has elapsed. An inconclusive observation does not stop the
+/// polling.
+async fn wait_for_effect(
+    perform: &dyn HostAction,
+    context: &ActionContext,
+) -> Option<Result<DryRunObservation, Fault>> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    let mut observed = observe_with_timeout(context, perform.observe(context)).await;
+    let mut pauses = PollBackoff::up_to(MAX_POLL_INTERVAL);
+    while matches!(observed, Some(Ok(DryRunObservation::Differs { .. })))
+        && Instant::now() < deadline
+        && pauses.pause(context).await
+    {
+        let again = observe_with_timeout(context, perform.observe(context)).await;
+        if matches!(again, Some(Ok(DryRunObservation::InPlace { .. } | DryRunObservation::Differs { .. }))) {
+            observed = again;
         }
     }
-    seen
+    observed
 }
 
-async fn forward(mut notes: mpsc::Receiver<Note>, asks: &mpsc::Sender<Ask>, task: &TaskId) -> std::convert::Infallible {
+async fn forward_progress(
+    mut notes: mpsc::Receiver<ProgressNote>,
+    requests: &mpsc::Sender<TaskAttemptRequest>,
+    task: &TaskId,
+) -> std::convert::Infallible {
     while let Some(note) = notes.recv().await {
-        // If there is no room for a note, it is dropped. The next one is newer.
-        let _ = asks.try_send(Ask::Progress { task: task.clone(), note });
+        // Drop the progress update if the channel is full, because the next update replaces it.
+        let _ = requests.try_send(TaskAttemptRequest::Progress { task: task.clone(), note });
     }
     std::future::pending().await
 }

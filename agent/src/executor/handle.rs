@@ -1,95 +1,96 @@
-//! The way into the executor: requests, and the handle that sends them.
+//! Requests to the executor, and the handle that sends them.
 
 use baton_model::{
     action::Action,
-    assignment::Assigning,
+    assignment::RoleAssignmentList,
     ids::{ComponentName, GroupName, TaskId},
-    order::Order,
+    order::TaskOrder,
     outcome::Fault,
-    time::Span,
+    time::TimeSpan,
 };
 use baton_proto::v1 as pb;
 use baton_wire::agent as wire;
 use tokio::sync::{mpsc, oneshot};
 
-use super::Question;
-use crate::{interventions::Happened, ledger::PendingIntervention};
+use super::ReadOnlyQueryKind;
+use crate::{interventions::NewAgentIntervention, ledger::PendingIntervention};
 
-/// Messages that wait for one coordinator. If it does not read them, its session ends.
-pub const UP_CAPACITY: usize = 256;
+/// Capacity of the outgoing queue for one coordinator. The session is closed if the queue fills up.
+pub const OUTBOUND_CAPACITY: usize = 256;
 
-/// A request from a session or from the guard. `from` is the coordinator's name according to its
+/// A request from a coordinator session or the fencing supervisor. `from` is the coordinator name in the peer's
 /// certificate.
-pub enum Request {
-    /// A session has begun. Answers to its coordinator go into `up`.
+pub enum ExecutorRequest {
+    /// A coordinator session has opened. Responses are sent through `up`.
     Attach {
         coordinator: String,
         up: mpsc::Sender<pb::FromAgent>,
     },
-    /// The session has ended.
+    /// A coordinator session has closed.
     Detach {
         coordinator: String,
         up: mpsc::Sender<pb::FromAgent>,
     },
     AcceptLeader {
         from: String,
-        accession: wire::Accession,
+        announcement: wire::LeaderAnnouncement,
     },
-    Raise {
+    AdvanceFence {
         from: String,
-        raised: wire::Raised,
+        raised: wire::AdvanceFenceRequest,
     },
     Execute {
         from: String,
-        order: Order,
-        /// When the message arrived, by the clock that also counts sleep.
-        heard_ms: u64,
+        order: TaskOrder,
+        /// Arrival time of the message, on the clock that includes system suspend.
+        received_ms: u64,
     },
     Assign {
         from: String,
-        assigning: Assigning,
-        heard_ms: u64,
+        assigning: RoleAssignmentList,
+        received_ms: u64,
     },
-    /// The coordinators have recorded this host's interventions up to this number.
-    InterventionsKept {
+    /// The coordinators have recorded this host's interventions (component stops initiated by the agent) up to this
+    /// sequence number.
+    InterventionsRecorded {
         from: String,
         number: u64,
     },
-    /// From the guard, which is about to stop a component. Answered when that is on disk.
+    /// The supervisor is about to stop a component. The executor replies once that is journaled.
     PendingIntervention {
         group: GroupName,
         component: ComponentName,
         pending_intervention: PendingIntervention,
         done: oneshot::Sender<()>,
     },
-    /// From the guard: the result of an intervention.
-    Happened(Happened),
+    /// The fencing supervisor reports the result of stopping a component.
+    InterventionResult(NewAgentIntervention),
     Forget {
         from: String,
         task: TaskId,
     },
-    /// A question about an action that nobody ordered.
-    Ask {
+    /// A read-only query outside any run: either a dry run, or a read-only action whose result is requested.
+    Query {
         from: String,
-        question: Question,
+        kind: ReadOnlyQueryKind,
         request: u64,
         action: Box<Result<Action, Fault>>,
-        timeout: Span,
+        timeout: TimeSpan,
     },
 }
 
-/// A cheap handle.
+/// Sends requests to the executor. Clones share one queue.
 #[derive(Clone)]
-pub struct Handle {
-    requests: mpsc::Sender<Request>,
+pub struct ExecutorHandle {
+    requests: mpsc::Sender<ExecutorRequest>,
 }
 
-impl Handle {
-    pub(super) fn new(requests: mpsc::Sender<Request>) -> Self {
+impl ExecutorHandle {
+    pub(super) fn new(requests: mpsc::Sender<ExecutorRequest>) -> Self {
         Self { requests }
     }
-    /// Waits while the executor's queue is full. Returns false if the executor has ended.
-    pub async fn send(&self, request: Request) -> bool {
+    /// Waits while the executor's queue is full. Returns false if the executor has exited.
+    pub async fn send(&self, request: ExecutorRequest) -> bool {
         self.requests.send(request).await.is_ok()
     }
 }

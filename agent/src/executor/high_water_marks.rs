@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use baton_model::{assignment::Part, ids::GroupName};
+use baton_model::{assignment::HostRole, ids::GroupName};
 use baton_proto::v1::{GroupMarks, HighWaterMarks};
 
-use crate::{assignments::is_former, ledger::Ledger};
+use crate::{assignments::is_former, ledger::JournalLedger};
 
-pub(super) fn from_ledger(ledger: &Ledger) -> HighWaterMarks {
+pub(super) fn from_ledger(ledger: &JournalLedger) -> HighWaterMarks {
     let (leader, assigned) = (&ledger.leader, &ledger.assigned);
     let mut groups: BTreeMap<&GroupName, GroupMarks> = BTreeMap::new();
-    // A group that no longer names this host is guarded as a standby, which says nothing about its primary.
+    // Skip groups that this host was removed from. The host is still fenced for them, but their role assignments do not
+    // identify the primary.
     for assignment in assigned.list.iter().filter(|assignment| !is_former(assignment)) {
-        let primary = assignment.member.as_ref().filter(|_| matches!(assignment.part, Part::Primary | Part::Yielding));
+        let primary =
+            assignment.member.as_ref().filter(|_| matches!(assignment.part, HostRole::Primary | HostRole::Yielding));
         let primary = primary.map(ToString::to_string).unwrap_or_default();
         groups.insert(&assignment.group, GroupMarks { epoch: assignment.epoch.0, primary, ..GroupMarks::default() });
     }

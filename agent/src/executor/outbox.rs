@@ -1,27 +1,32 @@
-//! What the coordinators get to read. The loop waits for none of them: an outcome that cannot be sent now is sent again,
-//! until it is committed.
+//! Outgoing messages to the coordinators. The executor loop never blocks on them: an outcome is resent until it is
+//! committed.
 
 use baton_model::ids::TaskId;
 use baton_proto::v1::{self as pb, from_agent::Message as Up};
 use baton_wire::agent as wire;
 use tokio::time::Instant;
 
-use super::{Executor, RESEND, UP_CAPACITY};
-use crate::{action::Note, ledger::Entry};
+use super::{OUTBOUND_CAPACITY, RESEND_INTERVAL, TaskExecutor};
+use crate::{action::ProgressNote, ledger::JournaledTaskState};
 
-impl Executor {
+impl TaskExecutor {
     pub(super) fn resend(&mut self) {
-        let due = |task: &TaskId| self.sent.get(task).is_none_or(|sent| sent.elapsed() >= RESEND);
-        let finished = self.journal.ledger().tasks.iter().filter(|(_, entry)| matches!(entry, Entry::Finished { .. }));
+        let due = |task: &TaskId| self.sent.get(task).is_none_or(|sent| sent.elapsed() >= RESEND_INTERVAL);
+        let finished = self
+            .journal
+            .ledger()
+            .tasks
+            .iter()
+            .filter(|(_, entry)| matches!(entry, JournaledTaskState::Finished { .. }));
         let due: Vec<TaskId> = finished.map(|(task, _)| task.clone()).filter(due).collect();
         due.iter().for_each(|task| self.send_finished(task));
         self.send_interventions();
     }
 
-    /// Sends an outcome to the present leader. If the leader has no session or does not read, this is repeated later.
+    /// Sends a task outcome to the current leader. Retried later if the leader has no session or its queue is full.
     pub(super) fn send_finished(&mut self, task: &TaskId) {
         let ledger = self.journal.ledger();
-        let Some(Entry::Finished { order, report }) = ledger.tasks.get(task) else { return };
+        let Some(JournaledTaskState::Finished { order, report }) = ledger.tasks.get(task) else { return };
         let Some(session) = self.sessions.get(&ledger.leader.coordinator) else { return };
         let message = Up::Finished(wire::finished(task, order.fence, report));
         if session.try_send(pb::FromAgent { message: Some(message) }).is_ok() {
@@ -29,10 +34,11 @@ impl Executor {
         }
     }
 
-    /// Sends a note to the present leader, or drops it: half of the channel is kept free for messages that must arrive.
-    pub(super) fn send_progress(&self, task: &TaskId, note: Note) {
+    /// Sends a progress update to the current leader. The update is dropped if the send queue is half full, because the
+    /// other half is reserved for essential messages.
+    pub(super) fn send_progress(&self, task: &TaskId, note: ProgressNote) {
         let Some(session) = self.sessions.get(&self.journal.ledger().leader.coordinator) else { return };
-        if session.capacity() > UP_CAPACITY / 2 {
+        if session.capacity() > OUTBOUND_CAPACITY / 2 {
             let percent = note.percent.map_or(u32::MAX, u32::from);
             let message = pb::Progress { task: Some(wire::task_id(task)), note: note.note, percent };
             let _ = session.try_send(pb::FromAgent { message: Some(Up::Progress(message)) });
@@ -42,9 +48,9 @@ impl Executor {
     pub(super) fn send(&mut self, to: &str, message: Up) {
         let Some(session) = self.sessions.get(to) else { return };
         if session.try_send(pb::FromAgent { message: Some(message) }).is_err() {
-            // The coordinator does not read, or its session has ended. Dropping the sender ends the session, and a new
-            // one begins.
-            tracing::warn!(coordinator = to, "the session cannot take more; it is ended");
+            // The coordinator is not reading, or has disconnected. Dropping the sender closes the session and triggers
+            // a reconnect.
+            tracing::warn!(coordinator = to, "closing the session: its send queue is full or closed");
             self.sessions.remove(to);
         }
     }

@@ -1,24 +1,29 @@
-//! Makes the report of a task. It has a limited size and no secret's value.
+//! Builds task reports, with size limits applied and secrets redacted.
 
 use baton_model::{
-    outcome::{DATA_BYTES_MAX, Fault, Outcome, Report},
+    outcome::{DATA_BYTES_MAX, Fault, TaskOutcome, TaskReport},
     time::Moment,
 };
 
-use super::attempt::End;
+use super::attempt::TaskAttemptResult;
 use crate::{
-    action::Context,
-    clean::{clean_fault, cut_fault},
+    action::ActionContext,
+    sanitize::{sanitize_fault, truncate_fault},
 };
 
-/// The report. Texts and data have a limit, and secrets' values are replaced.
-pub(super) fn report(end: End, context: Option<&Context>, started: Moment, ended: Moment) -> Report {
-    let End { mut outcome, summary, fault, data } = end;
+/// Builds the report for an attempt, truncating text and data and redacting secrets.
+pub(super) fn build_report(
+    end: TaskAttemptResult,
+    context: Option<&ActionContext>,
+    started: Moment,
+    ended: Moment,
+) -> TaskReport {
+    let TaskAttemptResult { mut outcome, summary, fault, data } = end;
     let Some(context) = context else {
-        return Report {
+        return TaskReport {
             outcome,
-            summary: line(&summary),
-            fault: fault.map(cut_fault),
+            summary: single_line(&summary),
+            fault: fault.map(truncate_fault),
             output: Default::default(),
             data: Default::default(),
             attachments: Vec::new(),
@@ -30,21 +35,35 @@ pub(super) fn report(end: End, context: Option<&Context>, started: Moment, ended
     let mut attachments = context.attachments();
     attachments.extend(whole);
     let mut data = context.redactor().redact_value(data);
-    let mut fault = fault.map(|fault| clean_fault(context, fault));
+    let mut fault = fault.map(|fault| sanitize_fault(context, fault));
     if data.to_string().len() > DATA_BYTES_MAX {
         data = serde_json::Value::Null;
         if outcome.is_success() {
-            // Without this data later steps would fail. The fault tells what the action did.
-            let message = format!("{}; but its data is longer than {DATA_BYTES_MAX} bytes", context.redact(&summary));
-            fault = Some(cut_fault(Fault::new("BTN-0464", message, "Register less.")));
-            outcome = Outcome::Failed;
+            // Report an error, because later steps would fail without the oversized result data. The message still says
+            // what the action did.
+            let message = format!(
+                "{}; however, the action's result exceeds the {DATA_BYTES_MAX}-byte limit for data saved \
+                 with \"register\"",
+                context.redact(&summary)
+            );
+            fault = Some(truncate_fault(Fault::new("BTN-0464", message, "Return fewer rows or columns.")));
+            outcome = TaskOutcome::Failed;
         }
     }
-    Report { outcome, summary: line(&context.redact(&summary)), fault, output, data, attachments, started, ended }
+    TaskReport {
+        outcome,
+        summary: single_line(&context.redact(&summary)),
+        fault,
+        output,
+        data,
+        attachments,
+        started,
+        ended,
+    }
 }
 
-/// One line, short enough for the coordinators' log.
-fn line(text: &str) -> String {
+/// Flattens text to a single line that is short enough for the Raft log.
+fn single_line(text: &str) -> String {
     let line: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(500).collect();
     line.trim().to_owned()
 }

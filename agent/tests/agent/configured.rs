@@ -1,48 +1,49 @@
-//! Each key of `agent.toml` has its effect, and mistakes in it are reported without a start.
+//! Tests that each key of `agent.toml` takes effect, and that `--check-config` reports errors without starting the
+//! agent.
 
 use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 
-use baton_model::order::Order;
+use baton_model::order::TaskOrder;
 use baton_proto::v1::from_agent::Message as Up;
 use serde_json::{Value, json};
 
 use crate::{
     LONG,
     support::{
-        Peer, agent_identity, exec, order,
-        world::{World, ready, until},
+        AgentConnection, agent_identity, exec, order,
+        world::{AgentTestEnv, start_and_connect, until},
     },
 };
 
 #[test]
-fn what_is_wrong_with_its_files_is_told_without_a_start() {
-    let world = World::new();
-    let identity = agent_identity(&world.authority, world.directory.path(), "db1");
-    let (state, policy) = (world.path("state"), world.path("policy.toml"));
-    fs::write(&policy, &world.policy).expect("written");
+fn check_config_flag_reports_errors_without_starting_agent() {
+    let env = AgentTestEnv::new();
+    let identity = agent_identity(&env.authority, env.directory.path(), "db1");
+    let (state, policy) = (env.path("state"), env.path("policy.toml"));
+    fs::write(&policy, &env.policy).expect("written");
     let good = format!(
         "identity = {identity:?}\ncoordinators = [\"127.0.0.1:7400\"]\nstate = {state:?}\npolicy = {policy:?}\n"
     );
-    for (text, is_good, word) in [
-        (good.clone(), true, "good, for host db1"),
+    for (text, is_good, expected) in [
+        (good.clone(), true, "configuration is valid for host db1"),
         (format!("{good}[secrets]\ndirectory = \"/nowhere\"\n"), true, "/nowhere cannot be used: No such file"),
         (good.replace("agent-db1", "nobody"), false, "nobody"),
         (good.replace("policy.toml", "nothing.toml"), false, "nothing.toml"),
-        (good.replace(&format!("{state:?}"), &format!("{policy:?}")), false, "cannot keep its journal in"),
-        (good.replace("127.0.0.1:7400", "c1"), false, "`c1` is not an address"),
+        (good.replace(&format!("{state:?}"), &format!("{policy:?}")), false, "cannot write its journal in"),
+        (good.replace("127.0.0.1:7400", "c1"), false, "invalid address `c1`"),
     ] {
-        let file = world.path("own.toml");
+        let file = env.path("own.toml");
         fs::write(&file, text).expect("written");
         let mut agent = Command::new(env!("CARGO_BIN_EXE_baton-agent"));
         let output = agent.arg("--check-config").arg("--config").arg(&file).output().expect("it runs");
-        let told = [output.stdout, output.stderr].concat();
-        let told = String::from_utf8_lossy(&told);
-        assert!(output.status.success() == is_good && told.contains(word), "{told}");
+        let printed = [output.stdout, output.stderr].concat();
+        let printed = String::from_utf8_lossy(&printed);
+        assert!(output.status.success() == is_good && printed.contains(expected), "{printed}");
     }
     assert!(!state.exists());
 }
 
-fn beats(peer: &Peer) -> Vec<u64> {
+fn heartbeat_times(peer: &AgentConnection) -> Vec<u64> {
     let of = |message: &Up| match message {
         Up::Heartbeat(beat) => Some(beat.sent_monotonic_ms),
         _ => None,
@@ -51,30 +52,30 @@ fn beats(peer: &Peer) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn what_its_file_says_is_how_it_works() {
-    let mut world = World::new();
-    world.policy += "services = ['app']\n";
-    fs::create_dir(world.path("scripts")).expect("made");
-    let script = world.path("scripts/app");
+async fn agent_applies_configuration_file_settings() {
+    let mut env = AgentTestEnv::new();
+    env.policy += "services = ['app']\n";
+    fs::create_dir(env.path("scripts")).expect("made");
+    let script = env.path("scripts/app");
     fs::write(&script, "#!/bin/sh\necho app is running\n").expect("written");
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("set");
-    world.configuration = format!(
+    env.configuration = format!(
         "heartbeat_max = \"800ms\"\ntasks_max = 1\ninit_scripts = {:?}\n\
          [log]\nformat = \"json\"\nfilter = \"baton_agent::session=info\"\nfile = {:?}\n",
-        world.path("scripts"),
-        world.path("agent.log"),
+        env.path("scripts"),
+        env.path("agent.log"),
     );
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    assert!(world.path("state/journal.redb").exists());
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    assert!(env.path("state/journal.redb").exists());
 
-    // The coordinator asked for one heartbeat a second.
+    // The coordinator asked for one heartbeat per second, so a shorter gap shows that the configured maximum applies.
     peer.until("two heartbeats soon after each other", async |peer| {
-        beats(peer).windows(2).any(|two| two[1] - two[0] < 950)
+        heartbeat_times(peer).windows(2).any(|two| two[1] - two[0] < 950)
     })
     .await;
 
-    let (effects, gate) = (world.shown("effects"), world.shown("gate"));
+    let (effects, gate) = (env.path_string("effects"), env.path_string("gate"));
     let script = format!("until [ -e {gate} ]; do sleep 0.05; done; sleep 0.3; echo first >> {effects}");
     let first = order("db1", "1", (1, 10), &script, LONG);
     let second = order("db1", "2", (1, 10), &format!("echo second >> {effects}"), LONG);
@@ -87,13 +88,13 @@ async fn what_its_file_says_is_how_it_works() {
     assert_eq!(fs::read_to_string(&effects).expect("read"), "first\nsecond\n");
 
     let params = json!({ "name": "app", "manager": "sysv" });
-    let asked = Order { action: "service.running".into(), ..exec("db1", "3", (1, 10), params, LONG) };
-    peer.execute(&asked).await;
-    let report = peer.finished(&asked.task).await;
+    let status_order = TaskOrder { action: "service.running".into(), ..exec("db1", "3", (1, 10), params, LONG) };
+    peer.execute(&status_order).await;
+    let report = peer.finished(&status_order.task).await;
     assert!(report.fault.is_none(), "{report:?}");
 
-    let log = || fs::read_to_string(world.path("agent.log")).unwrap_or_default();
-    until("a line of the session", || log().contains("session begun")).await;
+    let log = || fs::read_to_string(env.path("agent.log")).unwrap_or_default();
+    until("a line of the session", || log().contains("session established")).await;
     let log = log();
     let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     assert!(lines.iter().all(|line| line["message"] != "agent started"), "{log}");

@@ -1,10 +1,10 @@
 //! The simulated instances that the tests inside the crate `baton-agent-actions` use.
 
-pub use baton_agent::action::{Context, ContextOptions, Note, Perform, bind};
+pub use baton_agent::action::{ActionContext, ActionContextOptions, HostAction, ProgressNote, bind};
 
-#[path = "../../actions/src/action/mssql/trial.rs"]
+#[path = "../../actions/src/action/mssql/test_support.rs"]
 #[allow(dead_code, reason = "a part of it is used here")]
 pub mod lab;
-#[path = "../../actions/src/action/trial.rs"]
+#[path = "../../actions/src/action/test_support.rs"]
 #[allow(dead_code, reason = "a part of it is used here")]
-pub mod trial;
+pub mod test_support;

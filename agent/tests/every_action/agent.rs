@@ -1,4 +1,4 @@
-//! An agent whose process is killed and started again. It gets its orders from one leader after the other.
+//! A test agent whose process is killed and restarted, and that receives orders from successive leaders.
 
 use std::{
     cell::Cell,
@@ -7,31 +7,31 @@ use std::{
 };
 
 use baton_agent::{
-    action::{Context, ContextOptions, bind},
-    executor::crash::Point,
-    host::Host,
+    action::{ActionContext, ActionContextOptions, bind},
+    executor::failpoints::Failpoint,
+    host::HostEnvironment,
 };
 use baton_model::{
     action::Action,
-    fence::Fence,
+    fence::FencingToken,
     ids::{StepId, TaskId},
-    order::Order,
-    outcome::{Fault, Observation, Outcome, Report},
-    time::Span,
+    order::TaskOrder,
+    outcome::{DryRunObservation, Fault, TaskOutcome, TaskReport},
+    time::TimeSpan,
 };
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    life::{self, Fixed},
-    row::Row,
+    agent_process::{self, StaticSecretProvider},
+    case::ActionTestCase,
 };
 
-/// More than any action takes.
-const LONG: Span = Span::from_secs(120);
+/// A timeout longer than any action takes.
+const LONG_TIMEOUT: TimeSpan = TimeSpan::from_secs(120);
 
-/// See the module.
-pub struct Agent {
+/// A test agent that runs each task in a new process. All processes share one state directory.
+pub struct CrashableAgent {
     directory: tempfile::TempDir,
     pub init_scripts: Option<PathBuf>,
     run: Cell<u64>,
@@ -39,7 +39,7 @@ pub struct Agent {
     index: Cell<u64>,
 }
 
-impl Agent {
+impl CrashableAgent {
     pub fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         Self { directory, init_scripts: None, run: Cell::new(0), term: Cell::new(1), index: Cell::new(10) }
@@ -49,8 +49,8 @@ impl Agent {
         self.directory.path()
     }
 
-    /// The directory of the present run's files.
-    pub fn kept(&self) -> PathBuf {
+    /// The directory of the current run.
+    pub fn run_directory(&self) -> PathBuf {
         self.state().join("runs/g").join(self.run.get().to_string())
     }
 
@@ -67,57 +67,60 @@ impl Agent {
         }
     }
 
-    pub fn order(&self, step: &str, attempt: u32, action: &str, params: &Value, timeout: Span) -> Order {
+    pub fn order(&self, step: &str, attempt: u32, action: &str, params: &Value, timeout: TimeSpan) -> TaskOrder {
         self.index.set(self.index.get() + 1);
-        let fence = Fence { generation: 1, term: self.term.get(), index: self.index.get() };
-        Order { task: self.task(step, attempt), fence, action: action.to_owned(), params: params.clone(), timeout }
+        let fence = FencingToken { generation: 1, term: self.term.get(), index: self.index.get() };
+        TaskOrder { task: self.task(step, attempt), fence, action: action.to_owned(), params: params.clone(), timeout }
     }
 
-    pub async fn lead(&self, order: &Order, dies_at: Option<Point>) -> Option<Report> {
-        life::lead(self.state(), self.init_scripts.as_deref(), order, dies_at).await
+    pub async fn execute_in_process(&self, order: &TaskOrder, dies_at: Option<Failpoint>) -> Option<TaskReport> {
+        agent_process::spawn_and_wait(self.state(), self.init_scripts.as_deref(), order, dies_at).await
     }
 
-    /// Performs an action that must have taken effect before the cycle begins.
+    /// Performs an action that must have taken effect before the test cycle starts.
     pub async fn prepare(&self, action: &str, params: &Value) {
         self.next_run();
         let report = self.perform("0", action, params).await;
-        assert_eq!(report.outcome, Outcome::Changed, "{action}: {report:?}");
+        assert_eq!(report.outcome, TaskOutcome::Changed, "{action}: {report:?}");
     }
 
-    pub async fn perform(&self, step: &str, action: &str, params: &Value) -> Report {
+    pub async fn perform(&self, step: &str, action: &str, params: &Value) -> TaskReport {
         self.attempt(step, 1, action, params).await
     }
 
-    pub async fn attempt(&self, step: &str, attempt: u32, action: &str, params: &Value) -> Report {
-        self.lead(&self.order(step, attempt, action, params, LONG), None).await.expect("it does not die")
+    pub async fn attempt(&self, step: &str, attempt: u32, action: &str, params: &Value) -> TaskReport {
+        self.execute_in_process(&self.order(step, attempt, action, params, LONG_TIMEOUT), None)
+            .await
+            .expect("it does not die")
     }
 
-    /// The agent dies at this point. Another process completes the task under the next leader.
-    pub async fn perform_through(&self, step: &str, row: &Row<'_>, point: Point) -> Report {
-        let mut order = self.order(step, 1, row.action, &row.params, LONG);
-        self.lead(&order, Some(point)).await;
+    /// Kills the agent at this failpoint, then completes the task in a new process under the next leader.
+    pub async fn perform_with_crash(&self, step: &str, row: &ActionTestCase<'_>, point: Failpoint) -> TaskReport {
+        let mut order = self.order(step, 1, row.action, &row.params, LONG_TIMEOUT);
+        self.execute_in_process(&order, Some(point)).await;
         self.term.set(self.term.get() + 1);
         order.fence.term = self.term.get();
-        self.lead(&order, None).await.expect("it does not die again")
+        self.execute_in_process(&order, None).await.expect("it does not die again")
     }
 
-    /// Observes as step 1 of the present run would, but without a task.
-    pub async fn observe(&self, action: &str, params: &Value) -> Result<Observation, Fault> {
+    /// Checks the action's current state on the host without running a task, using the context of step 1 of the current
+    /// run.
+    pub async fn observe(&self, action: &str, params: &Value) -> Result<DryRunObservation, Fault> {
         let perform = bind(&Action::parse(action, params).unwrap_or_else(|error| panic!("{error}")))?;
-        let kept = self.kept();
-        std::fs::create_dir_all(&kept).expect("made");
-        let mut host = Host::default();
+        let run_directory = self.run_directory();
+        std::fs::create_dir_all(&run_directory).expect("made");
+        let mut host = HostEnvironment::default();
         if let Some(directory) = &self.init_scripts {
             host.init_scripts = directory.clone();
         }
-        let context = Context::new(ContextOptions {
+        let context = ActionContext::new(ActionContextOptions {
             task: Some(self.task("1", 1)),
             directory: None,
-            run_directory: Some(kept),
-            policy: Arc::new(life::policy()),
-            secrets: Arc::new(Fixed),
+            run_directory: Some(run_directory),
+            policy: Arc::new(agent_process::policy()),
+            secrets: Arc::new(StaticSecretProvider),
             host,
-            timeout: LONG.to_std(),
+            timeout: LONG_TIMEOUT.to_std(),
             cancel: CancellationToken::new(),
             progress: None,
         });

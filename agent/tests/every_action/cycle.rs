@@ -1,178 +1,199 @@
-//! The cycle that every row goes through, and what is checked each time.
+//! The test cycle that every action goes through: apply, repeat, undo, and crash at each failpoint.
 
 use std::time::Instant;
 
-use baton_agent::executor::crash::Point;
+use baton_agent::executor::failpoints::Failpoint;
 use baton_model::{
-    outcome::{Observation, Outcome},
-    time::Span,
+    outcome::{DryRunObservation, TaskOutcome},
+    time::TimeSpan,
 };
 
 use super::{
-    agent::Agent,
-    life::POINTS,
-    picture::assert_same,
-    row::{Kind, Row, Undo},
+    agent::CrashableAgent,
+    agent_process::FAILPOINTS,
+    case::{ActionEffectKind, ActionTestCase, UndoMethod},
+    snapshot::assert_same,
 };
 
-/// The whole cycle.
-pub async fn go_through(agent: &Agent, row: &Row<'_>) {
-    let (name, begun) = (row.action, Instant::now());
-    match &row.kind {
-        Kind::Changes(undo) => changes(agent, row, undo).await,
-        Kind::Checks { fails_within } => checks(agent, row, *fails_within).await,
-        Kind::Blind => blind(agent, row).await,
+/// Runs the full test cycle for one action.
+pub async fn run_cycle(agent: &CrashableAgent, case: &ActionTestCase<'_>) {
+    let (name, started) = (case.action, Instant::now());
+    match &case.kind {
+        ActionEffectKind::Changes(undo) => test_mutating_action(agent, case, undo).await,
+        ActionEffectKind::Checks { fails_within } => test_check_action(agent, case, *fails_within).await,
+        ActionEffectKind::Unobservable => test_unobservable_action(agent, case).await,
     }
-    eprintln!("{name}: gone through in {:.1?}", begun.elapsed());
+    eprintln!("{name}: cycle completed in {:.1?}", started.elapsed());
 }
 
-/// Begins a new run and performs its steps up to the row's own. Returns the picture of the world at that
-/// moment.
-async fn begin(agent: &Agent, row: &Row<'_>) -> String {
+/// Starts a new run and performs the test case's setup steps. Returns a snapshot of the system afterwards.
+async fn start_run(agent: &CrashableAgent, case: &ActionTestCase<'_>) -> String {
     agent.next_run();
-    for (number, (action, params)) in row.before.iter().enumerate() {
+    for (number, (action, params)) in case.setup_steps.iter().enumerate() {
         let report = agent.perform(&format!("0.{number}"), action, params).await;
-        assert_eq!(report.outcome, Outcome::Changed, "{}: before it, {action}: {report:?}", row.action);
+        assert_eq!(report.outcome, TaskOutcome::Changed, "{}: before it, {action}: {report:?}", case.action);
     }
-    row.world.picture(&agent.kept()).await
+    case.system.snapshot(&agent.run_directory()).await
 }
 
-async fn go_back(agent: &Agent, row: &Row<'_>, undo: &Undo, beginning: &str, what: &str) {
-    let name = row.action;
+async fn undo_and_verify(
+    agent: &CrashableAgent,
+    case: &ActionTestCase<'_>,
+    undo: &UndoMethod,
+    initial: &str,
+    phase: &str,
+) {
+    let name = case.action;
     match undo {
-        Undo::NextRun => return,
-        Undo::World => row.world.undo().await,
-        Undo::Action(action, params) => {
+        UndoMethod::NextRun => return,
+        UndoMethod::RestoreFixture => case.system.undo().await,
+        UndoMethod::Action(action, params) => {
             let report = agent.perform("1/undo", action, params).await;
-            assert_eq!(report.outcome, Outcome::Changed, "{name}, {what}: undone by {action}: {report:?}");
-            let once = row.world.picture(&agent.kept()).await;
-            assert_same(&once, beginning, &format!("{name}, {what}: undone"));
+            assert_eq!(report.outcome, TaskOutcome::Changed, "{name}, {phase}: undone by {action}: {report:?}");
+            let once = case.system.snapshot(&agent.run_directory()).await;
+            assert_same(&once, initial, &format!("{name}, {phase}: undone"));
             let report = agent.attempt("1/undo", 2, action, params).await;
-            assert_eq!(report.outcome, Outcome::Unchanged, "{name}, {what}: undone twice by {action}: {report:?}");
+            assert_eq!(report.outcome, TaskOutcome::Unchanged, "{name}, {phase}: undone twice by {action}: {report:?}");
         }
     }
-    let after = row.world.picture(&agent.kept()).await;
-    assert_same(&after, beginning, &format!("{name}, {what}: back at the beginning"));
+    let after = case.system.snapshot(&agent.run_directory()).await;
+    assert_same(&after, initial, &format!("{name}, {phase}: back at the beginning"));
 }
 
-async fn changes(agent: &Agent, row: &Row<'_>, undo: &Undo) {
-    let name = row.action;
-    let beginning = begin(agent, row).await;
-    let effects = || row.world.effects();
-    let none = effects();
+async fn test_mutating_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, undo: &UndoMethod) {
+    let name = case.action;
+    let initial = start_run(agent, case).await;
+    let effects = || case.system.effects();
+    let effects_before = effects();
 
-    let seen = agent.observe(name, &row.params).await;
-    assert!(matches!(seen, Ok(Observation::Differs { .. })), "{name}: before: {seen:?}");
-    assert_same(&row.world.picture(&agent.kept()).await, &beginning, &format!("{name}: observing changed something"));
+    let observed = agent.observe(name, &case.params).await;
+    assert!(matches!(observed, Ok(DryRunObservation::Differs { .. })), "{name}: before: {observed:?}");
+    assert_same(
+        &case.system.snapshot(&agent.run_directory()).await,
+        &initial,
+        &format!("{name}: observing changed something"),
+    );
 
-    let report = agent.perform("1", name, &row.params).await;
-    assert_eq!(report.outcome, Outcome::Changed, "{name}: {report:?}");
-    let end = row.world.picture(&agent.kept()).await;
-    assert_ne!(end, beginning, "{name}: nothing has changed outside");
-    let seen = agent.observe(name, &row.params).await;
-    assert!(matches!(seen, Ok(Observation::InPlace { .. })), "{name}: after: {seen:?}");
-    assert_one_more(none, effects(), name, "once");
-    let one = effects();
+    let report = agent.perform("1", name, &case.params).await;
+    assert_eq!(report.outcome, TaskOutcome::Changed, "{name}: {report:?}");
+    let end = case.system.snapshot(&agent.run_directory()).await;
+    assert_ne!(end, initial, "{name}: nothing has changed outside");
+    let observed = agent.observe(name, &case.params).await;
+    assert!(matches!(observed, Ok(DryRunObservation::InPlace { .. })), "{name}: after: {observed:?}");
+    assert_one_more(effects_before, effects(), name, "once");
+    let effects_after = effects();
 
-    let again = agent.attempt("1", 2, name, &row.params).await;
-    assert_eq!(again.outcome, Outcome::Unchanged, "{name}: again: {again:?}");
-    assert_same(&row.world.picture(&agent.kept()).await, &end, &format!("{name}: done again, it changed something"));
-    assert_eq!(effects(), one, "{name}: done again, it had its effect again");
+    let again = agent.attempt("1", 2, name, &case.params).await;
+    assert_eq!(again.outcome, TaskOutcome::Unchanged, "{name}: again: {again:?}");
+    assert_same(
+        &case.system.snapshot(&agent.run_directory()).await,
+        &end,
+        &format!("{name}: done again, it changed something"),
+    );
+    assert_eq!(effects(), effects_after, "{name}: done again, it had its effect again");
 
-    go_back(agent, row, undo, &beginning, "once").await;
-    let start = begin(agent, row).await;
-    assert_same(&start, &beginning, &format!("{name}: the next run begins"));
+    undo_and_verify(agent, case, undo, &initial, "once").await;
+    let start = start_run(agent, case).await;
+    assert_same(&start, &initial, &format!("{name}: the next run begins"));
     let before = effects();
-    let report = agent.perform("1", name, &row.params).await;
-    assert_eq!(report.outcome, Outcome::Changed, "{name}: after it was undone: {report:?}");
-    assert_same(&row.world.picture(&agent.kept()).await, &end, &format!("{name}: after it was undone, done again"));
+    let report = agent.perform("1", name, &case.params).await;
+    assert_eq!(report.outcome, TaskOutcome::Changed, "{name}: after it was undone: {report:?}");
+    assert_same(
+        &case.system.snapshot(&agent.run_directory()).await,
+        &end,
+        &format!("{name}: after it was undone, done again"),
+    );
     assert_one_more(before, effects(), name, "after it was undone");
-    go_back(agent, row, undo, &beginning, "twice").await;
+    undo_and_verify(agent, case, undo, &initial, "twice").await;
 
-    for point in POINTS {
-        let what = format!("killed at {point:?}");
-        let start = begin(agent, row).await;
-        assert_same(&start, &beginning, &format!("{name}, {what}: the run begins"));
+    for point in FAILPOINTS {
+        let phase = format!("killed at {point:?}");
+        let start = start_run(agent, case).await;
+        assert_same(&start, &initial, &format!("{name}, {phase}: the run begins"));
         let before = effects();
-        let report = agent.perform_through("1", row, point).await;
-        assert_eq!(report.outcome, Outcome::Changed, "{name}, {what}: {report:?}");
-        assert_same(&row.world.picture(&agent.kept()).await, &end, &format!("{name}, {what}"));
-        assert_one_more(before, effects(), name, &what);
-        let again = agent.attempt("1", 2, name, &row.params).await;
-        assert_eq!(again.outcome, Outcome::Unchanged, "{name}, {what}: again: {again:?}");
-        assert_same(&row.world.picture(&agent.kept()).await, &end, &format!("{name}, {what}: done again"));
-        go_back(agent, row, undo, &beginning, &what).await;
+        let report = agent.perform_with_crash("1", case, point).await;
+        assert_eq!(report.outcome, TaskOutcome::Changed, "{name}, {phase}: {report:?}");
+        assert_same(&case.system.snapshot(&agent.run_directory()).await, &end, &format!("{name}, {phase}"));
+        assert_one_more(before, effects(), name, &phase);
+        let again = agent.attempt("1", 2, name, &case.params).await;
+        assert_eq!(again.outcome, TaskOutcome::Unchanged, "{name}, {phase}: again: {again:?}");
+        assert_same(&case.system.snapshot(&agent.run_directory()).await, &end, &format!("{name}, {phase}: done again"));
+        undo_and_verify(agent, case, undo, &initial, &phase).await;
     }
 }
 
-async fn checks(agent: &Agent, row: &Row<'_>, fails_within: Span) {
-    let name = row.action;
-    let beginning = begin(agent, row).await;
-    let same = async |what: &str| {
+async fn test_check_action(agent: &CrashableAgent, case: &ActionTestCase<'_>, fails_within: TimeSpan) {
+    let name = case.action;
+    let initial = start_run(agent, case).await;
+    let same = async |phase: &str| {
         assert_same(
-            &row.world.picture(&agent.kept()).await,
-            &beginning,
-            &format!("{name}: {what}: a check changed something"),
+            &case.system.snapshot(&agent.run_directory()).await,
+            &initial,
+            &format!("{name}: {phase}: a check changed something"),
         );
     };
     for step in ["1", "2"] {
-        let report = agent.perform(step, name, &row.params).await;
-        assert_eq!(report.outcome, Outcome::Unchanged, "{name}: {report:?}");
+        let report = agent.perform(step, name, &case.params).await;
+        assert_eq!(report.outcome, TaskOutcome::Unchanged, "{name}: {report:?}");
         same(step).await;
     }
-    // A check has no effect, so only the points around the order and the report matter.
-    for point in [Point::Received, Point::BeforeFinished, Point::Finished] {
+    // A read-only check changes nothing, so only the failpoints around receiving the task and reporting its outcome
+    // matter.
+    for point in [Failpoint::Received, Failpoint::BeforeFinished, Failpoint::Finished] {
         agent.next_run();
-        let report = agent.perform_through("1", row, point).await;
-        assert_eq!(report.outcome, Outcome::Unchanged, "{name}, killed at {point:?}: {report:?}");
+        let report = agent.perform_with_crash("1", case, point).await;
+        assert_eq!(report.outcome, TaskOutcome::Unchanged, "{name}, killed at {point:?}: {report:?}");
         same(&format!("{point:?}")).await;
     }
-    row.world.spoil().await;
-    let spoilt = row.world.picture(&agent.kept()).await;
+    case.system.inject_failure().await;
+    let broken = case.system.snapshot(&agent.run_directory()).await;
     agent.next_run();
-    let order = agent.order("1", 1, name, &row.params, fails_within);
-    let report = agent.lead(&order, None).await.expect("it does not die");
-    assert_eq!(report.outcome, Outcome::Failed, "{name}: it holds although it does not: {report:?}");
-    assert!(report.fault.as_ref().is_some_and(|fault| !fault.remedy.is_empty()), "{name}: what to do: {report:?}");
+    let order = agent.order("1", 1, name, &case.params, fails_within);
+    let report = agent.execute_in_process(&order, None).await.expect("it does not die");
+    assert_eq!(report.outcome, TaskOutcome::Failed, "{name}: the check passed on a broken system: {report:?}");
+    assert!(
+        report.fault.as_ref().is_some_and(|fault| !fault.remedy.is_empty()),
+        "{name}: the error has no remedy: {report:?}"
+    );
     assert_same(
-        &row.world.picture(&agent.kept()).await,
-        &spoilt,
+        &case.system.snapshot(&agent.run_directory()).await,
+        &broken,
         &format!("{name}: a check that fails changed something"),
     );
-    row.world.undo().await;
+    case.system.undo().await;
 }
 
-async fn blind(agent: &Agent, row: &Row<'_>) {
-    let name = row.action;
-    begin(agent, row).await;
-    let effects = || row.world.effects().expect("a blind row counts its effects");
-    let seen = agent.observe(name, &row.params).await;
-    assert!(matches!(seen, Ok(Observation::CannotTell { .. })), "{name}: {seen:?}");
+async fn test_unobservable_action(agent: &CrashableAgent, case: &ActionTestCase<'_>) {
+    let name = case.action;
+    start_run(agent, case).await;
+    let effects = || case.system.effects().expect("an unobservable action must count its effects");
+    let observed = agent.observe(name, &case.params).await;
+    assert!(matches!(observed, Ok(DryRunObservation::CannotTell { .. })), "{name}: {observed:?}");
     for step in ["1", "2"] {
         let before = effects();
-        let report = agent.perform(step, name, &row.params).await;
-        assert_eq!((report.outcome, effects()), (Outcome::Changed, before + 1), "{name}: {report:?}");
+        let report = agent.perform(step, name, &case.params).await;
+        assert_eq!((report.outcome, effects()), (TaskOutcome::Changed, before + 1), "{name}: {report:?}");
     }
-    // Nobody can see whether this effect happened. After a crash in between it is *unknown*, and the agent
-    // does not repeat it by itself.
+    // The effect cannot be observed, so after a crash mid-action the outcome is *unknown*, and the agent does not retry
+    // automatically.
     for (point, outcome, times) in [
-        (Point::Received, Outcome::Changed, 1),
-        (Point::BeforeStarted, Outcome::Changed, 1),
-        (Point::Started, Outcome::Unknown, 0),
-        (Point::Acted, Outcome::Unknown, 1),
-        (Point::BeforeFinished, Outcome::Unknown, 1),
-        (Point::Finished, Outcome::Changed, 1),
+        (Failpoint::Received, TaskOutcome::Changed, 1),
+        (Failpoint::BeforeStarted, TaskOutcome::Changed, 1),
+        (Failpoint::Started, TaskOutcome::Unknown, 0),
+        (Failpoint::Acted, TaskOutcome::Unknown, 1),
+        (Failpoint::BeforeFinished, TaskOutcome::Unknown, 1),
+        (Failpoint::Finished, TaskOutcome::Changed, 1),
     ] {
         agent.next_run();
         let before = effects();
-        let report = agent.perform_through("1", row, point).await;
+        let report = agent.perform_with_crash("1", case, point).await;
         assert_eq!((report.outcome, effects() - before), (outcome, times), "{name}, killed at {point:?}: {report:?}");
     }
-    row.world.undo().await;
+    case.system.undo().await;
 }
 
-fn assert_one_more(before: Option<usize>, after: Option<usize>, name: &str, what: &str) {
+fn assert_one_more(before: Option<usize>, after: Option<usize>, name: &str, phase: &str) {
     if let (Some(before), Some(after)) = (before, after) {
-        assert_eq!(after, before + 1, "{name}, {what}: effects");
+        assert_eq!(after, before + 1, "{name}, {phase}: effects");
     }
 }

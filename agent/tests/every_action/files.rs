@@ -1,5 +1,5 @@
-//! Rows for files on a real disk: their bytes, modes and owners. `file.restore` undoes the changes,
-//! as in runbooks.
+//! Test cases for file actions on a real disk, comparing content, mode and owner. `file.restore` undoes the changes, as
+//! in runbooks.
 
 use std::{
     fs,
@@ -8,44 +8,44 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_model::time::Span;
+use baton_model::time::TimeSpan;
 use serde_json::{Value, json};
 
 use super::{
-    agent::Agent,
-    cycle::go_through,
-    picture::files_below,
-    row::{Outside, Row, Undo},
+    agent::CrashableAgent,
+    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    cycle::run_cycle,
+    snapshot::files_below,
 };
 
 rows! {
-    properties("file.properties");
-    line("file.line");
-    replace("file.replace");
-    template("file.template");
-    copy("file.copy");
-    backup("file.backup");
-    restore("file.restore");
-    digest("file.digest");
+    file_properties_edit_is_idempotent("file.properties");
+    file_line_edit_is_idempotent("file.line");
+    file_replace_is_idempotent("file.replace");
+    file_template_is_idempotent("file.template");
+    file_copy_is_idempotent("file.copy");
+    file_backup_is_idempotent("file.backup");
+    file_restore_is_idempotent("file.restore");
+    file_digest_check_is_read_only("file.digest");
 }
 
 const TEXT: &str = "# kept\r\ndb.hosts = 10.0.0.1,10.0.0.2\r\nother=1\r\nlast line without an end";
 
-/// A folder with a file that has an unusual mode, unusual line ends, and no line end after the last line.
-struct Folder {
+/// A directory with a file that has an unusual mode, CRLF line endings, and no final newline.
+struct FileFixture {
     directory: tempfile::TempDir,
-    /// Whether the files that the agent keeps are part of the picture.
-    with_kept: bool,
+    /// Whether the snapshot includes the agent's backup files.
+    include_backups: bool,
 }
 
-impl Folder {
-    fn new(with_kept: bool) -> Self {
-        let folder = Self { directory: tempfile::tempdir().expect("a directory"), with_kept };
+impl FileFixture {
+    fn new(include_backups: bool) -> Self {
+        let fixture = Self { directory: tempfile::tempdir().expect("a directory"), include_backups };
         for (name, text, mode) in [("a", TEXT, 0o640), ("b", "another\n", 0o600)] {
-            fs::write(folder.path(name), text).expect("written");
-            fs::set_permissions(folder.path(name), fs::Permissions::from_mode(mode)).expect("set");
+            fs::write(fixture.path(name), text).expect("written");
+            fs::set_permissions(fixture.path(name), fs::Permissions::from_mode(mode)).expect("set");
         }
-        folder
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -54,72 +54,73 @@ impl Folder {
 }
 
 #[async_trait]
-impl Outside for Folder {
-    async fn picture(&self, kept: &Path) -> String {
+impl SystemUnderTest for FileFixture {
+    async fn snapshot(&self, run_directory: &Path) -> String {
         // The agent chooses the copies' names, so they are recognised by their content.
         let mut copies = Vec::new();
-        if self.with_kept {
-            let below = files_below(kept);
+        if self.include_backups {
+            let below = files_below(run_directory);
             copies.extend(below.lines().filter(|line| line.contains("another")).map(|_| "a copy of b\n"));
         }
         files_below(self.directory.path()) + &copies.concat()
     }
 
-    async fn spoil(&self) {
+    async fn inject_failure(&self) {
         fs::remove_file(self.path("a")).expect("removed");
     }
 }
 
-async fn edits(action: &'static str, params: impl Fn(&Folder) -> Value, path: &str) {
-    let folder = Folder::new(false);
-    let undo = Undo::Action("file.restore", json!({ "path": folder.path(path) }));
-    go_through(&Agent::new(), &Row::changes(action, params(&folder), undo, &folder)).await;
+async fn test_file_edit(action: &'static str, params: impl Fn(&FileFixture) -> Value, path: &str) {
+    let fixture = FileFixture::new(false);
+    let undo = UndoMethod::Action("file.restore", json!({ "path": fixture.path(path) }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params(&fixture), undo, &fixture)).await;
 }
 
-async fn properties(action: &'static str) {
-    let params = |folder: &Folder| json!({ "path": folder.path("a"), "set": { "new": "x" }, "remove_from_list": { "db.hosts": ["10.0.0.1"] }, "unset": ["other"] });
-    edits(action, params, "a").await;
+async fn file_properties_edit_is_idempotent(action: &'static str) {
+    let params = |fixture: &FileFixture| json!({ "path": fixture.path("a"), "set": { "new": "x" }, "remove_from_list": { "db.hosts": ["10.0.0.1"] }, "unset": ["other"] });
+    test_file_edit(action, params, "a").await;
 }
 
-async fn line(action: &'static str) {
-    edits(action, |folder| json!({ "path": folder.path("a"), "line": "one more" }), "a").await;
+async fn file_line_edit_is_idempotent(action: &'static str) {
+    test_file_edit(action, |fixture| json!({ "path": fixture.path("a"), "line": "one more" }), "a").await;
 }
 
-async fn replace(action: &'static str) {
+async fn file_replace_is_idempotent(action: &'static str) {
     let params =
-        |folder: &Folder| json!({ "path": folder.path("a"), "find": "10.0.0.", "with": "10.9.9.", "count": 2 });
-    edits(action, params, "a").await;
+        |fixture: &FileFixture| json!({ "path": fixture.path("a"), "find": "10.0.0.", "with": "10.9.9.", "count": 2 });
+    test_file_edit(action, params, "a").await;
 }
 
-async fn template(action: &'static str) {
-    // Once the file does not exist, and once it does.
+async fn file_template_is_idempotent(action: &'static str) {
+    // Test both a new file and an existing one.
     for name in ["new", "a"] {
-        let params = |folder: &Folder| json!({ "path": folder.path(name), "content": "all of it\n", "mode": "0604" });
-        edits(action, params, name).await;
+        let params =
+            |fixture: &FileFixture| json!({ "path": fixture.path(name), "content": "all of it\n", "mode": "0604" });
+        test_file_edit(action, params, name).await;
     }
 }
 
-async fn copy(action: &'static str) {
+async fn file_copy_is_idempotent(action: &'static str) {
     for name in ["new", "b"] {
-        edits(action, |folder| json!({ "from": folder.path("a"), "to": folder.path(name) }), name).await;
+        test_file_edit(action, |fixture| json!({ "from": fixture.path("a"), "to": fixture.path(name) }), name).await;
     }
 }
 
-async fn digest(action: &'static str) {
-    let folder = Folder::new(false);
-    let params = json!({ "paths": [folder.path("*")], "expect": "size(files) == 2" });
-    go_through(&Agent::new(), &Row::checks(action, params, Span::from_secs(20), &folder)).await;
+async fn file_digest_check_is_read_only(action: &'static str) {
+    let fixture = FileFixture::new(false);
+    let params = json!({ "paths": [fixture.path("*")], "expect": "size(files) == 2" });
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, TimeSpan::from_secs(20), &fixture)).await;
 }
 
-async fn backup(action: &'static str) {
-    let folder = Folder::new(true);
-    let row = Row::changes(action, json!({ "path": folder.path("b") }), Undo::NextRun, &folder);
-    go_through(&Agent::new(), &row).await;
+async fn file_backup_is_idempotent(action: &'static str) {
+    let fixture = FileFixture::new(true);
+    let case = ActionTestCase::changes(action, json!({ "path": fixture.path("b") }), UndoMethod::NextRun, &fixture);
+    run_cycle(&CrashableAgent::new(), &case).await;
 }
 
-async fn restore(action: &'static str) {
-    let folder = Folder::new(false);
-    let mut row = Row::changes(action, json!({ "path": folder.path("a") }), Undo::NextRun, &folder);
-    row.before = vec![("file.line", json!({ "path": folder.path("a"), "line": "to be undone" }))];
-    go_through(&Agent::new(), &row).await;
+async fn file_restore_is_idempotent(action: &'static str) {
+    let fixture = FileFixture::new(false);
+    let mut case = ActionTestCase::changes(action, json!({ "path": fixture.path("a") }), UndoMethod::NextRun, &fixture);
+    case.setup_steps = vec![("file.line", json!({ "path": fixture.path("a"), "line": "to be undone" }))];
+    run_cycle(&CrashableAgent::new(), &case).await;
 }

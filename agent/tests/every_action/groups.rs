@@ -1,18 +1,18 @@
-//! Rows for availability groups on simulated instances, each a process. If no action undoes a change, the instances'
-//! files are copied back.
+//! Test cases for availability group actions, on simulated instances that each run as a process. If no action can undo
+//! a change, the instances' files are restored.
 
 use std::{fmt::Write as _, fs, path::Path};
 
 use async_trait::async_trait;
-use baton_model::time::Span;
+use baton_model::time::TimeSpan;
 use baton_sqlserver::world::group::ClusterType;
 use serde_json::{Value, json};
 
 use super::{
-    action::lab::{Lab, NAMES, Shape},
-    agent::Agent,
-    cycle::go_through,
-    row::{Outside, Row, Undo},
+    action::lab::{INSTANCE_NAMES, SqlServerFixture, SqlServerFixtureConfig},
+    agent::CrashableAgent,
+    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    cycle::run_cycle,
 };
 
 rows! {
@@ -28,47 +28,52 @@ rows! {
     checks("mssql.ag.synchronized", "mssql.ag.role", "mssql.ag.sample");
 }
 
-const SHORT: Span = Span::from_secs(20);
+const SHORT: TimeSpan = TimeSpan::from_secs(20);
 
-struct Group {
-    lab: Lab,
-    beginning: tempfile::TempDir,
-    counted: &'static str,
-    /// The instance whose process does not run at the beginning.
+struct AvailabilityGroupFixture {
+    lab: SqlServerFixture,
+    initial_state: tempfile::TempDir,
+    counted_statement: &'static str,
+    /// The instance that is down in the initial state.
     dead: Option<&'static str>,
     /// The instance that is killed to make a check fail.
-    spoilt: Option<&'static str>,
+    instance_to_kill: Option<&'static str>,
 }
 
-impl Group {
-    /// Takes the present state as the beginning, in which all instances run.
-    async fn new(lab: Lab, counted: &'static str) -> Self {
-        let group =
-            Self { lab, beginning: tempfile::tempdir().expect("a directory"), counted, dead: None, spoilt: None };
-        for name in NAMES {
+impl AvailabilityGroupFixture {
+    /// Saves the current state, with all instances running, as the initial state.
+    async fn new(lab: SqlServerFixture, counted: &'static str) -> Self {
+        let group = Self {
+            lab,
+            initial_state: tempfile::tempdir().expect("a directory"),
+            counted_statement: counted,
+            dead: None,
+            instance_to_kill: None,
+        };
+        for name in INSTANCE_NAMES {
             group.lab.kill(name);
         }
-        copy(&group.lab.trial.path("world"), group.beginning.path());
-        group.revive().await;
+        copy(&group.lab.fixture.path("world"), group.initial_state.path());
+        group.restart_instances().await;
         group
     }
 
     async fn healthy(counted: &'static str) -> Self {
-        Self::new(Lab::start(Shape::new(ClusterType::Wsfc)).await, counted).await
+        Self::new(SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await, counted).await
     }
 
-    async fn revive(&self) {
-        for name in NAMES {
-            self.lab.run(name);
+    async fn restart_instances(&self) {
+        for name in INSTANCE_NAMES {
+            self.lab.start_instance(name);
         }
-        self.lab.well().await;
+        self.lab.wait_until_healthy().await;
         if let Some(dead) = self.dead {
             self.lab.kill(dead);
         }
     }
 
-    fn about(&self, name: &str, more: Value) -> Value {
-        self.lab.about(name, more)
+    fn params(&self, name: &str, more: Value) -> Value {
+        self.lab.params_for(name, more)
     }
 }
 
@@ -85,12 +90,12 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[async_trait]
-impl Outside for Group {
-    async fn picture(&self, _kept: &Path) -> String {
+impl SystemUnderTest for AvailabilityGroupFixture {
+    async fn snapshot(&self, _kept: &Path) -> String {
         let world = self.lab.control.world().expect("a world");
         let group = &world.groups["ag1"];
         let mut text = String::new();
-        for name in NAMES {
+        for name in INSTANCE_NAMES {
             let member = &group.store.members[name];
             let _ = writeln!(
                 text,
@@ -108,93 +113,101 @@ impl Outside for Group {
     }
 
     fn effects(&self) -> Option<usize> {
-        (!self.counted.is_empty()).then(|| self.lab.told(self.counted))
+        (!self.counted_statement.is_empty()).then(|| self.lab.statement_count(self.counted_statement))
     }
 
     async fn undo(&self) {
-        for name in NAMES {
+        for name in INSTANCE_NAMES {
             self.lab.kill(name);
         }
-        let world = self.lab.trial.path("world");
+        let world = self.lab.fixture.path("world");
         fs::remove_dir_all(&world).expect("removed");
-        copy(self.beginning.path(), &world);
-        self.revive().await;
+        copy(self.initial_state.path(), &world);
+        self.restart_instances().await;
     }
 
-    async fn spoil(&self) {
-        self.lab.kill(self.spoilt.expect("whom"));
+    async fn inject_failure(&self) {
+        self.lab.kill(self.instance_to_kill.expect("an instance to kill"));
     }
 }
 
 async fn failover(action: &'static str) {
-    let group = Group::healthy("] FAILOVER").await;
-    let undo = Undo::Action("mssql.ag.failover", group.about("S1", json!({})));
-    go_through(&Agent::new(), &Row::changes(action, group.about("S2", json!({})), undo, &group)).await;
+    let group = AvailabilityGroupFixture::healthy("] FAILOVER").await;
+    let undo = UndoMethod::Action("mssql.ag.failover", group.params("S1", json!({})));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, group.params("S2", json!({})), undo, &group))
+        .await;
 }
 
 async fn force_failover(action: &'static str) {
-    let mut group = Group::healthy("FORCE_FAILOVER_ALLOW_DATA_LOSS").await;
+    let mut group = AvailabilityGroupFixture::healthy("FORCE_FAILOVER_ALLOW_DATA_LOSS").await;
     group.dead = Some("S1");
     group.lab.kill("S1");
-    let params = group.about("S3", json!({ "accept_data_loss": true }));
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &group)).await;
+    let params = group.params("S3", json!({ "accept_data_loss": true }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &group))
+        .await;
 }
 
 async fn suspend(action: &'static str) {
-    let group = Group::healthy("SET HADR SUSPEND").await;
-    let of = || group.about("S2", json!({ "databases": ["db1"] }));
-    let undo = Undo::Action("mssql.ag.resume", of());
-    go_through(&Agent::new(), &Row::changes(action, of(), undo, &group)).await;
+    let group = AvailabilityGroupFixture::healthy("SET HADR SUSPEND").await;
+    let of = || group.params("S2", json!({ "databases": ["db1"] }));
+    let undo = UndoMethod::Action("mssql.ag.resume", of());
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
 }
 
 async fn resume(action: &'static str) {
-    let group = Group::healthy("SET HADR RESUME").await;
-    let of = || group.about("S2", json!({ "databases": ["db1"] }));
-    Agent::new().prepare("mssql.ag.suspend", &of()).await;
-    let undo = Undo::Action("mssql.ag.suspend", of());
-    go_through(&Agent::new(), &Row::changes(action, of(), undo, &group)).await;
+    let group = AvailabilityGroupFixture::healthy("SET HADR RESUME").await;
+    let of = || group.params("S2", json!({ "databases": ["db1"] }));
+    CrashableAgent::new().prepare("mssql.ag.suspend", &of()).await;
+    let undo = UndoMethod::Action("mssql.ag.suspend", of());
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
 }
 
 async fn set_mode(action: &'static str) {
-    let group = Group::healthy("MODIFY REPLICA").await;
-    let of = |availability: &str| group.about("S3", json!({ "availability": availability }));
-    let undo = Undo::Action("mssql.ag.set_mode", of("asynchronous"));
-    go_through(&Agent::new(), &Row::changes(action, of("synchronous"), undo, &group)).await;
+    let group = AvailabilityGroupFixture::healthy("MODIFY REPLICA").await;
+    let of = |availability: &str| group.params("S3", json!({ "availability": availability }));
+    let undo = UndoMethod::Action("mssql.ag.set_mode", of("asynchronous"));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of("synchronous"), undo, &group)).await;
 }
 
 async fn leave(action: &'static str) {
-    let group = Group::healthy("SET HADR OFF").await;
-    let of = || group.about("S3", json!({ "database": "db2" }));
-    let undo = Undo::Action("mssql.ag.join", of());
-    go_through(&Agent::new(), &Row::changes(action, of(), undo, &group)).await;
+    let group = AvailabilityGroupFixture::healthy("SET HADR OFF").await;
+    let of = || group.params("S3", json!({ "database": "db2" }));
+    let undo = UndoMethod::Action("mssql.ag.join", of());
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
 }
 
 async fn join(action: &'static str) {
-    let group = Group::healthy("SET HADR AVAILABILITY GROUP").await;
-    let of = || group.about("S3", json!({ "database": "db2" }));
-    Agent::new().prepare("mssql.ag.leave", &of()).await;
-    let undo = Undo::Action("mssql.ag.leave", of());
-    go_through(&Agent::new(), &Row::changes(action, of(), undo, &group)).await;
+    let group = AvailabilityGroupFixture::healthy("SET HADR AVAILABILITY GROUP").await;
+    let of = || group.params("S3", json!({ "database": "db2" }));
+    CrashableAgent::new().prepare("mssql.ag.leave", &of()).await;
+    let undo = UndoMethod::Action("mssql.ag.leave", of());
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, of(), undo, &group)).await;
 }
 
 async fn add(action: &'static str) {
-    let lab = Lab::start(Shape::new(ClusterType::Wsfc)).await;
+    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
     let made = lab.control.change(|world| {
         world.create_database("S1", "db3");
         let database = world.database_mut("S1", "db3").expect("made just now");
         database.last_full_backup = Some(database.end);
     });
     made.expect("changed");
-    let group = Group::new(lab, "ADD DATABASE").await;
-    let params = group.about("S2", json!({ "database": "db3" }));
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &group)).await;
+    let group = AvailabilityGroupFixture::new(lab, "ADD DATABASE").await;
+    let params = group.params("S2", json!({ "database": "db3" }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &group))
+        .await;
 }
 
 async fn checks(synchronized: &'static str, role: &'static str, sample: &'static str) {
-    let mut group = Group::healthy("").await;
-    group.spoilt = Some("S2");
-    go_through(&Agent::new(), &Row::checks(synchronized, group.about("S2", json!({})), SHORT, &group)).await;
-    let params = group.about("S2", json!({ "is": "secondary" }));
-    go_through(&Agent::new(), &Row::checks(role, params, SHORT, &group)).await;
-    go_through(&Agent::new(), &Row::checks(sample, group.about("S2", json!({})), SHORT, &group)).await;
+    let mut group = AvailabilityGroupFixture::healthy("").await;
+    group.instance_to_kill = Some("S2");
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::checks(synchronized, group.params("S2", json!({})), SHORT, &group),
+    )
+    .await;
+    let params = group.params("S2", json!({ "is": "secondary" }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(role, params, SHORT, &group)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(sample, group.params("S2", json!({})), SHORT, &group))
+        .await;
 }

@@ -1,34 +1,34 @@
-//! The row for `pg.logical.state`, and what it reads from the catalogs of a real PostgreSQL server. The states of a
-//! running subscription are tested with Data Mover, in `tests/system`.
+//! Test case for `pg.logical.state`, against the catalogs of a real PostgreSQL server. The states of a running
+//! subscription are tested with Data Mover, in `tests/e2e`.
 
 use std::path::Path;
 
 use async_trait::async_trait;
 use baton_model::{
     replication::{ReplicationRole, ReplicationState, ReplicationStatus, STATUS_KEY},
-    time::Span,
+    time::TimeSpan,
 };
 use serde_json::{Value, json};
 
 use super::{
-    agent::Agent,
-    appliances::{PASSWORD, World},
-    cycle::go_through,
-    row::{Outside, Row},
+    agent::CrashableAgent,
+    appliances::{PASSWORD, SlonyFixture},
+    case::{ActionTestCase, SystemUnderTest},
+    cycle::run_cycle,
 };
 
 rows! {
     logical_state_reports_publisher_and_subscriber("pg.logical.state");
 }
 
-struct Database(World);
+struct LogicalReplicationFixture(SlonyFixture);
 
-impl Database {
+impl LogicalReplicationFixture {
     async fn execute(&self, sql: &str) {
         self.0.a.client("fdb").await.batch_execute(sql).await.expect(sql);
     }
 
-    /// The user has no special rights.
+    /// Builds the action's parameters, with an unprivileged user.
     fn params(&self, ignore_tables: &[&str]) -> Value {
         let server = &self.0.a;
         json!({
@@ -45,12 +45,12 @@ impl Database {
 }
 
 #[async_trait]
-impl Outside for Database {
-    async fn picture(&self, kept: &Path) -> String {
-        self.0.picture(kept).await
+impl SystemUnderTest for LogicalReplicationFixture {
+    async fn snapshot(&self, kept: &Path) -> String {
+        self.0.snapshot(kept).await
     }
 
-    async fn spoil(&self) {
+    async fn inject_failure(&self) {
         self.execute("ALTER ROLE monitor NOLOGIN").await;
     }
 
@@ -60,9 +60,13 @@ impl Outside for Database {
 }
 
 async fn logical_state_reports_publisher_and_subscriber(action: &'static str) {
-    let database = Database(World::start().await);
+    let database = LogicalReplicationFixture(SlonyFixture::start().await);
     database.execute(&format!("CREATE ROLE monitor LOGIN PASSWORD $${PASSWORD}$$")).await;
-    go_through(&Agent::new(), &Row::checks(action, database.params(&[]), Span::from_secs(10), &database)).await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::checks(action, database.params(&[]), TimeSpan::from_secs(10), &database),
+    )
+    .await;
     let status = database.status(&[]).await;
     assert_eq!(status.role, ReplicationRole::Primary);
     assert!(status.reason.contains("neither subscription sub nor publication pub"), "{status:?}");
@@ -78,7 +82,7 @@ async fn logical_state_reports_publisher_and_subscriber(action: &'static str) {
     assert_eq!(database.status(&[]).await.role, ReplicationRole::Down);
 }
 
-async fn publisher_lists_unreplicated_data(database: &Database) {
+async fn publisher_lists_unreplicated_data(database: &LogicalReplicationFixture) {
     let schema = "CREATE TABLE parted (id int) PARTITION BY RANGE (id);
         CREATE TABLE part PARTITION OF parted DEFAULT;
         CREATE UNLOGGED TABLE scratch (id int);
@@ -100,7 +104,7 @@ async fn publisher_lists_unreplicated_data(database: &Database) {
     assert_eq!(database.status(&["public.keyless"]).await.not_replicated, [missing_slot, deletes, columns]);
 }
 
-async fn long_lists_are_shortened(database: &Database) {
+async fn long_lists_are_shortened(database: &LogicalReplicationFixture) {
     let tables: Vec<String> = (0..150).map(|number| format!("t{number:060}")).collect();
     let create: Vec<String> = tables.iter().map(|table| format!("CREATE TABLE {table} ()")).collect();
     database.execute(&create.join(";")).await;

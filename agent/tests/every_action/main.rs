@@ -1,10 +1,10 @@
-//! Performs every action of this agent twice, kills the agent at each point between the journal and the effect, undoes
-//! the action and performs it again. Each time the world outside is compared with what it was.
+//! Tests every action for idempotency and crash recovery: runs it twice, kills the agent at each failpoint, undoes it
+//! and runs it again. The external state is compared after each step.
 //!
-//! The rows are compared with the product's own catalogue, so an action without a row fails the first test. The real
-//! executor performs the tasks over a real journal, in a process of its own that is killed at a given point ([`life`]).
+//! The test cases are checked against the action catalogue, so an action without one fails the first test. Tasks run on
+//! the real executor and journal, in a separate process that is killed at the chosen failpoint ([`agent_process`]).
 
-#[path = "../../actions/tests/log_shipping/world.rs"]
+#[path = "../../actions/tests/log_shipping/fixture.rs"]
 #[allow(dead_code, reason = "a part of it is used here")]
 mod instances;
 #[path = "../../actions/tests/slony/appliances.rs"]
@@ -13,8 +13,8 @@ mod appliances;
 
 use baton_agent::{host, policy, secrets};
 
-/// Declares tests, each with the actions that it covers. The test gets their names as arguments, so none can be listed
-/// without being used. Tests that mostly wait for servers run side by side as one test.
+/// Declares tests together with the actions they cover. Each test receives the action names as arguments, so none can
+/// be listed without being used. Tests that mostly wait for servers run concurrently as one test.
 macro_rules! rows {
     (side by side; $($test:ident($($action:literal),+);)+) => {
         pub const ROWS: &[&str] = &[$($($action),+),+];
@@ -43,12 +43,12 @@ mod agent;
 mod cycle;
 mod files;
 mod groups;
-mod life;
+mod agent_process;
 mod logical;
 mod pg;
-mod picture;
+mod snapshot;
 mod programs;
-mod row;
+mod case;
 mod services;
 mod shipping;
 mod slony;
@@ -57,7 +57,7 @@ mod waits;
 
 use std::{collections::BTreeSet, future::Future, sync::Mutex, thread};
 
-/// The actions of all families that have rows.
+/// The names of all actions that have a test case.
 fn rows() -> Vec<&'static str> {
     [
         files::ROWS,
@@ -74,20 +74,20 @@ fn rows() -> Vec<&'static str> {
     .concat()
 }
 
-/// Runs one row on a runtime of its own.
+/// Runs one test case on its own runtime.
 fn wait_for(row: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     runtime.expect("a runtime").block_on(row);
 }
 
-/// How many rows run at once. They mostly wait for servers, and a small machine can carry this many servers.
-const SIDE_BY_SIDE: usize = 3;
+/// Number of test cases that run concurrently. They mostly wait for servers, and a small machine can run this many.
+const CONCURRENCY: usize = 3;
 
-/// Runs each row on a thread of its own, and all of them to the end.
+/// Runs each test case on its own thread, continuing after failures.
 fn side_by_side(rows: &[(&'static str, fn())]) {
     let (next, failed) = (Mutex::new(rows.iter()), Mutex::new(Vec::new()));
     thread::scope(|scope| {
-        for _ in 0..SIDE_BY_SIDE {
+        for _ in 0..CONCURRENCY {
             scope.spawn(|| {
                 loop {
                     let Some(&(name, row)) = next.lock().expect("whole").next() else { return };
@@ -104,25 +104,25 @@ fn side_by_side(rows: &[(&'static str, fn())]) {
 }
 
 #[test]
-fn every_action_of_the_registry_has_a_row_and_every_row_an_action() {
+fn action_catalogue_matches_test_cases() {
     let registered: BTreeSet<&str> = baton_model::action::catalogue().iter().map(|entry| entry.name).collect();
     let with_a_row: BTreeSet<&str> = rows().into_iter().collect();
     let without: Vec<_> = registered.difference(&with_a_row).collect();
-    assert!(without.is_empty(), "no row in agent/tests/every_action: {without:?}");
+    assert!(without.is_empty(), "no test case in agent/tests/every_action: {without:?}");
     let unknown: Vec<_> = with_a_row.difference(&registered).collect();
     assert!(unknown.is_empty(), "the agent does not know {unknown:?}");
 }
 
-/// This is no test, but the process of an agent (see [`life`]).
+/// Not a test: the entry point of an agent child process (see [`agent_process`]).
 #[test]
 #[ignore = "an agent's process, started by the tests"]
 fn agent_life() {
-    life::live();
+    agent_process::run_child();
 }
 
-/// This is no test, but the process of one simulated SQL Server (see [`instances::World::start`]).
+/// Not a test: the entry point of a simulated SQL Server process (see [`instances::LogShippingFixture::start`]).
 #[test]
 #[ignore = "the process of one instance, started by the tests"]
 fn instance_process() {
-    instances::be_instance();
+    instances::serve_instance();
 }

@@ -1,5 +1,5 @@
-//! Rows for programs and cmdlets. Their effects are counted in files. PowerShell is the stand-in that is built with the
-//! test programs.
+//! Test cases for commands and cmdlets, whose effects are counted in files. PowerShell is replaced by the mock built
+//! with the test binaries.
 
 use std::{
     fs,
@@ -7,32 +7,32 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_model::outcome::Observation;
+use baton_model::outcome::DryRunObservation;
 use serde_json::{Value, json};
 
 use super::{
-    agent::Agent,
-    cycle::go_through,
-    picture::files_below,
-    row::{Kind, Outside, Row, Undo},
+    agent::CrashableAgent,
+    case::{ActionEffectKind, ActionTestCase, SystemUnderTest, UndoMethod},
+    cycle::run_cycle,
+    snapshot::files_below,
 };
 
 rows! {
-    a_program_whose_effect_can_be_seen("exec.run");
-    a_program_whose_effect_nobody_can_see("exec.run");
-    a_cmdlet("exec.powershell");
+    observable_exec_run_is_idempotent("exec.run");
+    unobservable_exec_run_is_not_retried_after_crash("exec.run");
+    powershell_cmdlet_is_idempotent("exec.powershell");
 }
 
 const POOL: &str = "service:atl-cs-001.litwareinc.com";
 
-/// A folder, and beside it a file with a line for each effect.
-struct Folder(tempfile::TempDir);
+/// A directory for commands to change, and a file that gets one line per effect.
+struct CommandFixture(tempfile::TempDir);
 
-impl Folder {
+impl CommandFixture {
     fn new() -> Self {
-        let folder = Self(tempfile::tempdir().expect("a directory"));
-        fs::create_dir(folder.path("world")).expect("made");
-        folder
+        let fixture = Self(tempfile::tempdir().expect("a directory"));
+        fs::create_dir(fixture.path("world")).expect("made");
+        fixture
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -47,8 +47,8 @@ impl Folder {
 }
 
 #[async_trait]
-impl Outside for Folder {
-    async fn picture(&self, _kept: &Path) -> String {
+impl SystemUnderTest for CommandFixture {
+    async fn snapshot(&self, _kept: &Path) -> String {
         files_below(&self.path("world"))
     }
 
@@ -57,32 +57,38 @@ impl Outside for Folder {
     }
 }
 
-async fn a_program_whose_effect_can_be_seen(action: &'static str) {
-    let folder = Folder::new();
-    let made = folder.path("world/made");
+async fn observable_exec_run_is_idempotent(action: &'static str) {
+    let fixture = CommandFixture::new();
+    let made = fixture.path("world/made");
     let params =
-        json!({ "argv": folder.shell("echo x >> \"$effects\"; echo made > \"$world/made\""), "creates": made });
+        json!({ "argv": fixture.shell("echo x >> \"$effects\"; echo made > \"$world/made\""), "creates": made });
     let gone = json!({ "argv": ["/bin/sh", "-c", format!("! test -e '{}'", made.display())] });
-    let undo = Undo::Action("exec.run", json!({ "argv": ["/bin/rm", made], "unless": gone }));
-    go_through(&Agent::new(), &Row::changes(action, params, undo, &folder)).await;
+    let undo = UndoMethod::Action("exec.run", json!({ "argv": ["/bin/rm", made], "unless": gone }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &fixture)).await;
 }
 
-async fn a_program_whose_effect_nobody_can_see(action: &'static str) {
-    let folder = Folder::new();
-    let params = json!({ "argv": folder.shell("echo x >> \"$effects\"") });
-    let row = Row { action, params, kind: Kind::Blind, world: &folder, before: Vec::new() };
-    go_through(&Agent::new(), &row).await;
+async fn unobservable_exec_run_is_not_retried_after_crash(action: &'static str) {
+    let fixture = CommandFixture::new();
+    let params = json!({ "argv": fixture.shell("echo x >> \"$effects\"") });
+    let case = ActionTestCase {
+        action,
+        params,
+        kind: ActionEffectKind::Unobservable,
+        system: &fixture,
+        setup_steps: Vec::new(),
+    };
+    run_cycle(&CrashableAgent::new(), &case).await;
 }
 
-/// The pool as the shell stores it, and every call of a cmdlet that changes something.
-struct Pool(tempfile::TempDir);
+/// The mock shell's stored pool state, and its log of mutating cmdlet calls.
+struct ChatPoolFixture(tempfile::TempDir);
 
 #[async_trait]
-impl Outside for Pool {
-    async fn picture(&self, _kept: &Path) -> String {
+impl SystemUnderTest for ChatPoolFixture {
+    async fn snapshot(&self, _kept: &Path) -> String {
         let text = fs::read_to_string(self.0.path().join("lync.json")).expect("a state");
         let mut state: Value = serde_json::from_str(&text).expect("JSON");
-        // The number of calls of each cmdlet is not part of the pool.
+        // Exclude the cmdlet call counts from the snapshot, because they are not part of the pool's state.
         state.as_object_mut().expect("a map").remove("performed");
         serde_json::to_string_pretty(&state).expect("JSON")
     }
@@ -93,8 +99,8 @@ impl Outside for Pool {
     }
 }
 
-async fn a_cmdlet(action: &'static str) {
-    let pool = Pool(tempfile::tempdir().expect("a directory"));
+async fn powershell_cmdlet_is_idempotent(action: &'static str) {
+    let pool = ChatPoolFixture(tempfile::tempdir().expect("a directory"));
     let shell = Path::new(env!("CARGO_BIN_EXE_baton-agent")).with_file_name("baton-pwsh");
     assert!(shell.is_file(), "{} is not there: run \"cargo build --workspace --bins\" first", shell.display());
     std::os::unix::fs::symlink(&shell, pool.0.path().join("pwsh")).expect("a link");
@@ -112,10 +118,10 @@ async fn a_cmdlet(action: &'static str) {
             "expect": format!("result.PoolState == '{state}'"),
         })
     };
-    let undo = Undo::Action("exec.powershell", set("Normal"));
-    let agent = Agent::new();
-    // The shell completes the stored state at its first call.
-    let seen = agent.observe(action, &set("FailedOver")).await;
-    assert!(matches!(seen, Ok(Observation::Differs { .. })), "{seen:?}");
-    go_through(&agent, &Row::changes(action, set("FailedOver"), undo, &pool)).await;
+    let undo = UndoMethod::Action("exec.powershell", set("Normal"));
+    let agent = CrashableAgent::new();
+    // The mock shell fills in the defaults of the stored state on its first call.
+    let observed = agent.observe(action, &set("FailedOver")).await;
+    assert!(matches!(observed, Ok(DryRunObservation::Differs { .. })), "{observed:?}");
+    run_cycle(&agent, &ActionTestCase::changes(action, set("FailedOver"), undo, &pool)).await;
 }

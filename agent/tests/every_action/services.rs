@@ -1,5 +1,4 @@
-//! Rows for a service that is a real process with a SysV script, and for processes that are found by their
-//! properties.
+//! Test cases for a SysV service backed by a real process, and for processes matched by a selector.
 
 use std::{
     fs,
@@ -10,29 +9,29 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_model::time::Span;
+use baton_model::time::TimeSpan;
 use serde_json::{Value, json};
 
 use super::{
-    agent::Agent,
-    cycle::go_through,
-    picture::until,
-    row::{Kind, Outside, Row, Undo},
+    agent::CrashableAgent,
+    case::{ActionEffectKind, ActionTestCase, SystemUnderTest, UndoMethod},
+    cycle::run_cycle,
+    snapshot::until,
 };
 
 rows! {
-    start("service.start");
-    stop("service.stop");
-    restart("service.restart");
-    running("service.running");
-    stopped("service.stopped");
-    processes_are_stopped("process.stop");
-    processes_run("process.running");
+    service_start_is_idempotent("service.start");
+    service_stop_is_idempotent("service.stop");
+    service_restart_is_not_retried_after_crash("service.restart");
+    service_running_check_is_read_only("service.running");
+    service_stopped_check_is_read_only("service.stopped");
+    process_stop_is_idempotent("process.stop");
+    process_running_check_is_read_only("process.running");
 }
 
-const SHORT: Span = Span::from_secs(2);
+const SHORT: TimeSpan = TimeSpan::from_secs(2);
 
-/// `$d/asked` gets a line for each command that changes something.
+/// A SysV init script. It appends a line to `$d/asked` for each command that changes the service's state.
 const SCRIPT: &str = r#"#!/bin/sh
 d=${0%/*}; p=$d/pid
 running() { [ -s $p ] && grep -q '^State:.[^Z]' /proc/$(cat $p)/status 2>/dev/null; }
@@ -45,20 +44,20 @@ exit 0
 "#;
 
 /// The service `pom`.
-struct Product {
+struct SysvServiceFixture {
     directory: tempfile::TempDir,
     /// The command whose calls are counted as effects.
     counted: &'static str,
-    /// Whether the service runs at the beginning.
-    runs: bool,
+    /// Whether the service is running in the initial state.
+    initially_running: bool,
 }
 
-impl Product {
+impl SysvServiceFixture {
     fn new(counted: &'static str, runs: bool) -> Self {
-        let product = Self { directory: tempfile::tempdir().expect("a directory"), counted, runs };
+        let product = Self { directory: tempfile::tempdir().expect("a directory"), counted, initially_running: runs };
         fs::write(product.path("pom"), SCRIPT).expect("written");
         fs::set_permissions(product.path("pom"), fs::Permissions::from_mode(0o755)).expect("set");
-        product.word(if runs { "start" } else { "stop" });
+        product.command(if runs { "start" } else { "stop" });
         product
     }
 
@@ -66,7 +65,7 @@ impl Product {
         self.directory.path().canonicalize().expect("real").join(name)
     }
 
-    fn word(&self, word: &str) {
+    fn command(&self, word: &str) {
         let status = Command::new(self.path("pom")).arg(word).stdout(Stdio::null()).status().expect("it starts");
         assert!(status.success(), "{word}: {status:?}");
     }
@@ -76,8 +75,8 @@ impl Product {
         is_running(pid.trim())
     }
 
-    fn agent(&self) -> Agent {
-        let mut agent = Agent::new();
+    fn agent(&self) -> CrashableAgent {
+        let mut agent = CrashableAgent::new();
         agent.init_scripts = Some(self.path(""));
         agent
     }
@@ -94,9 +93,9 @@ fn is_running(pid: &str) -> bool {
 }
 
 #[async_trait]
-impl Outside for Product {
-    async fn picture(&self, _kept: &Path) -> String {
-        // It matters that a process runs, not which one.
+impl SystemUnderTest for SysvServiceFixture {
+    async fn snapshot(&self, _kept: &Path) -> String {
+        // The snapshot records only whether the service is running, because its pid changes on restart.
         if self.is_running() { "pom runs\n".to_owned() } else { "pom does not run\n".to_owned() }
     }
 
@@ -106,60 +105,66 @@ impl Outside for Product {
     }
 
     async fn undo(&self) {
-        self.word(if self.runs { "start" } else { "stop" });
+        self.command(if self.initially_running { "start" } else { "stop" });
     }
 
-    async fn spoil(&self) {
-        self.word(if self.runs { "stop" } else { "start" });
+    async fn inject_failure(&self) {
+        self.command(if self.initially_running { "stop" } else { "start" });
     }
 }
 
-impl Drop for Product {
+impl Drop for SysvServiceFixture {
     fn drop(&mut self) {
         if self.is_running() {
-            self.word("stop");
+            self.command("stop");
         }
     }
 }
 
-async fn start(action: &'static str) {
-    let product = Product::new("start", false);
-    let undo = Undo::Action("service.stop", product.params());
-    go_through(&product.agent(), &Row::changes(action, product.params(), undo, &product)).await;
+async fn service_start_is_idempotent(action: &'static str) {
+    let product = SysvServiceFixture::new("start", false);
+    let undo = UndoMethod::Action("service.stop", product.params());
+    run_cycle(&product.agent(), &ActionTestCase::changes(action, product.params(), undo, &product)).await;
 }
 
-async fn stop(action: &'static str) {
-    let product = Product::new("stop", true);
-    let undo = Undo::Action("service.start", product.params());
-    go_through(&product.agent(), &Row::changes(action, product.params(), undo, &product)).await;
+async fn service_stop_is_idempotent(action: &'static str) {
+    let product = SysvServiceFixture::new("stop", true);
+    let undo = UndoMethod::Action("service.start", product.params());
+    run_cycle(&product.agent(), &ActionTestCase::changes(action, product.params(), undo, &product)).await;
 }
 
-async fn restart(action: &'static str) {
-    let product = Product::new("start", true);
-    let row = Row { action, params: product.params(), kind: Kind::Blind, world: &product, before: Vec::new() };
-    go_through(&product.agent(), &row).await;
+async fn service_restart_is_not_retried_after_crash(action: &'static str) {
+    let product = SysvServiceFixture::new("start", true);
+    let row = ActionTestCase {
+        action,
+        params: product.params(),
+        kind: ActionEffectKind::Unobservable,
+        system: &product,
+        setup_steps: Vec::new(),
+    };
+    run_cycle(&product.agent(), &row).await;
     assert!(product.is_running());
 }
 
-async fn running(action: &'static str) {
-    let product = Product::new("start", true);
-    go_through(&product.agent(), &Row::checks(action, product.params(), SHORT, &product)).await;
+async fn service_running_check_is_read_only(action: &'static str) {
+    let product = SysvServiceFixture::new("start", true);
+    run_cycle(&product.agent(), &ActionTestCase::checks(action, product.params(), SHORT, &product)).await;
 }
 
-async fn stopped(action: &'static str) {
-    let product = Product::new("start", false);
-    go_through(&product.agent(), &Row::checks(action, product.params(), SHORT, &product)).await;
+async fn service_stopped_check_is_read_only(action: &'static str) {
+    let product = SysvServiceFixture::new("start", false);
+    run_cycle(&product.agent(), &ActionTestCase::checks(action, product.params(), SHORT, &product)).await;
 }
 
 /// Two processes of one program, which differ from others only by their executable.
-struct Workers {
+struct WorkerProcessFixture {
     directory: tempfile::TempDir,
     children: Mutex<Vec<Child>>,
 }
 
 const WORKER: &str = "#!/bin/bash\ntrap 'exit' TERM\n[ -p $0.fifo ] || mkfifo $0.fifo; exec 3<> $0.fifo\necho up >> \"$0.up\"\nwhile :; do read -t 0.05 <&3; done\n";
 
-impl Workers {
+impl WorkerProcessFixture {
     async fn new() -> Self {
         let workers = Self { directory: tempfile::tempdir().expect("a directory"), children: Mutex::default() };
         fs::write(workers.program(), WORKER).expect("written");
@@ -184,8 +189,8 @@ impl Workers {
 }
 
 #[async_trait]
-impl Outside for Workers {
-    async fn picture(&self, _kept: &Path) -> String {
+impl SystemUnderTest for WorkerProcessFixture {
+    async fn snapshot(&self, _kept: &Path) -> String {
         format!("{} workers\n", self.reap())
     }
 
@@ -200,13 +205,13 @@ impl Outside for Workers {
         until("the workers", || fs::read_to_string(&up).unwrap_or_default().lines().count() == 2).await;
     }
 
-    async fn spoil(&self) {
-        self.end();
+    async fn inject_failure(&self) {
+        self.kill_all();
     }
 }
 
-impl Workers {
-    fn end(&self) {
+impl WorkerProcessFixture {
+    fn kill_all(&self) {
         for child in self.children.lock().expect("whole").iter_mut() {
             let _ = child.kill();
             let _ = child.wait();
@@ -214,21 +219,22 @@ impl Workers {
     }
 }
 
-impl Drop for Workers {
+impl Drop for WorkerProcessFixture {
     fn drop(&mut self) {
-        self.end();
+        self.kill_all();
     }
 }
 
-async fn processes_are_stopped(action: &'static str) {
-    let workers = Workers::new().await;
+async fn process_stop_is_idempotent(action: &'static str) {
+    let workers = WorkerProcessFixture::new().await;
     let mut params = workers.params();
     params["grace"] = json!("5s");
     params["settle"] = json!("100ms");
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &workers)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &workers))
+        .await;
 }
 
-async fn processes_run(action: &'static str) {
-    let workers = Workers::new().await;
-    go_through(&Agent::new(), &Row::checks(action, workers.params(), SHORT, &workers)).await;
+async fn process_running_check_is_read_only(action: &'static str) {
+    let workers = WorkerProcessFixture::new().await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, workers.params(), SHORT, &workers)).await;
 }

@@ -1,5 +1,5 @@
-//! Rows for backups, restores and log shipping on simulated SQL Servers, each a process. The picture is the instances'
-//! own state and the files. If no action undoes a change, both are copied back.
+//! Test cases for backups, restores and log shipping on simulated SQL Server processes. The snapshot covers the
+//! instances' state and files. If no action can undo a change, both are restored from copies.
 
 use std::{
     fmt::Write as _,
@@ -9,17 +9,17 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_agent::host::sqlserver::Session;
-use baton_model::time::Span;
-use baton_sqlserver::{control::Control, directory::Directory};
+use baton_agent::host::sqlserver::SqlServerSession;
+use baton_model::time::TimeSpan;
+use baton_sqlserver::{control::SqlServerSimulationController, directory::SimulationStateDirectory};
 use serde_json::{Value, json};
 
 use super::{
-    agent::Agent,
-    cycle::go_through,
-    instances::{DATABASE, PRIMARY, SECONDARY, World},
-    picture::{files_below, until},
-    row::{Outside, Row, Undo},
+    agent::CrashableAgent,
+    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    cycle::run_cycle,
+    instances::{DATABASE, LogShippingFixture, PRIMARY, SECONDARY},
+    snapshot::{files_below, until},
 };
 
 rows! {
@@ -36,32 +36,32 @@ rows! {
     shipping_state("mssql.log_shipping.state");
 }
 
-const SHORT: Span = Span::from_secs(20);
-/// The folders that are copied back. The agent's own files are not among them.
-const PLACES: [&str; 3] = ["world", "share", "own"];
+const SHORT: TimeSpan = TimeSpan::from_secs(20);
+/// The directories that are restored. The agent's own files are excluded.
+const RESTORED_DIRECTORIES: [&str; 3] = ["world", "share", "own"];
 
-/// The statement that is counted as the effect: the instance, and a text in the statement.
-type Counted = Option<(&'static str, &'static str)>;
+/// Identifies the SQL statement whose executions the test counts: an instance name and a substring of the statement.
+type CountedStatement = Option<(&'static str, &'static str)>;
 
-struct Shipped {
-    world: World,
-    beginning: tempfile::TempDir,
-    counted: Counted,
-    /// Sessions of users on the secondary. If there are any, they are the picture.
-    users: Mutex<Vec<Session>>,
+struct LogShippingSystemUnderTest {
+    world: LogShippingFixture,
+    initial_state: tempfile::TempDir,
+    counted: CountedStatement,
+    /// User sessions on the secondary. Their liveness is part of the snapshot.
+    users: Mutex<Vec<SqlServerSession>>,
 }
 
-impl Shipped {
-    /// Takes the present state of the world as the beginning.
-    fn new(world: World, counted: Counted) -> Self {
+impl LogShippingSystemUnderTest {
+    /// Saves the current state as the initial state.
+    fn new(world: LogShippingFixture, counted: CountedStatement) -> Self {
         let beginning = tempfile::tempdir().expect("a directory");
-        let directory = Directory::new(world.path("world"));
-        // The instances write all the time, so they are locked out during the copy.
+        let directory = SimulationStateDirectory::new(world.path("world"));
+        // Hold the lock during the copy, because the simulated instances write to their files continuously.
         let _lock = directory.lock().expect("locked");
-        for place in PLACES {
-            copy_folder(&world.path(place), &beginning.path().join(place));
+        for place in RESTORED_DIRECTORIES {
+            copy_directory(&world.path(place), &beginning.path().join(place));
         }
-        Self { world, beginning, counted, users: Mutex::default() }
+        Self { world, initial_state: beginning, counted, users: Mutex::default() }
     }
 
     fn params(&self, instance: &str, more: Value) -> Value {
@@ -72,8 +72,8 @@ impl Shipped {
         params
     }
 
-    fn truth(&self) -> String {
-        let directory = Directory::new(self.world.path("world"));
+    fn describe_instances(&self) -> String {
+        let directory = SimulationStateDirectory::new(self.world.path("world"));
         let _lock = directory.lock().expect("locked");
         let (_, truth) = directory.load().expect("a world");
         let mut text = String::new();
@@ -117,9 +117,9 @@ impl Shipped {
 }
 
 #[async_trait]
-impl Outside for Shipped {
-    async fn picture(&self, _kept: &Path) -> String {
-        let mut text = self.truth();
+impl SystemUnderTest for LogShippingSystemUnderTest {
+    async fn snapshot(&self, _kept: &Path) -> String {
+        let mut text = self.describe_instances();
         // Copied files are compared by their bytes. Files that an instance writes are compared by their names.
         text.push_str(&files_below(&self.world.path("share")));
         for name in self.world.files("own") {
@@ -138,7 +138,7 @@ impl Outside for Shipped {
 
     fn effects(&self) -> Option<usize> {
         let (instance, what) = self.counted?;
-        let received = Control::open(&self.world.path("world")).received(instance);
+        let received = SqlServerSimulationController::open(&self.world.path("world")).received(instance);
         Some(received.iter().filter(|one| one.text.contains(what)).count())
     }
 
@@ -147,68 +147,72 @@ impl Outside for Shipped {
         for name in [PRIMARY, SECONDARY] {
             self.world.kill(name);
         }
-        for place in PLACES {
+        for place in RESTORED_DIRECTORIES {
             fs::remove_dir_all(self.world.path(place)).expect("removed");
-            copy_folder(&self.beginning.path().join(place), &self.world.path(place));
+            copy_directory(&self.initial_state.path().join(place), &self.world.path(place));
         }
         for name in [PRIMARY, SECONDARY] {
-            self.world.run(name).await;
+            self.world.start_instance(name).await;
         }
-        until("no database is recovering", || !self.truth().contains("Recovering")).await;
+        until("no database is recovering", || !self.describe_instances().contains("Recovering")).await;
         for _ in 0..users {
             let user = self.world.session(SECONDARY, DATABASE).await.expect("a session");
             self.users.lock().expect("whole").push(user);
         }
     }
 
-    async fn spoil(&self) {
+    async fn inject_failure(&self) {
         self.world.kill(SECONDARY);
     }
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("made");
     for entry in fs::read_dir(from).expect("a folder").flatten() {
         let target = to.join(entry.file_name());
         if entry.file_type().expect("a kind").is_dir() {
-            copy_folder(&entry.path(), &target);
+            copy_directory(&entry.path(), &target);
         } else if entry.file_type().expect("a kind").is_file() {
             fs::copy(entry.path(), target).expect("copied");
         }
     }
 }
 
-/// A world with five log backups on the share and, if `copied`, also in the secondary's own directory.
-async fn five(copied: bool) -> World {
-    let world = World::shipped().await;
-    world.five().await;
+/// Creates an environment with five log backups on the share and, if `copied`, also in the secondary's own directory.
+async fn with_five_log_backups(copied: bool) -> LogShippingFixture {
+    let world = LogShippingFixture::with_seeded_secondary().await;
+    world.create_five_log_backups().await;
     if copied {
-        copy_folder(&world.path("share"), &world.path("own"));
+        copy_directory(&world.path("share"), &world.path("own"));
     }
     world
 }
 
-fn text(world: &World, name: &str) -> String {
+fn text(world: &LogShippingFixture, name: &str) -> String {
     let path: PathBuf = world.path(name);
     path.to_str().expect("text").to_owned()
 }
 
 async fn backup(action: &'static str) {
-    let shipped = Shipped::new(World::shipped().await, Some((PRIMARY, "BACKUP DATABASE [mgc] TO DISK")));
+    let shipped = LogShippingSystemUnderTest::new(
+        LogShippingFixture::with_seeded_secondary().await,
+        Some((PRIMARY, "BACKUP DATABASE [mgc] TO DISK")),
+    );
     let params = shipped.params(PRIMARY, json!({ "path": text(&shipped.world, "share/mine.bak") }));
-    // The backup contains its time, so its bytes differ each time.
-    let named = Named(&shipped);
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &named)).await;
+    // Compare file names only, because a backup contains a timestamp and its bytes differ each time.
+    let named = FileNameSnapshotFixture(&shipped);
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &named))
+        .await;
 }
 
-/// The same picture without the bytes on the share.
-struct Named<'a>(&'a Shipped);
+/// Like the wrapped fixture, but its snapshot lists the files on the share by name only.
+struct FileNameSnapshotFixture<'a>(&'a LogShippingSystemUnderTest);
 
 #[async_trait]
-impl Outside for Named<'_> {
-    async fn picture(&self, _kept: &Path) -> String {
+impl SystemUnderTest for FileNameSnapshotFixture<'_> {
+    async fn snapshot(&self, _kept: &Path) -> String {
         let verified = format!("{:?}\n", self.0.world.files("share"));
-        self.0.truth() + &verified
+        self.0.describe_instances() + &verified
     }
     fn effects(&self) -> Option<usize> {
         self.0.effects()
@@ -219,7 +223,7 @@ impl Outside for Named<'_> {
 }
 
 async fn restore(action: &'static str) {
-    let world = World::start().await;
+    let world = LogShippingFixture::start().await;
     world.sql(PRIMARY, &[&format!("CREATE DATABASE [{DATABASE}]")]).await;
     world.write(PRIMARY, "CREATE TABLE note (id int, text nvarchar(100))").await;
     let full = text(&world, "own/full.bak");
@@ -230,50 +234,56 @@ async fn restore(action: &'static str) {
         world.log_backup(number, "own", &file).await;
         paths.insert(0, text(&world, &format!("own/{file}")));
     }
-    let shipped = Shipped::new(world, Some((SECONDARY, "RESTORE DATABASE [mgc] FROM")));
+    let shipped = LogShippingSystemUnderTest::new(world, Some((SECONDARY, "RESTORE DATABASE [mgc] FROM")));
     let params = shipped.params(SECONDARY, json!({ "paths": paths, "then": "recovery" }));
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &shipped)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
+        .await;
 }
 
 async fn kill_connections(action: &'static str) {
-    let world = World::shipped().await;
+    let world = LogShippingFixture::with_seeded_secondary().await;
     world.act(&*world.recover()).await.expect("online");
-    let shipped = Shipped::new(world, None);
+    let shipped = LogShippingSystemUnderTest::new(world, None);
     for _ in 0..2 {
         let user = shipped.world.session(SECONDARY, DATABASE).await.expect("a session");
         shipped.users.lock().expect("whole").push(user);
     }
     let params = shipped.params(SECONDARY, json!({}));
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &shipped)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
+        .await;
 }
 
 async fn copy(action: &'static str) {
-    let shipped = Shipped::new(five(false).await, None);
+    let shipped = LogShippingSystemUnderTest::new(with_five_log_backups(false).await, None);
     let more = json!({ "source": text(&shipped.world, "share"), "destination": text(&shipped.world, "own") });
     let params = shipped.params(SECONDARY, more);
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &shipped)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
+        .await;
 }
 
 async fn apply(action: &'static str) {
-    let shipped = Shipped::new(five(true).await, Some((SECONDARY, "/a.trn' WITH")));
+    let shipped = LogShippingSystemUnderTest::new(with_five_log_backups(true).await, Some((SECONDARY, "/a.trn' WITH")));
     let params = shipped.params(SECONDARY, json!({ "directory": text(&shipped.world, "own") }));
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &shipped)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
+        .await;
 }
 
 async fn recover(action: &'static str) {
-    let shipped = Shipped::new(five(false).await, Some((SECONDARY, "WITH RECOVERY")));
+    let shipped =
+        LogShippingSystemUnderTest::new(with_five_log_backups(false).await, Some((SECONDARY, "WITH RECOVERY")));
     let params = shipped.params(SECONDARY, json!({}));
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &shipped)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
+        .await;
 }
 
-fn primary(shipped: &Shipped) -> Value {
+fn primary(shipped: &LogShippingSystemUnderTest) -> Value {
     let share = text(&shipped.world, "share");
     let more =
         json!({ "backup_directory": share, "backup_share": share, "every": "1h", "secondary_server": SECONDARY });
     shipped.params(PRIMARY, more)
 }
 
-fn secondary(shipped: &Shipped) -> Value {
+fn secondary(shipped: &LogShippingSystemUnderTest) -> Value {
     let more = json!({
         "primary_server": PRIMARY, "primary_database": DATABASE, "source": text(&shipped.world, "share"),
         "destination": text(&shipped.world, "own"), "every": "1h",
@@ -282,30 +292,38 @@ fn secondary(shipped: &Shipped) -> Value {
 }
 
 async fn shipping_primary(action: &'static str) {
-    let shipped = Shipped::new(World::shipped().await, Some((PRIMARY, "sp_add_log_shipping_primary_database")));
+    let shipped = LogShippingSystemUnderTest::new(
+        LogShippingFixture::with_seeded_secondary().await,
+        Some((PRIMARY, "sp_add_log_shipping_primary_database")),
+    );
     let params = primary(&shipped);
-    go_through(&Agent::new(), &Row::changes(action, params, Undo::World, &shipped)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, UndoMethod::RestoreFixture, &shipped))
+        .await;
 }
 
 async fn shipping_secondary(action: &'static str) {
-    let shipped = Shipped::new(World::shipped().await, Some((SECONDARY, "sp_add_log_shipping_secondary_database")));
-    let undo = Undo::Action("mssql.log_shipping.remove", shipped.params(SECONDARY, json!({})));
-    go_through(&Agent::new(), &Row::changes(action, secondary(&shipped), undo, &shipped)).await;
+    let shipped = LogShippingSystemUnderTest::new(
+        LogShippingFixture::with_seeded_secondary().await,
+        Some((SECONDARY, "sp_add_log_shipping_secondary_database")),
+    );
+    let undo = UndoMethod::Action("mssql.log_shipping.remove", shipped.params(SECONDARY, json!({})));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, secondary(&shipped), undo, &shipped)).await;
 }
 
 async fn shipping_remove(action: &'static str) {
-    let world = World::shipped().await;
-    let setting = Shipped::new(world, None);
+    let world = LogShippingFixture::with_seeded_secondary().await;
+    let setting = LogShippingSystemUnderTest::new(world, None);
     let set_up = setting.world.action("mssql.log_shipping.secondary", SECONDARY, secondary(&setting));
-    setting.world.changes(&*set_up).await;
-    let shipped = Shipped::new(setting.world, Some((SECONDARY, "sp_delete_log_shipping_secondary_database")));
-    let undo = Undo::Action("mssql.log_shipping.secondary", secondary(&shipped));
+    setting.world.assert_changes(&*set_up).await;
+    let shipped =
+        LogShippingSystemUnderTest::new(setting.world, Some((SECONDARY, "sp_delete_log_shipping_secondary_database")));
+    let undo = UndoMethod::Action("mssql.log_shipping.secondary", secondary(&shipped));
     let params = shipped.params(SECONDARY, json!({}));
-    go_through(&Agent::new(), &Row::changes(action, params, undo, &shipped)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(action, params, undo, &shipped)).await;
 }
 
 async fn shipping_state(action: &'static str) {
-    let shipped = Shipped::new(World::shipped().await, None);
+    let shipped = LogShippingSystemUnderTest::new(LogShippingFixture::with_seeded_secondary().await, None);
     let params = shipped.params(SECONDARY, json!({}));
-    go_through(&Agent::new(), &Row::checks(action, params, SHORT, &shipped)).await;
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &shipped)).await;
 }

@@ -1,5 +1,5 @@
-//! Rows for Slony-I on two real PostgreSQL servers, with real slons. If no action undoes a change, the databases are
-//! created again from copies.
+//! Test cases for Slony-I on two real PostgreSQL servers with real slon daemons. If no action can undo a change, the
+//! databases are recreated from copies.
 
 use std::{
     fmt::Write as _,
@@ -10,57 +10,57 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_model::time::Span;
+use baton_model::time::TimeSpan;
 use serde_json::{Value, json};
 
 use super::{
-    agent::Agent,
-    appliances::{Appliance, DATABASES, World, processes, signal, wait_until},
-    cycle::go_through,
-    row::{Outside, Row, Undo},
+    agent::CrashableAgent,
+    appliances::{DATABASES, SlonyFixture, SlonyTestServer, processes, signal, wait_until},
+    case::{ActionTestCase, SystemUnderTest, UndoMethod},
+    cycle::run_cycle,
 };
 
 rows! {
     side by side;
-    a_set_moves("slony.move_set");
-    a_cluster_is_made("slony.init", "slony.drop");
-    a_node_has_slons_and_another_joins("slony.start", "slony.stop", "slony.join");
-    a_node_subscribes("slony.subscribe");
-    databases_are_copied("slony.copy");
-    a_set_is_checked("slony.caught_up", "slony.verify", "slony.origin", "slony.state");
-    an_origin_is_lost("slony.evidence", "slony.lost_rows", "slony.advance_sequences", "slony.failover");
+    slony_move_set_is_idempotent("slony.move_set");
+    slony_init_and_drop_are_idempotent("slony.init", "slony.drop");
+    slony_start_stop_and_join_are_idempotent("slony.start", "slony.stop", "slony.join");
+    slony_subscribe_is_idempotent("slony.subscribe");
+    slony_copy_is_idempotent("slony.copy");
+    slony_checks_are_read_only("slony.caught_up", "slony.verify", "slony.origin", "slony.state");
+    slony_failover_actions_are_idempotent("slony.evidence", "slony.lost_rows", "slony.advance_sequences", "slony.failover");
 }
 
-/// The timeout of a check that fails at once, and of one that waits in vain.
-const SHORT: Span = Span::from_secs(15);
-const IN_VAIN: Span = Span::from_secs(4);
+/// Timeouts for a check that fails immediately, and for one that waits until it times out.
+const SHORT: TimeSpan = TimeSpan::from_secs(15);
+const WAIT_TIMEOUT: TimeSpan = TimeSpan::from_secs(4);
 
-/// Both servers, and copies of their databases from the beginning.
-struct Pair {
-    world: World,
-    /// Whether the slons of each server run at the beginning.
+/// Two Slony servers, with copies of their databases in the initial state.
+struct SlonyPairFixture {
+    world: SlonyFixture,
+    /// Whether each server's slon daemons are running in the initial state.
     slons: [bool; 2],
-    /// The server that does not run, from the beginning on.
+    /// The index of the server that is down in the initial state, if any.
     dead: Option<usize>,
     /// How a check is made to fail.
-    spoilt_by: Spoil,
+    fault: InjectedSlonyFault,
 }
 
-enum Spoil {
-    /// The server of A or of B is killed.
-    Death(usize),
-    /// The slons are killed, and a row is added on A.
-    Silence,
-    /// The slons are killed, and the schema is dropped on A.
-    Schema,
+enum InjectedSlonyFault {
+    /// Kills the PostgreSQL server with this index.
+    KillServer(usize),
+    /// Kills the slon daemons, then inserts a row on the first server.
+    StopReplication,
+    /// Kills the slon daemons, then drops the schema on the first server.
+    DropSchema,
 }
 
-impl Pair {
-    /// Takes the present state of the databases as the beginning.
-    async fn new(world: World, slons: [bool; 2]) -> Self {
-        let pair = Self { world, slons, dead: None, spoilt_by: Spoil::Death(0) };
-        pair.silence();
-        pair.hurry();
+impl SlonyPairFixture {
+    /// Saves the databases' current state as the initial state.
+    async fn new(world: SlonyFixture, slons: [bool; 2]) -> Self {
+        let pair = Self { world, slons, dead: None, fault: InjectedSlonyFault::KillServer(0) };
+        pair.kill_slons();
+        pair.shorten_slon_intervals();
         for appliance in pair.both() {
             let client = appliance.client("postgres").await;
             for database in DATABASES {
@@ -72,18 +72,18 @@ impl Pair {
         pair
     }
 
-    fn both(&self) -> [&Appliance; 2] {
+    fn both(&self) -> [&SlonyTestServer; 2] {
         [&self.world.a, &self.world.b]
     }
 
-    fn runs(&self, appliance: &Appliance) -> bool {
-        // Killing the server also removed this file.
+    fn runs(&self, appliance: &SlonyTestServer) -> bool {
+        // The pid file shows whether the server is running, because the fixture removes it when it kills the server.
         self.world.home.path().join(appliance.name).join("data/postmaster.pid").exists()
     }
 
-    /// Makes the slons look more often from their next start on. A set moves many times here, and most of the time is
-    /// spent waiting for them.
-    fn hurry(&self) {
+    /// Shortens the polling intervals of the slon daemons, effective from their next start. This speeds up the tests,
+    /// which mostly wait for slon while moving a replication set.
+    fn shorten_slon_intervals(&self) {
         for script in self.both().into_iter().flat_map(|appliance| DATABASES.map(|database| appliance.script(database)))
         {
             let text = fs::read_to_string(&script).expect("a script");
@@ -92,9 +92,9 @@ impl Pair {
     }
 
     /// Kills all slons.
-    fn silence(&self) {
+    fn kill_slons(&self) {
         for appliance in self.both() {
-            // A watchdog may start another one in between.
+            // Repeat until none is left, because slon's watchdog process may start a new daemon in the meantime.
             wait_until("the slons are gone", || {
                 let pids = appliance.slon_pids();
                 pids.iter().for_each(|pid| signal(*pid, libc::SIGKILL));
@@ -117,8 +117,8 @@ impl Pair {
         }
     }
 
-    /// Waits until each node has confirmed the events of the other one. Until then the picture still changes.
-    async fn settled(&self, database: &str) {
+    /// Waits until each node has confirmed the other's events. Until then the snapshot keeps changing.
+    async fn wait_for_confirmations(&self, database: &str) {
         let heard = "WITH own AS (SELECT _slony.getlocalnodeid('_slony') AS id),
             told AS (SELECT coalesce(max(ev_seqno), 0) AS last FROM _slony.sl_event, own WHERE ev_origin = id AND ev_type <> 'SYNC')
             SELECT bool_and(last <= coalesce((SELECT max(con_seqno) FROM _slony.sl_confirm WHERE con_origin = id AND con_received = no_id), 0))
@@ -127,13 +127,13 @@ impl Pair {
         for appliance in self.both() {
             let client = appliance.client(database).await;
             while client.query_one(heard, &[]).await.expect("nodes").get::<_, Option<bool>>(0) == Some(false) {
-                assert!(Instant::now() < end, "{database} on {}: its events stay unheard", appliance.name);
+                assert!(Instant::now() < end, "{database} on {}: events were not confirmed in time", appliance.name);
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
     }
 
-    async fn shown(&self, appliance: &Appliance) -> String {
+    async fn describe(&self, appliance: &SlonyTestServer) -> String {
         let mut text = format!("{}: its server runs: {}\n", appliance.name, self.runs(appliance));
         for database in DATABASES {
             let _ = writeln!(text, "{database} has a slon: {}", !slons(appliance, database).is_empty());
@@ -186,8 +186,8 @@ impl Pair {
     }
 }
 
-fn slons(appliance: &Appliance, database: &str) -> Vec<i32> {
-    let own = format!("{}dbname={database} ", appliance.own());
+fn slons(appliance: &SlonyTestServer, database: &str) -> Vec<i32> {
+    let own = format!("{}dbname={database} ", appliance.conninfo_prefix());
     processes(|arguments| {
         arguments.first().is_some_and(|name| name.ends_with("slon"))
             && arguments.iter().any(|one| one.starts_with(&own))
@@ -199,23 +199,23 @@ async fn run(client: &tokio_postgres::Client, sql: &str) {
 }
 
 #[async_trait]
-impl Outside for Pair {
-    async fn picture(&self, _kept: &Path) -> String {
+impl SystemUnderTest for SlonyPairFixture {
+    async fn snapshot(&self, _kept: &Path) -> String {
         for database in DATABASES {
-            let told = |appliance| self.runs(appliance) && !slons(appliance, database).is_empty();
-            if self.both().into_iter().all(told) {
-                self.settled(database).await;
+            let has_slons = |appliance| self.runs(appliance) && !slons(appliance, database).is_empty();
+            if self.both().into_iter().all(has_slons) {
+                self.wait_for_confirmations(database).await;
             }
         }
         let mut text = String::new();
         for appliance in self.both() {
-            text.push_str(&self.shown(appliance).await);
+            text.push_str(&self.describe(appliance).await);
         }
         text
     }
 
     async fn undo(&self) {
-        self.silence();
+        self.kill_slons();
         for (number, appliance) in self.both().into_iter().enumerate() {
             if self.dead == Some(number) {
                 continue;
@@ -232,126 +232,149 @@ impl Outside for Pair {
         self.start_slons();
     }
 
-    async fn spoil(&self) {
-        match self.spoilt_by {
-            Spoil::Death(number) => self.both()[number].kill(),
-            Spoil::Silence => {
-                self.silence();
+    async fn inject_failure(&self) {
+        match self.fault {
+            InjectedSlonyFault::KillServer(number) => self.both()[number].kill(),
+            InjectedSlonyFault::StopReplication => {
+                self.kill_slons();
                 for database in DATABASES {
                     run(&self.world.a.client(database).await, "INSERT INTO session (note) VALUES ('late')").await;
                 }
             }
-            Spoil::Schema => {
-                self.silence();
+            InjectedSlonyFault::DropSchema => {
+                self.kill_slons();
                 run(&self.world.a.client(DATABASES[0]).await, "DROP SCHEMA _slony CASCADE").await;
             }
         }
     }
 }
 
-fn with(mut params: Value) -> Value {
+fn with_databases(mut params: Value) -> Value {
     params["databases"] = json!(DATABASES);
     params
 }
 
-async fn databases_are_copied(copy: &'static str) {
-    let world = World::start().await;
+async fn slony_copy_is_idempotent(copy: &'static str) {
+    let world = SlonyFixture::start().await;
     for database in DATABASES {
         let sql = "INSERT INTO session (note) SELECT 'note ' || n FROM generate_series(1, 50) n";
         run(&world.a.client(database).await, sql).await;
     }
-    let pair = Pair::new(world, [false, false]).await;
-    let params = with(json!({ "from": pair.world.a.server(), "to": pair.world.b.server() }));
-    go_through(&Agent::new(), &Row::changes(copy, params, Undo::World, &pair)).await;
+    let pair = SlonyPairFixture::new(world, [false, false]).await;
+    let params = with_databases(json!({ "from": pair.world.a.server(), "to": pair.world.b.server() }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(copy, params, UndoMethod::RestoreFixture, &pair)).await;
 }
 
-async fn a_cluster_is_made(init: &'static str, drop: &'static str) {
-    let pair = Pair::new(World::start().await, [false, false]).await;
-    let agent = Agent::new();
-    let one = with(json!({ "origin": pair.world.a.server(), "primary": "A" }));
-    let none = with(json!({ "server": pair.world.a.server() }));
-    go_through(&agent, &Row::changes(init, one.clone(), Undo::Action(drop, none.clone()), &pair)).await;
+async fn slony_init_and_drop_are_idempotent(init: &'static str, drop: &'static str) {
+    let pair = SlonyPairFixture::new(SlonyFixture::start().await, [false, false]).await;
+    let agent = CrashableAgent::new();
+    let one = with_databases(json!({ "origin": pair.world.a.server(), "primary": "A" }));
+    let none = with_databases(json!({ "server": pair.world.a.server() }));
+    run_cycle(&agent, &ActionTestCase::changes(init, one.clone(), UndoMethod::Action(drop, none.clone()), &pair)).await;
     agent.prepare(init, &one).await;
-    go_through(&agent, &Row::changes(drop, none, Undo::Action(init, one), &pair)).await;
+    run_cycle(&agent, &ActionTestCase::changes(drop, none, UndoMethod::Action(init, one), &pair)).await;
 }
 
-/// The parameters for both servers, with A as the origin.
-fn both(world: &World) -> Value {
-    with(json!({ "origin": world.a.server(), "subscriber": world.b.server(), "primary": "A" }))
+/// Builds the action parameters for both Slony servers, with the first server as the origin.
+fn both(world: &SlonyFixture) -> Value {
+    with_databases(json!({ "origin": world.a.server(), "subscriber": world.b.server(), "primary": "A" }))
 }
 
-async fn a_node_has_slons_and_another_joins(start: &'static str, stop: &'static str, join: &'static str) {
-    let world = World::start().await;
-    world.changes("slony.init", with(json!({ "origin": world.a.server(), "primary": "A" }))).await;
-    // The slons do not run. What they would tell the other node could not be undone.
-    let pair = Pair::new(world, [false, false]).await;
-    let (agent, a) = (Agent::new(), &pair.world.a);
-    let running = with(json!({ "server": a.server(), "scripts": a.scripts() }));
-    let ended = with(json!({ "server": a.server(), "arguments_contain": a.own() }));
-    go_through(&agent, &Row::changes(start, running.clone(), Undo::Action(stop, ended.clone()), &pair)).await;
+async fn slony_start_stop_and_join_are_idempotent(start: &'static str, stop: &'static str, join: &'static str) {
+    let world = SlonyFixture::start().await;
+    world.assert_changes("slony.init", with_databases(json!({ "origin": world.a.server(), "primary": "A" }))).await;
+    // Keep the slon daemons stopped, because events that they replicate to the other node could not be undone.
+    let pair = SlonyPairFixture::new(world, [false, false]).await;
+    let (agent, a) = (CrashableAgent::new(), &pair.world.a);
+    let running = with_databases(json!({ "server": a.server(), "scripts": a.scripts() }));
+    let ended = with_databases(json!({ "server": a.server(), "arguments_contain": a.conninfo_prefix() }));
+    run_cycle(&agent, &ActionTestCase::changes(start, running.clone(), UndoMethod::Action(stop, ended.clone()), &pair))
+        .await;
     agent.prepare(start, &running).await;
-    go_through(&agent, &Row::changes(stop, ended, Undo::Action(start, running), &pair)).await;
+    run_cycle(&agent, &ActionTestCase::changes(stop, ended, UndoMethod::Action(start, running), &pair)).await;
 
-    let pair = Pair::new(pair.world, [false, false]).await;
-    go_through(&agent, &Row::changes(join, both(&pair.world), Undo::World, &pair)).await;
+    let pair = SlonyPairFixture::new(pair.world, [false, false]).await;
+    run_cycle(&agent, &ActionTestCase::changes(join, both(&pair.world), UndoMethod::RestoreFixture, &pair)).await;
 }
 
-async fn a_node_subscribes(subscribe: &'static str) {
-    let world = World::start().await;
-    world.changes("slony.init", both(&world)).await;
-    let pair = Pair::new(world, [true, true]).await;
-    go_through(&Agent::new(), &Row::changes(subscribe, both(&pair.world), Undo::World, &pair)).await;
+async fn slony_subscribe_is_idempotent(subscribe: &'static str) {
+    let world = SlonyFixture::start().await;
+    world.assert_changes("slony.init", both(&world)).await;
+    let pair = SlonyPairFixture::new(world, [true, true]).await;
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(subscribe, both(&pair.world), UndoMethod::RestoreFixture, &pair),
+    )
+    .await;
 }
 
-async fn a_set_moves(move_set: &'static str) {
-    let pair = Pair::new(World::replicated().await, [true, true]).await;
+async fn slony_move_set_is_idempotent(move_set: &'static str) {
+    let pair = SlonyPairFixture::new(SlonyFixture::replicated().await, [true, true]).await;
     let (a, b) = (pair.world.a.server(), pair.world.b.server());
-    let there = with(json!({ "old_origin": a, "new_origin": b }));
-    let back = with(json!({ "old_origin": b, "new_origin": a }));
-    go_through(&Agent::new(), &Row::changes(move_set, there, Undo::Action(move_set, back), &pair)).await;
+    let there = with_databases(json!({ "old_origin": a, "new_origin": b }));
+    let back = with_databases(json!({ "old_origin": b, "new_origin": a }));
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(move_set, there, UndoMethod::Action(move_set, back), &pair),
+    )
+    .await;
 }
 
-async fn a_set_is_checked(caught_up: &'static str, verify: &'static str, origin: &'static str, state: &'static str) {
-    let mut pair = Pair::new(World::replicated().await, [true, true]).await;
+async fn slony_checks_are_read_only(
+    caught_up: &'static str,
+    verify: &'static str,
+    origin: &'static str,
+    state: &'static str,
+) {
+    let mut pair = SlonyPairFixture::new(SlonyFixture::replicated().await, [true, true]).await;
     let (a, b) = (pair.world.a.server(), pair.world.b.server());
-    let agent = Agent::new();
-    let between = with(json!({ "origin": a, "subscriber": b }));
-    pair.spoilt_by = Spoil::Silence;
-    go_through(&agent, &Row::checks(caught_up, between.clone(), IN_VAIN, &pair)).await;
-    go_through(&agent, &Row::checks(verify, between, IN_VAIN, &pair)).await;
-    pair.spoilt_by = Spoil::Schema;
-    go_through(&agent, &Row::checks(origin, with(json!({ "server": a, "local_id": 1 })), SHORT, &pair)).await;
-    pair.spoilt_by = Spoil::Death(0);
-    go_through(&agent, &Row::checks(state, with(json!({ "server": a })), SHORT, &pair)).await;
+    let agent = CrashableAgent::new();
+    let between = with_databases(json!({ "origin": a, "subscriber": b }));
+    pair.fault = InjectedSlonyFault::StopReplication;
+    run_cycle(&agent, &ActionTestCase::checks(caught_up, between.clone(), WAIT_TIMEOUT, &pair)).await;
+    run_cycle(&agent, &ActionTestCase::checks(verify, between, WAIT_TIMEOUT, &pair)).await;
+    pair.fault = InjectedSlonyFault::DropSchema;
+    run_cycle(
+        &agent,
+        &ActionTestCase::checks(origin, with_databases(json!({ "server": a, "local_id": 1 })), SHORT, &pair),
+    )
+    .await;
+    pair.fault = InjectedSlonyFault::KillServer(0);
+    run_cycle(&agent, &ActionTestCase::checks(state, with_databases(json!({ "server": a })), SHORT, &pair)).await;
 }
 
-async fn an_origin_is_lost(
+async fn slony_failover_actions_are_idempotent(
     evidence: &'static str,
     lost_rows: &'static str,
     advance_sequences: &'static str,
     failover: &'static str,
 ) {
-    let world = World::replicated().await;
+    let world = SlonyFixture::replicated().await;
     for appliance in [&world.a, &world.b] {
         world.stop_slons(appliance).await;
     }
     let (a, b) = (world.a.server(), world.b.server());
-    let of_b = with(json!({ "server": b }));
+    let of_b = with_databases(json!({ "server": b }));
     let known = world.act(evidence, of_b.clone()).await.expect("evidence").data;
     for database in DATABASES {
         run(&world.a.client(database).await, "INSERT INTO session (note) VALUES ('lost')").await;
     }
-    let mut pair = Pair::new(world, [false, false]).await;
-    pair.spoilt_by = Spoil::Death(1);
-    go_through(&Agent::new(), &Row::checks(evidence, of_b, SHORT, &pair)).await;
-    pair.spoilt_by = Spoil::Death(0);
-    let lost = with(json!({ "server": a, "evidence": known }));
-    go_through(&Agent::new(), &Row::checks(lost_rows, lost, SHORT, &pair)).await;
+    let mut pair = SlonyPairFixture::new(world, [false, false]).await;
+    pair.fault = InjectedSlonyFault::KillServer(1);
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(evidence, of_b, SHORT, &pair)).await;
+    pair.fault = InjectedSlonyFault::KillServer(0);
+    let lost = with_databases(json!({ "server": a, "evidence": known }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(lost_rows, lost, SHORT, &pair)).await;
 
     pair.dead = Some(0);
     pair.world.a.kill();
-    let ahead = with(json!({ "server": b, "by": 1_000_000 }));
-    go_through(&Agent::new(), &Row::changes(advance_sequences, ahead, Undo::World, &pair)).await;
-    let forced = with(json!({ "failed": a, "backup": b }));
-    go_through(&Agent::new(), &Row::changes(failover, forced, Undo::World, &pair)).await;
+    let ahead = with_databases(json!({ "server": b, "by": 1_000_000 }));
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::changes(advance_sequences, ahead, UndoMethod::RestoreFixture, &pair),
+    )
+    .await;
+    let forced = with_databases(json!({ "failed": a, "backup": b }));
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::changes(failover, forced, UndoMethod::RestoreFixture, &pair))
+        .await;
 }

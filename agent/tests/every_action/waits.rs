@@ -1,5 +1,4 @@
-//! Rows for waits: for a port, a page, or a program of the test's own. A wait in vain ends when its time has passed,
-//! and changes nothing.
+//! Test cases for actions that wait for a port, a URL or a command. An unsuccessful wait times out and changes nothing.
 
 use std::{
     fs,
@@ -14,47 +13,47 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_model::time::Span;
+use baton_model::time::TimeSpan;
 use serde_json::json;
 
 use super::{
-    agent::Agent,
-    cycle::go_through,
-    picture::{self, files_below},
-    row::{Outside, Row},
+    agent::CrashableAgent,
+    case::{ActionTestCase, SystemUnderTest},
+    cycle::run_cycle,
+    snapshot::{self, files_below},
 };
 
 rows! {
-    tcp("wait.tcp");
-    http("wait.http");
-    until("wait.until");
-    once("exec.check");
-    pause("wait.pause");
-    room("host.room");
+    wait_tcp_fails_when_port_is_closed("wait.tcp");
+    wait_http_fails_when_server_is_down("wait.http");
+    wait_until_fails_when_command_keeps_failing("wait.until");
+    exec_check_fails_on_unexpected_output("exec.check");
+    wait_pause_fails_when_timeout_is_too_short("wait.pause");
+    disk_space_check_fails_for_missing_path("host.room");
 }
 
-const SHORT: Span = Span::from_secs(2);
+const SHORT: TimeSpan = TimeSpan::from_secs(2);
 
-/// A page on a port of its own.
-struct Page {
+/// A minimal HTTP server on its own port.
+struct HttpServerFixture {
     address: SocketAddr,
     open: Mutex<Option<(Arc<AtomicBool>, thread::JoinHandle<()>)>>,
 }
 
-impl Page {
+impl HttpServerFixture {
     fn new() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let page = Self { address: listener.local_addr().expect("an address"), open: Mutex::default() };
-        page.serve(listener);
-        page
+        let server = Self { address: listener.local_addr().expect("an address"), open: Mutex::default() };
+        server.serve(listener);
+        server
     }
 
     fn serve(&self, listener: TcpListener) {
         let stop = Arc::new(AtomicBool::new(false));
-        let told = stop.clone();
+        let stop_flag = stop.clone();
         let serving = thread::spawn(move || {
             for stream in listener.incoming() {
-                if told.load(Ordering::Relaxed) {
+                if stop_flag.load(Ordering::Relaxed) {
                     return;
                 }
                 let Ok(mut stream) = stream else { continue };
@@ -75,82 +74,86 @@ impl Page {
 }
 
 #[async_trait]
-impl Outside for Page {
-    async fn picture(&self, _kept: &Path) -> String {
+impl SystemUnderTest for HttpServerFixture {
+    async fn snapshot(&self, _kept: &Path) -> String {
         format!("open: {}\n", TcpStream::connect(self.address).is_ok())
     }
 
-    async fn spoil(&self) {
+    async fn inject_failure(&self) {
         self.close();
-        // A program that is just being started may hold the port open for a moment longer.
-        picture::until("it is closed", || TcpStream::connect(self.address).is_err()).await;
+        // Wait for the port to close, because a child process that is being spawned may briefly hold the socket open.
+        snapshot::until("it is closed", || TcpStream::connect(self.address).is_err()).await;
     }
 }
 
-impl Drop for Page {
+impl Drop for HttpServerFixture {
     fn drop(&mut self) {
         self.close();
     }
 }
 
-async fn tcp(action: &'static str) {
-    let page = Page::new();
-    let params = json!({ "host": "127.0.0.1", "port": page.address.port(), "every": "100ms" });
-    go_through(&Agent::new(), &Row::checks(action, params, SHORT, &page)).await;
+async fn wait_tcp_fails_when_port_is_closed(action: &'static str) {
+    let server = HttpServerFixture::new();
+    let params = json!({ "host": "127.0.0.1", "port": server.address.port(), "every": "100ms" });
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &server)).await;
 }
 
-async fn http(action: &'static str) {
-    let page = Page::new();
-    let params = json!({ "url": format!("http://{}/", page.address), "body_contains": "ready", "every": "100ms" });
-    go_through(&Agent::new(), &Row::checks(action, params, SHORT, &page)).await;
+async fn wait_http_fails_when_server_is_down(action: &'static str) {
+    let server = HttpServerFixture::new();
+    let params = json!({ "url": format!("http://{}/", server.address), "body_contains": "ready", "every": "100ms" });
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &server)).await;
 }
 
-/// A folder that a program looks into.
-struct Folder(tempfile::TempDir);
+/// A directory with a marker file that a command checks for.
+struct MarkerFileFixture(tempfile::TempDir);
 
-impl Folder {
+impl MarkerFileFixture {
     fn mark(&self) -> PathBuf {
         self.0.path().join("ready")
     }
 }
 
 #[async_trait]
-impl Outside for Folder {
-    async fn picture(&self, _kept: &Path) -> String {
+impl SystemUnderTest for MarkerFileFixture {
+    async fn snapshot(&self, _kept: &Path) -> String {
         files_below(self.0.path())
     }
 
-    async fn spoil(&self) {
+    async fn inject_failure(&self) {
         fs::remove_file(self.mark()).expect("removed");
     }
 }
 
-async fn until(action: &'static str) {
-    let folder = Folder(tempfile::tempdir().expect("a directory"));
-    fs::write(folder.mark(), "").expect("written");
+async fn wait_until_fails_when_command_keeps_failing(action: &'static str) {
+    let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
+    fs::write(fixture.mark(), "").expect("written");
     let params =
-        json!({ "argv": ["/bin/sh", "-c", format!("test -e '{}'", folder.mark().display())], "every": "100ms" });
-    go_through(&Agent::new(), &Row::checks(action, params, SHORT, &folder)).await;
+        json!({ "argv": ["/bin/sh", "-c", format!("test -e '{}'", fixture.mark().display())], "every": "100ms" });
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &fixture)).await;
 }
 
-async fn once(action: &'static str) {
-    let folder = Folder(tempfile::tempdir().expect("a directory"));
-    fs::write(folder.mark(), "").expect("written");
-    let params = json!({ "argv": ["/bin/ls", folder.0.path()], "expect": "output == 'ready'" });
-    go_through(&Agent::new(), &Row::checks(action, params, SHORT, &folder)).await;
+async fn exec_check_fails_on_unexpected_output(action: &'static str) {
+    let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
+    fs::write(fixture.mark(), "").expect("written");
+    let params = json!({ "argv": ["/bin/ls", fixture.0.path()], "expect": "output == 'ready'" });
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &fixture)).await;
 }
 
-async fn room(action: &'static str) {
-    let folder = Folder(tempfile::tempdir().expect("a directory"));
-    fs::write(folder.mark(), "").expect("written");
-    let params = json!({ "path": folder.mark(), "free": "1KiB", "memory": "1KiB" });
-    go_through(&Agent::new(), &Row::checks(action, params, SHORT, &folder)).await;
+async fn disk_space_check_fails_for_missing_path(action: &'static str) {
+    let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
+    fs::write(fixture.mark(), "").expect("written");
+    let params = json!({ "path": fixture.mark(), "free": "1KiB", "memory": "1KiB" });
+    run_cycle(&CrashableAgent::new(), &ActionTestCase::checks(action, params, SHORT, &fixture)).await;
 }
 
-async fn pause(action: &'static str) {
-    let folder = Folder(tempfile::tempdir().expect("a directory"));
-    fs::write(folder.mark(), "").expect("written");
-    // This can only fail in a step that has too little time for it.
-    let too_short = Span(100);
-    go_through(&Agent::new(), &Row::checks(action, json!({ "lasts": "200ms" }), too_short, &folder)).await;
+async fn wait_pause_fails_when_timeout_is_too_short(action: &'static str) {
+    let fixture = MarkerFileFixture(tempfile::tempdir().expect("a directory"));
+    fs::write(fixture.mark(), "").expect("written");
+    // A pause action can fail only if the step's timeout is shorter than the pause.
+    let too_short = TimeSpan(100);
+    run_cycle(
+        &CrashableAgent::new(),
+        &ActionTestCase::checks(action, json!({ "lasts": "200ms" }), too_short, &fixture),
+    )
+    .await;
 }

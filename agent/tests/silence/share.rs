@@ -1,7 +1,7 @@
-//! A share whose server never answers: whoever looks at it hangs in the kernel.
+//! A simulated network share whose server never responds: any access blocks in the kernel.
 //!
-//! It is a FUSE mount that nobody serves, so it needs no package, but it needs root. Only the test's thread and the
-//! programs that it starts can see it.
+//! It is a FUSE mount with no server, so it needs root but no extra package. Only the test's thread and its child
+//! processes can see it.
 
 use std::{
     ffi::CString,
@@ -12,21 +12,21 @@ use std::{
     ptr,
 };
 
-/// See the module. When it is dropped, everything that hangs there goes on.
-pub struct SilentShare {
-    place: PathBuf,
-    /// Once this is closed, the kernel answers that there is no server.
+/// A mounted share that hangs on access. Dropping it unblocks all waiting calls.
+pub struct HungShare {
+    mount_point: PathBuf,
+    /// The server end of the FUSE mount. Once it is closed, the kernel fails all requests to the share.
     server: Option<File>,
 }
 
-/// Whether this thread may mount. If so, its mounts are invisible to others from now on. This must be called before
-/// anything is started.
+/// Returns whether this thread may mount, and if so moves it into a private mount namespace. Call this before starting
+/// any process.
 ///
-/// Without root the test says that it did nothing; in the pipeline that is a failure.
+/// Without root the test reports that it was skipped; in CI that is a failure.
 pub fn can_mount() -> bool {
     if !rustix::process::geteuid().is_root() {
-        assert!(std::env::var_os("CI").is_none(), "a share of one's own needs root");
-        eprintln!("NOT TRIED: a share of one's own needs root");
+        assert!(std::env::var_os("CI").is_none(), "mounting a test share needs root");
+        eprintln!("NOT TRIED: mounting a test share needs root");
         return false;
     }
     // SAFETY: a plain system call, about this thread alone.
@@ -36,22 +36,22 @@ pub fn can_mount() -> bool {
     true
 }
 
-impl SilentShare {
-    /// Creates the folder and mounts the share there.
+impl HungShare {
+    /// Creates the directory and mounts the share on it.
     pub fn at(place: &Path) -> Self {
         std::fs::create_dir(place).expect("made");
         let server = File::options().read(true).write(true).open("/dev/fuse").expect("the kernel has FUSE");
         let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", server.as_raw_fd());
         mount(Some("fuse"), place, 0, Some(&options)).expect("mounted");
-        Self { place: place.to_owned(), server: Some(server) }
+        Self { mount_point: place.to_owned(), server: Some(server) }
     }
 }
 
-impl Drop for SilentShare {
+impl Drop for HungShare {
     fn drop(&mut self) {
         drop(self.server.take());
-        let place = CString::new(self.place.as_os_str().as_bytes()).expect("it was mounted by this name");
-        // SAFETY: the text lives through the call.
+        let place = CString::new(self.mount_point.as_os_str().as_bytes()).expect("it was mounted by this name");
+        // SAFETY: `place` is a C string that outlives the call.
         unsafe { libc::umount2(place.as_ptr(), libc::MNT_DETACH) };
     }
 }
@@ -61,7 +61,7 @@ fn mount(kind: Option<&str>, place: &Path, flags: libc::c_ulong, options: Option
     let (kind, options) = (text(kind), text(options));
     let place = CString::new(place.as_os_str().as_bytes())?;
     let pointer = |text: &Option<CString>| text.as_ref().map_or(ptr::null(), |text| text.as_ptr());
-    // SAFETY: every pointer is null or of a text that lives through the call.
+    // SAFETY: every pointer is either null or points to a C string that outlives the call.
     let done = unsafe { libc::mount(pointer(&kind), place.as_ptr(), pointer(&kind), flags, pointer(&options).cast()) };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

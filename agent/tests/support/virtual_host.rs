@@ -1,6 +1,7 @@
-//! A virtual host for the agent's tests, which act on it from outside, over its system bus.
+//! A virtual host for agent tests, controlled from outside over its system bus.
 //!
-//! It needs root and systemd. Without them a test says so and checks nothing. The lab has the host itself.
+//! It needs root and systemd; without them, tests report that they were skipped. The host itself is implemented in the
+//! lab.
 
 use std::{
     path::{Path, PathBuf},
@@ -10,10 +11,10 @@ use std::{
 
 use async_trait::async_trait;
 use baton_agent::{
-    action::{Context, ContextOptions},
-    host::Host,
+    action::{ActionContext, ActionContextOptions},
+    host::HostEnvironment,
     policy::Policy,
-    secrets::{Secret, Secrets},
+    secrets::{Secret, SecretProvider},
 };
 use baton_lab::virtual_host;
 use baton_model::{ids::TaskId, outcome::Fault};
@@ -26,10 +27,10 @@ pub struct VirtualHost(virtual_host::VirtualHost);
 
 impl VirtualHost {
     pub async fn boot(units: &[(&str, &str)]) -> Option<Self> {
-        if !virtual_host::is_possible() {
+        if !virtual_host::is_supported() {
             return None;
         }
-        // This runs on the test's own thread, because the host ends with the thread that boots it.
+        // Boot on the test's own thread, because the host shuts down when that thread exits.
         let mut host = virtual_host::VirtualHost::make(None).expect("a host");
         for (name, text) in units {
             host.write(&format!("/etc/systemd/system/{name}"), text).expect("written");
@@ -46,16 +47,16 @@ impl VirtualHost {
         let command = self.0.command(&["env", &format!("{variable}=1"), program, "--exact", name, "--nocapture"]);
         let ended = tokio::process::Command::new(&command[0]).args(&command[1..]).kill_on_drop(true).output();
         let ended = timeout(LONG, ended).await.expect("in time").expect("it starts");
-        let said = [ended.stdout, ended.stderr].concat();
-        (ended.status.success(), String::from_utf8_lossy(&said).into_owned())
+        let output = [ended.stdout, ended.stderr].concat();
+        (ended.status.success(), String::from_utf8_lossy(&output).into_owned())
     }
 
-    /// The path outside the host of a path in it.
+    /// Maps a path inside the virtual host to the path seen from outside.
     pub fn path(&self, path: &str) -> PathBuf {
         self.0.path(path)
     }
 
-    /// The address of its system bus.
+    /// The address of the virtual host's system bus.
     pub fn address(&self) -> String {
         self.0.address()
     }
@@ -65,38 +66,42 @@ impl VirtualHost {
         self.0.command(&[&["systemctl"][..], arguments].concat())
     }
 
-    /// Runs `systemctl` in the host, as a person would.
+    /// Runs `systemctl` in the virtual host and asserts that it succeeds.
     pub async fn systemctl(&self, arguments: &[&str]) {
-        assert!(self.agrees(arguments).await, "systemctl {arguments:?}");
+        assert!(self.try_systemctl(arguments).await, "systemctl {arguments:?}");
     }
 
-    /// The same, but it may fail. Returns whether it succeeded.
-    pub async fn agrees(&self, arguments: &[&str]) -> bool {
+    /// Runs `systemctl` in the virtual host and returns whether it succeeded.
+    pub async fn try_systemctl(&self, arguments: &[&str]) -> bool {
         let command = self.command(arguments);
         let ended = tokio::process::Command::new(&command[0]).args(&command[1..]).status();
         timeout(LONG, ended).await.expect("in time").expect("it starts").success()
     }
 
-    pub fn context(&self) -> Context {
-        self.context_beside(&[])
+    pub fn context(&self) -> ActionContext {
+        self.context_with_other_units(&[])
     }
 
-    /// The context of a guard on a host where other groups have these units.
-    pub fn context_beside(&self, others: &[&str]) -> Context {
+    /// Builds the fencing supervisor's action context for a host where other groups own the given systemd units.
+    pub fn context_with_other_units(&self, others: &[&str]) -> ActionContext {
         let apart = others.iter().map(|unit| (*unit).to_owned()).collect();
-        context_on(Host { bus: Some(self.address()), apart, ..Host::default() }, None)
+        context_on(
+            HostEnvironment { bus: Some(self.address()), other_groups_units: apart, ..HostEnvironment::default() },
+            None,
+        )
     }
 }
 
-/// The context of an action on this host: of a step if there is a task, otherwise of the agent's own doing.
-pub fn context_on(host: Host, task: Option<TaskId>) -> Context {
+/// Builds an action context for this host. It belongs to a runbook step if `task` is given, and to the agent itself
+/// otherwise.
+pub fn context_on(host: HostEnvironment, task: Option<TaskId>) -> ActionContext {
     let policy = Policy::parse(Path::new("/policy"), "services = ['*']\nprograms = ['/**']").expect("a policy");
-    Context::new(ContextOptions {
+    ActionContext::new(ActionContextOptions {
         task,
         directory: None,
         run_directory: None,
         policy: Arc::new(policy),
-        secrets: Arc::new(Nobodys),
+        secrets: Arc::new(EmptySecretProvider),
         host,
         timeout: LONG,
         cancel: CancellationToken::new(),
@@ -105,10 +110,10 @@ pub fn context_on(host: Host, task: Option<TaskId>) -> Context {
     .expect("a context")
 }
 
-struct Nobodys;
+struct EmptySecretProvider;
 
 #[async_trait]
-impl Secrets for Nobodys {
+impl SecretProvider for EmptySecretProvider {
     async fn secret(&self, name: &str) -> Result<Secret, Fault> {
         Err(Fault::new("BTN-0421", format!("there is no secret {name:?}"), "Make it."))
     }

@@ -1,4 +1,4 @@
-//! An agent's process and its files, which survive when it is killed.
+//! An agent process under test, and its files, which survive when it is killed.
 
 use std::{
     path::{Path, PathBuf},
@@ -8,25 +8,25 @@ use std::{
 
 use baton_platform::ca::CertificateAuthority;
 
-use super::{Coordinator, PATIENCE, Peer, agent_identity, authority};
+use super::{AgentConnection, MockCoordinator, WAIT_TIMEOUT, agent_identity, create_ca};
 
-pub struct World {
+pub struct AgentTestEnv {
     pub directory: tempfile::TempDir,
     pub authority: CertificateAuthority,
     pub policy: String,
-    /// Additions to the configuration: first keys, then whole tables.
+    /// Extra TOML for the agent's configuration file. Top-level keys must come before tables.
     pub configuration: String,
-    /// Where the agent finds the units of its host. Without a virtual host there are none, and the agent must not touch
-    /// this machine's.
+    /// The root directory under which the agent finds systemd units. Without a virtual host it contains no units, so
+    /// the agent never touches those of the test machine.
     pub host_root: Option<PathBuf>,
     agent: Option<Child>,
 }
 
-impl World {
+impl AgentTestEnv {
     pub fn new() -> Self {
         baton_platform::tls::install_crypto_provider();
         let directory = tempfile::tempdir().expect("a directory");
-        let authority = authority(directory.path());
+        let authority = create_ca(directory.path());
         let root = directory.path().canonicalize().expect("real");
         let policy =
             format!("programs = ['/bin/sh']\npaths = ['{}/**']\nsecrets = ['fdb', 'absent']\n", root.display());
@@ -35,10 +35,10 @@ impl World {
     pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
-    pub async fn coordinator(&self, name: &str) -> Coordinator {
-        Coordinator::start(&self.authority, self.directory.path(), name).await
+    pub async fn coordinator(&self, name: &str) -> MockCoordinator {
+        MockCoordinator::start(&self.authority, self.directory.path(), name).await
     }
-    pub fn start(&mut self, coordinators: &[&Coordinator]) {
+    pub fn start(&mut self, coordinators: &[&MockCoordinator]) {
         let identity = agent_identity_once(&self.authority, self.directory.path());
         let policy = self.path("policy.toml");
         std::fs::write(&policy, &self.policy).expect("written");
@@ -67,11 +67,11 @@ impl World {
         child.kill().expect("killed");
         child.wait().expect("gone");
     }
-    /// Waits until the agent has ended by itself, successfully.
-    pub async fn ended(&mut self) {
+    /// Waits for the agent to exit, and asserts that it succeeded.
+    pub async fn wait_for_exit(&mut self) {
         let child = self.agent.as_mut().expect("it runs");
         let mut status = None;
-        until("the agent's end", || {
+        until("the agent to exit", || {
             status = child.try_wait().expect("it is ours");
             status.is_some()
         })
@@ -84,21 +84,21 @@ impl World {
         // SAFETY: a plain system call; the process is ours and was not waited for.
         assert_eq!(unsafe { libc::kill(pid, signal) }, 0, "signalled");
     }
-    /// Asks the program about its own files, as an administrator would. Returns whether it succeeded, and its output.
-    pub fn ask(&self, flag: &str) -> (bool, String) {
+    /// Runs `baton-agent` with this flag and the test configuration. Returns whether it succeeded, and its output.
+    pub fn run_with_flag(&self, flag: &str) -> (bool, String) {
         let mut agent = Command::new(env!("CARGO_BIN_EXE_baton-agent"));
         let output = agent.arg(flag).arg("--config").arg(self.path("agent.toml")).output().expect("it runs");
         (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     }
-    pub fn lines(&self, name: &str) -> usize {
+    pub fn line_count(&self, name: &str) -> usize {
         std::fs::read_to_string(self.path(name)).unwrap_or_default().lines().count()
     }
-    pub fn shown(&self, name: &str) -> String {
+    pub fn path_string(&self, name: &str) -> String {
         self.path(name).canonicalize().unwrap_or_else(|_| self.path(name)).display().to_string()
     }
 }
 
-impl Drop for World {
+impl Drop for AgentTestEnv {
     fn drop(&mut self) {
         if let Some(mut child) = self.agent.take() {
             let _ = child.kill();
@@ -111,20 +111,24 @@ impl Drop for World {
 }
 
 fn agent_identity_once(authority: &CertificateAuthority, directory: &Path) -> PathBuf {
-    let place = directory.join("agent-db1");
-    if place.exists() { place } else { agent_identity(authority, directory, "db1") }
+    let path = directory.join("agent-db1");
+    if path.exists() { path } else { agent_identity(authority, directory, "db1") }
 }
 
 /// Waits for a condition, with a deadline.
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "{what} did not come true");
+pub async fn until(description: &str, mut condition: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !condition() {
+        assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for {description}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-pub async fn ready(world: &mut World, coordinator: &mut Coordinator, term: u64) -> Peer {
-    world.start(&[coordinator]);
-    coordinator.lasting_peer(term).await.0
+pub async fn start_and_connect(
+    env: &mut AgentTestEnv,
+    coordinator: &mut MockCoordinator,
+    term: u64,
+) -> AgentConnection {
+    env.start(&[coordinator]);
+    coordinator.accept_as_leader(term).await.0
 }

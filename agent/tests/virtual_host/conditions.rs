@@ -1,14 +1,15 @@
-//! Units that ask the agent before they start: at boot, by hand, and by an order. On a real systemd.
+//! Tests systemd start conditions on a real systemd: units need the agent's permit to start at boot, manually, or by an
+//! order.
 
 use std::time::Duration;
 
-use baton_agent::conditions::drop_in;
+use baton_agent::fencing::start_conditions::drop_in;
 use baton_model::{
-    assignment::{Part, Stop, Watched},
+    assignment::{AssignedComponent, HostRole, StopAction},
     group::ComponentProbe,
-    order::Order,
-    outcome::{Outcome, Report},
-    time::Span,
+    order::TaskOrder,
+    outcome::{TaskOutcome, TaskReport},
+    time::TimeSpan,
 };
 use serde_json::json;
 use tokio::time::timeout;
@@ -16,99 +17,104 @@ use tokio::time::timeout;
 use crate::{
     daemon::assignment,
     support::{
-        Peer, exec,
-        world::{World, ready, until},
+        AgentConnection, exec,
+        world::{AgentTestEnv, start_and_connect, until},
     },
     virtual_host::{LONG, VirtualHost},
 };
 
-/// A boot that starts a database and another service.
+/// A boot target that starts a database and one other service.
 const BOOT: (&str, &str) = (
     "trial.target",
     "[Unit]\nRequires=dbus.service\nAfter=dbus.service\nWants=db.service other.service\nAllowIsolate=yes\n",
 );
-const LASTS: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
-const SHIPPED: &str = include_str!("../../../deploy/systemd/baton-agent.service");
+const LONG_RUNNING_UNIT: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
+const SHIPPED_AGENT_UNIT: &str = include_str!("../../../deploy/systemd/baton-agent.service");
 
 /// The component `database` of group `g`.
-fn watched() -> Watched {
+fn watched() -> AssignedComponent {
     watched_as("db")
 }
 
-fn watched_as(unit: &str) -> Watched {
+fn watched_as(unit: &str) -> AssignedComponent {
     let service = json!({ "name": unit, "manager": "systemd" });
-    Watched {
+    AssignedComponent {
         component: "database".parse().expect("a name"),
         probe: Ok(ComponentProbe::Service(serde_json::from_value(service.clone()).expect("a service"))),
-        every: Span(200),
-        timeout: Span::from_secs(10),
+        every: TimeSpan(200),
+        timeout: TimeSpan::from_secs(10),
         checks: 3,
         exclusive: true,
-        stop: Some(Stop { action: "service.stop".into(), params: service }),
+        stop: Some(StopAction { action: "service.stop".into(), params: service }),
     }
 }
 
-async fn runs(host: &VirtualHost, unit: &str) -> bool {
-    host.agrees(&["is-active", "--quiet", unit]).await
+async fn is_active(host: &VirtualHost, unit: &str) -> bool {
+    host.try_systemctl(&["is-active", "--quiet", unit]).await
 }
 
-/// Waits until everything that the boot starts has started or was refused.
-async fn booted(host: &VirtualHost) {
+/// Waits until every unit of the boot target has started or been refused.
+async fn wait_for_boot(host: &VirtualHost) {
     let up = async {
-        while !runs(host, "trial.target").await {
+        while !is_active(host, "trial.target").await {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     timeout(LONG, up).await.expect("the boot does not end");
 }
 
-fn world_of(host: &VirtualHost, policy: &str) -> World {
-    let mut world = World::new();
-    world.policy = policy.to_owned();
-    world.configuration = format!("bus = {:?}\n", host.address());
-    world.host_root = Some(host.path(""));
-    world
+fn agent_env_for(host: &VirtualHost, policy: &str) -> AgentTestEnv {
+    let mut env = AgentTestEnv::new();
+    env.policy = policy.to_owned();
+    env.configuration = format!("bus = {:?}\n", host.address());
+    env.host_root = Some(host.path(""));
+    env
 }
 
-/// Whether a heartbeat reports this about what starts at boot.
-fn told(peer: &Peer, what: &str) -> bool {
-    let told = peer.lease_reports.iter().filter_map(|lease_report| lease_report.starts_at_boot.as_ref());
-    told.into_iter().any(|told| told.contains(what))
+/// Whether the last heartbeat has a starts-at-boot warning that contains this text.
+fn has_boot_warning(peer: &AgentConnection, text: &str) -> bool {
+    let warnings = peer.lease_reports.iter().filter_map(|lease_report| lease_report.starts_at_boot.as_ref());
+    warnings.into_iter().any(|warnings| warnings.contains(text))
 }
 
-async fn start(peer: &mut Peer, step: &str, index: u64) -> Report {
+async fn start(peer: &mut AgentConnection, step: &str, index: u64) -> TaskReport {
     let params = json!({ "name": "db", "manager": "systemd" });
-    let order = Order { action: "service.start".into(), ..exec("db1", step, (1, index), params, Span::from_secs(60)) };
+    let order =
+        TaskOrder { action: "service.start".into(), ..exec("db1", step, (1, index), params, TimeSpan::from_secs(60)) };
     peer.execute(&order).await;
     peer.finished(&order.task).await
 }
 
 #[tokio::test]
-async fn a_unit_that_asks_its_agent_starts_neither_at_a_boot_nor_by_hand_but_where_the_role_is() {
+async fn systemd_unit_with_start_condition_starts_only_on_primary() {
     let key = ("g".parse().expect("a name"), "database".parse().expect("a name"));
     let condition = drop_in::text("db.service", &[key], None);
-    let units =
-        [BOOT, ("db.service", LASTS), ("other.service", LASTS), ("db.service.d/50-baton.conf", condition.as_str())];
+    let units = [
+        BOOT,
+        ("db.service", LONG_RUNNING_UNIT),
+        ("other.service", LONG_RUNNING_UNIT),
+        ("db.service.d/50-baton.conf", condition.as_str()),
+    ];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    booted(&host).await;
-    assert!(runs(&host, "other").await && !runs(&host, "db").await, "no agent has allowed it");
-    assert!(!host.agrees(&["start", "db"]).await, "nor to a person");
+    wait_for_boot(&host).await;
+    assert!(is_active(&host, "other").await && !is_active(&host, "db").await, "no agent has allowed it");
+    assert!(!host.try_systemctl(&["start", "db"]).await, "a manual start is refused too");
 
-    let mut world = world_of(&host, "services = ['db']\nstart_conditions = ['db']\n");
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    // The order may arrive before the guard has looked.
-    peer.assign((1, 10), &[assignment(Part::Primary, 10, None, vec![watched()])]).await;
+    let mut env = agent_env_for(&host, "services = ['db']\nstart_conditions = ['db']\n");
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    // The task order to start the service may arrive before the fencing supervisor has written the start permit.
+    peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![watched()])]).await;
     let report = start(&mut peer, "1", 11).await;
-    assert_eq!(report.outcome, Outcome::Changed, "{report:?}");
-    assert!(runs(&host, "db").await);
+    assert_eq!(report.outcome, TaskOutcome::Changed, "{report:?}");
+    assert!(is_active(&host, "db").await);
 
-    peer.assign((1, 12), &[assignment(Part::Standby, 12, None, vec![watched()])]).await;
+    peer.assign((1, 12), &[assignment(HostRole::Standby, 12, None, vec![watched()])]).await;
     peer.until("its end", async |peer| {
         peer.lease_reports.iter().any(|lease_report| lease_report.quiet && lease_report.index == 12)
     })
     .await;
-    assert!(!host.agrees(&["start", "db"]).await, "the role has gone");
+    assert!(!host.try_systemctl(&["start", "db"]).await, "the role has gone");
     let fault = start(&mut peer, "2", 13).await.fault.expect("refused");
     assert_eq!(fault.code, "BTN-0515", "{fault:?}");
     assert!(fault.message.contains("this host is not primary of g"), "{fault:?}");
@@ -116,13 +122,13 @@ async fn a_unit_that_asks_its_agent_starts_neither_at_a_boot_nor_by_hand_but_whe
 
 /// A soft reboot keeps /run, and starts enabled units before any agent.
 #[tokio::test]
-async fn a_shutdown_takes_back_what_may_be_started_here_and_a_restart_of_the_agent_does_not() {
-    let last = SHIPPED.lines().find(|line| line.starts_with("ExecStopPost=")).expect("a last command");
-    let agent = format!("{LASTS}{last}\n");
+async fn start_permits_survive_agent_restart_but_not_host_shutdown() {
+    let last = SHIPPED_AGENT_UNIT.lines().find(|line| line.starts_with("ExecStopPost=")).expect("a last command");
+    let agent = format!("{LONG_RUNNING_UNIT}{last}\n");
     let off = "[Unit]\nDefaultDependencies=no\nRequires=shutdown.target\nAfter=shutdown.target\n";
-    let units = [BOOT, ("other.service", LASTS), ("agent.service", agent.as_str()), ("off.target", off)];
+    let units = [BOOT, ("other.service", LONG_RUNNING_UNIT), ("agent.service", agent.as_str()), ("off.target", off)];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    booted(&host).await;
+    wait_for_boot(&host).await;
     let permit = host.path("/run/baton-agent/serve/g/database");
     std::fs::create_dir_all(&permit).expect("made");
     host.systemctl(&["start", "agent"]).await;
@@ -132,77 +138,88 @@ async fn a_shutdown_takes_back_what_may_be_started_here_and_a_restart_of_the_age
     until("the end of all permits", || !permit.exists()).await;
 }
 
-/// Debian's `postgresql.service` and `postgresql@15-main.service` are built like this.
+/// The test's units imitate Debian's `postgresql.service` wrapper and its `postgresql@15-main.service` instance.
 #[tokio::test]
-async fn what_starts_at_boot_is_told_until_the_policy_lets_the_agent_put_its_condition_on_it_and_on_its_parts() {
+async fn agent_warns_about_boot_enabled_service_without_start_condition() {
     let wrapper = "[Unit]\nWants=db-main.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
-    let server = format!("[Unit]\nPartOf=db.service\nBefore=db.service\n{LASTS}");
-    let units = [BOOT, ("db.service", wrapper), ("db-main.service", server.as_str()), ("other.service", LASTS)];
+    let server = format!("[Unit]\nPartOf=db.service\nBefore=db.service\n{LONG_RUNNING_UNIT}");
+    let units =
+        [BOOT, ("db.service", wrapper), ("db-main.service", server.as_str()), ("other.service", LONG_RUNNING_UNIT)];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    booted(&host).await;
-    let place = |unit: &str| host.path(&format!("/etc/systemd/system/{unit}.d/50-baton.conf"));
-    let are_put = || ["db.service", "db-main.service"].map(|unit| place(unit).exists());
+    wait_for_boot(&host).await;
+    let drop_in_path = |unit: &str| host.path(&format!("/etc/systemd/system/{unit}.d/50-baton.conf"));
+    let drop_ins_exist = || ["db.service", "db-main.service"].map(|unit| drop_in_path(unit).exists());
 
-    let mut world = world_of(&host, "services = ['db']\n");
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    peer.assign((1, 10), &[assignment(Part::Primary, 10, None, vec![watched()])]).await;
+    let mut env = agent_env_for(&host, "services = ['db']\n");
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![watched()])]).await;
     let line = "start_conditions = [\"db\"]";
-    peer.until("word of it", async |peer| {
-        told(peer, "database starts at boot on db1, whoever is primary") && told(peer, line)
+    peer.until("the boot warning", async |peer| {
+        has_boot_warning(peer, "database starts at boot on db1 regardless of which member is primary")
+            && has_boot_warning(peer, line)
     })
     .await;
-    assert_eq!(are_put(), [false, false]);
+    assert_eq!(drop_ins_exist(), [false, false]);
 
-    std::fs::write(world.path("policy.toml"), format!("{}{line}\n", world.policy)).expect("written");
-    world.signal(libc::SIGHUP);
-    peer.until("its conditions", async |peer| are_put() == [true, true] && !told(peer, "")).await;
-    // Running components got their permission before their units began to require it.
+    std::fs::write(env.path("policy.toml"), format!("{}{line}\n", env.policy)).expect("written");
+    env.signal(libc::SIGHUP);
+    peer.until("its conditions", async |peer| drop_ins_exist() == [true, true] && !has_boot_warning(peer, "")).await;
+    // The restart succeeds, because running components get their start permits before their systemd units require them.
     host.systemctl(&["restart", "db-main"]).await;
 
-    std::fs::write(world.path("policy.toml"), &world.policy).expect("written");
-    world.signal(libc::SIGHUP);
-    peer.until("word of it again", async |peer| are_put() == [false, false] && told(peer, line)).await;
+    std::fs::write(env.path("policy.toml"), &env.policy).expect("written");
+    env.signal(libc::SIGHUP);
+    peer.until("the boot warning again", async |peer| {
+        drop_ins_exist() == [false, false] && has_boot_warning(peer, line)
+    })
+    .await;
 }
 
-/// The stop turns the server into a replica, and has a condition of its own.
+/// The stop action demotes the server to a replica, and has its own `unless` check.
 #[tokio::test]
-async fn a_replica_that_starts_with_its_host_is_not_told() {
-    let Some(host) = VirtualHost::boot(&[BOOT, ("db.service", LASTS), ("other.service", LASTS)]).await else { return };
-    booted(&host).await;
-    let mut world = world_of(&host, "services = ['db', 'other']\nprograms = ['/bin/true']\n");
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
+async fn replica_enabled_at_boot_raises_no_warning() {
+    let Some(host) =
+        VirtualHost::boot(&[BOOT, ("db.service", LONG_RUNNING_UNIT), ("other.service", LONG_RUNNING_UNIT)]).await
+    else {
+        return;
+    };
+    wait_for_boot(&host).await;
+    let mut env = agent_env_for(&host, "services = ['db', 'other']\nprograms = ['/bin/true']\n");
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
     let follows = json!({ "argv": ["/bin/true"], "unless": { "argv": ["/bin/true"] } });
-    let replica = Watched { stop: Some(Stop { action: "exec.run".into(), params: follows }), ..watched() };
+    let replica =
+        AssignedComponent { stop: Some(StopAction { action: "exec.run".into(), params: follows }), ..watched() };
     let service = json!({ "name": "other", "manager": "systemd" });
-    let other = Watched {
+    let other = AssignedComponent {
         component: "other".parse().expect("a name"),
         probe: Ok(ComponentProbe::Service(serde_json::from_value(service.clone()).expect("a service"))),
-        stop: Some(Stop { action: "service.stop".into(), params: service }),
+        stop: Some(StopAction { action: "service.stop".into(), params: service }),
         ..watched()
     };
-    peer.assign((1, 10), &[assignment(Part::Primary, 10, None, vec![replica, other])]).await;
-    peer.until("word of the other one", async |peer| {
-        let told: Vec<&String> =
+    peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![replica, other])]).await;
+    peer.until("the other component's boot warning", async |peer| {
+        let warnings: Vec<&String> =
             peer.lease_reports.iter().filter_map(|lease_report| lease_report.starts_at_boot.as_ref()).collect();
-        assert!(told.iter().all(|told| !told.contains("database")), "{told:?}");
-        !told.is_empty()
+        assert!(warnings.iter().all(|warnings| !warnings.contains("database")), "{warnings:?}");
+        !warnings.is_empty()
     })
     .await;
 }
 
 /// A refused mount could end the boot in emergency mode.
 #[tokio::test]
-async fn a_mount_that_the_boot_requires_gets_no_condition_and_that_is_told() {
+async fn mount_required_for_boot_gets_warning_instead_of_start_condition() {
     let mount = "[Mount]\nWhat=tmpfs\nWhere=/srv/db\nType=tmpfs\n";
     let units = [BOOT, ("srv-db.mount", mount), ("local-fs.target.d/db.conf", "[Unit]\nRequires=srv-db.mount\n")];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    booted(&host).await;
-    let mut world = world_of(&host, "services = ['srv-db.mount']\nstart_conditions = ['srv-db.mount']\n");
-    let mut coordinator = world.coordinator("c1").await;
-    let mut peer = ready(&mut world, &mut coordinator, 1).await;
-    peer.assign((1, 10), &[assignment(Part::Primary, 10, None, vec![watched_as("srv-db.mount")])]).await;
-    peer.until("word of it", async |peer| told(peer, "local-fs.target needs it")).await;
+    wait_for_boot(&host).await;
+    let mut env = agent_env_for(&host, "services = ['srv-db.mount']\nstart_conditions = ['srv-db.mount']\n");
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    peer.assign((1, 10), &[assignment(HostRole::Primary, 10, None, vec![watched_as("srv-db.mount")])]).await;
+    peer.until("the boot warning", async |peer| has_boot_warning(peer, "local-fs.target requires this systemd unit"))
+        .await;
     assert!(!host.path("/etc/systemd/system/srv-db.mount.d").exists());
 }

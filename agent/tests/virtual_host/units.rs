@@ -1,19 +1,21 @@
-//! `service.*` on the units that packages bring: wrappers, init scripts that systemd has taken over, and units that die
-//! at once. On a real systemd.
+//! Tests `service.*` actions on a real systemd, with typical packaged units: wrappers, generated units for init
+//! scripts, and units that exit immediately.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
 use baton_agent::{
-    action::{self, Failure, Perform},
+    action::{self, ActionFailure, HostAction},
     host::{
-        Host,
-        services::{self, ServiceManager as _, State, scripts::Sysv, systemd::Systemd},
+        HostEnvironment,
+        services::{
+            self, ManagedServiceState, ServiceManager as _, scripts::SysvServiceManager, systemd::SystemdManager,
+        },
     },
 };
 use baton_model::{
-    action::{Action, service::Manager},
+    action::{Action, service::ServiceManagerSpec},
     ids::{StepId, TaskId},
-    outcome::Observation,
+    outcome::DryRunObservation,
 };
 use serde_json::json;
 use tokio::time::timeout;
@@ -23,7 +25,7 @@ use crate::{
     virtual_host::{LONG, VirtualHost, context_on},
 };
 
-fn service(verb: &str, name: &str) -> Box<dyn Perform> {
+fn service(verb: &str, name: &str) -> Box<dyn HostAction> {
     let action = Action::parse(&format!("service.{verb}"), &json!({ "name": name, "manager": "systemd" }));
     action::bind(&action.expect("an action")).expect("it makes sense")
 }
@@ -32,12 +34,12 @@ fn service(verb: &str, name: &str) -> Box<dyn Perform> {
 async fn act(host: &VirtualHost, verb: &str, name: &str) -> Result<String, String> {
     match service(verb, name).act(&host.context()).await {
         Ok(effect) => Ok(effect.summary.to_string()),
-        Err(Failure::Failed(fault) | Failure::Unclear(fault)) => Err(fault.to_string()),
+        Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault)) => Err(fault.to_string()),
     }
 }
 
-/// The bus may answer a moment after its socket exists.
-async fn up(host: &VirtualHost) {
+/// Waits for the system bus, which may respond shortly after its socket appears.
+async fn wait_for_bus(host: &VirtualHost) {
     let answers = async {
         while service("stopped", "trial.target").observe(&host.context()).await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -46,16 +48,16 @@ async fn up(host: &VirtualHost) {
     timeout(LONG, answers).await.expect("systemd never answers");
 }
 
-/// Debian's `postgresql.service` and `postgresql@15-main.service` are built like this.
+/// The test's units imitate Debian's `postgresql.service` wrapper and its `postgresql@15-main.service` instance.
 #[tokio::test]
-async fn a_wrapper_runs_as_long_as_its_server_and_is_stopped_when_that_has_ended() {
+async fn systemd_wrapper_unit_reports_status_of_its_server_unit() {
     let wrapper = "[Unit]\nWants=db-main.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
     let server = "[Unit]\nPartOf=db.service\nBefore=db.service\n[Service]\nExecStart=/bin/sleep infinity\n\
         ExecStop=/bin/sh -c ': > /run/stopping; until test -e /run/allowed; do sleep 0.05; done'\n";
     let Some(host) = VirtualHost::boot(&[TARGET, ("db.service", wrapper), ("db-main.service", server)]).await else {
         return;
     };
-    up(&host).await;
+    wait_for_bus(&host).await;
 
     act(&host, "start", "db").await.expect("started");
     act(&host, "running", "db").await.expect("its server runs");
@@ -70,7 +72,7 @@ async fn a_wrapper_runs_as_long_as_its_server_and_is_stopped_when_that_has_ended
     fs::remove_file(host.path("/run/allowed")).expect("removed");
     assert!(matches!(
         service("start", "db").observe(&host.context()).await.expect("seen"),
-        Observation::Differs { change } if change.contains("db-main.service is failed")
+        DryRunObservation::Differs { change } if change.contains("db-main.service is failed")
     ));
     act(&host, "start", "db").await.expect("started although the wrapper was active");
     act(&host, "running", "db").await.expect("its server runs again");
@@ -89,24 +91,24 @@ async fn a_wrapper_runs_as_long_as_its_server_and_is_stopped_when_that_has_ended
     stopped.expect("stopped");
     act(&host, "stopped", "db").await.expect("both have ended");
 
-    // A boot, for example, starts the server and not the wrapper.
+    // Start the server unit without its wrapper unit, as happens at boot.
     host.systemctl(&["start", "db-main"]).await;
     act(&host, "stopped", "db").await.expect_err("its server runs");
     act(&host, "stop", "db").await.expect("stopped");
     act(&host, "stopped", "db").await.expect("both have ended");
 }
 
-/// Whoever wants no boot to start a server masks its unit. What runs already runs on.
+/// Operators mask a unit to keep it from starting at boot. A server that is already running keeps running.
 #[tokio::test]
-async fn a_wrapper_that_was_masked_still_stands_for_its_server() {
+async fn masked_systemd_wrapper_unit_still_represents_its_running_server() {
     let wrapper = "[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=yes\n";
     let server = "[Unit]\nPartOf=db.service\n[Service]\nExecStart=/bin/sleep infinity\n";
     let Some(host) = VirtualHost::boot(&[TARGET, ("db.service", wrapper), ("db-main.service", server)]).await else {
         return;
     };
-    up(&host).await;
+    wait_for_bus(&host).await;
     host.systemctl(&["start", "db", "db-main"]).await;
-    // An empty file is a mask.
+    // systemd treats an empty unit file as a masked unit.
     fs::write(host.path("/etc/systemd/system/db.service"), "").expect("written");
     host.systemctl(&["daemon-reload"]).await;
     act(&host, "running", "db").await.expect("its server runs");
@@ -117,27 +119,28 @@ async fn a_wrapper_that_was_masked_still_stands_for_its_server() {
     act(&host, "stopped", "db").await.expect_err("its server runs again");
 }
 
-/// Each of two groups has its own server, and one of them names Debian's wrapper.
+/// Two groups each have their own server on the host, and one group refers to its server by Debian's wrapper unit.
 #[tokio::test]
-async fn what_another_group_names_by_itself_is_no_part_of_a_wrapper_and_runs_on() {
+async fn stopping_systemd_wrapper_unit_leaves_other_groups_server_running() {
     let wrapper =
         "[Unit]\nWants=db@a.service db@b.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
     let server = "[Unit]\nPartOf=db.service\n[Service]\nExecStart=/bin/sleep infinity\n";
     let units = [TARGET, ("db.service", wrapper), ("db@.service", server)];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    up(&host).await;
+    wait_for_bus(&host).await;
     act(&host, "start", "db").await.expect("both are started");
-    let guard = host.context_beside(&["db@b"]);
-    let (stop, systemd) = (service("stop", "db"), Systemd::connect(Some(&host.address())).await.expect("it answers"));
-    let asking = systemd.startups("db", &guard).await.expect("it says what starts");
-    assert_eq!(asking.iter().map(|startup| startup.unit.as_str()).collect::<Vec<_>>(), ["db@a.service"]);
-    assert!(matches!(stop.observe(&guard).await.expect("seen"), Observation::Differs { .. }));
-    stop.act(&guard).await.expect("it stops");
-    assert!(matches!(stop.observe(&guard).await.expect("seen"), Observation::InPlace { .. }));
+    let context = host.context_with_other_units(&["db@b"]);
+    let (stop, systemd) =
+        (service("stop", "db"), SystemdManager::connect(Some(&host.address())).await.expect("it answers"));
+    let startups = systemd.startups("db", &context).await.expect("it says what starts");
+    assert_eq!(startups.iter().map(|startup| startup.unit.as_str()).collect::<Vec<_>>(), ["db@a.service"]);
+    assert!(matches!(stop.observe(&context).await.expect("seen"), DryRunObservation::Differs { .. }));
+    stop.act(&context).await.expect("it stops");
+    assert!(matches!(stop.observe(&context).await.expect("seen"), DryRunObservation::InPlace { .. }));
     act(&host, "stopped", "db@a").await.expect("it was stopped");
     act(&host, "running", "db@b").await.expect("it is another group's");
     host.systemctl(&["start", "db@a"]).await;
-    systemd.kill("db", &guard).await.expect("killed");
+    systemd.kill("db", &context).await.expect("killed");
     let dead = async {
         while act(&host, "stopped", "db@a").await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -147,17 +150,17 @@ async fn what_another_group_names_by_itself_is_no_part_of_a_wrapper_and_runs_on(
     act(&host, "running", "db@b").await.expect("it is another group's");
 }
 
-/// The guard kills components like this when they do not stop. They must not be started again by systemd.
+/// The fencing supervisor kills a systemd target's units when they do not stop in time. systemd must not restart them.
 #[tokio::test]
-async fn a_target_that_is_killed_takes_its_parts_with_it_though_it_has_no_process_itself() {
+async fn killing_systemd_target_kills_its_member_units() {
     let server = "[Unit]\nPartOf=db.target\n[Service]\nExecStart=/bin/sleep infinity\nRestart=always\nRestartSec=1h\n";
     let units = [TARGET, ("db.target", "[Unit]\nWants=db-main.service\n"), ("db-main.service", server)];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    up(&host).await;
+    wait_for_bus(&host).await;
     act(&host, "start", "db.target").await.expect("started");
     act(&host, "running", "db.target").await.expect("its server runs");
     let context = host.context();
-    let systemd = services::manager(&Manager::Systemd, &context).await.expect("it answers");
+    let systemd = services::manager(&ServiceManagerSpec::Systemd, &context).await.expect("it answers");
     systemd.kill("db.target", &context).await.expect("killed");
     let dead = async {
         while act(&host, "stopped", "db.target").await.is_err() {
@@ -168,7 +171,7 @@ async fn a_target_that_is_killed_takes_its_parts_with_it_though_it_has_no_proces
 }
 
 #[tokio::test]
-async fn what_a_unit_binds_itself_to_or_upholds_is_started_by_it() {
+async fn systemd_bindsto_and_upholds_directives_count_as_start_dependencies() {
     const LASTS: &str = "[Service]\nExecStart=/bin/sleep infinity\n";
     let keeper = format!("[Unit]\nBindsTo=bound.service\nUpholds=upheld.service\n{LASTS}");
     let wrapper = "[Unit]\nUpholds=db-main.service\n[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=on\n";
@@ -182,29 +185,29 @@ async fn what_a_unit_binds_itself_to_or_upholds_is_started_by_it() {
         ("db-main.service", server.as_str()),
     ];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    up(&host).await;
+    wait_for_bus(&host).await;
     host.systemctl(&["start", "keeper"]).await;
-    let systemd = Systemd::connect(Some(&host.address())).await.expect("it answers");
+    let systemd = SystemdManager::connect(Some(&host.address())).await.expect("it answers");
     for unit in ["bound", "upheld"] {
         let startups = systemd.startups(unit, &host.context()).await.expect("it says who starts it");
         let started_by: Vec<&String> = startups.iter().flat_map(|startup| &startup.started_by).collect();
         assert_eq!(started_by, ["keeper.service"], "{unit}");
     }
     let failure = act(&host, "start", "db").await.expect_err("its server does not run");
-    assert!(failure.contains("db-main") && failure.contains("a condition of its unit"), "{failure}");
+    assert!(failure.contains("db-main") && failure.contains("a start condition of the unit"), "{failure}");
 }
 
-/// A unit that is stopped together with it, but not started by it, says nothing about it.
+/// A service's status ignores systemd units that are stopped along with it but not started by it.
 #[tokio::test]
-async fn a_unit_whose_command_has_ended_runs_as_long_as_what_that_has_started() {
+async fn systemd_oneshot_unit_counts_as_running_while_its_child_lives() {
     let server = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh -c 'sleep infinity &'\n";
     let helper = "[Unit]\nPartOf=db.service\n[Service]\nType=oneshot\nExecStart=/bin/false\n";
     let Some(host) = VirtualHost::boot(&[TARGET, ("db.service", server), ("helper.service", helper)]).await else {
         return;
     };
-    up(&host).await;
-    // systemd forgets a stopped part, unless it has failed.
-    assert!(!host.agrees(&["start", "helper"]).await);
+    wait_for_bus(&host).await;
+    // systemd unloads a stopped `PartOf` unit, unless it has failed.
+    assert!(!host.try_systemctl(&["start", "helper"]).await);
     act(&host, "start", "db").await.expect("started");
     act(&host, "running", "db").await.expect("its server runs");
     act(&host, "stopped", "db").await.expect_err("its server runs");
@@ -216,14 +219,15 @@ async fn a_unit_whose_command_has_ended_runs_as_long_as_what_that_has_started() 
     };
     timeout(LONG, dead).await.expect("a dead server is seen");
     let failure = act(&host, "running", "db").await.expect_err("it has no process any more");
-    assert!(failure.contains("keeps no process"), "{failure}");
+    assert!(failure.contains("has no running process"), "{failure}");
     act(&host, "stop", "db").await.expect("stopped");
     act(&host, "stopped", "db").await.expect("it is down");
 }
 
-/// The generated unit stays active after the daemon has died, so starting it does nothing.
+/// The systemd unit generated for an init script stays active after the daemon has died, so starting the unit does
+/// nothing.
 #[tokio::test]
-async fn a_dead_daemon_of_an_init_script_is_down_and_is_started_again() {
+async fn dead_init_script_daemon_is_detected_and_restarted() {
     let directory = tempfile::tempdir().expect("a directory");
     let scripts = directory.path().join("init.d");
     fs::create_dir(&scripts).expect("made");
@@ -237,7 +241,7 @@ async fn a_dead_daemon_of_an_init_script_is_down_and_is_started_again() {
         script.display()
     );
     let Some(host) = VirtualHost::boot(&[TARGET, ("pomd.service", &unit)]).await else { return };
-    up(&host).await;
+    wait_for_bus(&host).await;
     act(&host, "start", "pomd").await.expect("started");
     act(&host, "running", "pomd").await.expect("systemd sees its process");
     host.systemctl(&["kill", "-s", "KILL", "pomd"]).await;
@@ -250,15 +254,16 @@ async fn a_dead_daemon_of_an_init_script_is_down_and_is_started_again() {
     act(&host, "start", "pomd").await.expect("started again");
     assert_eq!(fs::read_to_string(host.path("/run/starts")).expect("read").lines().count(), 2);
 
-    // Only the init script knows a daemon outside the unit's control group.
+    // Only the init script can see a daemon outside the unit's control group.
     host.systemctl(&["kill", "-s", "KILL", "pomd"]).await;
     fs::write(scripts.join("runs"), "").expect("written");
     act(&host, "running", "pomd").await.expect("its script says so");
 }
 
-/// Many scripts have no `status`. Processes that they started may have left the unit's control group.
+/// Many init scripts have no `status` command, and the processes that they start may leave the systemd unit's control
+/// group.
 #[tokio::test]
-async fn an_init_script_whose_status_tells_nothing_is_told_to_start_where_its_unit_is_up() {
+async fn init_script_lacking_status_runs_directly_when_systemd_reports_active() {
     let directory = tempfile::tempdir().expect("a directory");
     let scripts = directory.path().join("init.d");
     fs::create_dir(&scripts).expect("made");
@@ -277,7 +282,7 @@ async fn an_init_script_whose_status_tells_nothing_is_told_to_start_where_its_un
     let Some(host) = VirtualHost::boot(&[TARGET, ("content.service", &content), ("lost.service", &lost)]).await else {
         return;
     };
-    up(&host).await;
+    wait_for_bus(&host).await;
     for name in ["content", "lost"] {
         act(&host, "stopped", name).await.expect("it was never started");
         for _ in 0..2 {
@@ -292,27 +297,27 @@ async fn an_init_script_whose_status_tells_nothing_is_told_to_start_where_its_un
     assert_eq!(asked.lines().count(), 1, "the second start, and no other");
 }
 
-/// Debian's scripts end at once and successfully if their unit is masked.
+/// Debian's init scripts exit immediately with success if their unit is masked.
 #[tokio::test]
-async fn a_script_that_says_nothing_does_not_say_that_a_masked_service_runs() {
+async fn masked_service_with_silent_init_script_has_unknown_state() {
     let scripts = tempfile::tempdir().expect("a directory");
     for name in ["masked", "other"] {
         let script = scripts.path().join(name);
         fs::write(&script, "#!/bin/sh\n").expect("written");
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("set");
     }
-    // An empty file is a mask.
+    // systemd treats an empty unit file as a masked unit.
     let Some(host) = VirtualHost::boot(&[TARGET, ("masked.service", "")]).await else { return };
-    up(&host).await;
-    let sysv = Sysv::new(scripts.path());
+    wait_for_bus(&host).await;
+    let sysv = SysvServiceManager::new(scripts.path());
     let state = sysv.state("masked", &host.context()).await.expect("asked");
-    assert!(matches!(&state, State::Unknown(why) if why.contains("masked")), "{state:?}");
+    assert!(matches!(&state, ManagedServiceState::Unknown(reason) if reason.contains("masked")), "{state:?}");
     let state = sysv.state("other", &host.context()).await.expect("asked");
-    assert!(matches!(state, State::Running(_)), "{state:?}");
+    assert!(matches!(state, ManagedServiceState::Running(_)), "{state:?}");
 }
 
 #[tokio::test]
-async fn a_start_that_cannot_last_is_told_at_once_and_why() {
+async fn failed_service_start_reports_reason_without_waiting() {
     let units = [
         TARGET,
         ("dies.service", "[Service]\nExecStart=/bin/false\n"),
@@ -322,30 +327,33 @@ async fn a_start_that_cannot_last_is_told_at_once_and_why() {
         ("work.service", "[Service]\nType=oneshot\nExecStart=/bin/true\n"),
         ("rules.service", "[Service]\nType=oneshot\nExecStart=/bin/true\nRemainAfterExit=yes\n"),
         ("lasts.service", "[Service]\nExecStart=/bin/sleep infinity\n"),
-        // An empty file is a mask.
+        // systemd treats an empty unit file as a masked unit.
         ("masked.service", ""),
     ];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    up(&host).await;
-    for (name, says) in [
+    wait_for_bus(&host).await;
+    for (name, expected) in [
         ("dies", "exit-code"),
-        ("unmet", "a condition of its unit does not hold"),
-        ("unsure", "an assertion of its unit does not hold (AssertPathExists=/nowhere)"),
+        ("unmet", "a start condition of the unit was not met"),
+        ("unsure", "an assertion of the unit failed (AssertPathExists=/nowhere)"),
     ] {
         let failure = act(&host, "start", name).await.expect_err("it does not run");
-        assert!(failure.contains(says) && !failure.contains("in time"), "{name}: {failure}");
+        assert!(
+            failure.contains(expected) && !failure.contains("in time") && !failure.contains("timed out"),
+            "{name}: {failure}"
+        );
     }
     act(&host, "start", "limited").await.expect_err("it does not run");
     let failure = act(&host, "start", "limited").await.expect_err("too often");
     assert!(failure.contains("systemctl reset-failed limited.service"), "{failure}");
 
     let done = act(&host, "start", "work").await.expect("it did its work");
-    assert!(done.contains("its commands have ended well"), "{done}");
+    assert!(done.contains("its commands completed successfully"), "{done}");
     let done = act(&host, "start", "rules").await.expect("it did its work");
-    assert!(done.contains("keeps no process"), "{done}");
+    assert!(done.contains("has no running process"), "{done}");
     act(&host, "running", "rules").await.expect_err("whether anything runs cannot be told");
 
-    // These are two jobs on one connection.
+    // This start involves two systemd jobs on the same D-Bus connection.
     act(&host, "start", "lasts").await.expect("started");
     act(&host, "restart", "lasts").await.expect("restarted");
     act(&host, "running", "lasts").await.expect("it runs");
@@ -355,7 +363,7 @@ async fn a_start_that_cannot_last_is_told_at_once_and_why() {
 }
 
 #[tokio::test]
-async fn who_was_killed_and_who_can_come_back_is_said() {
+async fn service_stop_action_reports_sigkill_and_socket_activation() {
     let units = [
         TARGET,
         (
@@ -366,10 +374,10 @@ async fn who_was_killed_and_who_can_come_back_is_said() {
         ("cache.service", "[Service]\nExecStart=/bin/sleep infinity\n"),
     ];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    up(&host).await;
+    wait_for_bus(&host).await;
     act(&host, "start", "stubborn").await.expect("started");
     let stopped = act(&host, "stop", "stubborn").await.expect("stopped");
-    assert!(stopped.contains("systemd killed what was left"), "{stopped}");
+    assert!(stopped.contains("systemd killed the remaining processes"), "{stopped}");
     let stopped = act(&host, "stop", "stubborn").await.expect("still stopped");
     assert!(!stopped.contains("killed"), "that was another stop: {stopped}");
 
@@ -379,11 +387,11 @@ async fn who_was_killed_and_who_can_come_back_is_said() {
     assert!(down.contains("cache.socket can start it"), "{down}");
 }
 
-/// systemd reports the other name as "inactive (dead)" while the unit runs.
+/// systemd reports the alias as "inactive (dead)" while the unit is running.
 #[tokio::test]
-async fn another_name_that_systemd_does_not_follow_is_not_taken_for_a_stopped_service() {
+async fn unresolved_systemd_unit_alias_is_not_reported_as_stopped() {
     let Some(host) = VirtualHost::boot(&[TARGET]).await else { return };
-    up(&host).await;
+    wait_for_bus(&host).await;
     fs::create_dir_all(host.path("/opt/x")).expect("made");
     fs::write(host.path("/opt/x/linked.service"), "[Service]\nExecStart=/bin/sleep infinity\n").expect("written");
     for name in ["linked", "other"] {
@@ -393,18 +401,19 @@ async fn another_name_that_systemd_does_not_follow_is_not_taken_for_a_stopped_se
     host.systemctl(&["daemon-reload"]).await;
     host.systemctl(&["start", "linked"]).await;
     act(&host, "running", "linked").await.expect("it runs");
-    let told = act(&host, "stopped", "other").await.expect_err("it runs under its own name");
-    assert!(told.contains("another name"), "{told}");
+    let failure = act(&host, "stopped", "other").await.expect_err("it runs under its own name");
+    assert!(failure.contains("is an alias"), "{failure}");
 }
 
-/// Set for the part of a test that runs in the virtual host.
+/// The environment variable that is set when the test binary runs inside the virtual host.
 const INSIDE: &str = "BATON_TEST_INSIDE";
 
-/// The pause before a restart is longer than any settle time, so that only systemd can tell.
+/// systemd's restart delay is longer than the action waits, so the action can predict the restart only from the unit's
+/// configuration.
 #[tokio::test]
-async fn processes_that_systemd_starts_again_are_not_ended_as_if_they_stayed_away() {
+async fn process_stop_fails_if_systemd_would_restart_process() {
     if std::env::var_os(INSIDE).is_some() {
-        return end_processes_of_units().await;
+        return stop_unit_processes().await;
     }
     let unit = |restart: &str, command: &str| {
         format!("[Service]\nRestart={restart}\nRestartSec=1h\nExecStart=/bin/sh -c '{command}'\n")
@@ -419,16 +428,16 @@ async fn processes_that_systemd_starts_again_are_not_ended_as_if_they_stayed_awa
         ("stubborn.service", stubborn.as_str()),
     ];
     let Some(host) = VirtualHost::boot(&units).await else { return };
-    up(&host).await;
+    wait_for_bus(&host).await;
     host.systemctl(&["start", "always", "on-failure", "stubborn"]).await;
-    let name = "units::processes_that_systemd_starts_again_are_not_ended_as_if_they_stayed_away";
-    let (succeeded, said) = host.test_inside(name, INSIDE).await;
-    assert!(succeeded && said.contains("1 passed"), "{said}");
+    let name = "units::process_stop_fails_if_systemd_would_restart_process";
+    let (succeeded, output) = host.test_inside(name, INSIDE).await;
+    assert!(succeeded && output.contains("1 passed"), "{output}");
     act(&host, "running", "always").await.expect("it was left alone");
     act(&host, "stopped", "on-failure").await.expect("it was ended");
 }
 
-async fn end_processes_of_units() {
+async fn stop_unit_processes() {
     let task = TaskId {
         run: "pom-1".parse().expect("a run"),
         step: StepId("1".to_owned()),
@@ -438,21 +447,21 @@ async fn end_processes_of_units() {
     let end = async |seconds: &str, task: Option<TaskId>| {
         let which = json!({ "program": "sleep", "arguments_contain": seconds, "grace": "200ms", "settle": "2s" });
         let stop = action::bind(&Action::parse("process.stop", &which).expect("an action")).expect("it makes sense");
-        let context = context_on(Host::default(), task);
-        // The shell may not have become the program yet.
+        let context = context_on(HostEnvironment::default(), task);
+        // The shell may not have called exec yet.
         let runs = async {
-            while !matches!(stop.observe(&context).await, Ok(Observation::Differs { .. })) {
+            while !matches!(stop.observe(&context).await, Ok(DryRunObservation::Differs { .. })) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
         timeout(LONG, runs).await.expect("it runs");
         match stop.act(&context).await {
             Ok(_) => String::new(),
-            Err(Failure::Failed(fault) | Failure::Unclear(fault)) => fault.to_string(),
+            Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault)) => fault.to_string(),
         }
     };
     let refused = end("47001", Some(task.clone())).await;
-    assert!(refused.contains("BTN-0520") && refused.contains("is not ended"), "{refused}");
+    assert!(refused.contains("BTN-0520") && refused.contains("refusing to terminate"), "{refused}");
     assert!(refused.contains("service.stop with the name always.service"), "{refused}");
     assert_eq!(end("47002", Some(task.clone())).await, "", "a TERM is no failure, so it stays away");
     let killed = end("47003", Some(task)).await;

@@ -1,30 +1,30 @@
-// Keeps a page as it is now: takes the parts that have changed, counts the clocks, and pales when nobody answers.
-// Without it forms work, and the page is loaded again every few seconds.
+// Keeps a page up to date: replaces changed parts, advances the timers, and dims the page when updates stop.
+// Without this script forms still work, and the page reloads every few seconds.
 "use strict";
 (() => {
   const root = document.documentElement, body = document.body;
   const byId = (id) => document.getElementById(id);
-  // Without a beat for so long, what stands here may be old.
+  // The page counts as stale after this long without a heartbeat.
   const OLD_MS = 5000;
-  // No press takes longer. Of one that opens a menu the page may not hear the end.
+  // Upper bound on a pointer press. A press that opens a menu may never send pointerup.
   const PRESS_MS = 3000;
-  // What takes a hand or a key.
+  // Selector for focusable elements.
   const TAKES = "a[href],button,input:not([type=hidden]),select,summary";
 
-  // Two, because one stands still while the machine sleeps, and the other can be set back.
+  // Use both clocks: the monotonic one stops during sleep, and the wall clock can be set back.
   const clocks = () => [performance.now(), Date.now()];
-  // The coordinators' clock at the last beat, and this machine's own ones then.
+  // The coordinators' time at the last heartbeat, and the local clocks at that moment.
   let now = Number(body.dataset.now), heard = clocks();
-  // There was no answer to begin with.
+  // The initial request had already failed.
   if (document.querySelector("[data-gone]")) heard = [-Infinity, -Infinity];
   let source = null, pressed = -Infinity;
   const later = new Map();
-  // What is done about it, as the page says it.
+  // The page's default status text for a lost connection.
   const asking = byId("fault").textContent;
 
   const since = () => Math.max(...clocks().map((clock, n) => clock - heard[n]));
 
-  // As the server writes it.
+  // Formats a duration in the same way as the server.
   const length = (ms) => {
     const s = Math.max(0, Math.floor(ms / 1000)), two = (n) => String(n).padStart(2, "0");
     if (s < 3600) return `${Math.floor(s / 60)}:${two(s % 60)}`;
@@ -38,7 +38,7 @@
     for (const clock of document.querySelectorAll("[data-until]")) clock.textContent = length(clock.dataset.until - at);
   };
 
-  // Somebody types there.
+  // Whether the user is editing a field in this part.
   const isTypedIn = (part) =>
     [...part.querySelectorAll("input:not([type=hidden])")].some((field) => field === document.activeElement || field.value !== field.defaultValue);
 
@@ -52,7 +52,7 @@
     if (held) [...part.querySelectorAll(TAKES)].find((element) => name(element) === held)?.focus({ preventScroll: true });
   };
 
-  // What a part says, but for the clocks, which are counted here, and for what was opened by hand.
+  // A part's HTML for comparison, ignoring client-side timers and expanded details.
   const said = (part) => {
     for (const clock of part.querySelectorAll("[data-since],[data-until]")) clock.textContent = "";
     for (const details of part.querySelectorAll("details")) details.open = false;
@@ -60,7 +60,7 @@
   };
   const drawn = (html) => Object.assign(document.createElement("div"), { innerHTML: html });
 
-  // Nothing moves under a hand.
+  // Applies pending updates, but never during a pointer press or while the user is typing.
   const settle = () => {
     if (performance.now() - pressed < PRESS_MS) return;
     for (const [id, html] of later) {
@@ -88,9 +88,9 @@
     source = new EventSource(body.dataset.live);
     source.addEventListener("part", (event) => {
       const { id, html } = JSON.parse(event.data), part = byId(id);
-      // It was another page when this one was loaded.
+      // The page layout has changed since it was loaded.
       if (!part) return location.reload();
-      // A new stream sends everything. What is the same stays, with what is typed or marked in it.
+      // A new stream resends everything. Keep unchanged parts, with their input and selection.
       if (said(part.cloneNode(true)) !== said(drawn(html))) return later.set(id, html);
       later.delete(id);
       delete part.dataset.old;
@@ -109,14 +109,14 @@
       byId("fault").textContent = why ? `${asking} (${why})` : asking;
     });
     source.addEventListener("error", () => {
-      byId("fault").textContent = '"baton web" has ended, or is out of reach';
+      byId("fault").textContent = '"baton web" has stopped or is unreachable';
       if (source?.readyState !== EventSource.CLOSED) return;
       source = null;
       setTimeout(open, 2000);
     });
   };
 
-  // A page that nobody sees asks nobody.
+  // Close the stream while the page is hidden.
   document.addEventListener("visibilitychange", () => {
     if (document.hidden) {
       source?.close();
@@ -131,10 +131,10 @@
     document.addEventListener(end, () => setTimeout(() => { pressed = -Infinity; }));
   }
 
-  // What is old is not acted upon, by keyboard either.
+  // Block form submission on a stale page, also from the keyboard.
   document.addEventListener("submit", (event) => { if (root.classList.contains("stale")) event.preventDefault(); });
 
-  // A name that accepts a loss is typed in full before its button lives.
+  // The button that accepts data loss stays disabled until the name is typed in full.
   for (const field of document.querySelectorAll("input[data-wants]")) {
     const button = field.form.querySelector("button.main");
     const compare = () => { button.disabled = field.value.trim() !== field.dataset.wants; };

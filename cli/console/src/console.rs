@@ -1,4 +1,4 @@
-//! Turns a request into a page: checks who may ask, asks the desk, and limits what the browser may do with the answer.
+//! Handles the web console's requests: authorizes them, queries the backend, and sets the browser security headers.
 
 use std::{
     collections::HashMap,
@@ -16,262 +16,277 @@ use axum::{
     response::{Html, IntoResponse, Redirect, Response},
     routing::{get, post},
 };
-use baton_model::{ids::RunId, outcome::Fault, time::Moment};
+use baton_encoding::to_hex;
+use baton_model::{error_code, ids::RunId, outcome::Fault, time::Moment};
 use baton_platform::{
     clock::{Clock as _, SystemClock},
-    random::Random,
+    random::RandomSource,
 };
 use maud::{Markup, html};
 use tokio::net::TcpListener;
 
 use crate::{
-    desk::Desk,
-    entry::{Entry, Visit, is_here, is_ours, is_way_in},
-    neighbour,
-    page::{self, Part, Reader, Sheet},
-    place::Place,
-    plan_requests::Shelf,
-    run_commands::{Word, fields},
+    auth::{ConsoleAuth, LoginOutcome, is_local_host, is_login_path, is_same_origin},
+    backend::ConsoleBackend,
+    page::{self, PageBody, PageFragment, PageRenderContext},
+    peer_user,
+    plan_requests::PlanCache,
+    route::LivePageRoute,
+    run_commands::{RunCommand, parse_form},
 };
 
-mod looking;
-mod starting;
+mod read_pages;
+mod start_run;
 
-/// The pages end when nobody has opened one for this long.
-pub const ALONE_MAX: Duration = Duration::from_secs(12 * 3600);
-const ALONE_LOOK: Duration = Duration::from_secs(60);
+/// The console exits after this long without a request.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Errors for an address that is too old, a foreign host name, a foreign form, a page that does not exist, pages that
-/// only look, and a plan that is too old. The last one is the client's, for a change that has had no answer.
+/// The console's error codes. `OUTCOME_UNKNOWN` is the code that the coordinator client uses for a change whose outcome
+/// is unknown.
 mod code {
-    pub const ADDRESS: &str = "BTN-0280";
+    pub const LOGIN_URL: &str = "BTN-0280";
     pub const HOST: &str = "BTN-0281";
     pub const ORIGIN: &str = "BTN-0282";
-    pub const NOWHERE: &str = "BTN-0283";
+    pub const NOT_FOUND: &str = "BTN-0283";
     pub const READ_ONLY: &str = "BTN-0284";
-    pub const FORGOTTEN: &str = "BTN-0286";
-    pub const ANSWER_UNKNOWN: &str = "BTN-0805";
+    pub const PLAN_EXPIRED: &str = "BTN-0286";
+    pub const OUTCOME_UNKNOWN: &str = "BTN-0805";
 }
 
-/// Everything that answers one operator's browser.
-pub struct Console {
-    desk: Arc<dyn Desk>,
-    entry: Mutex<Entry>,
-    random: Random,
-    reader: Reader,
-    shelf: Mutex<Shelf>,
-    looked_at: Mutex<Instant>,
+/// The web console server for one operator's browser.
+pub struct WebConsole {
+    backend: Arc<dyn ConsoleBackend>,
+    auth: Mutex<ConsoleAuth>,
+    random: RandomSource,
+    reader: PageRenderContext,
+    plan_cache: Mutex<PlanCache>,
+    last_request: Mutex<Instant>,
 }
 
-/// A lock is held for a moment, and never while something is awaited.
+/// Locks a mutex, ignoring poisoning. Locks are held briefly and never across an await.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Console {
-    /// `reader` says who the operator is. The path of the pages is decided here.
-    pub fn new(desk: Arc<dyn Desk>, random: Random, reader: Reader) -> Arc<Self> {
+impl WebConsole {
+    /// Creates the console for the given operator, and generates its secret base path.
+    pub fn new(backend: Arc<dyn ConsoleBackend>, random: RandomSource, reader: PageRenderContext) -> Arc<Self> {
         let now = Instant::now();
-        let entry = Entry::new(random.fork(), now);
-        let reader = Reader { base: format!("/{}", entry.key()), ..reader };
-        let (entry, shelf, looked_at) = (Mutex::new(entry), Mutex::default(), Mutex::new(now));
-        Arc::new(Self { desk, entry, random, reader, shelf, looked_at })
+        let auth = ConsoleAuth::new(random.fork(), now);
+        let reader = PageRenderContext { base: format!("/{}", auth.key()), ..reader };
+        let (auth, plan_cache, last_request) = (Mutex::new(auth), Mutex::default(), Mutex::new(now));
+        Arc::new(Self { backend, auth, random, reader, plan_cache, last_request })
     }
 
-    /// The path that leads to the pages. It works once.
-    pub fn way_in(&self) -> String {
-        format!("/once/{}", lock(&self.entry).once())
+    /// The one-time login path.
+    pub fn login_path(&self) -> String {
+        format!("/once/{}", lock(&self.auth).login_token())
     }
 
-    /// Answers until nobody has looked for [`ALONE_MAX`].
+    /// Serves requests until the console has been idle for [`IDLE_TIMEOUT`].
     pub async fn serve(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
         let router = self.clone().router().into_make_service_with_connect_info::<SocketAddr>();
         tokio::select! {
             ended = async { axum::serve(listener, router).await } => ended,
-            () = self.left_alone() => Ok(()),
+            () = self.wait_until_idle() => Ok(()),
         }
     }
 
-    async fn left_alone(&self) {
-        while lock(&self.looked_at).elapsed() < ALONE_MAX {
-            tokio::time::sleep(ALONE_LOOK).await;
+    async fn wait_until_idle(&self) {
+        while lock(&self.last_request).elapsed() < IDLE_TIMEOUT {
+            tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         }
     }
 
-    fn is_looked_at(&self) {
-        *lock(&self.looked_at) = Instant::now();
+    fn record_activity(&self) {
+        *lock(&self.last_request) = Instant::now();
     }
 
-    /// The answers to all requests, without a network.
+    /// Builds the router for all requests. It can be used without a network.
     pub fn router(self: Arc<Self>) -> Router {
         Router::new()
-            .route("/once/{token}", get(come_in))
+            .route("/once/{token}", get(login))
             .route("/{key}", get(home))
-            .route("/{key}/", get(looking::groups))
-            .route("/{key}/group/{group}", get(looking::group))
-            .route("/{key}/group/{group}/plan/{runbook}", get(starting::plan))
-            // A browser that is opened again asks for its last address, also where that was a form's.
-            .route("/{key}/start", post(starting::start).get(home))
-            .route("/{key}/run/{run}", get(looking::run))
-            .route("/{key}/run/{run}/say", post(say).get(looking::back_to_run))
-            .route("/{key}/run/{run}/output", get(looking::output))
-            .route("/{key}/run/{run}/report", get(looking::report))
-            .route("/{key}/runs", get(looking::runs))
-            .route("/{key}/hosts", get(looking::hosts))
-            .route("/{key}/drills", get(looking::drills))
-            .route("/{key}/help", get(looking::help))
-            .route("/{key}/help/{code}", get(looking::help_of))
-            .route("/{key}/live/{*place}", get(looking::live))
+            .route("/{key}/", get(read_pages::groups))
+            .route("/{key}/group/{group}", get(read_pages::group))
+            .route("/{key}/group/{group}/plan/{runbook}", get(start_run::plan))
+            // Accept GET too, because a reopened browser requests its last URL even if that URL was a form's POST
+            // target.
+            .route("/{key}/start", post(start_run::start).get(home))
+            .route("/{key}/run/{run}", get(read_pages::run))
+            .route("/{key}/run/{run}/say", post(submit_run_command).get(read_pages::back_to_run))
+            .route("/{key}/run/{run}/output", get(read_pages::output))
+            .route("/{key}/run/{run}/report", get(read_pages::report))
+            .route("/{key}/runs", get(read_pages::runs))
+            .route("/{key}/hosts", get(read_pages::hosts))
+            .route("/{key}/drills", get(read_pages::drills))
+            .route("/{key}/help", get(read_pages::help))
+            .route("/{key}/help/{code}", get(read_pages::help_for_code))
+            .route("/{key}/live/{*place}", get(read_pages::live))
             .route("/{key}/baton.css", get(style))
             .route("/{key}/baton.js", get(script))
-            .fallback(elsewhere)
+            .fallback(fallback)
             .layer(from_fn_with_state(self.clone(), guard))
             .with_state(self)
     }
 
-    /// What a place looks like now.
-    async fn sheet(&self, place: &Place, reader: &Reader) -> Result<Sheet, Fault> {
-        Ok(match place {
-            Place::Groups => {
-                let view = self.desk.status().await?;
-                let run = match page::groups::in_question(&view) {
-                    Some(run) => self.desk.run(run).await.ok(),
+    /// Builds the current content of a page.
+    async fn page_content(&self, route: &LivePageRoute, reader: &PageRenderContext) -> Result<PageBody, Fault> {
+        Ok(match route {
+            LivePageRoute::Groups => {
+                let view = self.backend.status().await?;
+                let run = match page::groups::top_alert_run(&view) {
+                    Some(run) => self.backend.run(run).await.ok(),
                     None => None,
                 };
-                page::groups::sheet(&view, run.as_ref(), reader)
+                page::groups::render(&view, run.as_ref(), reader)
             }
-            Place::Group(group) => {
-                let (view, runs) = (self.desk.group(group).await?, self.desk.runs(Some(group)).await?);
-                page::group::sheet(&view, &runs, reader)
+            LivePageRoute::Group(group) => {
+                let (view, runs) = (self.backend.group(group).await?, self.backend.runs(Some(group)).await?);
+                page::group::render(&view, &runs, reader)
             }
-            Place::Run(run) => page::run::sheet(&self.desk.run(run).await?, reader),
-            Place::Runs => page::runs::sheet(&self.desk.runs(None).await?, own_clock(), reader),
-            Place::Hosts => page::hosts::sheet(&self.desk.hosts().await?, own_clock(), reader),
+            LivePageRoute::Run(run) => page::run::render(&self.backend.run(run).await?, reader),
+            LivePageRoute::Runs => page::runs::render(&self.backend.runs(None).await?, local_time(), reader),
+            LivePageRoute::Hosts => page::hosts::render(&self.backend.hosts().await?, local_time(), reader),
         })
     }
 
-    /// The reader of a new page. Each page has a name of its own, so that a button that is pressed twice on it gives one command.
-    fn reader(&self) -> Reader {
-        let page = self.random.bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect();
-        Reader { page, ..self.reader.clone() }
+    /// The context for a new page. Each page has a unique id, so that pressing a button twice sends one command.
+    fn new_page_context(&self) -> PageRenderContext {
+        let page = to_hex(&self.random.bytes::<16>());
+        PageRenderContext { page_id: page, ..self.reader.clone() }
     }
 
-    async fn look(&self, place: Place) -> Response {
-        let reader = self.reader();
-        let live = reader.to(format_args!("live/{place}?page={}", reader.page));
-        let sheet = match self.sheet(&place, &reader).await {
-            // A coordinator whose site is lost has taken all the time that a look has. The next look goes to another one.
-            Err(fault) if has_no_answer(&fault) => self.sheet(&place, &reader).await,
-            sheet => sheet,
+    async fn render_page(&self, route: LivePageRoute) -> Response {
+        let reader = self.new_page_context();
+        let live = reader.url(format_args!("live/{route}?page={}", reader.page_id));
+        let content = match self.page_content(&route, &reader).await {
+            // Retry once, because an unreachable coordinator may have used up the whole request timeout. The retry goes
+            // to another coordinator.
+            Err(fault) if is_unavailable(&fault) => self.page_content(&route, &reader).await,
+            content => content,
         };
-        match sheet {
-            Ok(sheet) => Html(page::whole(&sheet, Some(&live), &reader)).into_response(),
-            // A page that does not exist will not come, so the browser does not ask again.
-            Err(fault) => self.fault(&fault, "", (status(&fault) != StatusCode::NOT_FOUND).then_some(live.as_str())),
+        match content {
+            Ok(content) => Html(page::render_document(&content, Some(&live), &reader)).into_response(),
+            // A missing page will not appear later, so the browser does not poll for it.
+            Err(fault) => {
+                self.error_page(&fault, "", (http_status(&fault) != StatusCode::NOT_FOUND).then_some(live.as_str()))
+            }
         }
     }
 
-    /// `back` is the path of the page before. `live` is the stream that tells when there is an answer after all.
-    fn fault(&self, fault: &Fault, back: &str, live: Option<&str>) -> Response {
-        self.trouble(fault, html! { p { a.button href=(self.reader.to(back)) { "Back" } } }, live)
+    /// Renders an error page. `back` is the previous page's path. `live` is the event stream that signals recovery.
+    fn error_page(&self, fault: &Fault, back: &str, live: Option<&str>) -> Response {
+        self.render_error(fault, html! { p { a.button href=(self.reader.url(back)) { "Back" } } }, live)
     }
 
-    /// For an address below the key that leads nowhere. Without the key there is only [`nowhere`], which has no links.
-    fn absent(&self) -> Response {
-        self.fault(&Fault::new(code::NOWHERE, "there is no such page.", "Go back to all groups."), "", None)
+    /// The 404 page for an unknown path below the secret key. Requests without the key get [`plain_not_found`], which has no
+    /// links.
+    fn not_found_page(&self) -> Response {
+        self.error_page(&Fault::new(code::NOT_FOUND, "page not found.", "Go back to the list of groups."), "", None)
     }
 
-    /// `form` is the path that a form was sent to, with its fields. It has a name of its own: if it had no answer, it can
-    /// be sent again, and is done once.
-    fn form_fault(&self, fault: &Fault, form: (&str, &HashMap<String, String>), back: &str) -> Response {
-        if !has_no_answer(fault) {
-            return self.fault(fault, back, None);
+    /// Renders the error from a form submission. `form` holds the form's path and fields, so that it can be resent
+    /// after a timeout. Its unique id ensures that it is applied only once.
+    fn form_error_page(&self, fault: &Fault, form: (&str, &HashMap<String, String>), back: &str) -> Response {
+        if !is_unavailable(fault) {
+            return self.error_page(fault, back, None);
         }
         let (path, fields) = form;
-        let again = html! {
-            form method="post" action=(self.reader.to(path)) {
+        let retry_form = html! {
+            form method="post" action=(self.reader.url(path)) {
                 @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
                 p.do {
-                    button.main { "Ask again" }
-                    a.button href=(self.reader.to(back)) { "Back" }
-                    "It is done once, however often you ask."
+                    button.main { "Retry" }
+                    a.button href=(self.reader.url(back)) { "Back" }
+                    "Retrying is safe: the command is applied only once."
                 }
             }
         };
-        self.trouble(fault, again, None)
+        self.render_error(fault, retry_form, None)
     }
 
-    /// `below` is what can be done about it.
-    fn trouble(&self, fault: &Fault, below: Markup, live: Option<&str>) -> Response {
-        let parts = vec![Part { id: "fault-sheet", markup: html! { (page::fault(fault, &self.reader)) (below) } }];
-        let sheet = Sheet { title: fault.code.clone(), now: own_clock(), is_typed_in: false, parts };
-        (status(fault), Html(page::whole(&sheet, live, &self.reader))).into_response()
+    /// Renders an error together with the actions that the operator can take.
+    fn render_error(&self, fault: &Fault, actions: Markup, live: Option<&str>) -> Response {
+        let parts = vec![PageFragment {
+            id: "fault-sheet",
+            markup: html! { (page::render_fault(fault, &self.reader)) (actions) },
+        }];
+        let content = PageBody { title: fault.code.clone(), now: local_time(), has_form: false, parts };
+        (http_status(fault), Html(page::render_document(&content, live, &self.reader))).into_response()
     }
 
-    /// Why a request is refused before anything else is looked at.
-    fn refusal(&self, request: &Request) -> Option<(StatusCode, Fault)> {
+    /// Checks the host, secret key, origin and read-only mode. Returns the error if the request must be rejected.
+    fn check_request(&self, request: &Request) -> Option<(StatusCode, Fault)> {
         let text = |name: HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
         let host = text(header::HOST).unwrap_or_default();
-        if !is_here(host) {
-            let message = format!("these pages are for this machine alone, and were asked for as {host:?}.");
+        if !is_local_host(host) {
+            let message = format!("the console only accepts local requests, but the Host header is {host:?}.");
             let remedy = "Use the address that \"baton web\" printed.";
             return Some((StatusCode::MISDIRECTED_REQUEST, Fault::new(code::HOST, message, remedy)));
         }
         let path = request.uri().path();
-        if !is_way_in(path) && !lock(&self.entry).holds(path.split('/').nth(1).unwrap_or_default()) {
-            return Some((StatusCode::NOT_FOUND, no_page()));
+        if !is_login_path(path) && !lock(&self.auth).is_valid_key(path.split('/').nth(1).unwrap_or_default()) {
+            return Some((StatusCode::NOT_FOUND, invalid_url_error()));
         }
         if *request.method() != Method::POST {
             return None;
         }
-        if !is_ours(text(header::ORIGIN), host) {
-            let fault =
-                Fault::new(code::ORIGIN, "a foreign page has sent this form.", "Press the button on Baton's own page.");
+        if !is_same_origin(text(header::ORIGIN), host) {
+            let fault = Fault::new(
+                code::ORIGIN,
+                "this form was submitted from another site.",
+                "Submit it from Baton's own page.",
+            );
             return Some((StatusCode::FORBIDDEN, fault));
         }
-        let fault = Fault::new(code::READ_ONLY, "these pages only look.", "Start \"baton web\" without --read-only.");
+        let fault =
+            Fault::new(code::READ_ONLY, "the console is read-only.", "Start \"baton web\" without --read-only.");
         self.reader.read_only.then_some((StatusCode::FORBIDDEN, fault))
     }
 }
 
-/// This machine's time, for pages that no coordinator has answered.
-fn own_clock() -> Moment {
+/// The local time, for pages without a timestamp from a coordinator.
+fn local_time() -> Moment {
     Moment(SystemClock::new().now_unix_ms())
 }
 
-fn no_page() -> Fault {
-    Fault::new(code::NOWHERE, "there is no such page, or no longer.", "Start \"baton web\" for a new address.")
+fn invalid_url_error() -> Fault {
+    Fault::new(code::NOT_FOUND, "this page does not exist or has expired.", "Run \"baton web\" to get a new address.")
 }
 
-fn status(fault: &Fault) -> StatusCode {
+fn http_status(fault: &Fault) -> StatusCode {
     match fault.code.as_str() {
-        "BTN-0110" | "BTN-0111" | code::NOWHERE => StatusCode::NOT_FOUND,
-        "BTN-0803" | "BTN-0804" | code::ANSWER_UNKNOWN => StatusCode::SERVICE_UNAVAILABLE,
+        error_code::NO_SUCH_GROUP | error_code::NO_SUCH_RUN | code::NOT_FOUND => StatusCode::NOT_FOUND,
+        error_code::NO_COORDINATOR_REACHABLE | error_code::NO_LEADER | code::OUTCOME_UNKNOWN => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
         _ => StatusCode::CONFLICT,
     }
 }
 
-/// Whether nobody has answered, so that the same can be asked again.
-fn has_no_answer(fault: &Fault) -> bool {
-    status(fault) == StatusCode::SERVICE_UNAVAILABLE
+/// Whether no coordinator responded, so that the request can be retried.
+fn is_unavailable(fault: &Fault) -> bool {
+    http_status(fault) == StatusCode::SERVICE_UNAVAILABLE
 }
 
-async fn guard(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
-    let refusal = console.refusal(&request);
+async fn guard(State(console): State<Arc<WebConsole>>, request: Request, next: Next) -> Response {
+    let refusal = console.check_request(&request);
     let mut response = match refusal {
-        Some((status, fault)) => (status, page::seen(&fault.to_string())).into_response(),
+        Some((status, fault)) => (status, page::escape_hidden(&fault.to_string())).into_response(),
         None => {
-            console.is_looked_at();
+            console.record_activity();
             next.run(request).await
         }
     };
-    bound(response.headers_mut());
+    set_security_headers(response.headers_mut());
     response
 }
 
-/// What a browser may do with a page: load nothing from elsewhere, keep nothing, and tell no other site where it was.
-/// The referrer policy is `same-origin`, because with `no-referrer` a browser also hides the origin of our own forms.
-pub(crate) fn bound(headers: &mut HeaderMap) {
+/// Sets the security headers: no external resources, no caching, and no referrer for other sites. The referrer policy
+/// is `same-origin`, because with `no-referrer` a browser also hides the origin of our own forms.
+pub(crate) fn set_security_headers(headers: &mut HeaderMap) {
     let policy = "default-src 'none'; style-src 'self'; style-src-attr 'unsafe-inline'; script-src 'self'; img-src 'self'; \
                   connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
     for (name, value) in [
@@ -284,88 +299,93 @@ pub(crate) fn bound(headers: &mut HeaderMap) {
     }
 }
 
-async fn come_in(
-    State(console): State<Arc<Console>>,
+async fn login(
+    State(console): State<Arc<WebConsole>>,
     Path(token): Path<String>,
     from: Option<Extension<ConnectInfo<SocketAddr>>>,
     method: Method,
     headers: HeaderMap,
 ) -> Response {
-    // A browser that loads pages in advance must not use the address up.
+    // A browser's prefetch must not consume the one-time URL.
     if method == Method::HEAD || ["sec-purpose", "purpose", "x-moz"].iter().any(|name| headers.contains_key(*name)) {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     }
-    let is_foreign = from.is_some_and(|Extension(ConnectInfo(peer))| neighbour::is_foreign(peer));
-    if is_foreign && lock(&console.entry).printed(&token) {
-        console.desk.tell("Another user of this machine came with the address, and was turned away.");
-        return nowhere().await;
+    let is_foreign = from.is_some_and(|Extension(ConnectInfo(peer))| peer_user::is_other_user(peer));
+    if is_foreign && lock(&console.auth).is_login_token(&token) {
+        console.backend.print_line("Rejected a login attempt from another user of this machine.");
+        return plain_not_found().await;
     }
-    let visit = lock(&console.entry).visit(&token, Instant::now());
+    let visit = lock(&console.auth).login(&token, Instant::now());
     let gone = |message: &str, remedy: &str| {
-        (StatusCode::GONE, Fault::new(code::ADDRESS, message, remedy).to_string()).into_response()
+        (StatusCode::GONE, Fault::new(code::LOGIN_URL, message, remedy).to_string()).into_response()
     };
     match visit {
-        Visit::Welcome => Redirect::to(&console.reader.to("")).into_response(),
-        Visit::Again => {
-            // The first visitor is in. The second one may be the operator's own browser.
-            console.desk.tell(
-                "The address was used a second time. If you did not open it twice, somebody else has these pages: end them with Ctrl-C.",
+        LoginOutcome::Accepted => Redirect::to(&console.reader.url("")).into_response(),
+        LoginOutcome::AlreadyUsed => {
+            // The login URL was already used. Warn on the terminal, because someone other than the operator may have
+            // used it first.
+            console.backend.print_line(
+                "The login address was used a second time. If you did not open it twice, someone else has \
+                 access to the console: stop it with Ctrl-C.",
             );
             gone(
-                "this address is good once, and was used.",
-                "Go on in the page that it opened. If you have none, somebody else has: end \"baton web\" with Ctrl-C.",
+                "this one-time login address has already been used.",
+                "Continue in the page that it opened. If you have no such page, someone else has access: \
+                 stop \"baton web\" with Ctrl-C.",
             )
         }
-        Visit::Late => {
+        LoginOutcome::Expired => {
             let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-            console
-                .desk
-                .tell(&format!("The address was too old. Here is a new one: http://{host}{}", console.way_in()));
-            gone("this address is too old.", "Use the new one that stands in the terminal.")
+            console.backend.print_line(&format!(
+                "The login address has expired. New address: http://{host}{}",
+                console.login_path()
+            ));
+            gone("this login address has expired.", "Use the new address shown in the terminal.")
         }
-        Visit::Stranger => nowhere().await,
+        LoginOutcome::Invalid => plain_not_found().await,
     }
 }
 
-async fn nowhere() -> Response {
-    (StatusCode::NOT_FOUND, no_page().to_string()).into_response()
+async fn plain_not_found() -> Response {
+    (StatusCode::NOT_FOUND, invalid_url_error().to_string()).into_response()
 }
 
-async fn elsewhere(State(console): State<Arc<Console>>) -> Response {
-    console.absent()
+async fn fallback(State(console): State<Arc<WebConsole>>) -> Response {
+    console.not_found_page()
 }
 
-async fn home(State(console): State<Arc<Console>>) -> Redirect {
-    Redirect::to(&console.reader.to(""))
+async fn home(State(console): State<Arc<WebConsole>>) -> Redirect {
+    Redirect::to(&console.reader.url(""))
 }
 
-async fn say(
-    State(console): State<Arc<Console>>,
+async fn submit_run_command(
+    State(console): State<Arc<WebConsole>>,
     Path((_, run)): Path<(String, String)>,
     RawForm(form): RawForm,
 ) -> Response {
-    let Ok(run) = run.parse::<RunId>() else { return console.absent() };
-    let fields = fields(&form);
-    let word = Word::read(field(&fields, "word"));
+    let Ok(run) = run.parse::<RunId>() else { return console.not_found_page() };
+    let fields = parse_form(&form);
+    let command = RunCommand::decode(field(&fields, "word"));
     let back = format!("run/{run}");
-    if word.is_final() {
-        let view = match console.desk.run(&run).await {
+    if command.is_irreversible() {
+        let view = match console.backend.run(&run).await {
             Ok(view) => view,
-            Err(fault) => return console.fault(&fault, &back, None),
+            Err(fault) => return console.error_page(&fault, &back, None),
         };
-        let offered = view.words.iter().find(|offered| Word::of(offered, &run).as_ref() == Some(&word));
-        // The run has gone on meanwhile. Its page shows which commands it takes now.
-        let Some(offered) = offered else { return Redirect::to(&console.reader.to(&back)).into_response() };
-        // Somebody else may have mended the run since the question was shown. Then it is another question.
-        if field(&fields, "sure") != page::sure::asked(&view, offered) {
-            let reader = console.reader();
-            let sheet = page::sure::sheet(&view, offered, &word, field(&fields, "reason"), &reader);
-            return Html(page::whole(&sheet, None, &reader)).into_response();
+        let offered =
+            view.words.iter().find(|offered| RunCommand::from_offered(offered, &run).as_ref() == Some(&command));
+        // If the run no longer accepts this command, redirect to the run page, which shows the commands available now.
+        let Some(offered) = offered else { return Redirect::to(&console.reader.url(&back)).into_response() };
+        // Another operator may have changed the run since the confirmation was shown. In that case, confirm again.
+        if field(&fields, "sure") != page::confirm::confirmation_token(&view, offered) {
+            let reader = console.new_page_context();
+            let content = page::confirm::render(&view, offered, &command, field(&fields, "reason"), &reader);
+            return Html(page::render_document(&content, None, &reader)).into_response();
         }
     }
-    match console.desk.act(word.request(&run, field(&fields, "page"), field(&fields, "reason"))).await {
-        Ok(_) => Redirect::to(&console.reader.to(&back)).into_response(),
-        Err(fault) => console.form_fault(&fault, (format!("{back}/say").as_str(), &fields), &back),
+    match console.backend.act(command.build_request(&run, field(&fields, "page"), field(&fields, "reason"))).await {
+        Ok(_) => Redirect::to(&console.reader.url(&back)).into_response(),
+        Err(fault) => console.form_error_page(&fault, (format!("{back}/say").as_str(), &fields), &back),
     }
 }
 

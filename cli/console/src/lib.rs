@@ -1,13 +1,13 @@
-//! The pages of `baton web`, on the operator's own machine, for those who would rather look than type.
+//! The web console of `baton web`, served on the operator's own machine as an alternative to the command line.
 //!
-//! Nothing is decided here: the coordinators send which commands a run takes, and their effects. Apart from the wall, only
-//! the person who has started the pages gets an answer. Old data is never shown as if it were current. In reading order:
+//! It makes no decisions: the coordinators report which commands a run accepts, and their effects. Except for the wall
+//! display, only the user who started the console has access. Stale data is never shown as current. In reading order:
 
-pub mod desk;
-pub mod entry;
-mod neighbour;
+pub mod backend;
+pub mod auth;
+mod peer_user;
 
-pub mod place;
+pub mod route;
 pub mod page;
 pub mod run_commands;
 pub mod plan_requests;

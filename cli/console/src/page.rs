@@ -1,16 +1,16 @@
-//! What the pages show: a view becomes markup.
+//! Renders API views as HTML pages.
 //!
-//! Text from hosts is hostile. `html!` escapes all of it. [`told`] shows invisible characters that
-//! change how a text is read as codes.
+//! Text from hosts is untrusted. `html!` escapes all of it. [`render_html`] replaces invisible characters that could alter how
+//! text reads with their code points.
 
 use std::fmt::Write as _;
 
 use baton_model::{
-    matter::Grade,
+    alert::AlertSeverity,
     outcome::Fault,
-    time::{Moment, Span, shown},
+    time::{Moment, TimeSpan, display},
 };
-use baton_platform::identity::Role;
+use baton_platform::identity::OperatorRole;
 use jiff::tz::TimeZone;
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 
@@ -18,8 +18,8 @@ pub mod groups;
 pub mod group;
 pub mod plan;
 pub mod run;
-pub mod words;
-pub mod sure;
+pub mod run_buttons;
+pub mod confirm;
 pub mod output;
 pub mod runs;
 pub mod drills;
@@ -28,66 +28,70 @@ pub mod help;
 pub mod wall;
 pub mod report;
 
-/// The drawings that [`Sign`] means, once for a page.
-const SIGNS: PreEscaped<&str> = PreEscaped(include_str!("../asset/signs.svg"));
-/// The pages of the head, by their paths.
+/// The SVG symbols that [`StatusIcon`] refers to, included once per page.
+const ICONS_SVG: PreEscaped<&str> = PreEscaped(include_str!("../asset/signs.svg"));
+/// The navigation tabs: path and label.
 const TABS: [(&str, &str); 5] =
     [("", "Groups"), ("runs", "Runs"), ("hosts", "Hosts"), ("drills", "Drills"), ("help", "Help")];
-/// Times that are further away are shown with their day.
-const TODAY: Span = Span::from_secs(18 * 3600);
+/// Timestamps further than this from now are shown with their date.
+const TODAY: TimeSpan = TimeSpan::from_secs(18 * 3600);
 
-/// For whom a page is drawn, and where it stands.
+/// Per-request rendering context: the user and the base URL.
 #[derive(Debug, Clone)]
-pub struct Reader {
-    /// What every path begins with.
+pub struct PageRenderContext {
+    /// The prefix of every URL path.
     pub base: String,
     pub zone: TimeZone,
-    /// As in their certificate.
-    pub who: String,
-    pub role: Role,
-    /// These pages only look: they start nothing, and give no run a command.
+    /// The user name from the client certificate.
+    pub user: String,
+    pub role: OperatorRole,
+    /// Read-only mode: the console cannot start runs or send commands to them.
     pub read_only: bool,
-    /// This page's own name: a button that is pressed twice on it gives one command.
-    pub page: String,
-    /// The script counts the times on the page. Their text is left to it, so that a part stays the same until
-    /// something else in it changes.
-    pub counts: bool,
+    /// Unique ID of this page load, so that a double click sends only one command.
+    pub page_id: String,
+    /// Whether the browser script fills in elapsed times. If so, they are rendered empty, so that passing time alone
+    /// does not change a page fragment.
+    pub client_side_timers: bool,
 }
 
-impl Reader {
-    pub fn to(&self, path: impl std::fmt::Display) -> String {
+impl PageRenderContext {
+    pub fn url(&self, path: impl std::fmt::Display) -> String {
         format!("{}/{path}", self.base)
     }
 
-    /// A time in the reader's zone, with UTC in its tooltip.
-    pub fn at(&self, moment: Moment, now: Moment) -> Markup {
+    /// Renders a timestamp in the user's time zone, with UTC in the tooltip.
+    pub fn timestamp(&self, moment: Moment, now: Moment) -> Markup {
         let is_today = now.since(moment).max(moment.since(now)) < TODAY;
-        let told = if is_today { shown::clock(moment, &self.zone) } else { shown::minute(moment, &self.zone) };
-        html! { time title={ (shown::stamp(moment, &TimeZone::UTC)) " UTC" } { (told) } }
+        let text = if is_today {
+            display::format_time(moment, &self.zone)
+        } else {
+            display::format_minute(moment, &self.zone)
+        };
+        html! { time title={ (display::format_datetime(moment, &TimeZone::UTC)) " UTC" } { (text) } }
     }
 
-    /// An error's code, as a link to what it means.
-    pub fn code(&self, code: &str) -> Markup {
+    /// Renders an error code as a link to its help page.
+    pub fn error_code_link(&self, code: &str) -> Markup {
         let number = code.strip_prefix("BTN-").filter(|number| number.bytes().all(|digit| digit.is_ascii_digit()));
         html! {
-            @if number.is_some() { a.soft href=(self.to(format_args!("help/{code}"))) { (code) } }
+            @if number.is_some() { a.soft href=(self.url(format_args!("help/{code}"))) { (code) } }
             @else { span.soft { (code) } }
         }
     }
 
-    /// How long it has lasted.
+    /// Renders the time elapsed since `moment`.
     pub fn since(&self, moment: Moment, now: Moment) -> Markup {
-        html! { span.nb data-since=(moment.0) { @if !self.counts { (length(now.since(moment))) } } }
+        html! { span.nb data-since=(moment.0) { @if !self.client_side_timers { (format_duration(now.since(moment))) } } }
     }
 
-    /// How much time is left.
+    /// Renders the time remaining until `moment`.
     pub fn until(&self, moment: Moment, now: Moment) -> Markup {
-        html! { span.nb data-until=(moment.0) { @if !self.counts { (length(moment.since(now))) } } }
+        html! { span.nb data-until=(moment.0) { @if !self.client_side_timers { (format_duration(moment.since(now))) } } }
     }
 }
 
-/// `0:07`, `2:14`, `1:02:03`, `3 d 4 h`. The script counts in the same form.
-fn length(span: Span) -> String {
+/// Formats a duration as `0:07`, `2:14`, `1:02:03` or `3 d 4 h`. The browser script uses the same format.
+fn format_duration(span: TimeSpan) -> String {
     let s = span.as_millis() / 1000;
     match s {
         0..3600 => format!("{}:{:02}", s / 60, s % 60),
@@ -96,15 +100,15 @@ fn length(span: Span) -> String {
     }
 }
 
-/// A drawing in front of a word. It says the same as the colour.
+/// An icon shown before a status label, so that the status does not depend on color alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sign {
-    Well,
-    Bad,
-    Waits,
-    Runs,
-    ToDo,
-    LeftOut,
+pub enum StatusIcon {
+    Healthy,
+    Failed,
+    Waiting,
+    Running,
+    Pending,
+    Skipped,
     Unknown,
     Change,
     Primary,
@@ -112,100 +116,100 @@ pub enum Sign {
     Off,
 }
 
-impl Render for Sign {
+impl Render for StatusIcon {
     fn render(&self) -> Markup {
         let (id, class) = match self {
-            Sign::Well => ("ok", "s ok good"),
-            Sign::Bad => ("bad", "s bad"),
-            Sign::Waits => ("wait", "s wait"),
-            Sign::Runs => ("run", "s run"),
-            Sign::ToDo => ("todo", "s todo"),
-            Sign::LeftOut => ("skip", "s skip"),
-            Sign::Unknown => ("unk", "s unk wait"),
-            Sign::Change => ("chg", "s chg act"),
-            Sign::Primary => ("prim", "s prim"),
-            Sign::Standby => ("stand", "s stand"),
-            Sign::Off => ("off", "s off wait"),
+            StatusIcon::Healthy => ("ok", "s ok good"),
+            StatusIcon::Failed => ("bad", "s bad"),
+            StatusIcon::Waiting => ("wait", "s wait"),
+            StatusIcon::Running => ("run", "s run"),
+            StatusIcon::Pending => ("todo", "s todo"),
+            StatusIcon::Skipped => ("skip", "s skip"),
+            StatusIcon::Unknown => ("unk", "s unk wait"),
+            StatusIcon::Change => ("chg", "s chg act"),
+            StatusIcon::Primary => ("prim", "s prim"),
+            StatusIcon::Standby => ("stand", "s stand"),
+            StatusIcon::Off => ("off", "s off wait"),
         };
         html! { svg class=(class) aria-hidden="true" { use href={ "#" (id) } {} } }
     }
 }
 
-impl From<Grade> for Sign {
-    fn from(grade: Grade) -> Self {
+impl From<AlertSeverity> for StatusIcon {
+    fn from(grade: AlertSeverity) -> Self {
         match grade {
-            Grade::Critical => Sign::Bad,
-            Grade::Warning => Sign::Waits,
+            AlertSeverity::Critical => StatusIcon::Failed,
+            AlertSeverity::Warning => StatusIcon::Waiting,
         }
     }
 }
 
-/// A part of a page. It is replaced as a whole when something in it has changed.
-pub struct Part {
+/// A fragment of a page. Live updates replace it as a whole when its content changes.
+pub struct PageFragment {
     pub id: &'static str,
     pub markup: Markup,
 }
 
-/// A page without its head.
-pub struct Sheet {
+/// The content of a page, without the header.
+pub struct PageBody {
     pub title: String,
-    /// The coordinators' clock when this was so.
+    /// The coordinators' time when the data was read.
     pub now: Moment,
-    /// Somebody may be typing here: without a script the page is not loaded again by itself.
-    pub is_typed_in: bool,
-    pub parts: Vec<Part>,
+    /// The page has a form that the user may be filling in, so it does not auto-refresh without JavaScript.
+    pub has_form: bool,
+    pub parts: Vec<PageFragment>,
 }
 
-/// A whole page. `live` is the path of the stream that keeps it up to date, if there is one.
-pub fn whole(sheet: &Sheet, live: Option<&str>, reader: &Reader) -> String {
-    told(html! {
+/// Renders a complete HTML document. `live` is the path of its live-update stream, if any.
+pub fn render_document(page_body: &PageBody, live: Option<&str>, context: &PageRenderContext) -> String {
+    render_html(html! {
         (DOCTYPE)
         html lang="en" {
             head {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width,initial-scale=1";
-                title { (sheet.title) ": Baton" }
-                link rel="stylesheet" href=(reader.to("baton.css"));
-                script src=(reader.to("baton.js")) defer {}
-                @if live.is_some() && !sheet.is_typed_in {
+                title { (page_body.title) ": Baton" }
+                link rel="stylesheet" href=(context.url("baton.css"));
+                script src=(context.url("baton.js")) defer {}
+                @if live.is_some() && !page_body.has_form {
                     noscript { meta http-equiv="refresh" content="5"; }
                 }
             }
-            body data-live=[live] data-now=(sheet.now.0) {
-                (SIGNS)
-                (head(sheet, reader))
+            body data-live=[live] data-now=(page_body.now.0) {
+                (ICONS_SVG)
+                (render_header(page_body, context))
                 main {
-                    @for part in &sheet.parts { div id=(part.id) { (part.markup) } }
+                    @for part in &page_body.parts { div id=(part.id) { (part.markup) } }
                 }
             }
         }
     })
 }
 
-fn head(sheet: &Sheet, reader: &Reader) -> Markup {
+fn render_header(body: &PageBody, context: &PageRenderContext) -> Markup {
     html! {
         header.top {
             div {
                 b { "Baton" }
                 nav {
                     @for (path, name) in TABS {
-                        a href=(reader.to(path)) aria-current=[(tab(sheet) == Some(path)).then_some("page")] { (name) }
+                        a href=(context.url(path)) aria-current=[(active_tab(body) == Some(path)).then_some("page")] { (name) }
                     }
                 }
                 span.live {
-                    (reader.who) ", " (reader.role) " · "
-                    span.asof { "as of " span #clock { (shown::clock(sheet.now, &reader.zone)) } }
+                    (context.user) ", " (context.role) " · "
+                    span.asof { "as of " span #clock { (display::format_time(body.now, &context.zone)) } }
                     b.good { " live" }
-                    b.gone.bad { "not live since " span #last {} ", " span #fault { "asking the coordinators" } }
+                    b.gone.failures { "not live since " span #last {} ", " span #fault { "waiting for the coordinators" } }
                 }
             }
         }
     }
 }
 
-/// The tab to which a page belongs.
-fn tab(sheet: &Sheet) -> Option<&'static str> {
-    match sheet.parts.first()?.id {
+/// Returns the navigation tab that a page belongs to.
+fn active_tab(body: &PageBody) -> Option<&'static str> {
+    match body.parts.first()?.id {
         "first" | "group" | "plan" => Some(""),
         "state" | "sure" | "output" | "runs" => Some("runs"),
         "hosts" => Some("hosts"),
@@ -215,37 +219,37 @@ fn tab(sheet: &Sheet) -> Option<&'static str> {
     }
 }
 
-/// An error in a sheet of its own, with the next thing to do.
-pub fn fault(fault: &Fault, reader: &Reader) -> Markup {
+/// Renders an error and its remedy as a separate panel.
+pub fn render_fault(fault: &Fault, context: &PageRenderContext) -> Markup {
     html! {
         section.sheet.first role="alert" data-gone {
-            h1 { (Sign::Bad) " " (fault.message) }
+            h1 { (StatusIcon::Failed) " " (fault.message) }
             @if !fault.remedy.is_empty() { p { (fault.remedy) } }
-            p { (reader.code(&fault.code)) }
+            p { (context.error_code_link(&fault.code)) }
         }
     }
 }
 
-/// Markup as it is sent.
-pub fn told(markup: Markup) -> String {
-    seen(markup.0.as_str())
+/// Converts markup to the response text, escaping hidden characters.
+pub fn render_html(markup: Markup) -> String {
+    escape_hidden(markup.0.as_str())
 }
 
-/// The text, with a code in the place of each hidden character.
-pub fn seen(text: &str) -> String {
-    let mut seen = String::with_capacity(text.len());
+/// Replaces each hidden character with its code point.
+pub fn escape_hidden(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
     for c in text.replace("\r\n", "\n").chars() {
         match is_hidden(c) {
-            true => write!(seen, "[U+{:04X}]", u32::from(c)).expect("a string takes it"),
-            false => seen.push(c),
+            true => write!(escaped, "[U+{:04X}]", u32::from(c)).expect("writing to a String cannot fail"),
+            false => escaped.push(c),
         }
     }
-    seen
+    escaped
 }
 
-/// Whether a character turns the direction of reading, is invisible, or steers a terminal into which it is copied.
+/// Whether a character is a bidi override, is invisible, or would control a terminal if pasted into it.
 fn is_hidden(c: char) -> bool {
-    let steers = matches!(
+    let is_format_char = matches!(
         c,
         '\u{ad}'
             | '\u{61c}'
@@ -256,7 +260,7 @@ fn is_hidden(c: char) -> bool {
             | '\u{fff9}'..='\u{fffb}'
             | '\u{e0000}'..='\u{e007f}'
     );
-    steers || (c.is_control() && !matches!(c, '\n' | '\t'))
+    is_format_char || (c.is_control() && !matches!(c, '\n' | '\t'))
 }
 
 #[cfg(test)]
@@ -264,17 +268,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_host_says_is_text_and_every_character_of_it_is_seen() {
-        let said = "<script>alert(1)</script>\r\n\"&\x1b[2J\u{202e}gpj.exe\tx";
-        let page = told(html! { p title=(said) { (said) } });
+    fn host_output_is_escaped_including_hidden_characters() {
+        let output = "<script>alert(1)</script>\r\n\"&\x1b[2J\u{202e}gpj.exe\tx";
+        let page = render_html(html! { p title=(output) { (output) } });
         let shown = "&lt;script&gt;alert(1)&lt;/script&gt;\n&quot;&amp;[U+001B][2J[U+202E]gpj.exe\tx";
         assert_eq!(page, format!("<p title=\"{shown}\">{shown}</p>"));
-        assert_eq!(told(html! { "größer – 日本 ·" }), "größer – 日本 ·");
+        assert_eq!(render_html(html! { "größer – 日本 ·" }), "größer – 日本 ·");
     }
 
     #[test]
-    fn lengths_are_counted_in_whole_seconds() {
-        let shown = [0, 7_999, 134_000, 3_723_000, 273_600_000].map(|ms| length(Span(ms)));
+    fn durations_are_formatted_in_whole_seconds() {
+        let shown = [0, 7_999, 134_000, 3_723_000, 273_600_000].map(|ms| format_duration(TimeSpan(ms)));
         assert_eq!(shown, ["0:00", "0:07", "2:14", "1:02:03", "3 d 4 h"]);
     }
 }

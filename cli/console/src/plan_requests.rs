@@ -1,4 +1,4 @@
-//! The form on a plan's page becomes a request for a plan, and a plan that was shown becomes the request to start it.
+//! Converts the plan page's form into a plan request, and a displayed plan into a start request.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -8,18 +8,18 @@ use std::{
 use baton_model::{
     ids::{GroupName, RunbookName},
     outcome::Fault,
-    plan::Plan,
+    plan::ExecutionPlan,
     runbook::ADOPT,
     view::PlanView,
 };
 use baton_proto::v1::{PlanRequest, StartRequest};
 
-/// How many plans are remembered, and for how long. After that, a plan is made again.
-const SHOWN_MAX: usize = 16;
-const SHOWN_LASTS: Duration = Duration::from_secs(30 * 60);
+/// Capacity and lifetime of the plan cache. An evicted plan must be generated again.
+const CACHE_CAPACITY: usize = 16;
+const CACHE_TTL: Duration = Duration::from_secs(30 * 60);
 
-/// `fields` are those of the page's form.
-pub fn request(group: &GroupName, runbook: &RunbookName, fields: &HashMap<String, String>) -> PlanRequest {
+/// Builds a plan request from the plan page's form `fields`.
+pub fn build_plan_request(group: &GroupName, runbook: &RunbookName, fields: &HashMap<String, String>) -> PlanRequest {
     let field = |name: &str| fields.get(name).map(|value| value.trim().to_owned()).unwrap_or_default();
     let given = |prefix: &'static str| {
         let given = fields.iter().filter(|(_, value)| !value.is_empty());
@@ -39,42 +39,43 @@ pub fn request(group: &GroupName, runbook: &RunbookName, fields: &HashMap<String
     }
 }
 
-/// The page for a command that shows a plan, and the plan's runbook. The page asks for what only a person knows.
-pub fn page_of(command: &str) -> Option<(String, &str)> {
+/// Maps a CLI planning command to its console page and runbook. The page prompts for values that the operator must
+/// supply.
+pub fn plan_page_for_command(command: &str) -> Option<(String, &str)> {
     if let Some(adopted) = command.strip_prefix("baton adopt ") {
         return Some((format!("group/{}/plan/{ADOPT}", adopted.split(' ').next()?), ADOPT));
     }
-    let mut words = command.strip_prefix("baton plan ")?.split(' ');
-    let (group, runbook) = (words.next()?, words.next()?);
-    let to = words.skip_while(|word| *word != "--to").nth(1).filter(|to| *to != "…");
+    let mut args = command.strip_prefix("baton plan ")?.split(' ');
+    let (group, runbook) = (args.next()?, args.next()?);
+    let to = args.skip_while(|word| *word != "--to").nth(1).filter(|to| *to != "…");
     let to = to.map_or_else(String::new, |to| format!("?to={to}"));
     Some((format!("group/{group}/plan/{runbook}{to}"), runbook))
 }
 
-/// A plan that an operator has on the screen.
+/// A plan that has been displayed to an operator.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Shown {
+pub struct DisplayedPlan {
     pub request: PlanRequest,
     pub view: PlanView,
 }
 
-impl Shown {
-    /// The same plan with the reason that was typed below it. `again` is the plan as it would be made now with that
-    /// reason, and must not differ in anything else.
-    pub fn because(mut self, reason: &str, again: PlanView) -> Result<Self, Fault> {
-        let as_before = Plan { reason: self.view.plan.reason.clone(), ..again.plan.clone() };
+impl DisplayedPlan {
+    /// Returns the displayed plan with the operator's reason added. `fresh` is a new plan made with that reason, and
+    /// must be identical otherwise.
+    pub fn with_reason(mut self, reason: &str, fresh: PlanView) -> Result<Self, Fault> {
+        let as_before = ExecutionPlan { reason: self.view.plan.reason.clone(), ..fresh.plan.clone() };
         if as_before != self.view.plan {
-            let message = "the plan is out of date: by now it would be another one.";
-            return Err(Fault::new("BTN-0102", message, "Read the new one, and start that."));
+            let message = "the plan is out of date: planning again gives a different result.";
+            return Err(Fault::new("BTN-0102", message, "Review the new plan and start it instead."));
         }
         reason.clone_into(&mut self.request.reason);
-        (self.view.plan, self.view.digest) = (again.plan, again.digest);
+        (self.view.plan, self.view.digest) = (fresh.plan, fresh.digest);
         Ok(self)
     }
 
-    /// The request to start it. Sent twice under the same `id`, it starts one run. `typed` is the name that accepts a loss.
-    pub fn order(self, id: &str, typed: &str) -> StartRequest {
-        let bill = self.view.bill.map(|bill| serde_json::to_vec(&bill).expect("a bill has string keys"));
+    /// Builds the start request, which is idempotent per `id`. `typed` is the group name entered to accept data loss.
+    pub fn start_request(self, id: &str, typed: &str) -> StartRequest {
+        let bill = self.view.bill.map(|bill| serde_json::to_vec(&bill).expect("a data-loss estimate has string keys"));
         StartRequest {
             request_id: id.to_owned(),
             plan: Some(PlanRequest { observe: false, ..self.request }),
@@ -86,27 +87,27 @@ impl Shown {
     }
 }
 
-/// The plans that were shown last, each under a name of its own.
+/// The most recently displayed plans, by ID.
 #[derive(Default)]
-pub struct Shelf(VecDeque<(String, Instant, Shown)>);
+pub struct PlanCache(VecDeque<(String, Instant, DisplayedPlan)>);
 
-impl Shelf {
-    pub fn keep(&mut self, id: String, shown: Shown, now: Instant) {
+impl PlanCache {
+    pub fn insert(&mut self, id: String, shown: DisplayedPlan, now: Instant) {
         self.0.push_front((id, now, shown));
-        self.0.truncate(SHOWN_MAX);
+        self.0.truncate(CACHE_CAPACITY);
     }
 
-    /// Keeps the plan with its new reason. So a start that is repeated under its name is the same request,
-    /// whatever the run has changed since.
-    pub fn renew(&mut self, id: &str, renewed: Shown) {
+    /// Replaces the cached plan with one that includes the operator's reason. A retried start then sends the same
+    /// request, even if the run has since changed the group.
+    pub fn update(&mut self, id: &str, renewed: DisplayedPlan) {
         if let Some((_, _, shown)) = self.0.iter_mut().find(|(known, _, _)| known == id) {
             *shown = renewed;
         }
     }
 
-    pub fn find(&self, id: &str, now: Instant) -> Option<Shown> {
+    pub fn find(&self, id: &str, now: Instant) -> Option<DisplayedPlan> {
         let (_, since, shown) = self.0.iter().find(|(known, _, _)| known == id)?;
-        (now.saturating_duration_since(*since) <= SHOWN_LASTS).then(|| shown.clone())
+        (now.saturating_duration_since(*since) <= CACHE_TTL).then(|| shown.clone())
     }
 }
 
@@ -115,13 +116,13 @@ mod tests {
     use baton_model::{digest::Digest, ids::Epoch};
 
     use super::*;
-    use crate::run_commands::fields;
+    use crate::run_commands::parse_form;
 
-    fn shown() -> Shown {
-        let plan = Plan {
+    fn displayed_plan() -> DisplayedPlan {
+        let plan = ExecutionPlan {
             group: "pom".parse().unwrap(),
             runbook: "switchover".parse().unwrap(),
-            kind: baton_model::plan::Kind::Planned,
+            kind: baton_model::plan::RunbookKind::Planned,
             description: String::new(),
             reason: String::new(),
             old: "db1".parse().unwrap(),
@@ -145,26 +146,30 @@ mod tests {
             fails_after_move: Vec::new(),
             data_at_risk: Vec::new(),
         };
-        Shown { request: PlanRequest::default(), view }
+        DisplayedPlan { request: PlanRequest::default(), view }
     }
 
     #[test]
-    fn a_form_keeps_the_guards_that_were_lifted_before_until_their_reason_is_taken_out() {
-        let lifted = |form: &str| {
-            let request = request(&"pom".parse().unwrap(), &"switchover".parse().unwrap(), &fields(form.as_bytes()));
-            let mut lifted: Vec<(String, String)> = request.overrides.into_iter().collect();
-            lifted.sort();
-            lifted
+    fn plan_form_keeps_safety_check_overrides_until_reason_is_cleared() {
+        let overrides = |form: &str| {
+            let request = build_plan_request(
+                &"pom".parse().unwrap(),
+                &"switchover".parse().unwrap(),
+                &parse_form(form.as_bytes()),
+            );
+            let mut overrides: Vec<(String, String)> = request.overrides.into_iter().collect();
+            overrides.sort();
+            overrides
         };
         let pair = |guard: &str, because: &str| (guard.to_owned(), because.to_owned());
-        assert_eq!(lifted("override.window=tonight&override.lease=&guard="), [pair("window", "tonight")]);
+        assert_eq!(overrides("override.window=tonight&override.lease=&guard="), [pair("window", "tonight")]);
         let both = [pair("moved", "by me"), pair("window", "tonight")];
-        assert_eq!(lifted("override.window=tonight&guard=+moved+&because=by+me"), both);
+        assert_eq!(overrides("override.window=tonight&guard=+moved+&because=by+me"), both);
     }
 
     #[test]
-    fn a_command_that_plans_has_its_page() {
-        let page = |command| page_of(command).map(|(path, _)| path);
+    fn cli_plan_command_maps_to_console_page() {
+        let page = |command| plan_page_for_command(command).map(|(path, _)| path);
         let plain = Some("group/pom/plan/failover".to_owned());
         assert_eq!(page("baton plan pom failover"), plain);
         assert_eq!(page("baton plan pom failover --to … -i mode=…"), plain);
@@ -174,16 +179,16 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_remembered_for_half_an_hour_and_until_many_others_were_shown() {
-        let (mut shelf, now) = (Shelf::default(), Instant::now());
-        shelf.keep("first".into(), shown(), now);
-        assert_eq!(shelf.find("first", now + SHOWN_LASTS), Some(shown()));
-        assert_eq!(shelf.find("first", now + SHOWN_LASTS + Duration::from_millis(1)), None);
-        for number in 1..SHOWN_MAX {
-            shelf.keep(number.to_string(), shown(), now);
+    fn plan_cache_evicts_by_age_and_capacity() {
+        let (mut cache, now) = (PlanCache::default(), Instant::now());
+        cache.insert("first".into(), displayed_plan(), now);
+        assert_eq!(cache.find("first", now + CACHE_TTL), Some(displayed_plan()));
+        assert_eq!(cache.find("first", now + CACHE_TTL + Duration::from_millis(1)), None);
+        for number in 1..CACHE_CAPACITY {
+            cache.insert(number.to_string(), displayed_plan(), now);
         }
-        assert!(shelf.find("first", now).is_some() && shelf.find("other", now).is_none());
-        shelf.keep("last".into(), shown(), now);
-        assert!(shelf.find("first", now).is_none() && shelf.find("last", now).is_some());
+        assert!(cache.find("first", now).is_some() && cache.find("other", now).is_none());
+        cache.insert("last".into(), displayed_plan(), now);
+        assert!(cache.find("first", now).is_none() && cache.find("last", now).is_some());
     }
 }

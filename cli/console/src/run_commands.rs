@@ -1,57 +1,58 @@
-//! A button on a run's page becomes a command for that run.
+//! Converts a button press on the run page into a command for that run.
 
 use std::collections::HashMap;
 
-use baton_model::{digest::Digest, ids::RunId, view::WordView};
+use baton_model::{digest::Digest, ids::RunId, view::RunCommandView};
 use baton_proto::v1::ActRequest;
 
-/// The fields of a form or of a query. If a name occurs twice, its last value counts.
-pub fn fields(form: &[u8]) -> HashMap<String, String> {
+/// Parses form or query fields. If a name occurs twice, the last value wins.
+pub fn parse_form(form: &[u8]) -> HashMap<String, String> {
     form_urlencoded::parse(form).into_owned().collect()
 }
 
-/// A command, as its button carries it.
+/// A run command as encoded in a button's value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Word {
+pub struct RunCommand {
     pub verb: String,
     pub step: String,
     pub host: String,
     pub guard: String,
 }
 
-impl Word {
-    /// A command that the run takes now. None if it is unclear which guard it overrides; it can still be typed.
-    pub fn of(offered: &WordView, run: &RunId) -> Option<Self> {
+impl RunCommand {
+    /// Converts a command offered by the coordinators. Returns `None` for an override whose safety check cannot be
+    /// parsed; the CLI can still send it.
+    pub fn from_offered(offered: &RunCommandView, run: &RunId) -> Option<Self> {
         let is_override = offered.verb == "override";
         Some(Self {
             verb: offered.verb.clone(),
             step: offered.step.as_ref().map(ToString::to_string).unwrap_or_default(),
             host: offered.host.as_ref().map(ToString::to_string).unwrap_or_default(),
-            guard: if is_override { guard(&offered.command, run)? } else { String::new() },
+            guard: if is_override { parse_override_guard(&offered.command, run)? } else { String::new() },
         })
     }
 
-    pub fn read(carried: &str) -> Self {
-        let mut fields = fields(carried.as_bytes());
+    pub fn decode(encoded: &str) -> Self {
+        let mut fields = parse_form(encoded.as_bytes());
         let mut field = |name: &str| fields.remove(name).unwrap_or_default();
         Self { verb: field("verb"), step: field("step"), host: field("host"), guard: field("guard") }
     }
 
-    pub fn carried(&self) -> String {
+    pub fn encode(&self) -> String {
         let mut text = form_urlencoded::Serializer::new(String::new());
         text.append_pair("verb", &self.verb).append_pair("step", &self.step);
         text.append_pair("host", &self.host).append_pair("guard", &self.guard);
         text.finish()
     }
 
-    /// Whether it cannot be taken back, and so needs a confirmation.
-    pub fn is_final(&self) -> bool {
+    /// Whether the command is irreversible and therefore needs confirmation.
+    pub fn is_irreversible(&self) -> bool {
         matches!(self.verb.as_str(), "skip" | "abort" | "override")
     }
 
-    /// `page` is the name of the page with the button. Pressed twice there, it makes one request, which is done once.
-    pub fn request(&self, run: &RunId, page: &str, reason: &str) -> ActRequest {
-        let Digest(mut request_id) = Digest::of_bytes(format!("{page} {run} {}", self.carried()).as_bytes());
+    /// Builds the API request. Its ID is derived from the page load ID `page`, so a double click is executed only once.
+    pub fn build_request(&self, run: &RunId, page: &str, reason: &str) -> ActRequest {
+        let Digest(mut request_id) = Digest::of_bytes(format!("{page} {run} {}", self.encode()).as_bytes());
         request_id.truncate(32);
         ActRequest {
             request_id,
@@ -66,8 +67,9 @@ impl Word {
     }
 }
 
-/// The guard of an override. Only the typed command has it, between the run and the reason, quoted for a shell.
-fn guard(command: &str, run: &RunId) -> Option<String> {
+/// Extracts the name of the overridden safety check from a CLI command line, which is the only place where it appears.
+/// The name is shell-quoted, between the run ID and the reason.
+fn parse_override_guard(command: &str, run: &RunId) -> Option<String> {
     let (before, _) = command.split_once(" --reason ")?;
     let (_, quoted) = before.split_once(&format!(" {run} "))?;
     Some(match quoted.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')) {
@@ -82,9 +84,9 @@ mod tests {
 
     use super::*;
 
-    fn offered(verb: &str, rest: &str) -> WordView {
+    fn offered(verb: &str, rest: &str) -> RunCommandView {
         let command = format!("baton {verb} pom-17{rest} --reason …");
-        WordView {
+        RunCommandView {
             verb: verb.into(),
             step: None,
             host: None,
@@ -96,32 +98,37 @@ mod tests {
     }
 
     #[test]
-    fn a_word_comes_back_from_its_button_as_it_was_offered() {
+    fn run_command_round_trips_through_button_value() {
         let run: RunId = "pom-17".parse().unwrap();
         let step = Some(StepId("5[a&b=c]".into()));
-        let skip = WordView { step, host: Some("db1".parse().unwrap()), ..offered("skip", "") };
-        let word = Word::of(&skip, &run).unwrap();
-        assert_eq!(Word::read(&word.carried()), word);
-        let request = word.request(&run, "page", " done by hand ");
-        let said = [&request.run, &request.verb, &request.step, &request.host, &request.reason].map(String::as_str);
-        assert_eq!(said, ["pom-17", "skip", "5[a&b=c]", "db1", "done by hand"]);
-        assert!(word.is_final() && !Word::of(&offered("retry", ""), &run).unwrap().is_final());
+        let skip = RunCommandView { step, host: Some("db1".parse().unwrap()), ..offered("skip", "") };
+        let run_command = RunCommand::from_offered(&skip, &run).unwrap();
+        assert_eq!(RunCommand::decode(&run_command.encode()), run_command);
+        let request = run_command.build_request(&run, "page", " done by hand ");
+        let actual = [&request.run, &request.verb, &request.step, &request.host, &request.reason].map(String::as_str);
+        assert_eq!(actual, ["pom-17", "skip", "5[a&b=c]", "db1", "done by hand"]);
+        assert!(
+            run_command.is_irreversible()
+                && !RunCommand::from_offered(&offered("retry", ""), &run).unwrap().is_irreversible()
+        );
     }
 
     #[test]
-    fn an_override_lifts_the_guard_that_its_command_names() {
+    fn overridden_safety_check_is_parsed_from_cli_command() {
         let run = "pom-17".parse().unwrap();
         for (typed, guard) in [(" lease", "lease"), (" 'it'\\''s open'", "it's open")] {
-            assert_eq!(Word::of(&offered("override", typed), &run).unwrap().guard, guard);
+            assert_eq!(RunCommand::from_offered(&offered("override", typed), &run).unwrap().guard, guard);
         }
-        assert_eq!(Word::of(&offered("override", ""), &run), None);
+        assert_eq!(RunCommand::from_offered(&offered("override", ""), &run), None);
     }
 
     #[test]
-    fn what_is_pressed_twice_on_a_page_is_one_request() {
+    fn double_click_reuses_same_request_id() {
         let run = "pom-17".parse().unwrap();
-        let [retry, abort] = ["retry", "abort"].map(|verb| Word { verb: verb.into(), ..Word::default() });
-        let id = |word: &Word, page: &str, reason: &str| word.request(&run, page, reason).request_id;
+        let [retry, abort] = ["retry", "abort"].map(|verb| RunCommand { verb: verb.into(), ..RunCommand::default() });
+        let id = |run_command: &RunCommand, page: &str, reason: &str| {
+            run_command.build_request(&run, page, reason).request_id
+        };
         assert_eq!(id(&retry, "a", ""), id(&retry, "a", "again"));
         assert_ne!(id(&retry, "a", ""), id(&retry, "b", ""));
         assert_ne!(id(&retry, "a", ""), id(&abort, "a", ""));

@@ -1,36 +1,38 @@
-//! Keeps a page up to date: draws it again at intervals, and sends the parts that have changed.
+//! Live updates: re-renders a page periodically and sends the fragments that changed.
 //!
-//! A beat is sent only if the coordinators have answered. Without it the page fades by itself.
+//! A heartbeat is sent only if the coordinators responded. Without heartbeats the browser dims the page.
 
 use std::{collections::BTreeMap, convert::Infallible, future::Future, time::Duration};
 
 use axum::response::sse::Event;
-use baton_model::{digest::Digest, time::shown};
+use baton_model::{digest::Digest, time::display};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::page::{Sheet, seen, told};
+use crate::page::{PageBody, escape_hidden, render_html};
 
-/// The most parts that wait for a browser that does not read.
-const WAITING_MAX: usize = 16;
+/// Maximum number of events queued for a browser that is not reading.
+const QUEUE_CAPACITY: usize = 16;
 
-/// Sends parts until the page is closed. `look` gives the present page, or the reason why there is none. If that takes long,
-/// because a coordinator is lost, the next look follows soon: the page must hear something before it counts as old.
-pub fn of<L, F>(look: L, every: Duration, zone: TimeZone) -> ReceiverStream<Result<Event, Infallible>>
+/// Streams page fragments until the page is closed. `render` renders the current page or returns an error message.
+///
+/// If rendering is slow because a coordinator is down, the next poll starts sooner, so that the page gets an event
+/// before it counts as stale.
+pub fn live_updates<L, F>(render: L, interval: Duration, zone: TimeZone) -> ReceiverStream<Result<Event, Infallible>>
 where
     L: Fn() -> F + Send + Sync + 'static,
-    F: Future<Output = Result<Sheet, String>> + Send + 'static,
+    F: Future<Output = Result<PageBody, String>> + Send + 'static,
 {
-    let (sender, receiver) = mpsc::channel(WAITING_MAX);
+    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     tokio::spawn(async move {
         let mut sent = BTreeMap::new();
         loop {
-            let begun = Instant::now();
-            let news = match look().await {
-                Ok(sheet) => news(&mut sent, sheet, &zone),
-                Err(why) => vec![("fault", json!(seen(&why)))],
+            let started = Instant::now();
+            let news = match render().await {
+                Ok(body) => diff_events(&mut sent, body, &zone),
+                Err(message) => vec![("fault", json!(escape_hidden(&message)))],
             };
             for (name, data) in news {
                 if sender.send(Ok(Event::default().event(name).data(data.to_string()))).await.is_err() {
@@ -39,74 +41,79 @@ where
             }
             tokio::select! {
                 () = sender.closed() => return,
-                () = tokio::time::sleep(pause(every, begun.elapsed())) => {}
+                () = tokio::time::sleep(next_poll_delay(interval, started.elapsed())) => {}
             }
         }
     });
     ReceiverStream::new(receiver)
 }
 
-/// How long to wait after a look that took so long.
-fn pause(every: Duration, took: Duration) -> Duration {
-    every.saturating_sub(took).max(every / 4)
+/// Returns the delay before the next poll, given how long the last one took.
+fn next_poll_delay(interval: Duration, elapsed: Duration) -> Duration {
+    interval.saturating_sub(elapsed).max(interval / 4)
 }
 
-/// The parts that have changed since they were `sent`, and a beat, which says that all others are current.
-fn news(sent: &mut BTreeMap<&'static str, Digest>, sheet: Sheet, zone: &TimeZone) -> Vec<(&'static str, Value)> {
+/// Returns an event for each page fragment that differs from `sent`, plus a heartbeat event that marks the other
+/// fragments as current.
+fn diff_events(
+    sent: &mut BTreeMap<&'static str, Digest>,
+    body: PageBody,
+    zone: &TimeZone,
+) -> Vec<(&'static str, Value)> {
     let mut news = Vec::new();
-    for part in sheet.parts {
-        let html = told(part.markup);
+    for part in body.parts {
+        let html = render_html(part.markup);
         let digest = Digest::of_bytes(html.as_bytes());
         if sent.get(part.id) != Some(&digest) {
             sent.insert(part.id, digest);
             news.push(("part", json!({ "id": part.id, "html": html })));
         }
     }
-    let clock = shown::clock(sheet.now, zone);
-    news.push(("beat", json!({ "now": sheet.now, "clock": clock, "title": sheet.title })));
+    let clock = display::format_time(body.now, zone);
+    news.push(("beat", json!({ "now": body.now, "clock": clock, "title": body.title })));
     news
 }
 
 #[cfg(test)]
 mod tests {
-    use baton_model::time::{Moment, Span};
-    use baton_platform::identity::Role;
+    use baton_model::time::{Moment, TimeSpan};
+    use baton_platform::identity::OperatorRole;
     use maud::html;
 
     use super::*;
-    use crate::page::{Part, Reader};
+    use crate::page::{PageFragment, PageRenderContext};
 
     #[test]
-    fn a_look_that_took_long_is_soon_followed_by_the_next() {
-        let after = |took: u64| pause(Duration::from_secs(2), Duration::from_millis(took));
-        assert_eq!([0, 300, 1_900, 4_000].map(|took| after(took).as_millis()), [2_000, 1_700, 500, 500]);
+    fn slow_poll_shortens_delay_before_next_poll() {
+        let after = |elapsed: u64| next_poll_delay(Duration::from_secs(2), Duration::from_millis(elapsed));
+        assert_eq!([0, 300, 1_900, 4_000].map(|elapsed| after(elapsed).as_millis()), [2_000, 1_700, 500, 500]);
     }
 
     #[test]
-    fn only_what_has_changed_is_sent_and_a_beat_each_time() {
-        let reader = Reader {
+    fn stream_sends_only_changed_fragments_plus_heartbeat() {
+        let context = PageRenderContext {
             base: "/KEY".into(),
             zone: TimeZone::UTC,
-            who: "ana".into(),
-            role: Role::Operator,
+            user: "ana".into(),
+            role: OperatorRole::Operator,
             read_only: false,
-            page: "p".into(),
-            counts: true,
+            page_id: "p".into(),
+            client_side_timers: true,
         };
-        let begun = Moment(1_795_230_000_000);
-        let sheet = |after: u64, words: &str| {
-            let now = begun.plus(Span::from_secs(after));
+        let started = Moment(1_795_230_000_000);
+        let body = |after: u64, text: &str| {
+            let now = started.plus(TimeSpan::from_secs(after));
             let parts = vec![
-                Part { id: "clock", markup: html! { (reader.since(begun, now)) } },
-                Part { id: "words", markup: html! { (words) } },
+                PageFragment { id: "clock", markup: html! { (context.since(started, now)) } },
+                PageFragment { id: "words", markup: html! { (text) } },
             ];
-            Sheet { title: "x".into(), now, is_typed_in: false, parts }
+            PageBody { title: "x".into(), now, has_form: false, parts }
         };
         let mut sent = BTreeMap::new();
         let mut names =
-            |sheet| news(&mut sent, sheet, &TimeZone::UTC).iter().map(|(name, _)| *name).collect::<Vec<_>>();
-        assert_eq!(names(sheet(1, "a")), ["part", "part", "beat"]);
-        assert_eq!(names(sheet(2, "a")), ["beat"], "the script counts the clock");
-        assert_eq!(names(sheet(3, "b")), ["part", "beat"]);
+            |body| diff_events(&mut sent, body, &TimeZone::UTC).iter().map(|(name, _)| *name).collect::<Vec<_>>();
+        assert_eq!(names(body(1, "a")), ["part", "part", "beat"]);
+        assert_eq!(names(body(2, "a")), ["beat"], "the script counts the clock");
+        assert_eq!(names(body(3, "b")), ["part", "beat"]);
     }
 }

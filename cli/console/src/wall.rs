@@ -1,7 +1,7 @@
-//! A screen on a wall: one page that everybody who reaches it may see, and that takes no commands.
+//! The wall display server: a single read-only page that needs no authentication.
 //!
-//! It has no key, so it must never take a command, nor show more than [`crate::page::wall`] does. The coordinators are
-//! asked once for all screens, and not at all while nobody looks.
+//! It has no session key, so it must never accept a command or show more than [`crate::page::wall`] does. One status
+//! request serves all screens, and none is sent while no screen is connected.
 
 use std::{
     io,
@@ -17,7 +17,7 @@ use axum::{
     response::{Html, IntoResponse, Response, Sse},
     routing::get,
 };
-use baton_model::{outcome::Fault, view::StatusView};
+use baton_model::{outcome::Fault, view::SystemStatusView};
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, watch},
@@ -25,41 +25,41 @@ use tokio::{
 };
 
 use crate::{
-    console::{bound, script, style},
-    desk::Desk,
-    entry::is_of_a_wall,
-    page::{self, Reader, Sheet},
+    auth::is_wall_host,
+    backend::ConsoleBackend,
+    console::{script, set_security_headers, style},
+    page::{self, PageBody, PageRenderContext},
     stream,
 };
 
-/// How long an answer is given again to other screens.
-const EVERY: Duration = Duration::from_secs(2);
-/// How often a screen looks: later than that, or it would be given its last answer again.
-const LOOKS_EVERY: Duration = Duration::from_millis(2_100);
-/// Screens at once: each keeps a connection.
+/// How long a status response is cached for other screens.
+const STATUS_CACHE_TTL: Duration = Duration::from_secs(2);
+/// Poll interval of each screen. It must exceed the cache TTL, or a screen would get its previous response again.
+const POLL_INTERVAL: Duration = Duration::from_millis(2_100);
+/// Maximum number of concurrent screens. Each holds a connection open.
 const SCREENS_MAX: usize = 64;
 
-type Answer = Result<Arc<StatusView>, Fault>;
+type StatusResult = Result<Arc<SystemStatusView>, Fault>;
 
-/// The last question, and its answer as soon as there is one.
-struct Asked {
-    at: Instant,
-    answer: watch::Receiver<Option<Answer>>,
+/// The latest status request, and its response once it arrives.
+struct SharedStatusRequest {
+    sent_at: Instant,
+    response: watch::Receiver<Option<StatusResult>>,
 }
 
-pub struct Wall {
-    desk: Arc<dyn Desk>,
-    reader: Reader,
-    /// The name by which screens may ask for it, beside its addresses.
+pub struct WallDisplayServer {
+    backend: Arc<dyn ConsoleBackend>,
+    context: PageRenderContext,
+    /// The host name accepted in the `Host` header, in addition to IP addresses.
     name: String,
-    asked: Mutex<Option<Asked>>,
+    last_request: Mutex<Option<SharedStatusRequest>>,
     screens: Arc<Semaphore>,
 }
 
-impl Wall {
-    pub fn new(desk: Arc<dyn Desk>, reader: Reader, name: &str) -> Arc<Self> {
-        let (asked, screens) = (Mutex::default(), Arc::new(Semaphore::new(SCREENS_MAX)));
-        Arc::new(Self { desk, reader, name: name.to_owned(), asked, screens })
+impl WallDisplayServer {
+    pub fn new(backend: Arc<dyn ConsoleBackend>, context: PageRenderContext, name: &str) -> Arc<Self> {
+        let (last_request, screens) = (Mutex::default(), Arc::new(Semaphore::new(SCREENS_MAX)));
+        Arc::new(Self { backend, context, name: name.to_owned(), last_request, screens })
     }
 
     pub async fn serve(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
@@ -68,77 +68,79 @@ impl Wall {
 
     pub fn router(self: Arc<Self>) -> Router {
         Router::new()
-            .route("/", get(look))
+            .route("/", get(index))
             .route("/live", get(live))
             .route("/baton.css", get(style))
             .route("/baton.js", get(script))
-            .layer(from_fn_with_state(self.clone(), guard))
+            .layer(from_fn_with_state(self.clone(), check_host_header))
             .with_state(self)
     }
 
-    /// `counts`: see [`Reader::counts`].
-    async fn sheet(&self, counts: bool) -> Result<Sheet, Fault> {
-        let mut answer = self.question();
-        let closed = |_| Fault::new("BTN-0803", "no coordinator was asked.", "");
-        let said = answer.wait_for(Option::is_some).await.map_err(closed)?.clone();
-        let view = said.expect("it was waited for")?;
-        Ok(page::wall::sheet(&view, &Reader { counts, ..self.reader.clone() }))
+    /// Renders the body of the wall display. If `counts` is set, the browser script fills in elapsed times.
+    async fn render_body(&self, counts: bool) -> Result<PageBody, Fault> {
+        let mut receiver = self.shared_status();
+        let closed = |_| Fault::new("BTN-0803", "the status request was not sent to any coordinator.", "");
+        let result = receiver.wait_for(Option::is_some).await.map_err(closed)?.clone();
+        let view = result.expect("wait_for returned a response")?;
+        Ok(page::wall::render(&view, &PageRenderContext { client_side_timers: counts, ..self.context.clone() }))
     }
 
-    /// The question that is under way or was just answered; otherwise a new one.
-    fn question(&self) -> watch::Receiver<Option<Answer>> {
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        // Whoever asks keeps the sending end until there is an answer.
-        let is_good = |asked: &&Asked| {
-            asked.answer.has_changed().is_ok() || (asked.at.elapsed() < EVERY && asked.answer.borrow().is_some())
+    /// Returns the in-flight or recently completed status request, or starts a new one.
+    fn shared_status(&self) -> watch::Receiver<Option<StatusResult>> {
+        let mut last_request = self.last_request.lock().unwrap_or_else(PoisonError::into_inner);
+        // A status request is still in flight as long as its task holds the channel's sender.
+        let is_reusable = |last_request: &&SharedStatusRequest| {
+            last_request.response.has_changed().is_ok()
+                || (last_request.sent_at.elapsed() < STATUS_CACHE_TTL && last_request.response.borrow().is_some())
         };
-        if let Some(asked) = asked.as_ref().filter(is_good) {
-            return asked.answer.clone();
+        if let Some(last_request) = last_request.as_ref().filter(is_reusable) {
+            return last_request.response.clone();
         }
-        let (sender, answer) = watch::channel(None);
-        let desk = self.desk.clone();
+        let (sender, receiver) = watch::channel(None);
+        let backend = self.backend.clone();
         tokio::spawn(async move {
-            let said = desk.status().await.map(Arc::new);
-            sender.send_replace(Some(said));
+            let result = backend.status().await.map(Arc::new);
+            sender.send_replace(Some(result));
         });
-        *asked = Some(Asked { at: Instant::now(), answer: answer.clone() });
-        answer
+        *last_request = Some(SharedStatusRequest { sent_at: Instant::now(), response: receiver.clone() });
+        receiver
     }
 }
 
-async fn guard(State(wall): State<Arc<Wall>>, request: Request, next: Next) -> Response {
+async fn check_host_header(State(wall): State<Arc<WallDisplayServer>>, request: Request, next: Next) -> Response {
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let mut response = match is_of_a_wall(host, &wall.name) {
+    let mut response = match is_wall_host(host, &wall.name) {
         true => next.run(request).await,
         false => {
-            let told = "BTN-0281 this wall is asked for by an address, or by the name that was given with --listen.";
-            (StatusCode::MISDIRECTED_REQUEST, told).into_response()
+            let message = "BTN-0281 unexpected Host header. Open the wall display by IP address or by the name given with \
+             --listen.";
+            (StatusCode::MISDIRECTED_REQUEST, message).into_response()
         }
     };
-    bound(response.headers_mut());
+    set_security_headers(response.headers_mut());
     response
 }
 
-async fn look(State(wall): State<Arc<Wall>>) -> Response {
-    match wall.sheet(false).await {
-        Ok(sheet) => Html(page::wall::whole(&sheet, &wall.reader)).into_response(),
-        // The reason is for whoever has started the wall, and not for those who pass by.
+async fn index(State(wall): State<Arc<WallDisplayServer>>) -> Response {
+    match wall.render_body(false).await {
+        Ok(body) => Html(page::wall::render_document(&body, &wall.context)).into_response(),
+        // The wall display is public, so it does not show the error details.
         Err(_) => {
-            (StatusCode::SERVICE_UNAVAILABLE, [(header::REFRESH, "5")], "No coordinator answers.").into_response()
+            (StatusCode::SERVICE_UNAVAILABLE, [(header::REFRESH, "5")], "No coordinator is reachable.").into_response()
         }
     }
 }
 
-async fn live(State(wall): State<Arc<Wall>>) -> Response {
+async fn live(State(wall): State<Arc<WallDisplayServer>>) -> Response {
     let Ok(screen) = wall.screens.clone().try_acquire_owned() else {
         return StatusCode::SERVICE_UNAVAILABLE.into_response();
     };
-    let zone = wall.reader.zone.clone();
-    let look = move || {
-        // The screen's place is taken for as long as it looks.
-        let _place = &screen;
+    let zone = wall.context.zone.clone();
+    let render = move || {
+        // Hold the screen's permit for the lifetime of the stream.
+        let _permit = &screen;
         let wall = wall.clone();
-        async move { wall.sheet(true).await.map_err(|_| String::new()) }
+        async move { wall.render_body(true).await.map_err(|_| String::new()) }
     };
-    Sse::new(stream::of(look, LOOKS_EVERY, zone)).into_response()
+    Sse::new(stream::live_updates(render, POLL_INTERVAL, zone)).into_response()
 }

@@ -1,83 +1,84 @@
-//! The acceptance of a loss of data: the operator types the group's name, for one run.
+//! Data-loss acceptance: the operator types the group name, which applies to one run.
 //!
-//! Nothing else accepts a loss: not `--yes`, not a former run, and not a name that is only nearly right.
+//! Nothing else counts as acceptance: not `--yes`, an earlier run, or an approximate name.
 
-use baton_model::{bill::Bill, view::PlanView};
+use baton_model::{data_loss::DataLossEstimate, view::PlanView};
 
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
+    exit::ExitStatus,
+    failure::{CliError, code},
     terminal,
 };
 
-/// An operator's answer.
+/// Whether and how the operator accepted data loss.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Consent {
-    /// The plan has no bill, and no name was given.
+pub enum DataLossConsent {
+    /// The plan has no data-loss estimate, and no name was given.
     NotNeeded,
-    /// By the option, as a script does.
+    /// Passed with `--accept-data-loss=GROUP`, as in a script.
     Given(String),
-    /// As an answer to the question.
+    /// Typed at the interactive prompt.
     Typed(String),
 }
 
-impl Consent {
-    /// As it goes to the coordinator.
-    pub fn word(&self) -> &str {
+impl DataLossConsent {
+    /// Returns the group name to send to the coordinator, or an empty string.
+    pub fn accepted_name(&self) -> &str {
         match self {
-            Consent::NotNeeded => "",
-            Consent::Given(word) | Consent::Typed(word) => word,
+            DataLossConsent::NotNeeded => "",
+            DataLossConsent::Given(name) | DataLossConsent::Typed(name) => name,
         }
     }
 }
 
-/// `option` is the value of `--accept-data-loss`; empty if it was given without a name. `yes` is `--yes`, which avoids
-/// the question only if the plan has no bill.
-pub fn of(view: &PlanView, option: Option<&str>, yes: bool) -> Result<Consent, Failure> {
+/// Obtains the operator's consent. `option` is the value of `--accept-data-loss`, empty if given without a name. `yes`
+/// is `--yes`, which skips the prompt only if the plan has no data-loss estimate.
+pub fn obtain_consent(view: &PlanView, option: Option<&str>, yes: bool) -> Result<DataLossConsent, CliError> {
     let (group, runbook, loses) = (view.plan.group.as_str(), &view.plan.runbook, view.needs_acceptance());
     let verdict = match view.data_at_risk.first().filter(|_| !view.plan.loses_data) {
         Some(risk) => risk.clone(),
-        None => view.bill.as_ref().map_or_else(|| "unknown".to_owned(), Bill::verdict),
+        None => view.bill.as_ref().map_or_else(|| "unknown".to_owned(), DataLossEstimate::verdict),
     };
     let refused = |code: &str, message: String| {
-        let read = if loses { "Read the bill, and give" } else { "Give" };
+        let read = if loses { "Review the data-loss estimate, and pass" } else { "Pass" };
         let remedy = format!("Nothing was started. {read} --accept-data-loss={group} if you accept it.");
-        Err(Failure::new(Exit::Refused, code, message, remedy))
+        Err(CliError::new(ExitStatus::Refused, code, message, remedy))
     };
     match option {
         None if loses => refused(
             code::NOT_ACCEPTED,
-            format!("runbook {runbook} of {group} can lose data, and nobody has accepted that: {verdict}."),
+            format!("runbook {runbook} of {group} can lose data, and the loss was not accepted: {verdict}."),
         ),
-        None => Ok(Consent::NotNeeded),
-        Some("") if !loses && (yes || !terminal::can_ask()) => Ok(Consent::NotNeeded),
-        Some("") if !terminal::can_ask() => refused(
+        None => Ok(DataLossConsent::NotNeeded),
+        Some("") if !loses && (yes || !terminal::is_interactive()) => Ok(DataLossConsent::NotNeeded),
+        Some("") if !terminal::is_interactive() => refused(
             code::NOT_ACCEPTED,
-            format!(
-                "to accept the loss of data, the group's name is typed, and there is no terminal to type it on: {verdict}."
-            ),
+            format!("cannot prompt for the group name to accept data loss, because there is no terminal: {verdict}."),
         ),
         Some("") => {
-            let question =
-                "Type the name of the group to accept that data may be lost and start, anything else to leave it: ";
-            judged(group, terminal::ask(question)?, Consent::Typed)
+            let question = "Type the group name to accept possible data loss and start, or anything else to cancel: ";
+            check_group_name(group, terminal::prompt(question)?, DataLossConsent::Typed)
                 .or_else(|message| refused(code::WRONG_NAME, message))
         }
-        // This holds also if the plan has no bill: a step may pass the acceptance on.
-        Some(name) => {
-            judged(group, name.to_owned(), Consent::Given).or_else(|message| refused(code::WRONG_NAME, message))
-        }
+        // Check the group name even if the plan has no data-loss estimate, because a step may pass the data-loss
+        // acceptance on.
+        Some(name) => check_group_name(group, name.to_owned(), DataLossConsent::Given)
+            .or_else(|message| refused(code::WRONG_NAME, message)),
     }
 }
 
-fn judged(group: &str, typed: String, consent: impl Fn(String) -> Consent) -> Result<Consent, String> {
+fn check_group_name(
+    group: &str,
+    typed: String,
+    consent: impl Fn(String) -> DataLossConsent,
+) -> Result<DataLossConsent, String> {
     if typed == group {
         return Ok(consent(typed));
     }
-    Err(format!("the loss of data is not accepted: {typed:?} was typed, not {group:?}."))
+    Err(format!("data loss was not accepted: expected the group name {group:?}, got {typed:?}."))
 }
 
-/// The bill as the coordinator compares it.
-pub fn as_shown(bill: &Bill) -> Vec<u8> {
-    serde_json::to_vec(bill).expect("a bill has string keys")
+/// Serializes the displayed data-loss estimate for the coordinator to compare.
+pub fn serialize_estimate(estimate: &DataLossEstimate) -> Vec<u8> {
+    serde_json::to_vec(estimate).expect("a data-loss estimate has string keys")
 }

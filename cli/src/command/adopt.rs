@@ -1,36 +1,37 @@
-//! `baton adopt`: records a move of the role that somebody else has made.
+//! `baton adopt`: records a change of primary that was made outside Baton.
 
 use baton_model::{ids::GroupName, runbook::ADOPT};
 use clap::Args;
 
 use super::{
-    Session,
-    booking::not_for_later,
-    start::{Start, Word},
+    CliSession,
+    schedule::not_schedulable,
+    start::{RunStartCommandKind, StartRunArgs},
 };
-use crate::{exit::Exit, failure::Failure};
+use crate::{exit::ExitStatus, failure::CliError};
 
-/// Follow whoever has moved the role by other means: the record changes, and no service stops. Runs the group's runbook `adopt`, if it
-/// has one
+/// Record a change of primary that was made outside Baton
+///
+/// Updates Baton's record and stops no service. Runs the group's `adopt` runbook, if it has one.
 #[derive(Debug, Args)]
 #[command(
-    mut_arg("to", |arg| arg.help("The member that is primary by now; without it, the one that says so")),
+    mut_arg("to", |arg| arg.help("The member that is now primary; defaults to the one that reports being primary")),
     mut_arg("reason", |arg| arg.default_value(None::<&'static str>).required(true))
 )]
-pub struct Adopt {
+pub struct AdoptArgs {
     group: GroupName,
     #[command(flatten)]
-    start: Start,
-    /// Taken, to say why not: whoever is told that there is no --at is offered --accept-data-loss, which looks like it
+    start: StartRunArgs,
+    /// Accepted only to explain the rejection; otherwise clap would suggest --accept-data-loss for --at
     #[arg(long, value_name = "TIME", hide = true)]
     at: Option<String>,
 }
 
-impl Adopt {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl AdoptArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         if self.at.is_some() {
-            return Err(not_for_later(&self.group, ADOPT));
+            return Err(not_schedulable(&self.group, ADOPT));
         }
-        self.start.perform(session, Word::Run, &self.group, ADOPT).await
+        self.start.perform(session, RunStartCommandKind::Run, &self.group, ADOPT).await
     }
 }

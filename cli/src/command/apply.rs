@@ -1,41 +1,42 @@
-//! `baton apply`: define groups, or change them.
+//! `baton apply`: creates or updates groups, access rules and notification channels.
 
 use std::path::PathBuf;
 
-use baton_model::view::AppliedView;
+use baton_model::view::ApplyResultView;
 use baton_proto::v1::{ApplyRequest, SourceFile};
 use clap::Args;
 
-use super::{Session, check};
+use super::{CliSession, check};
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
+    exit::ExitStatus,
+    failure::{CliError, code},
     files,
     output::{groups, text},
-    values::Format,
+    values::OutputFormat,
 };
 
-/// Define groups with runbooks, who may do what, or whom to tell what needs a person
+/// Create or update groups, access rules or notification channels
 #[derive(Debug, Args)]
-pub struct Apply {
+pub struct ApplyArgs {
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Why, for the record
+    /// The reason, for the audit trail
     #[arg(short, long, default_value = "", hide_default_value = true)]
     reason: String,
-    /// Show what would change, and change nothing
+    /// Show what would change without applying it
     #[arg(long)]
     dry_run: bool,
 }
 
-impl Apply {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        let gathered = files::gather(&self.files)?;
+impl ApplyArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        let gathered = files::load_files(&self.files)?;
         if !gathered.diagnostics.is_empty() {
-            // The faults are data, as those of `check`. The error says what became of the command.
-            check::tell(session, &gathered, &[])?;
-            let message = format!("{}; nothing was applied.", text::count(gathered.diagnostics.len(), "fault"));
-            return Err(Failure::new(Exit::Usage, code::FILES, message, "Mend the files, and apply them again."));
+            // Print the diagnostics to stdout, as `baton check` does. The returned error reports only the command's
+            // overall outcome.
+            check::print_diagnostics(session, &gathered, &[])?;
+            let message = format!("{}; nothing was applied.", text::count(gathered.diagnostics.len(), "error"));
+            return Err(CliError::new(ExitStatus::Usage, code::FILES, message, "Fix the files and apply them again."));
         }
         let mut client = session.client()?;
         let request = ApplyRequest {
@@ -44,20 +45,20 @@ impl Apply {
             reason: self.reason.clone(),
             dry_run: self.dry_run,
         };
-        let view: AppliedView = client.apply(request).await?;
-        session.data(&view, || groups::applied(&view, &session.look))?;
-        // In JSON the warnings stand in the document.
-        for change in view.changes.iter().filter(|_| session.format == Format::Table) {
+        let view: ApplyResultView = client.apply(request).await?;
+        session.print_result(&view, || groups::applied(&view, &session.style))?;
+        // JSON output already includes the warnings.
+        for change in view.changes.iter().filter(|_| session.format == OutputFormat::Table) {
             for warning in &change.warnings {
-                session.talk(format!("{}: {warning}.", change.group))?;
+                session.print_message(format!("{}: {warning}.", change.group))?;
             }
         }
         for warning in view.notices.iter().flat_map(|notices| &notices.warnings) {
-            session.talk(format!("{warning}."))?;
+            session.print_message(format!("{warning}."))?;
         }
         if self.dry_run {
-            session.talk("Dry run: nothing was changed.")?;
+            session.print_message("Dry run: nothing was changed.")?;
         }
-        Ok(Exit::Done)
+        Ok(ExitStatus::Done)
     }
 }

@@ -1,6 +1,6 @@
-//! `baton audit`: the record of changes, and whether a copy of it is whole.
+//! `baton audit`: exports and verifies the audit trail.
 //!
-//! The check needs no cluster: whoever keeps the record need not trust those that wrote it.
+//! Verification works offline, so an auditor does not have to trust the coordinators.
 
 use std::{
     fmt::Display,
@@ -9,128 +9,145 @@ use std::{
 };
 
 use baton_model::{
-    audit::{Broken, Check, Head},
-    view::{AuditView, ClusterView},
+    audit::{AuditChainHead, AuditTrailError, AuditTrailVerifier},
+    view::{AuditExportPage, ClusterView},
 };
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::Session;
+use super::CliSession;
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
-    terminal::Stream,
+    exit::ExitStatus,
+    failure::{CliError, code},
+    terminal::OutputStream,
 };
 
-/// The record of who changed what, and whether a copy of it is whole
+/// Export or verify the audit trail
 #[derive(Debug, Args)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
-pub struct Audit {
+pub struct AuditArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: AuditCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
-    /// Print the record's head, to be noted where no coordinator can change it
+enum AuditCommand {
+    /// Print the current head of the audit trail
+    ///
+    /// Store it where no coordinator can change it, and pass it to `verify --head` later.
     Head,
-    /// Print the record, a JSON document a line, the oldest first
+    /// Print the audit trail as JSON lines, oldest first
     Export {
-        /// Begin with this line
+        /// Start at this line number
         #[arg(long, value_name = "LINE", default_value_t = 1)]
         from: u64,
     },
-    /// Check an exported record; needs no cluster
+    /// Verify the integrity of an exported audit trail
+    ///
+    /// Works offline, without a cluster.
     Verify {
-        /// As "baton audit export" has printed it
+        /// The output of "baton audit export"
         file: PathBuf,
-        /// A head that was noted: shows whether the last lines are there, too
+        /// A previously saved head, to also detect lines missing from the end
         #[arg(long, value_name = "HEAD")]
-        head: Option<Head>,
-        /// The file is a partial export that begins with this line
+        head: Option<AuditChainHead>,
+        /// The first line number, if the file is a partial export
         #[arg(long, value_name = "LINE", default_value_t = 1)]
         from: u64,
     },
 }
 
-impl Audit {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl AuditArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         match &self.verb {
-            Verb::Head => head(session).await,
-            Verb::Export { from } => export(session, *from).await,
-            Verb::Verify { file, head, from } => verify(session, file, head.as_ref(), *from),
+            AuditCommand::Head => head(session).await,
+            AuditCommand::Export { from } => export(session, *from).await,
+            AuditCommand::Verify { file, head, from } => verify(session, file, head.as_ref(), *from),
         }
     }
 }
 
-async fn head(session: &Session) -> Result<Exit, Failure> {
+async fn head(session: &CliSession) -> Result<ExitStatus, CliError> {
     let view: ClusterView = session.client()?.list("members", "").await?;
     let head = view.audit.ok_or_else(|| {
-        let remedy =
-            "It begins when every coordinator is upgraded: \"baton cluster members\" names those that are not.";
-        Failure::new(Exit::Refused, code::NO_AUDIT_TRAIL, "there is no audit trail yet.", remedy)
+        let remedy = "The audit trail starts once all coordinators are upgraded. Run \"baton cluster members\" to \
+             see which are not.";
+        CliError::new(ExitStatus::Refused, code::NO_AUDIT_TRAIL, "there is no audit trail yet.", remedy)
     })?;
-    session.data(&head, || format!("{head}\n"))?;
-    Ok(Exit::Done)
+    session.print_result(&head, || format!("{head}\n"))?;
+    Ok(ExitStatus::Done)
 }
 
-/// Prints everything that there is, and says afterwards whether it is whole.
-async fn export(session: &Session, from: u64) -> Result<Exit, Failure> {
+/// Prints all available lines, then reports whether the trail is complete.
+async fn export(session: &CliSession, from: u64) -> Result<ExitStatus, CliError> {
     let mut client = session.client()?;
-    let (mut next, mut check, mut broken) = (from, Check::default(), None);
+    let (mut next, mut check, mut broken) = (from, AuditTrailVerifier::default(), None);
     let last = loop {
-        let view: AuditView = client.get("audit", &next.to_string()).await?;
+        let view: AuditExportPage = client.get("audit", &next.to_string()).await?;
         let mut text = String::new();
         for line in &view.lines {
             broken = broken.or(check.read(line.as_bytes()).err());
             text.extend([line.as_str(), "\n"]);
         }
-        Stream::Stdout.write(text.as_bytes())?;
+        OutputStream::Stdout.write(text.as_bytes())?;
         next = view.next;
         if view.lines.is_empty() || next > view.head.lines {
             break view.head.lines;
         }
     };
-    let (what, from) = ("the audit trail of the leading coordinator", from.max(1));
-    let exported = check.end().ok();
+    let (source, from) = ("the leader's audit trail", from.max(1));
+    let exported = check.finish().ok();
     let end = exported.as_ref().map_or(from, |(_, head)| head.lines + 1);
-    if let Some(broken) = broken.or((end <= last).then_some(Broken::Missing { first: end, last })) {
-        let remedy = "Another coordinator may have all of it: \"baton cluster transfer\" makes one the leader; then export it again.";
-        return Err(not_whole(what, &broken, remedy));
+    if let Some(broken) = broken.or((end <= last).then_some(AuditTrailError::Missing { first: end, last })) {
+        let remedy = "Another coordinator may have a complete copy. Make it the leader with \"baton cluster transfer\", \
+         then export again.";
+        return Err(integrity_failure(source, &broken, remedy));
     }
     match exported {
         Some((first, _)) if first > from => {
             let remedy = format!(
-                "A new coordinator fetches them from the others, so try again. If they were archived or lost, export with --from {first}."
+                "A new coordinator fetches missing lines from its peers, so retry later. If they were \
+                 archived or lost, export with --from {first}."
             );
-            return Err(start_missing(what, from, first, &remedy));
+            return Err(start_missing(source, from, first, &remedy));
         }
-        Some((first, head)) => session.talk(format!("lines {first} to {}; the head is {head}", head.lines))?,
-        None => session.talk(format!("there is no line {from} yet"))?,
+        Some((first, head)) => session.print_message(format!("lines {first} to {}; the head is {head}", head.lines))?,
+        None => session.print_message(format!("there is no line {from} yet"))?,
     }
-    Ok(Exit::Done)
+    Ok(ExitStatus::Done)
 }
 
-fn verify(session: &Session, file: &Path, noted: Option<&Head>, from: u64) -> Result<Exit, Failure> {
+fn verify(
+    session: &CliSession,
+    file: &Path,
+    saved_head: Option<&AuditChainHead>,
+    from: u64,
+) -> Result<ExitStatus, CliError> {
     let unreadable = |error: io::Error| {
         let message = format!("cannot read {}: {error}.", file.display());
-        Failure::new(Exit::Usage, code::FILE, message, "Name a file with what \"baton audit export\" has printed.")
+        CliError::new(
+            ExitStatus::Usage,
+            code::FILE,
+            message,
+            "Specify a file that contains the output of \"baton audit export\".",
+        )
     };
-    let broken = |broken: Broken| {
-        let remedy =
-            "Somebody has changed this copy, or the record before it was exported: compare it with other copies.";
-        not_whole(&file.display().to_string(), &broken, remedy)
+    let broken = |broken: AuditTrailError| {
+        let remedy = "This copy was modified, or the audit trail was modified before the export. Compare it with \
+             other copies.";
+        integrity_failure(&file.display().to_string(), &broken, remedy)
     };
     let text = baton_encoding::decode(std::fs::read(file).map_err(unreadable)?).map_err(|foreign| {
-        let found = format!("line {}: {}", foreign.line, foreign.what);
-        not_whole(&file.display().to_string(), &found, "Take another copy, or save this one as UTF-8.")
+        let found = format!("line {}: {}", foreign.line, foreign.message);
+        integrity_failure(&file.display().to_string(), &found, "Use another copy, or save this one as UTF-8.")
     })?;
-    let mut check = Check::new(noted.cloned());
-    // A line's digest covers the line alone. Editors, mails and Git change its end, and what is around the lines.
+    let mut check = AuditTrailVerifier::new(saved_head.cloned());
+    // Strip line endings and surrounding whitespace, which editors, email and Git can change. A line's digest does not
+    // include its line ending.
     for line in text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).lines() {
         check.read(line.as_bytes()).map_err(broken)?;
     }
-    let (first, head) = check.end().map_err(broken)?;
+    let (first, head) = check.finish().map_err(broken)?;
     if first > from.max(1) {
         let remedy = format!(
             "If it is a partial export, verify it with --from {first}. Otherwise compare it with other copies."
@@ -138,20 +155,23 @@ fn verify(session: &Session, file: &Path, noted: Option<&Head>, from: u64) -> Re
         return Err(start_missing(&file.display().to_string(), from.max(1), first, &remedy));
     }
     let document = json!({ "first": first, "head": head });
-    session.data(&document, || format!("lines {first} to {} are whole; the head is {head}\n", head.lines))?;
-    if noted.is_none() {
-        session.talk(
-            "Whether lines were taken off the end shows only with --head, and a head that was noted elsewhere.",
-        )?;
+    session.print_result(&document, || format!("lines {first} to {} are intact; the head is {head}\n", head.lines))?;
+    if saved_head.is_none() {
+        session.print_message("To detect lines removed from the end, pass --head with a previously saved head.")?;
     }
-    Ok(Exit::Done)
+    Ok(ExitStatus::Done)
 }
 
-fn not_whole(what: &str, broken: &impl Display, remedy: &str) -> Failure {
-    Failure::new(Exit::Failed, code::NOT_WHOLE, format!("{what} is not whole: {broken}."), remedy)
+fn integrity_failure(source: &str, broken: &impl Display, remedy: &str) -> CliError {
+    CliError::new(
+        ExitStatus::Failed,
+        code::AUDIT_TRAIL_BROKEN,
+        format!("{source} failed the integrity check: {broken}."),
+        remedy,
+    )
 }
 
-fn start_missing(what: &str, expected: u64, first: u64, remedy: &str) -> Failure {
-    let message = format!("{what} begins with line {first}: lines {expected} to {} are missing.", first - 1);
-    Failure::new(Exit::Failed, code::AUDIT_START_MISSING, message, remedy)
+fn start_missing(source: &str, expected: u64, first: u64, remedy: &str) -> CliError {
+    let message = format!("{source} starts at line {first}: lines {expected} to {} are missing.", first - 1);
+    CliError::new(ExitStatus::Failed, code::AUDIT_START_MISSING, message, remedy)
 }

@@ -5,49 +5,53 @@ use baton_proto::v1::ActRequest;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure, output::text};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError, output::text};
 
 /// Pause, resume or rearm the automatic failover of a group
 #[derive(Debug, Args)]
-pub struct Auto {
+pub struct AutoFailoverArgs {
     #[command(subcommand)]
-    word: Word,
+    word: AutoFailoverCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Word {
-    /// Nothing starts by itself until it is resumed
-    Pause(OnGroup),
-    /// End a pause
-    Resume(OnGroupAnyway),
-    /// The group was looked into: it may fail over by itself again, and aborted runs are settled
-    Rearm(OnGroup),
+enum AutoFailoverCommand {
+    /// Pause automatic failover and drills until they are resumed
+    Pause(AutoFailoverGroupArgs),
+    /// Resume paused automatic failover
+    Resume(AutoFailoverResumeArgs),
+    /// Allow automatic failover again after you have checked the group
+    ///
+    /// Also marks the group's aborted runs as resolved.
+    Rearm(AutoFailoverGroupArgs),
 }
 
 #[derive(Debug, Args)]
-struct OnGroup {
+struct AutoFailoverGroupArgs {
     group: GroupName,
-    /// Why, for the record
+    /// The reason, for the audit trail
     #[arg(short, long)]
     reason: String,
 }
 
 #[derive(Debug, Args)]
-struct OnGroupAnyway {
+struct AutoFailoverResumeArgs {
     group: GroupName,
-    /// Why, for the record
+    /// The reason, for the audit trail
     #[arg(short, long, default_value = "", hide_default_value = true)]
     reason: String,
 }
 
-impl Auto {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        // The answer says how it stands now, because there may have been nothing to resume or to rearm.
-        let (guard, group, reason, stands) = match &self.word {
-            Word::Pause(on) => ("pause", &on.group, &on.reason, "nothing starts by itself"),
-            Word::Resume(on) => ("resume", &on.group, &on.reason, "automatic failover is not paused"),
-            Word::Rearm(on) => ("rearm", &on.group, &on.reason, "it may fail over by itself"),
+impl AutoFailoverArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        // Report the resulting state, because there may have been nothing to resume or rearm.
+        let (guard, group, reason, state) = match &self.word {
+            AutoFailoverCommand::Pause(args) => ("pause", &args.group, &args.reason, "automatic failover is paused"),
+            AutoFailoverCommand::Resume(args) => {
+                ("resume", &args.group, &args.reason, "automatic failover is not paused")
+            }
+            AutoFailoverCommand::Rearm(args) => ("rearm", &args.group, &args.reason, "automatic failover is armed"),
         };
         let mut client = session.client()?;
         let request = ActRequest {
@@ -58,15 +62,18 @@ impl Auto {
             guard: guard.to_owned(),
             ..ActRequest::default()
         };
-        let said: Value = client.act(request).await?;
-        session.data(&said, || {
-            let settled = said["settled"].as_str();
-            let settled = settled.map_or_else(String::new, |run| format!("{group}: what {run} left is settled\n"));
-            match said["cannot_act"].as_str() {
-                Some(why) => format!("{settled}{group}: automatic failover cannot act: {}\n", text::one_line(why)),
-                None => format!("{settled}{group}: {stands}\n"),
+        let response: Value = client.act(request).await?;
+        session.print_result(&response, || {
+            let settled = response["settled"].as_str();
+            let settled =
+                settled.map_or_else(String::new, |run| format!("{group}: aborted run {run} is marked as resolved\n"));
+            match response["cannot_act"].as_str() {
+                Some(blocker) => {
+                    format!("{settled}{group}: automatic failover cannot act: {}\n", text::one_line(blocker))
+                }
+                None => format!("{settled}{group}: {state}\n"),
             }
         })?;
-        Ok(Exit::Done)
+        Ok(ExitStatus::Done)
     }
 }

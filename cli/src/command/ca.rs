@@ -1,7 +1,7 @@
-//! `baton ca`: the private certificate authority of an installation.
+//! `baton ca`: the installation's private certificate authority (CA).
 //!
-//! Whoever has the authority's key can issue any identity, so it is kept on a machine without a coordinator. Nobody
-//! connects to the authority. `sign`, `serve` and `replace` need the coordinators; issuing only asks them for revocations.
+//! The CA key can issue any identity, so it belongs on a machine without a coordinator. The CA accepts no connections.
+//! `sign`, `serve` and `replace` need the coordinators; issuing contacts them only to look up revocations.
 
 use std::{
     path::{Path, PathBuf},
@@ -10,26 +10,26 @@ use std::{
 
 use baton_platform::{
     ca::{
-        CA_KEY_FILE, CA_VALIDITY_DEFAULT, CERTIFICATE_VALIDITY_DEFAULT, CertificateAuthority, CreateOptions,
-        IssueOptions, KEY_FILE,
+        CA_KEY_FILE, CA_VALIDITY_DEFAULT, CERTIFICATE_VALIDITY_DEFAULT, CaOptions, CertificateAuthority,
+        CertificateOptions, KEY_FILE,
     },
     clock::SystemClock,
-    identity::{Identity, Name, Role},
-    tls::Material,
+    identity::{Identity, IdentityName, OperatorRole},
+    tls::TlsMaterial,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
 use self::{
-    invite::Invite,
-    replace::Replace,
-    revocations::{AfterRevocation, alternative_names},
-    sign::{Serve, Sign},
+    invite::CaInviteArgs,
+    replace::RotateCaArgs,
+    revocations::{AfterRevocationArgs, alternative_names},
+    sign::{CaServeArgs, CaSignArgs},
 };
-use super::Session;
+use super::CliSession;
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
+    exit::ExitStatus,
+    failure::{CliError, code},
     output::time,
 };
 use baton_model::time::Moment;
@@ -41,190 +41,207 @@ mod sign;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// The certificate authority of an installation, for a machine without a coordinator
+/// Manage the certificate authority (CA) and issue certificates
+///
+/// Use these commands on a machine that does not run a coordinator.
 #[derive(Debug, Args)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
-pub struct Ca {
+pub struct CaArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: CaCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
-    /// Make a new authority: ca.pem, which everybody trusts, and ca-key.pem, which nobody else may have
+enum CaCommand {
+    /// Create a new CA
+    ///
+    /// Writes the CA certificate ca.pem, which every host trusts, and the CA key ca-key.pem, which must stay secret.
     Init {
-        /// Where to
+        /// The output directory
         #[arg(default_value = "ca")]
         directory: PathBuf,
-        /// Shown as the issuer in every certificate
+        /// The issuer name in every certificate
         #[arg(long, default_value = "baton")]
-        name: Name,
-        /// How long it can sign, in days
+        name: IdentityName,
+        /// The CA's validity period, in days
         #[arg(long, value_name = "DAYS", default_value_t = CA_VALIDITY_DEFAULT.as_secs() / DAY.as_secs())]
         days: u64,
     },
     #[command(flatten)]
-    Make(Making),
-    Invite(Invite),
-    Sign(Sign),
-    Serve(Serve),
-    Replace(Replace),
-    /// Show whose an identity directory is, and how long it is valid; or how long an authority can sign
+    Make(IssueCertificateCommand),
+    Invite(CaInviteArgs),
+    Sign(CaSignArgs),
+    Serve(CaServeArgs),
+    Replace(RotateCaArgs),
+    /// Show the identity and expiry date of a certificate or CA directory
     Show {
         directory: PathBuf,
     },
-    /// The same as without this word, which messages of older versions tell people to type
+    /// A compatibility alias for the commands that messages of older versions suggest
     #[command(hide = true)]
     Issue {
         #[command(subcommand)]
-        making: Making,
+        making: IssueCertificateCommand,
     },
 }
 
-/// Identities that an authority makes.
+/// The kinds of certificate that the CA issues.
 #[derive(Debug, Subcommand)]
-enum Making {
-    /// Make the identity of a coordinator
+enum IssueCertificateCommand {
+    /// Issue a certificate for a coordinator
     Coordinator {
-        name: Name,
-        /// A DNS name or IP address under which it is called; repeat it for several
+        name: IdentityName,
+        /// A DNS name or IP address of the coordinator; can be repeated
         #[arg(long = "address", value_name = "HOST", required = true)]
         addresses: Vec<String>,
         #[command(flatten)]
-        issue: Issue,
+        issue: IssueCertificateArgs,
     },
-    /// Make the identity of a host's agent
+    /// Issue a certificate for a host's agent
     Agent {
-        host: Name,
+        host: IdentityName,
         #[command(flatten)]
-        issue: Issue,
+        issue: IssueCertificateArgs,
     },
-    /// Make the identity of a person or program that operates
+    /// Issue a certificate for an operator or a script
     Operator {
-        name: Name,
+        name: IdentityName,
         #[arg(long, value_enum)]
-        role: RoleWord,
+        role: OperatorRoleArg,
         #[command(flatten)]
-        issue: Issue,
+        issue: IssueCertificateArgs,
     },
 }
 
 #[derive(Debug, Args)]
-struct Issue {
-    /// The authority
+struct IssueCertificateArgs {
+    /// The CA directory
     #[arg(long, value_name = "DIR", default_value = "ca")]
     ca: PathBuf,
-    /// Where to [default: KIND-NAME, as in agent-db1]
+    /// The output directory [default: KIND-NAME, such as agent-db1]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// How long it is valid, in days
+    /// The validity period, in days
     #[arg(long, value_name = "DAYS", default_value_t = CERTIFICATE_VALIDITY_DEFAULT.as_secs() / DAY.as_secs())]
     days: u64,
-    /// Renew what is there, or make it where there is nothing; running processes take it up by themselves
+    /// Replace an existing certificate, if any; running processes reload it automatically
     #[arg(long)]
     replace: bool,
-    /// Sign this certificate request (PEM) of a key that never leaves its host; only its public key is used
+    /// Sign this certificate signing request (PEM), so that the private key stays on its host; only its public key is
+    /// used
     #[arg(long, value_name = "FILE")]
     request: Option<PathBuf>,
     #[command(flatten)]
-    revocation: AfterRevocation,
+    revocation: AfterRevocationArgs,
 }
 
-/// What an operator may do.
+/// An operator's role.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum RoleWord {
-    /// Sees everything, changes nothing
+enum OperatorRoleArg {
+    /// Has read-only access
     Viewer,
-    /// Plans, starts and steers runs
+    /// Can plan, start and control runs
     Operator,
-    /// Approves what somebody else started
+    /// Can approve runs that others started
     Approver,
-    /// Defines groups, and changes the cluster
+    /// Can define groups and change the cluster
     Admin,
 }
 
-impl RoleWord {
-    fn role(self) -> Role {
+impl OperatorRoleArg {
+    fn role(self) -> OperatorRole {
         match self {
-            RoleWord::Viewer => Role::Viewer,
-            RoleWord::Operator => Role::Operator,
-            RoleWord::Approver => Role::Approver,
-            RoleWord::Admin => Role::Admin,
+            OperatorRoleArg::Viewer => OperatorRole::Viewer,
+            OperatorRoleArg::Operator => OperatorRole::Operator,
+            OperatorRoleArg::Approver => OperatorRole::Approver,
+            OperatorRoleArg::Admin => OperatorRole::Admin,
         }
     }
 }
 
-impl Ca {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl CaArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         perform(&self.verb, session).await
     }
 }
 
-async fn perform(verb: &Verb, session: &Session) -> Result<Exit, Failure> {
+async fn perform(verb: &CaCommand, session: &CliSession) -> Result<ExitStatus, CliError> {
     match verb {
-        Verb::Init { directory, name, days } => {
-            let options = CreateOptions { name: name.clone(), validity: validity(*days) };
+        CaCommand::Init { directory, name, days } => {
+            let options = CaOptions { name: name.clone(), validity: validity(*days) };
             CertificateAuthority::create(directory, &options, &SystemClock::new())?;
-            tell(session, &format!("authority {name}"), directory)?;
-            session.talk(format!(
-                "Keep {} where no coordinator runs, and back it up.",
+            print_issued(session, &format!("authority {name}"), directory)?;
+            session.print_message(format!(
+                "Keep {} on a machine without a coordinator, and back it up.",
                 directory.join(CA_KEY_FILE).display()
             ))?;
         }
-        Verb::Make(making) | Verb::Issue { making } => making.perform(session).await?,
-        Verb::Invite(invite) => invite.perform(session).await?,
-        Verb::Sign(sign) => sign.perform(session).await?,
-        Verb::Serve(serve) => serve.perform(session).await?,
-        Verb::Replace(replace) => return replace.perform(session).await,
-        Verb::Show { directory } => show(session, directory)?,
+        CaCommand::Make(command) | CaCommand::Issue { making: command } => command.perform(session).await?,
+        CaCommand::Invite(invite) => invite.perform(session).await?,
+        CaCommand::Sign(sign) => sign.perform(session).await?,
+        CaCommand::Serve(serve) => serve.perform(session).await?,
+        CaCommand::Replace(replace) => return replace.perform(session).await,
+        CaCommand::Show { directory } => show(session, directory)?,
     }
-    Ok(Exit::Done)
+    Ok(ExitStatus::Done)
 }
 
-impl Making {
-    async fn perform(&self, session: &Session) -> Result<(), Failure> {
+impl IssueCertificateCommand {
+    async fn perform(&self, session: &CliSession) -> Result<(), CliError> {
         match self {
-            Making::Coordinator { name, addresses, issue } => {
+            IssueCertificateCommand::Coordinator { name, addresses, issue } => {
                 issue.perform(session, Identity::Coordinator { name: name.clone() }, addresses).await
             }
-            Making::Agent { host, issue } => issue.perform(session, Identity::Agent { host: host.clone() }, &[]).await,
-            Making::Operator { name, role, issue } => {
+            IssueCertificateCommand::Agent { host, issue } => {
+                issue.perform(session, Identity::Agent { host: host.clone() }, &[]).await
+            }
+            IssueCertificateCommand::Operator { name, role, issue } => {
                 issue.perform(session, Identity::Operator { name: name.clone(), role: role.role() }, &[]).await
             }
         }
     }
 }
 
-impl Issue {
-    async fn perform(&self, session: &Session, identity: Identity, addresses: &[String]) -> Result<(), Failure> {
-        let authority = CertificateAuthority::open(&self.ca)?;
-        let options = IssueOptions { validity: validity(self.days) };
+impl IssueCertificateArgs {
+    async fn perform(&self, session: &CliSession, identity: Identity, addresses: &[String]) -> Result<(), CliError> {
+        let ca = CertificateAuthority::open(&self.ca)?;
+        let options = CertificateOptions { validity: validity(self.days) };
         let out = self.out.clone().unwrap_or_else(|| format!("{}-{}", identity.kind(), identity.name()).into());
-        // A certificate that cannot be read belongs to nobody, so it may be replaced as well.
-        let before = Material::read_certificate(&out).ok();
-        let own = before.as_ref().filter(|(before, _)| before.bearer() == identity.bearer());
+        // An existing certificate that cannot be read has no known owner, so replacing it is allowed.
+        let before = TlsMaterial::read_certificate(&out).ok();
+        let own = before.as_ref().filter(|(before, _)| before.subject() == identity.subject());
         let previous = own.and_then(|(_, validity)| validity.after_revocation);
         let names = alternative_names(addresses, self.revocation.resolve(session, &identity, previous).await?);
         let clock = SystemClock::new();
         let issued = match &self.request {
-            None => authority.issue(identity.clone(), &names, &options, &clock)?,
+            None => ca.issue(identity.clone(), &names, &options, &clock)?,
             Some(path) => {
                 let request = std::fs::read_to_string(path).map_err(|error| {
                     let message = format!("cannot read {}: {error}.", path.display());
-                    Failure::new(Exit::Usage, code::FILE, message, "Name a certificate request in PEM form.")
+                    CliError::new(
+                        ExitStatus::Usage,
+                        code::FILE,
+                        message,
+                        "Specify a certificate signing request in PEM format.",
+                    )
                 })?;
-                authority.issue_for_request(&request, identity.clone(), &names, &options, &clock)?
+                ca.issue_for_request(&request, identity.clone(), &names, &options, &clock)?
             }
         };
         if !self.replace {
             issued.write(&out)?;
-            return tell(session, &identity.to_string(), &out);
+            return print_issued(session, &identity.to_string(), &out);
         }
         issued.replace(&out)?;
-        tell(session, &identity.to_string(), &out)?;
+        print_issued(session, &identity.to_string(), &out)?;
         match before.map(|(before, _)| before) {
-            None => session.talk(format!("There was nothing to renew in {}: this identity is new.", out.display())),
-            Some(before) if before != identity => session.talk(format!("{} was {before} until now.", out.display())),
+            None => session.print_message(format!(
+                "{} had no certificate to renew, so a new identity was created.",
+                out.display()
+            )),
+            Some(before) if before != identity => {
+                session.print_message(format!("{} previously held the identity {before}.", out.display()))
+            }
             Some(_) => Ok(()),
         }
     }
@@ -234,26 +251,29 @@ fn validity(days: u64) -> Duration {
     Duration::from_secs(days.saturating_mul(DAY.as_secs()))
 }
 
-fn tell(session: &Session, what: &str, directory: &Path) -> Result<(), Failure> {
+fn print_issued(session: &CliSession, identity: &str, directory: &Path) -> Result<(), CliError> {
     let directory = directory.display();
-    session.data(&json!({"identity": what, "directory": directory.to_string()}), || format!("{what} in {directory}\n"))
+    session.print_result(&json!({"identity": identity, "directory": directory.to_string()}), || {
+        format!("{identity} in {directory}\n")
+    })
 }
 
-fn show(session: &Session, directory: &Path) -> Result<(), Failure> {
-    // A certificate that was made for a request comes without its key, which never leaves its host.
+fn show(session: &CliSession, directory: &Path) -> Result<(), CliError> {
+    // The directory may have no private key: a certificate issued from a signing request leaves the key on the
+    // requesting host.
     let has_key = [CA_KEY_FILE, KEY_FILE].iter().any(|file| directory.join(file).exists());
     let (identity, not_after_unix_s) = if directory.join(CA_KEY_FILE).exists() {
         ("authority".to_owned(), CertificateAuthority::open(directory)?.not_after_unix_s())
     } else if has_key {
-        let material = Material::load(directory)?;
+        let material = TlsMaterial::load(directory)?;
         (material.identity().to_string(), material.not_after_unix_s())
     } else {
-        let (identity, validity) = Material::read_certificate(directory)?;
+        let (identity, validity) = TlsMaterial::read_certificate(directory)?;
         (identity.to_string(), validity.ends_unix_s)
     };
     let until = Moment(u64::try_from(not_after_unix_s).unwrap_or_default().saturating_mul(1000));
     let valid_today = std::time::SystemTime::now() < std::time::UNIX_EPOCH + Duration::from_millis(until.0);
-    let revocation = Material::read_certificate(directory).ok().and_then(|(_, validity)| validity.after_revocation);
+    let revocation = TlsMaterial::read_certificate(directory).ok().and_then(|(_, validity)| validity.after_revocation);
     let mut document = json!({
         "identity": identity,
         "valid_until_unix_s": not_after_unix_s,
@@ -263,10 +283,11 @@ fn show(session: &Session, directory: &Path) -> Result<(), Failure> {
     if let Some(id) = revocation {
         document["after_revocation"] = id.to_string().into();
     }
-    session.data(&document, || {
+    session.print_result(&document, || {
         let after = revocation.map_or_else(String::new, |id| format!("issued after revocation {id}\n"));
-        let ended = if valid_today { "" } else { " (it has ended)" };
-        let key = if has_key { "" } else { "its key is not here: it stays where the certificate request was made\n" };
-        format!("{identity}\nvalid until {}{ended}\n{after}{key}", time::stamp(until, &session.look.zone))
+        let ended = if valid_today { "" } else { " (expired)" };
+        let key =
+            if has_key { "" } else { "no private key here: it is on the host that created the signing request\n" };
+        format!("{identity}\nvalid until {}{ended}\n{after}{key}", time::format_datetime(until, &session.style.zone))
     })
 }

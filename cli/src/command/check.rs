@@ -1,70 +1,79 @@
-//! `baton check`: are these files right? Needs no cluster.
+//! `baton check`: validates configuration files offline.
 
 use std::path::PathBuf;
 
 use baton_model::{
-    check::{check_doubts, check_fencing, check_proofs, check_values},
-    diagnostic::{Diagnostic, settle},
+    diagnostic::{ConfigDiagnostic, sort_and_limit},
+    lint::{check_fencing, check_stop_verification, check_values, check_warnings},
 };
-use baton_planner::trial;
+use baton_planner::validate;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure, files, output::text, terminal::Stream, values::Format};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError, files, output::text, terminal::OutputStream, values::OutputFormat};
 
-/// Check files of groups, their runbooks, access and notices; needs no cluster
+/// Validate group, runbook, access and notification files
+///
+/// Works offline, without a cluster.
 #[derive(Debug, Args)]
-pub struct Check {
+pub struct CheckConfigArgs {
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
 }
 
-impl Check {
-    pub fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        let mut gathered = files::gather(&self.files)?;
-        // Only coordinators know whether the group is stored so already, so they decide whether to refuse these.
+impl CheckConfigArgs {
+    pub fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        let mut gathered = files::load_files(&self.files)?;
+        // Report fencing problems only as warnings. The coordinators decide whether to reject them, because only they
+        // know whether the stored group already has the same problems.
         let mut warnings = check_fencing(&gathered.files);
-        warnings.extend(check_proofs(&gathered.files));
-        warnings.extend(check_doubts(&gathered.files));
+        warnings.extend(check_stop_verification(&gathered.files));
+        warnings.extend(check_warnings(&gathered.files));
         warnings.extend(check_values(&gathered.files));
-        // Files with faults cannot be planned.
+        // Files with errors cannot be planned.
         if gathered.diagnostics.is_empty() {
-            for finding in trial::of_files(&gathered.files) {
+            for finding in validate::validate_files(&gathered.files) {
                 let is_fatal = finding.is_fatal;
                 if is_fatal { &mut gathered.diagnostics } else { &mut warnings }.push(finding.diagnostic);
             }
         }
-        let warnings = settle(warnings);
-        gathered.diagnostics = settle(gathered.diagnostics);
-        tell(session, &gathered, &warnings)?;
+        let warnings = sort_and_limit(warnings);
+        gathered.diagnostics = sort_and_limit(gathered.diagnostics);
+        print_diagnostics(session, &gathered, &warnings)?;
         if !gathered.diagnostics.is_empty() {
-            return Ok(Exit::Usage);
+            return Ok(ExitStatus::Usage);
         }
         let found =
-            if warnings.is_empty() { "nothing wrong".to_owned() } else { text::count(warnings.len(), "warning") };
-        session.talk(format!("{} checked, {found}", text::count(gathered.files.len(), "file")))?;
-        Ok(Exit::Done)
+            if warnings.is_empty() { "no problems found".to_owned() } else { text::count(warnings.len(), "warning") };
+        session.print_message(format!("{} checked, {found}", text::count(gathered.files.len(), "file")))?;
+        Ok(ExitStatus::Done)
     }
 }
 
-/// Prints every fault on a line of its own, to which an editor can jump. Warnings are no faults, and are kept apart from them.
-pub fn tell(session: &Session, gathered: &files::Gathered, warnings: &[Diagnostic]) -> Result<(), Failure> {
+/// Prints one diagnostic per line, in a format that editors can jump to. Warnings are reported separately from errors.
+pub fn print_diagnostics(
+    session: &CliSession,
+    gathered: &files::LoadedConfigFiles,
+    warnings: &[ConfigDiagnostic],
+) -> Result<(), CliError> {
     match session.format {
-        Format::Table => {
+        OutputFormat::Table => {
             let lines = gathered.diagnostics.iter().map(|diagnostic| text::printable(&format!("{diagnostic}\n")));
-            Stream::Stdout.write(lines.collect::<String>().as_bytes())?;
-            warnings.iter().try_for_each(|warning| session.talk(format!("warning: {warning}")))
+            OutputStream::Stdout.write(lines.collect::<String>().as_bytes())?;
+            warnings.iter().try_for_each(|warning| session.print_message(format!("warning: {warning}")))
         }
-        Format::Json => {
+        OutputFormat::Json => {
             let files: Vec<&str> = gathered.files.iter().map(|(path, _)| path.as_str()).collect();
-            let diagnostics = documents(&gathered.diagnostics);
-            session.json(&json!({ "files": files, "diagnostics": diagnostics, "warnings": documents(warnings) }))
+            let diagnostics = diagnostics_json(&gathered.diagnostics);
+            session.print_json(
+                &json!({ "files": files, "diagnostics": diagnostics, "warnings": diagnostics_json(warnings) }),
+            )
         }
     }
 }
 
-fn documents(diagnostics: &[Diagnostic]) -> Vec<Value> {
+fn diagnostics_json(diagnostics: &[ConfigDiagnostic]) -> Vec<Value> {
     let each = diagnostics.iter().map(|diagnostic| {
         json!({
             "file": diagnostic.file,

@@ -1,20 +1,20 @@
-//! `baton cluster`: the coordinators themselves.
+//! `baton cluster`: manages the coordinator cluster.
 
 use std::{path::PathBuf, time::Duration};
 
-use baton_model::view::{ClusterView, MembersChangeView};
+use baton_model::view::{ClusterView, MembershipChangeView};
 use baton_proto::v1::ClusterRequest;
 use clap::{Args, Subcommand};
 use tokio::time::Instant;
 
-use super::Session;
+use super::CliSession;
 use crate::{
-    client::Client,
-    exit::Exit,
-    failure::{Failure, code},
+    client::CoordinatorClient,
+    exit::ExitStatus,
+    failure::{CliError, code},
     output::cluster,
     terminal,
-    values::{Format, reason},
+    values::{OutputFormat, parse_reason},
 };
 
 mod backup;
@@ -22,126 +22,133 @@ mod force;
 mod primary;
 mod recover;
 
-/// The time between two looks at what a change waits for.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
-/// How long it may wait for the same thing.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The poll interval while a membership change is waiting.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a membership change may make no progress before the command gives up.
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The coordinators: who they are, who leads
+/// Inspect and manage the coordinator cluster
 #[derive(Debug, Args)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
-pub struct Cluster {
+pub struct ClusterArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: ClusterCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum ClusterCommand {
     /// List the coordinators
     Members,
-    /// Hand leadership over; runs go on
+    /// Transfer leadership to another coordinator
+    ///
+    /// Runs in progress continue.
     Transfer {
-        /// To this one; otherwise to whichever has most of the log
+        /// The new leader; defaults to the coordinator with the most complete Raft log
         #[arg(long, value_name = "COORDINATOR")]
         to: Option<String>,
     },
-    /// Take coordinators into the cluster that run with an empty data folder
+    /// Add coordinators to the cluster
+    ///
+    /// They must already be running, with an empty data directory.
     Add {
-        /// As `baton cluster members` shows who waits to join
+        /// Coordinators that "baton cluster members" lists as waiting to join
         #[arg(required = true, value_name = "COORDINATOR")]
         names: Vec<String>,
         #[command(flatten)]
-        change: Change,
+        change: MembershipChangeArgs,
     },
-    /// Replace a coordinator whose disk is lost, or whose machine is to go
+    /// Replace a coordinator that lost its disk or is being retired
     Replace {
         #[arg(value_name = "COORDINATOR")]
         old: String,
-        /// Who takes its place; without it the same one, with an empty data folder
+        /// The replacement; defaults to the same coordinator with an empty data directory
         #[arg(value_name = "BY")]
         by: Option<String>,
         #[command(flatten)]
-        change: Change,
+        change: MembershipChangeArgs,
     },
-    /// Take coordinators out of the cluster
+    /// Remove coordinators from the cluster
     Remove {
         #[arg(required = true, value_name = "COORDINATOR")]
         names: Vec<String>,
-        /// So many votes are enough, although fewer coordinators may fail then
+        /// Accept this number of voters, even though it tolerates fewer failures
         #[arg(long, value_name = "VOTES")]
         down_to: Option<u32>,
         #[command(flatten)]
-        change: Change,
+        change: MembershipChangeArgs,
     },
-    /// Let one coordinator go on alone, because the disks of most are lost
-    ForceQuorum(force::ForceQuorum),
-    /// Resume after the coordinators were rolled back, restored or bootstrapped again
-    Recover(recover::Recover),
-    /// Say who is primary of a group, after the cluster has begun anew
-    ConfirmPrimary(primary::ConfirmPrimary),
-    /// Write all that the coordinators know into a file
+    /// Recover from permanent loss of quorum with one surviving coordinator
+    ForceQuorum(force::ForceQuorumArgs),
+    /// Resume after a rollback, restore or new bootstrap of the coordinators
+    Recover(recover::ClusterRecoverArgs),
+    /// Confirm the primary of a group after disaster recovery
+    ConfirmPrimary(primary::ConfirmPrimaryArgs),
+    /// Back up the cluster state to a file
     Backup {
-        /// A new cluster can begin with it. For its owner alone; an older one is replaced
+        /// The backup file, from which a new cluster can be restored. Readable only by its owner; an existing file is
+        /// replaced
         file: PathBuf,
     },
-    /// Check such a file; needs no cluster
+    /// Verify a backup file
+    ///
+    /// Works offline, without a cluster.
     CheckBackup {
-        /// As "baton cluster backup" has written it
+        /// A file written by "baton cluster backup"
         file: PathBuf,
     },
 }
 
 #[derive(Debug, Args)]
-struct Change {
-    /// Why, for the record
-    #[arg(short, long, value_parser = reason)]
+struct MembershipChangeArgs {
+    /// The reason, for the audit trail
+    #[arg(short, long, value_parser = parse_reason)]
     reason: String,
-    /// Do not ask before it begins
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
 
-impl Cluster {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl ClusterArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let view = match &self.verb {
-            Verb::ForceQuorum(command) => return command.perform(session).await,
-            Verb::Recover(command) => return command.perform(session).await,
-            Verb::ConfirmPrimary(command) => return command.perform(session).await,
-            Verb::Backup { file } => return backup::write(session, file).await,
-            Verb::CheckBackup { file } => return backup::check(session, file),
-            Verb::Members => {
+            ClusterCommand::ForceQuorum(command) => return command.perform(session).await,
+            ClusterCommand::Recover(command) => return command.perform(session).await,
+            ClusterCommand::ConfirmPrimary(command) => return command.perform(session).await,
+            ClusterCommand::Backup { file } => return backup::write(session, file).await,
+            ClusterCommand::CheckBackup { file } => return backup::check(session, file),
+            ClusterCommand::Members => {
                 let mut client = session.client()?;
                 let view = members(&mut client).await?;
-                if let Some(advice) = outdated(&view, client.given().await) {
-                    session.talk(advice)?;
+                if let Some(advice) = stale_addresses_warning(&view, client.configured_names().await) {
+                    session.print_message(advice)?;
                 }
                 view
             }
-            Verb::Transfer { to } => transfer(session, &mut session.client()?, to.as_deref()).await?,
-            Verb::Add { names, change } => change.perform(session, "add", names.clone(), None).await?,
-            Verb::Replace { old, by, change } => {
+            ClusterCommand::Transfer { to } => transfer(session, &mut session.client()?, to.as_deref()).await?,
+            ClusterCommand::Add { names, change } => change.perform(session, "add", names.clone(), None).await?,
+            ClusterCommand::Replace { old, by, change } => {
                 let names = [Some(old), by.as_ref()].into_iter().flatten().cloned().collect();
                 change.perform(session, "replace", names, None).await?
             }
-            Verb::Remove { names, down_to, change } => {
+            ClusterCommand::Remove { names, down_to, change } => {
                 change.perform(session, "remove", names.clone(), *down_to).await?
             }
         };
-        session.data(&view, || cluster::members(&view, &session.look))?;
-        Ok(Exit::Done)
+        session.print_result(&view, || cluster::members(&view, &session.style))?;
+        Ok(ExitStatus::Done)
     }
 }
 
-impl Change {
-    /// Shows what would be done, asks, and performs one step after the other. It may be interrupted at any moment: the
-    /// same command goes on from there.
+impl MembershipChangeArgs {
+    /// Shows the plan, asks for confirmation and applies the change step by step. Safe to interrupt: repeating the
+    /// command resumes it.
     async fn perform(
         &self,
-        session: &Session,
+        session: &CliSession,
         verb: &str,
         names: Vec<String>,
         down_to: Option<u32>,
-    ) -> Result<ClusterView, Failure> {
+    ) -> Result<ClusterView, CliError> {
         let mut client = session.client()?;
         let request = ClusterRequest {
             verb: verb.to_owned(),
@@ -151,69 +158,74 @@ impl Change {
             request_id: client.request_id(),
             ..ClusterRequest::default()
         };
-        let shown: MembersChangeView = client.cluster(ClusterRequest { dry_run: true, ..request.clone() }).await?;
-        // With JSON, stdout is for the coordinators' document. The plan is only shown to a person who is asked.
-        if session.format == Format::Table || !self.yes {
-            shown.plan.iter().try_for_each(|sentence| session.talk(sentence))?;
+        let preview: MembershipChangeView = client.cluster(ClusterRequest { dry_run: true, ..request.clone() }).await?;
+        // With JSON output, stdout is reserved for the result. Show the plan only if the operator is prompted.
+        if session.format == OutputFormat::Table || !self.yes {
+            preview.plan.iter().try_for_each(|sentence| session.print_message(sentence))?;
         }
-        // The same command was typed before.
-        if shown.done {
-            return Ok(shown.cluster);
+        // An earlier invocation already completed the change.
+        if preview.done {
+            return Ok(preview.cluster);
         }
         if !self.yes {
-            terminal::confirm("Type yes to do it: ")?;
+            terminal::confirm("Type yes to continue: ")?;
         }
         let (mut waits, mut since) = (None, Instant::now());
         loop {
-            let view: MembersChangeView = client.cluster(request.clone()).await?;
+            let view: MembershipChangeView = client.cluster(request.clone()).await?;
             if view.done {
                 return Ok(view.cluster);
             }
             if view.waits != waits {
                 (waits, since) = (view.waits, Instant::now());
-                waits.iter().try_for_each(|why| session.talk(format!("{why}; it goes on as soon as that is over")))?;
+                waits.iter().try_for_each(|blocker| {
+                    session.print_message(format!("{blocker}; the change continues once this is resolved"))
+                })?;
             }
-            let Some(why) = &waits else { continue };
-            if since.elapsed() >= PATIENCE {
-                let remedy =
-                    "What was done stays. See to that, and type the same command again: it goes on from there.";
-                return Err(Failure::new(Exit::Waiting, code::CHANGE_WAITS, format!("{why}."), remedy));
+            let Some(blocker) = &waits else { continue };
+            if since.elapsed() >= STALL_TIMEOUT {
+                let remedy = "Completed steps are kept. Fix the cause, then repeat the command to resume.";
+                return Err(CliError::new(ExitStatus::Waiting, code::CHANGE_WAITS, format!("{blocker}."), remedy));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// A warning if none of the coordinators in `given`, which stand at this command's addresses, has a vote. Once they are
-/// gone, the command would find nobody.
-fn outdated(view: &ClusterView, given: Option<Vec<String>>) -> Option<String> {
+/// Returns a warning if none of the CLI's `configured` coordinators is a voter. Once those coordinators are shut down,
+/// the CLI could no longer reach the cluster.
+fn stale_addresses_warning(view: &ClusterView, configured: Option<Vec<String>>) -> Option<String> {
     let voters: Vec<_> = view.members.iter().filter(|member| !member.spare).collect();
-    let is_known = |given: &[String]| voters.iter().any(|member| given.contains(&member.name));
-    given.filter(|given| !voters.is_empty() && !is_known(given))?;
+    let is_known = |configured: &[String]| voters.iter().any(|member| configured.contains(&member.name));
+    configured.filter(|configured| !voters.is_empty() && !is_known(configured))?;
     let addresses: Vec<&str> = voters.iter().map(|member| member.address.as_str()).collect();
     Some(format!(
-        "None of the coordinators that this command is given has a vote any more. Write these under `coordinators`: {}.",
+        "None of the configured coordinators is a voter any more. List these addresses under `coordinators`: {}.",
         addresses.join(", ")
     ))
 }
 
-async fn members(client: &mut Client) -> Result<ClusterView, Failure> {
+async fn members(client: &mut CoordinatorClient) -> Result<ClusterView, CliError> {
     client.list("members", "").await
 }
 
-async fn transfer(session: &Session, client: &mut Client, to: Option<&str>) -> Result<ClusterView, Failure> {
+async fn transfer(
+    session: &CliSession,
+    client: &mut CoordinatorClient,
+    to: Option<&str>,
+) -> Result<ClusterView, CliError> {
     if let Some(to) = to {
         let view = members(client).await?;
-        // A transfer to the leader itself would move the leadership away and back, in two elections.
+        // Transferring to the current leader would move leadership away and back, causing two elections.
         if view.leader.as_deref() == Some(to) {
-            session.talk(format!("{to} leads already; nothing was changed."))?;
+            session.print_message(format!("{to} is already the leader; nothing was changed."))?;
             return Ok(view);
         }
     }
     let to = to.unwrap_or_default().to_owned();
     let request = ClusterRequest { verb: "transfer".to_owned(), to, ..ClusterRequest::default() };
     let _: ClusterView = client.cluster(request).await?;
-    // The one that has just handed over may not know yet who leads; the new leader does.
+    // Query again: the previous leader may not know its successor yet, but the new leader does.
     members(client).await
 }
 
@@ -224,15 +236,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_given_nobody_that_votes_is_told_whom_to_name() {
+    fn cli_warns_when_no_configured_coordinator_is_voter() {
         let member = |name: &str, spare: bool| json!({ "name": name, "address": format!("{name}:7400"), "leader": false, "spare": spare });
         let members = [member("c4", false), member("c5", false), member("c1", true)];
         let view = json!({ "term": 1, "generation": 1, "applied": 1, "members": members });
-        let view: ClusterView = serde_json::from_value(view).expect("coordinators as they are shown");
-        let told = |given: Option<&[&str]>| {
-            outdated(&view, given.map(|names| names.iter().map(|name| (*name).to_owned()).collect()))
+        let view: ClusterView = serde_json::from_value(view).expect("a valid cluster view");
+        let warning = |configured: Option<&[&str]>| {
+            stale_addresses_warning(
+                &view,
+                configured.map(|names| names.iter().map(|name| (*name).to_owned()).collect()),
+            )
         };
-        assert!(told(Some(&["c1"])).is_some_and(|told| told.ends_with("`coordinators`: c4:7400, c5:7400.")));
-        assert_eq!([told(Some(&["c1", "c5"])), told(None)], [None, None]);
+        assert!(warning(Some(&["c1"])).is_some_and(|warning| warning.ends_with("`coordinators`: c4:7400, c5:7400.")));
+        assert_eq!([warning(Some(&["c1", "c5"])), warning(None)], [None, None]);
     }
 }

@@ -3,32 +3,32 @@
 use clap::{Args, Command, CommandFactory as _, ValueHint};
 use clap_complete::Shell;
 
-use crate::{arguments::Arguments, exit::Exit, failure::Failure, terminal::Stream};
+use crate::{arguments::BatonCliArgs, exit::ExitStatus, failure::CliError, terminal::OutputStream};
 
-/// Print a completion script for a shell
+/// Print a shell completion script
 #[derive(Debug, Args)]
-pub struct Completion {
+pub struct ShellCompletionArgs {
     #[arg(value_enum)]
     shell: Shell,
 }
 
-impl Completion {
-    pub fn perform(&self) -> Result<Exit, Failure> {
+impl ShellCompletionArgs {
+    pub fn perform(&self) -> Result<ExitStatus, CliError> {
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut Arguments::command(), "baton", &mut script);
+        clap_complete::generate(self.shell, &mut BatonCliArgs::command(), "baton", &mut script);
         if self.shell == Shell::Bash {
-            script = with_files(&String::from_utf8_lossy(&script)).into_bytes();
+            script = add_file_completion(&String::from_utf8_lossy(&script)).into_bytes();
         }
-        Stream::Stdout.write(&script)?;
-        Ok(Exit::Done)
+        OutputStream::Stdout.write(&script)?;
+        Ok(ExitStatus::Done)
     }
 }
 
-/// clap's function for bash offers options where nothing is typed yet. This one offers nothing where a file is meant,
-/// so that bash offers files.
-fn with_files(script: &str) -> String {
+/// Wraps clap's bash completion, which offers options for an empty word. The wrapper offers nothing where a path is
+/// expected, so bash falls back to file names.
+fn add_file_completion(script: &str) -> String {
     let commands: Vec<String> =
-        with_paths(&Arguments::command(), "").iter().map(|typed| format!("*\"{typed} \"*")).collect();
+        commands_with_paths(&BatonCliArgs::command(), "").iter().map(|typed| format!("*\"{typed} \"*")).collect();
     let wrapped = script.replace("complete -F _baton ", "complete -F _baton_or_files ");
     format!(
         "{wrapped}
@@ -45,13 +45,13 @@ _baton_or_files() {{
     )
 }
 
-/// The commands that take a path, each as it is typed: ` ca show`.
-fn with_paths(command: &Command, above: &str) -> Vec<String> {
+/// Returns the subcommands that take a path argument, as they are typed, such as ` ca show`.
+fn commands_with_paths(command: &Command, prefix: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for below in command.get_subcommands() {
-        let typed = format!("{above} {}", below.get_name());
-        found.extend(with_paths(below, &typed));
-        if below.get_positionals().any(|word| word.get_value_hint() == ValueHint::AnyPath) {
+    for subcommand in command.get_subcommands() {
+        let typed = format!("{prefix} {}", subcommand.get_name());
+        found.extend(commands_with_paths(subcommand, &typed));
+        if subcommand.get_positionals().any(|argument| argument.get_value_hint() == ValueHint::AnyPath) {
             found.push(typed);
         }
     }

@@ -1,59 +1,64 @@
-//! `baton drill`: shows when the roles last moved successfully, and starts or puts off drills.
+//! `baton drill`: shows the last successful role moves, and starts or postpones drills.
 
-use baton_model::{ids::GroupName, view::StatusView};
+use baton_model::{ids::GroupName, view::SystemStatusView};
 use baton_proto::v1::ActRequest;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure, output::drills, values::reason};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError, output::drills, values::parse_reason};
 
-/// Show when each way to move a role went well last, and when the next drill begins
+/// Show, start or postpone failover drills
+///
+/// Without a subcommand, shows the last success of each runbook that moves the primary role, and the next drill.
 #[derive(Debug, Args)]
-pub struct Drill {
+pub struct FailoverDrillArgs {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<FailoverDrillCommand>,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
-    /// Move the role there now, and back after the time that the group's file says
-    Start(OnGroup),
-    /// For a week no drill begins by itself
-    PutOff(OnGroup),
+enum FailoverDrillCommand {
+    /// Start a drill now
+    ///
+    /// Moves the primary role, and moves it back after the time set in the group file.
+    Start(FailoverDrillGroupArgs),
+    /// Postpone automatic drills for a week
+    #[command(name = "postpone", alias = "put-off")]
+    PutOff(FailoverDrillGroupArgs),
 }
 
 #[derive(Debug, Args)]
-struct OnGroup {
+struct FailoverDrillGroupArgs {
     group: GroupName,
-    /// Why, for the record
-    #[arg(short, long, value_parser = reason)]
+    /// The reason, for the audit trail
+    #[arg(short, long, value_parser = parse_reason)]
     reason: String,
 }
 
-impl Drill {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl FailoverDrillArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
-        let (word, OnGroup { group, reason }, stands) = match &self.verb {
-            Some(Verb::Start(on)) => ("start", on, "the drill begins; \"baton runs\" has its run"),
-            Some(Verb::PutOff(on)) => ("put-off", on, "for a week no drill begins by itself"),
+        let (action, FailoverDrillGroupArgs { group, reason }, message) = match &self.verb {
+            Some(FailoverDrillCommand::Start(args)) => ("start", args, "the drill is starting; see \"baton runs\""),
+            Some(FailoverDrillCommand::PutOff(args)) => ("put-off", args, "automatic drills are postponed for a week"),
             None => {
-                let status: StatusView = client.get("status", "").await?;
+                let status: SystemStatusView = client.get("status", "").await?;
                 let rows = drills::rows(&status.groups);
-                session.data(&rows, || drills::table(&rows, status.cluster.now, &session.look))?;
-                return Ok(Exit::Done);
+                session.print_result(&rows, || drills::table(&rows, status.cluster.now, &session.style))?;
+                return Ok(ExitStatus::Done);
             }
         };
         let request = ActRequest {
             request_id: client.request_id(),
             verb: "drill".to_owned(),
-            guard: word.to_owned(),
+            guard: action.to_owned(),
             group: group.to_string(),
             reason: reason.clone(),
             ..ActRequest::default()
         };
-        let said: Value = client.act(request).await?;
-        session.data(&said, || format!("{group}: {stands}\n"))?;
-        Ok(Exit::Done)
+        let response: Value = client.act(request).await?;
+        session.print_result(&response, || format!("{group}: {message}\n"))?;
+        Ok(ExitStatus::Done)
     }
 }

@@ -1,31 +1,33 @@
-//! `baton failover`: the forced way, for when the old side is lost.
+//! `baton failover`: a forced change of primary, for when the old primary is lost.
 
 use baton_model::ids::GroupName;
 use clap::Args;
 
 use super::{
-    Session,
-    booking::not_for_later,
-    start::{Start, Word},
+    CliSession,
+    schedule::not_schedulable,
+    start::{RunStartCommandKind, StartRunArgs},
 };
-use crate::{exit::Exit, failure::Failure};
+use crate::{exit::ExitStatus, failure::CliError};
 
-/// Move the primary role although the old side is lost; data may be lost. Runs the group's runbook `failover`
+/// Force a failover when the primary is lost (may lose data)
+///
+/// Runs the group's `failover` runbook.
 #[derive(Debug, Args)]
-pub struct Failover {
+pub struct FailoverArgs {
     group: GroupName,
     #[command(flatten)]
-    start: Start,
-    /// Taken, to say why not: whoever is told that there is no --at is offered --accept-data-loss, which looks like it
+    start: StartRunArgs,
+    /// Accepted only to explain the rejection; otherwise clap would suggest --accept-data-loss for --at
     #[arg(long, value_name = "TIME", hide = true)]
     at: Option<String>,
 }
 
-impl Failover {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl FailoverArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         if self.at.is_some() {
-            return Err(not_for_later(&self.group, "failover"));
+            return Err(not_schedulable(&self.group, "failover"));
         }
-        self.start.perform(session, Word::Failover, &self.group, "failover").await
+        self.start.perform(session, RunStartCommandKind::Failover, &self.group, "failover").await
     }
 }

@@ -3,17 +3,17 @@
 use baton_model::view::HostView;
 use clap::Args;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure, output::groups};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError, output::groups};
 
-/// List the hosts, and which coordinators have their agents on the line
+/// List hosts and the coordinators their agents are connected to
 #[derive(Debug, Args)]
-pub struct Hosts {}
+pub struct ListHostsArgs {}
 
-impl Hosts {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl ListHostsArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let hosts: Vec<HostView> = session.client()?.list("hosts", "").await?;
-        session.data(&hosts, || groups::hosts(&hosts, &session.look))?;
-        Ok(Exit::Done)
+        session.print_result(&hosts, || groups::hosts(&hosts, &session.style))?;
+        Ok(ExitStatus::Done)
     }
 }

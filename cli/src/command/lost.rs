@@ -5,24 +5,26 @@ use baton_proto::v1::ActRequest;
 use clap::Args;
 use serde_json::Value;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError};
 
-/// Declare a detached member lost, so that the role may move again without it
+/// Declare a detached member permanently lost
+///
+/// The primary role can then move again without that member.
 #[derive(Debug, Args)]
-pub struct Lost {
+pub struct DeclareMemberLostArgs {
     group: GroupName,
     member: MemberName,
-    /// Why, for the record
+    /// The reason, for the audit trail
     #[arg(short, long)]
     reason: String,
-    /// Also where it is a standby whose agents are on the line
+    /// Proceed even if the member is a standby whose agents are connected
     #[arg(long)]
     anyway: bool,
 }
 
-impl Lost {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl DeclareMemberLostArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ActRequest {
             request_id: client.request_id(),
@@ -34,7 +36,7 @@ impl Lost {
             ..ActRequest::default()
         };
         let done: Value = client.act(request).await?;
-        session.data(&done, || format!("{} of {} is declared lost\n", self.member, self.group))?;
-        Ok(Exit::Done)
+        session.print_result(&done, || format!("{} of {} is declared lost\n", self.member, self.group))?;
+        Ok(ExitStatus::Done)
     }
 }

@@ -1,131 +1,139 @@
-//! `baton lost-rows`: which rows the old primary had and the new one never got.
+//! `baton lost-rows`: lists rows that the old primary committed but never replicated.
 //!
-//! Only the old primary's log has them. So they are found when it is back, and a failover's list is in a later run.
+//! Only the old primary's Slony log has them, so they are found when it rejoins, and a failover's list belongs to a
+//! later run.
 
 use baton_model::{
     ids::RunId,
-    plan::Kind,
+    plan::RunbookKind,
     view::{RunSummary, RunView, TaskView},
 };
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use super::{Session, task_output};
+use super::{CliSession, task_output};
 use crate::{
-    client::Client,
-    exit::Exit,
-    failure::{Failure, code},
+    client::CoordinatorClient,
+    exit::ExitStatus,
+    failure::{CliError, code},
     output::{lost_rows, text},
-    terminal::Stream,
-    values::Format,
+    terminal::OutputStream,
+    values::OutputFormat,
 };
 
-/// The action that lists them.
+/// The action that produces the list of lost rows.
 const ACTION: &str = "slony.lost_rows";
 
-/// List the rows that a failover lost, as far as the old primary has told
+/// List the rows lost in a failover
+///
+/// The list is available only after the old primary is back, and has only the rows that it has reported.
 #[derive(Debug, Args)]
-pub struct LostRows {
-    /// The failover, or the run in which the old primary came back
+pub struct LostRowsArgs {
+    /// The failover run, or the run in which the old primary rejoined
     run: RunId,
     #[arg(long, value_enum, default_value_t)]
-    format: As,
-    /// One database only
+    format: LostRowsOutputFormat,
+    /// Show only this database
     #[arg(long, value_name = "NAME")]
     database: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-enum As {
+enum LostRowsOutputFormat {
     #[default]
     Table,
-    /// Statements that bring the rows back, to be read before they are run
+    /// SQL statements that restore the rows; review them before you run them
     Sql,
     Csv,
 }
 
-/// The task that has a list.
-struct Found {
+/// The task that produced a list of lost rows.
+struct LostRowsTask {
     run: RunId,
     step: String,
     task: TaskView,
 }
 
-impl LostRows {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl LostRowsArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
-        let found = self.find(&mut client).await?;
-        let databases = self.databases(&found)?;
-        let whence = format!("as step {} of {} found on {}", found.step, found.run, found.task.host);
-        for database in databases.iter().filter(|database| found.task.data[database]["complete"] == false) {
-            session
-                .talk(format!("The list for {database} is incomplete. Keep the dump that slony.subscribe saves."))?;
+        let source = self.find(&mut client).await?;
+        let databases = self.databases(&source)?;
+        let origin = format!("as found by step {} of {} on {}", source.step, source.run, source.task.host);
+        for database in databases.iter().filter(|database| source.task.data[database]["complete"] == false) {
+            session.print_message(format!(
+                "The list for {database} is incomplete. Keep the dump that slony.subscribe saves."
+            ))?;
         }
-        if self.format == As::Sql {
-            session.talk(format!("{} {whence}", databases.join(", ")))?;
+        if self.format == LostRowsOutputFormat::Sql {
+            session.print_message(format!("{} {origin}", databases.join(", ")))?;
             for database in &databases {
-                let sql = fetch(&mut client, &found, &format!("lost-rows-{database}.sql")).await?;
-                Stream::Stdout.write(format!("-- database {database}, {whence}\n").as_bytes())?;
-                Stream::Stdout.write(sql.as_bytes())?;
+                let sql = fetch(&mut client, &source, &format!("lost-rows-{database}.sql")).await?;
+                OutputStream::Stdout.write(format!("-- database {database}, {origin}\n").as_bytes())?;
+                OutputStream::Stdout.write(sql.as_bytes())?;
             }
-            return Ok(Exit::Done);
+            return Ok(ExitStatus::Done);
         }
         let mut all = Vec::new();
         for database in &databases {
-            let csv = fetch(&mut client, &found, &format!("lost-rows-{database}.csv")).await?;
-            all.push(lost_rows::LostRows::read(database, &csv));
+            let csv = fetch(&mut client, &source, &format!("lost-rows-{database}.csv")).await?;
+            all.push(lost_rows::DatabaseLostRows::read(database, &csv));
         }
         match (session.format, self.format) {
-            (Format::Json, _) => session.json(&as_document(&found, &all))?,
-            (Format::Table, As::Csv) => Stream::Stdout.write(lost_rows::csv(&all).as_bytes())?,
-            (Format::Table, As::Table | As::Sql) => {
-                Stream::Stdout.write(lost_rows::tables(&all, &session.look).as_bytes())?;
+            (OutputFormat::Json, _) => session.print_json(&json_document(&source, &all))?,
+            (OutputFormat::Table, LostRowsOutputFormat::Csv) => {
+                OutputStream::Stdout.write(lost_rows::csv(&all).as_bytes())?
+            }
+            (OutputFormat::Table, LostRowsOutputFormat::Table | LostRowsOutputFormat::Sql) => {
+                OutputStream::Stdout.write(lost_rows::tables(&all, &session.style).as_bytes())?;
                 let rows = all.iter().map(|lost| lost.rows.len()).sum();
-                session.talk(format!("{} in all, {whence}", text::count(rows, "row")))?;
+                session.print_message(format!("{} in total, {origin}", text::count(rows, "row")))?;
             }
         }
-        Ok(Exit::Done)
+        Ok(ExitStatus::Done)
     }
 
-    /// The newest list of this run. If it is a failover without one, of the runs after it and before the next failover.
-    async fn find(&self, client: &mut Client) -> Result<Found, Failure> {
+    /// Finds the task with the newest list of lost rows in this run. If the run is a failover without such a list,
+    /// searches the later runs up to the next failover.
+    async fn find(&self, client: &mut CoordinatorClient) -> Result<LostRowsTask, CliError> {
         let view: RunView = client.get("run", &self.run.to_string()).await?;
-        if let Some(found) = in_run(&view) {
-            return Ok(found);
+        if let Some(source) = find_in_run(&view) {
+            return Ok(source);
         }
-        let mut looked_at = vec![self.run.to_string()];
-        if view.summary.kind == Kind::Forced {
+        let mut searched = vec![self.run.to_string()];
+        if view.summary.kind == RunbookKind::Forced {
             let mut runs: Vec<RunSummary> = client.list("runs", self.run.group.as_str()).await?;
             runs.retain(|run| run.id.number > self.run.number);
             runs.sort_by_key(|run| run.id.number);
-            let until_next_failover = runs.iter().position(|run| run.kind == Kind::Forced).unwrap_or(runs.len());
+            let until_next_failover = runs.iter().position(|run| run.kind == RunbookKind::Forced).unwrap_or(runs.len());
             for run in runs[..until_next_failover].iter().rev() {
                 let view: RunView = client.get("run", &run.id.to_string()).await?;
-                if let Some(found) = in_run(&view) {
-                    return Ok(found);
+                if let Some(source) = find_in_run(&view) {
+                    return Ok(source);
                 }
-                looked_at.push(run.id.to_string());
+                searched.push(run.id.to_string());
             }
         }
-        Err(Failure::new(
-            Exit::NotFound,
+        Err(CliError::new(
+            ExitStatus::NotFound,
             code::NO_LOST_ROWS,
-            format!("no list of lost rows in {}.", looked_at.join(", ")),
-            "Only a rejoin runbook with a slony.lost_rows step makes one. Any other may overwrite the old primary: save its data first.",
+            format!("no list of lost rows in {}.", searched.join(", ")),
+            "Only a rejoin runbook with a slony.lost_rows step creates the list. Any other may overwrite \
+             the old primary, so save its data first.",
         ))
     }
 
-    fn databases(&self, found: &Found) -> Result<Vec<String>, Failure> {
-        let names = found.task.attachments.iter().filter_map(|file| database_of(&file.name));
+    fn databases(&self, source: &LostRowsTask) -> Result<Vec<String>, CliError> {
+        let names = source.task.attachments.iter().filter_map(|file| database_of(&file.name));
         let known: Vec<String> = names.map(str::to_owned).collect();
         match &self.database {
             None => Ok(known),
-            Some(wanted) if known.contains(wanted) => Ok(vec![wanted.clone()]),
-            Some(wanted) => Err(Failure::new(
-                Exit::NotFound,
+            Some(requested) if known.contains(requested) => Ok(vec![requested.clone()]),
+            Some(requested) => Err(CliError::new(
+                ExitStatus::NotFound,
                 code::NO_LOST_ROWS,
-                format!("{} has no list of database {wanted}.", found.run),
-                format!("There is: {}.", known.join(", ")),
+                format!("{} has no list of lost rows for database {requested}.", source.run),
+                format!("Available: {}.", known.join(", ")),
             )),
         }
     }
@@ -135,25 +143,25 @@ fn database_of(file: &str) -> Option<&str> {
     file.strip_prefix("lost-rows-")?.strip_suffix(".csv")
 }
 
-fn in_run(view: &RunView) -> Option<Found> {
+fn find_in_run(view: &RunView) -> Option<LostRowsTask> {
     let mut tasks = view.steps.iter().flat_map(|step| step.tasks.iter().map(move |task| (step, task)));
     let lists = |task: &TaskView| {
         task.action == ACTION && task.attachments.iter().any(|file| database_of(&file.name).is_some())
     };
     let (step, task) = tasks.rfind(|(_, task)| lists(task))?;
-    Some(Found { run: view.summary.id.clone(), step: step.id.0.clone(), task: task.clone() })
+    Some(LostRowsTask { run: view.summary.id.clone(), step: step.id.0.clone(), task: task.clone() })
 }
 
-async fn fetch(client: &mut Client, found: &Found, name: &str) -> Result<String, Failure> {
-    let content = task_output::fetch(client, &found.run, &found.step, &found.task, name).await?;
+async fn fetch(client: &mut CoordinatorClient, source: &LostRowsTask, name: &str) -> Result<String, CliError> {
+    let content = task_output::fetch(client, &source.run, &source.step, &source.task, name).await?;
     String::from_utf8(content).map_err(|error| {
-        let message = format!("{name} on {} is not text: {error}.", found.task.host);
-        Failure::new(Exit::Failed, code::DAMAGED, message, "Look at the file on the host.")
+        let message = format!("{name} on {} is not valid UTF-8: {error}.", source.task.host);
+        CliError::new(ExitStatus::Failed, code::DAMAGED, message, "Inspect the file on the host.")
     })
 }
 
-fn as_document(found: &Found, all: &[lost_rows::LostRows]) -> Value {
-    let database = |lost: &lost_rows::LostRows| {
+fn json_document(source: &LostRowsTask, all: &[lost_rows::DatabaseLostRows]) -> Value {
+    let database = |lost: &lost_rows::DatabaseLostRows| {
         let row = |row: &Vec<String>| -> Value {
             lost.columns
                 .iter()
@@ -169,9 +177,9 @@ fn as_document(found: &Found, all: &[lost_rows::LostRows]) -> Value {
         })
     };
     json!({
-        "run": found.run,
-        "step": found.step,
-        "host": found.task.host,
+        "run": source.run,
+        "step": source.step,
+        "host": source.task.host,
         "count": all.iter().map(|lost| lost.rows.len()).sum::<usize>(),
         "databases": all.iter().map(database).collect::<Vec<_>>(),
     })

@@ -3,23 +3,25 @@
 use baton_model::ids::{GroupName, RunbookName};
 use clap::Args;
 
-use super::{Session, plan_arguments::PlanArguments};
-use crate::{exit::Exit, failure::Failure, output::plan};
+use super::{CliSession, plan_arguments::RunPlanningArgs};
+use crate::{exit::ExitStatus, failure::CliError, output::plan};
 
-/// Show what a runbook would do: every step, and what would change on every host. Changes nothing
+/// Show what a runbook would do, without changing anything
+///
+/// Lists every step and what would change on each host.
 #[derive(Debug, Args)]
-pub struct Plan {
+pub struct PlanCommandArgs {
     group: GroupName,
     runbook: RunbookName,
     #[command(flatten)]
-    arguments: PlanArguments,
+    arguments: RunPlanningArgs,
 }
 
-impl Plan {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl PlanCommandArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let request = self.arguments.request(&self.group, self.runbook.as_str())?;
         let view = session.client()?.plan(request).await?;
-        session.data(&view, || plan::render(&view, &session.look))?;
-        Ok(Exit::Done)
+        session.print_result(&view, || plan::render(&view, &session.style))?;
+        Ok(ExitStatus::Done)
     }
 }

@@ -1,4 +1,4 @@
-//! The arguments of a plan, which `plan`, `switchover`, `failover` and `run` share.
+//! Planning arguments shared by `plan`, `switchover`, `failover` and `run`.
 
 use std::collections::HashMap;
 
@@ -7,38 +7,38 @@ use baton_proto::v1::PlanRequest;
 use clap::Args;
 
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
-    values::Assignment,
+    exit::ExitStatus,
+    failure::{CliError, code},
+    values::KeyValueArg,
 };
 
 #[derive(Debug, Clone, Args)]
-pub struct PlanArguments {
-    /// The member that becomes primary; needed where there is more than one other
+pub struct RunPlanningArgs {
+    /// The member to promote; required if there is more than one candidate
     #[arg(long, value_name = "MEMBER")]
     to: Option<MemberName>,
-    /// An input of the runbook; repeat it for other inputs. The items of a list are separated by commas
+    /// Set a runbook input; can be repeated. Separate list items with commas
     #[arg(short, long = "input", value_name = "NAME=VALUE")]
-    inputs: Vec<Assignment>,
-    /// Why, for the record
+    inputs: Vec<KeyValueArg>,
+    /// The reason, for the audit trail
     #[arg(short, long, default_value = "", hide_default_value = true)]
     reason: String,
-    /// Lift a guard (window, detached, lease, moved, standby, or one of the runbook's own) for this one run, with the reason; repeat it for
-    /// other guards
+    /// Override a safety check for this run, with a reason: window, detached, lease, moved, standby, or one that the
+    /// runbook defines; can be repeated
     #[arg(long = "override", value_name = "GUARD=REASON")]
-    overrides: Vec<Assignment>,
+    overrides: Vec<KeyValueArg>,
 }
 
-impl PlanArguments {
-    /// Inputs go as they were typed: the runbook says what type each has.
-    pub fn request(&self, group: &GroupName, runbook: &str) -> Result<PlanRequest, Failure> {
+impl RunPlanningArgs {
+    /// Builds the plan request. Inputs are sent as strings, because the runbook defines their types.
+    pub fn request(&self, group: &GroupName, runbook: &str) -> Result<PlanRequest, CliError> {
         Ok(PlanRequest {
             group: group.to_string(),
             runbook: runbook.to_owned(),
             to: self.to.as_ref().map(ToString::to_string).unwrap_or_default(),
-            inputs: once(&self.inputs)?,
+            inputs: unique_inputs(&self.inputs)?,
             reason: self.reason.clone(),
-            overrides: joined(&self.overrides),
+            overrides: merge_overrides(&self.overrides),
             observe: true,
             accept_data_loss: false,
             at_unix_ms: 0,
@@ -46,25 +46,25 @@ impl PlanArguments {
     }
 }
 
-/// Refuses an input with two values, because nobody can tell whether one of them is meant, or both.
-fn once(inputs: &[Assignment]) -> Result<HashMap<String, String>, Failure> {
+/// Rejects an input given with two different values, because it is ambiguous whether one or both are meant.
+fn unique_inputs(inputs: &[KeyValueArg]) -> Result<HashMap<String, String>, CliError> {
     let mut values = HashMap::new();
-    for Assignment { name, value } in inputs {
+    for KeyValueArg { name, value } in inputs {
         if let Some(before) = values.insert(name.clone(), value.clone())
             && before != *value
         {
             let message = format!("input {name} is given twice: {before:?} and {value:?}.");
-            let remedy = "Give it once; the items of a list are separated by commas.";
-            return Err(Failure::new(Exit::Usage, code::ARGUMENT, message, remedy));
+            let remedy = "Give it once. Separate list items with commas.";
+            return Err(CliError::new(ExitStatus::Usage, code::ARGUMENT, message, remedy));
         }
     }
     Ok(values)
 }
 
-/// A guard that is overridden several times gets all the reasons.
-fn joined(overrides: &[Assignment]) -> HashMap<String, String> {
+/// Joins the reasons if the same safety check is overridden several times.
+fn merge_overrides(overrides: &[KeyValueArg]) -> HashMap<String, String> {
     let mut reasons: HashMap<String, String> = HashMap::new();
-    for Assignment { name, value } in overrides {
+    for KeyValueArg { name, value } in overrides {
         match reasons.get_mut(name) {
             Some(before) if *before == *value => {}
             Some(before) => *before = format!("{before}; {value}"),

@@ -1,33 +1,35 @@
-//! `baton remove`: Baton no longer looks after a group.
+//! `baton remove`: stops managing a group.
 
 use baton_model::{ids::GroupName, view::GroupView};
 use baton_proto::v1::ActRequest;
 use clap::Args;
 use serde_json::Value;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure, terminal, values::reason};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError, terminal, values::parse_reason};
 
-/// Remove a group: its services run on, and nobody guards or moves them any more
+/// Remove a group from Baton
+///
+/// Its services keep running, but Baton no longer supervises them or fails them over.
 #[derive(Debug, Args)]
-pub struct Remove {
+pub struct RemoveGroupArgs {
     group: GroupName,
-    /// Why, for the record
-    #[arg(short, long, value_parser = reason)]
+    /// The reason, for the audit trail
+    #[arg(short, long, value_parser = parse_reason)]
     reason: String,
-    /// Do not ask before it is done
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
 
-impl Remove {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl RemoveGroupArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
         let view: GroupView = client.get("group", self.group.as_str()).await?;
         if !self.yes {
-            session.talk(format!(
-                "{} is primary in {}, and stays as it is. Its hosts are let go: agents stop and start nothing there, and no lease is renewed. \
-                 The runs of the group are forgotten.",
+            session.print_message(format!(
+                "{} remains the primary of {}. Agents will no longer start or stop anything for this group, \
+                 and no lease will be renewed. The group's run history will be deleted.",
                 view.primary, self.group
             ))?;
             terminal::confirm("Type yes to remove it: ")?;
@@ -40,7 +42,7 @@ impl Remove {
             ..ActRequest::default()
         };
         let done: Value = client.act(request).await?;
-        session.data(&done, || format!("{} is removed\n", self.group))?;
-        Ok(Exit::Done)
+        session.print_result(&done, || format!("{} is removed\n", self.group))?;
+        Ok(ExitStatus::Done)
     }
 }

@@ -1,72 +1,76 @@
-//! `baton report`: what happened, written down for people who were not there: a run, or a quarter of a year.
+//! `baton report`: reports on a single run or on a calendar quarter.
 
 use std::{fmt::Display, path::PathBuf};
 
 use baton_console::page;
 use baton_model::{
     ids::{GroupName, RunId},
-    quarter::Quarter,
-    view::{GroupView, QuarterView, RunView},
+    quarter::CalendarQuarter,
+    view::{GroupView, QuarterlyReportView, RunView},
 };
 use clap::Args;
 
-use super::Session;
+use super::CliSession;
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
+    exit::ExitStatus,
+    failure::{CliError, code},
     output::quarter,
-    terminal::Stream,
+    terminal::OutputStream,
 };
 
-/// Print a run as one HTML file, to be kept or put on paper
+/// Generate an HTML report of a run, or a quarterly summary
 #[derive(Debug, Args)]
-pub struct Report {
-    /// As in pom-17; with --quarter groups instead, or none for all
+pub struct ReportCommandArgs {
+    /// The run ID, such as pom-17. With --quarter: group names, or none for all groups
     #[arg(value_name = "RUN", required_unless_present = "quarter")]
     named: Vec<String>,
-    /// Write it into this file, instead of printing it
+    /// Write the report to this file instead of stdout
     #[arg(long, value_name = "FILE", conflicts_with = "quarter")]
     to: Option<PathBuf>,
-    /// How often roles moved in three months, as in 2026-Q4, and what it cost
+    /// Summarize the role moves of a quarter, such as 2026-Q4, and their impact
     #[arg(long, value_name = "QUARTER")]
-    quarter: Option<Quarter>,
+    quarter: Option<CalendarQuarter>,
 }
 
-impl Report {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl ReportCommandArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         if let Some(quarter) = self.quarter {
-            return self.account(session, quarter).await;
+            return self.report_quarter(session, quarter).await;
         }
         let [named] = self.named.as_slice() else {
-            return Err(misnamed("a report is of one run", "Name one run; of groups, there is --quarter."));
+            return Err(usage_error(
+                "a report covers exactly one run",
+                "Specify one run, or use --quarter to report on groups.",
+            ));
         };
-        let id: RunId = named.parse().map_err(|error| misnamed(error, "List the runs with \"baton runs\"."))?;
+        let id: RunId = named.parse().map_err(|error| usage_error(error, "List the runs with \"baton runs\"."))?;
         let mut client = session.client()?;
         let run: RunView = client.get("run", &id.to_string()).await?;
         let group: GroupView = client.get("group", id.group.as_str()).await?;
-        let report = page::report::whole(&run, &group, &session.look.zone);
+        let report = page::report::render_document(&run, &group, &session.style.zone);
         match &self.to {
-            None => Stream::Stdout.write(report.as_bytes())?,
+            None => OutputStream::Stdout.write(report.as_bytes())?,
             Some(path) => std::fs::write(path, report).map_err(|error| {
                 let message = format!("cannot write {}: {error}.", path.display());
-                Failure::new(Exit::Usage, code::FILE, message, "Name another file.")
+                CliError::new(ExitStatus::Usage, code::FILE, message, "Specify a writable path.")
             })?,
         }
-        Ok(Exit::Done)
+        Ok(ExitStatus::Done)
     }
 
-    async fn account(&self, session: &Session, quarter: Quarter) -> Result<Exit, Failure> {
-        let mut wanted = quarter.to_string();
+    async fn report_quarter(&self, session: &CliSession, quarter: CalendarQuarter) -> Result<ExitStatus, CliError> {
+        let mut query = quarter.to_string();
         for name in &self.named {
-            let group: GroupName = name.parse().map_err(|error| misnamed(error, "Name groups."))?;
-            wanted.push_str(&format!(" {group}"));
+            let group: GroupName =
+                name.parse().map_err(|error| usage_error(error, "With --quarter, specify group names."))?;
+            query.push_str(&format!(" {group}"));
         }
-        let view: QuarterView = session.client()?.get("quarter", &wanted).await?;
-        session.data(&view, || quarter::lines(&view, &session.look))?;
-        Ok(Exit::Done)
+        let view: QuarterlyReportView = session.client()?.get("quarter", &query).await?;
+        session.print_result(&view, || quarter::lines(&view, &session.style))?;
+        Ok(ExitStatus::Done)
     }
 }
 
-fn misnamed(what: impl Display, remedy: &str) -> Failure {
-    Failure::new(Exit::Usage, code::ARGUMENT, format!("{what}."), remedy)
+fn usage_error(message: impl Display, remedy: &str) -> CliError {
+    CliError::new(ExitStatus::Usage, code::ARGUMENT, format!("{message}."), remedy)
 }

@@ -1,32 +1,34 @@
-//! `baton run`: any runbook of a group, by its name.
+//! `baton run`: starts any runbook of a group by name.
 
 use baton_model::ids::{GroupName, RunbookName};
 use clap::Args;
 
 use super::{
-    Session,
-    booking::At,
-    start::{Start, Word},
+    CliSession,
+    schedule::ScheduleTime,
+    start::{RunStartCommandKind, StartRunArgs},
 };
-use crate::{exit::Exit, failure::Failure};
+use crate::{exit::ExitStatus, failure::CliError};
 
 /// Run any runbook of a group
 #[derive(Debug, Args)]
-pub struct Run {
+pub struct RunRunbookArgs {
     group: GroupName,
     runbook: RunbookName,
     #[command(flatten)]
-    start: Start,
-    /// Start it then instead of now, by your clock: 02:00, "sat 02:00" or "2026-12-05 02:00"
+    start: StartRunArgs,
+    /// Schedule the run for this local time: 02:00, "sat 02:00" or "2026-12-05 02:00"
     #[arg(long, value_name = "TIME", conflicts_with_all = ["detach", "accept_data_loss"])]
-    at: Option<At>,
+    at: Option<ScheduleTime>,
 }
 
-impl Run {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl RunRunbookArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         match self.at {
-            Some(at) => self.start.book(session, Word::Run, &self.group, self.runbook.as_str(), at).await,
-            None => self.start.perform(session, Word::Run, &self.group, self.runbook.as_str()).await,
+            Some(at) => {
+                self.start.schedule(session, RunStartCommandKind::Run, &self.group, self.runbook.as_str(), at).await
+            }
+            None => self.start.perform(session, RunStartCommandKind::Run, &self.group, self.runbook.as_str()).await,
         }
     }
 }

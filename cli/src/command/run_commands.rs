@@ -1,6 +1,6 @@
-//! An operator's commands on a run: resume, retry, skip, abort, confirm, approve, override.
+//! Operator commands for a run: resume, retry, skip, abort, confirm, approve, override.
 //!
-//! They differ in the verb alone, so they share a file. The coordinators decide what each of them may do.
+//! They differ only in the verb, so they share a file. The coordinators decide when each is allowed.
 
 use baton_model::{
     ids::{HostName, RunId},
@@ -9,19 +9,19 @@ use baton_model::{
 use baton_proto::v1::ActRequest;
 use clap::Args;
 
-use super::{Session, watch};
+use super::{CliSession, watch};
 use crate::{
-    exit::Exit,
-    failure::Failure,
-    output::tree::{self, Frame},
+    exit::ExitStatus,
+    failure::CliError,
+    output::tree::{self, RunTreeFrame},
 };
 
-/// Which run, and why.
+/// Arguments shared by all run commands.
 #[derive(Debug, Args)]
-pub struct OnRun {
-    /// As in pom-17
+pub struct RunTargetArgs {
+    /// The run ID, such as pom-17
     run: RunId,
-    /// Why, for the record
+    /// The reason, for the audit trail
     #[arg(short, long, default_value = "", hide_default_value = true)]
     reason: String,
     /// Watch the run afterwards
@@ -29,134 +29,140 @@ pub struct OnRun {
     watch: bool,
 }
 
-/// And which step.
+/// Arguments of commands that target a step.
 #[derive(Debug, Args)]
-pub struct OnStep {
+pub struct StepTargetArgs {
     #[command(flatten)]
-    on: OnRun,
-    /// As in 4 or 5[edb]; may be left out where only one step is meant
+    on: RunTargetArgs,
+    /// The step ID, such as 4 or 5[edb]; optional if only one step applies
     step: Option<String>,
 }
 
-/// And which of its hosts.
+/// Arguments of commands that target a step on one or all of its hosts.
 #[derive(Debug, Args)]
-pub struct OnTask {
+pub struct TaskTargetArgs {
     #[command(flatten)]
-    on: OnStep,
-    /// One host of the step only
+    on: StepTargetArgs,
+    /// Apply only to this host of the step
     #[arg(long)]
     host: Option<HostName>,
 }
 
-/// Go on with a halted run, where nothing holds it up any more
+/// Resume a halted run that is no longer blocked
 #[derive(Debug, Args)]
-pub struct Resume {
+pub struct ResumeRunArgs {
     #[command(flatten)]
-    on: OnRun,
+    on: RunTargetArgs,
 }
 
-/// Perform once more what failed or is unknown in a halted run
+/// Retry the failed or unknown tasks of a halted run
 #[derive(Debug, Args)]
-pub struct Retry {
+pub struct RetryTasksArgs {
     #[command(flatten)]
-    on: OnTask,
+    on: TaskTargetArgs,
 }
 
-/// Leave out what holds a run up, or a named step; what still runs there is ended
+/// Skip the step that blocks a run, or a named step
+///
+/// Tasks of that step that are still running are stopped.
 #[derive(Debug, Args)]
-pub struct Skip {
+pub struct SkipStepArgs {
     #[command(flatten)]
-    on: OnTask,
+    on: TaskTargetArgs,
 }
 
-/// End a run: before the role has moved, what was done is undone
+/// Abort a run
+///
+/// Before the primary role has moved, this runs the undo of each step that has one. After that, it undoes nothing.
 #[derive(Debug, Args)]
-pub struct Abort {
+pub struct AbortRunArgs {
     #[command(flatten)]
-    on: OnRun,
+    on: RunTargetArgs,
 }
 
-/// Answer the question of a `confirm` step: it is so
+/// Confirm a `confirm` step so that the run continues
 #[derive(Debug, Args)]
-pub struct Confirm {
+pub struct ConfirmStepArgs {
     #[command(flatten)]
-    on: OnStep,
+    on: StepTargetArgs,
 }
 
-/// Approve an `approval` step, as a second person beside the one who started the run
+/// Approve an `approval` step of a run that another person started
 #[derive(Debug, Args)]
-pub struct Approve {
+pub struct ApproveStepArgs {
     #[command(flatten)]
-    on: OnStep,
+    on: StepTargetArgs,
 }
 
-/// Override a guard of a run that has begun: for this run, on the record
+/// Override a safety check of a run in progress
+///
+/// The override applies only to this run and is recorded in the audit trail.
 #[derive(Debug, Args)]
-pub struct Override {
+pub struct OverrideSafetyCheckArgs {
     #[command(flatten)]
-    on: OnRun,
-    /// As in window: what waits for a maintenance window begins now
+    on: RunTargetArgs,
+    /// The safety check to override, such as `window` (start steps outside the maintenance window)
     guard: String,
 }
 
-impl Override {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        self.on.say_more(session, ActRequest { guard: self.guard.clone(), ..self.on.request("override") }).await
+impl OverrideSafetyCheckArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        self.on.send_request(session, ActRequest { guard: self.guard.clone(), ..self.on.request("override") }).await
     }
 }
 
-impl Resume {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        self.on.say(session, "resume", "", "").await
+impl ResumeRunArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        self.on.send(session, "resume", "", "").await
     }
 }
 
-impl Retry {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        self.on.say(session, "retry").await
+impl RetryTasksArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        self.on.send(session, "retry").await
     }
 }
 
-impl Skip {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        self.on.say(session, "skip").await
+impl SkipStepArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        self.on.send(session, "skip").await
     }
 }
 
-impl Abort {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        self.on.say(session, "abort", "", "").await
+impl AbortRunArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        self.on.send(session, "abort", "", "").await
     }
 }
 
-impl Confirm {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        self.on.say(session, "confirm", "").await
+impl ConfirmStepArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        self.on.send(session, "confirm", "").await
     }
 }
 
-impl Approve {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        self.on.say(session, "approve", "").await
+impl ApproveStepArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        self.on.send(session, "approve", "").await
     }
 }
 
-impl OnTask {
-    async fn say(&self, session: &Session, verb: &str) -> Result<Exit, Failure> {
-        self.on.say(session, verb, self.host.as_ref().map(HostName::as_str).unwrap_or_default()).await
+impl TaskTargetArgs {
+    async fn send(&self, session: &CliSession, verb: &str) -> Result<ExitStatus, CliError> {
+        self.on.send(session, verb, self.host.as_ref().map(HostName::as_str).unwrap_or_default()).await
     }
 }
 
-impl OnStep {
-    async fn say(&self, session: &Session, verb: &str, host: &str) -> Result<Exit, Failure> {
-        self.on.say(session, verb, self.step.as_deref().unwrap_or_default(), host).await
+impl StepTargetArgs {
+    async fn send(&self, session: &CliSession, verb: &str, host: &str) -> Result<ExitStatus, CliError> {
+        self.on.send(session, verb, self.step.as_deref().unwrap_or_default(), host).await
     }
 }
 
-impl OnRun {
-    async fn say(&self, session: &Session, verb: &str, step: &str, host: &str) -> Result<Exit, Failure> {
+impl RunTargetArgs {
+    async fn send(&self, session: &CliSession, verb: &str, step: &str, host: &str) -> Result<ExitStatus, CliError> {
         let request = ActRequest { step: step.to_owned(), host: host.to_owned(), ..self.request(verb) };
-        self.say_more(session, request).await
+        self.send_request(session, request).await
     }
 
     fn request(&self, verb: &str) -> ActRequest {
@@ -168,18 +174,18 @@ impl OnRun {
         }
     }
 
-    async fn say_more(&self, session: &Session, request: ActRequest) -> Result<Exit, Failure> {
+    async fn send_request(&self, session: &CliSession, request: ActRequest) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ActRequest { request_id: client.request_id(), ..request };
         let view: RunView = client.act(request).await?;
         if self.watch {
             return watch::follow(session, &mut client, &self.run).await;
         }
-        let frame = Frame { view: &view, now: view.now, height: None, notice: None };
-        session.data(&view, || tree::render(&frame, &session.look))?;
+        let frame = RunTreeFrame { view: &view, now: view.now, height: None, notice: None };
+        session.print_result(&view, || tree::render(&frame, &session.style))?;
         if !view.summary.over {
-            session.talk(format!("Watch it with \"baton watch {}\".", self.run))?;
+            session.print_message(format!("Watch it with \"baton watch {}\".", self.run))?;
         }
-        Ok(Exit::Done)
+        Ok(ExitStatus::Done)
     }
 }

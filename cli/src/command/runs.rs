@@ -1,28 +1,28 @@
-//! `baton runs`: the runs, the newest first.
+//! `baton runs`: lists runs, newest first.
 
 use baton_model::{ids::GroupName, view::RunSummary};
 use clap::Args;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure, output::run};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError, output::run};
 
-/// List the runs, newest first
+/// List runs, newest first
 #[derive(Debug, Args)]
-pub struct Runs {
-    /// Of one group only
+pub struct ListRunsArgs {
+    /// Show only the runs of this group
     group: Option<GroupName>,
 }
 
-pub fn newest_first(runs: &mut [RunSummary]) {
+pub fn sort_newest_first(runs: &mut [RunSummary]) {
     runs.sort_by(|a, b| (b.started.when, &b.id).cmp(&(a.started.when, &a.id)));
 }
 
-impl Runs {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl ListRunsArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let group = self.group.as_ref().map(GroupName::as_str).unwrap_or_default();
         let mut runs: Vec<RunSummary> = session.client()?.list("runs", group).await?;
-        newest_first(&mut runs);
-        session.data(&runs, || run::list(&runs, &session.look))?;
-        Ok(Exit::Done)
+        sort_newest_first(&mut runs);
+        session.print_result(&runs, || run::list(&runs, &session.style))?;
+        Ok(ExitStatus::Done)
     }
 }

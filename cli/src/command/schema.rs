@@ -3,32 +3,35 @@
 use baton_model::schema;
 use clap::{Args, ValueEnum};
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError};
 
-/// Print the JSON Schema of files of groups, runbooks, access or notices, for editors
+/// Print the JSON Schema of a configuration file type
+///
+/// Editors can use it to validate group, runbook, access and notification files.
 #[derive(Debug, Args)]
-pub struct Schema {
+pub struct PrintJsonSchemaArgs {
     #[arg(value_enum)]
-    kind: Kind,
+    kind: ConfigSchemaKind,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum Kind {
+enum ConfigSchemaKind {
     Group,
     Runbook,
     Access,
+    #[value(name = "notifications", alias = "notices")]
     Notices,
 }
 
-impl Schema {
-    pub fn perform(&self, session: &Session) -> Result<Exit, Failure> {
-        session.json(&match self.kind {
-            Kind::Group => schema::group_schema(),
-            Kind::Runbook => schema::runbook_schema(),
-            Kind::Access => schema::access_schema(),
-            Kind::Notices => schema::notices_schema(),
+impl PrintJsonSchemaArgs {
+    pub fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        session.print_json(&match self.kind {
+            ConfigSchemaKind::Group => schema::group_schema(),
+            ConfigSchemaKind::Runbook => schema::runbook_schema(),
+            ConfigSchemaKind::Access => schema::access_schema(),
+            ConfigSchemaKind::Notices => schema::notices_schema(),
         })?;
-        Ok(Exit::Done)
+        Ok(ExitStatus::Done)
     }
 }

@@ -1,22 +1,22 @@
-//! `baton show`: everything about one run.
+//! `baton show`: prints the details of one run.
 
 use baton_model::{ids::RunId, view::RunView};
 use clap::Args;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure, output::run};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError, output::run};
 
-/// Show a run: steps, tasks, outputs, faults, history
+/// Show a run's steps, tasks, output, errors and history
 #[derive(Debug, Args)]
-pub struct Show {
-    /// As in pom-17
+pub struct ShowRunArgs {
+    /// The run ID, such as pom-17
     run: RunId,
 }
 
-impl Show {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl ShowRunArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let view: RunView = session.client()?.get("run", &self.run.to_string()).await?;
-        session.data(&view, || run::show(&view, &session.look))?;
-        Ok(Exit::Done)
+        session.print_result(&view, || run::show(&view, &session.style))?;
+        Ok(ExitStatus::Done)
     }
 }

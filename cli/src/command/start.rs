@@ -1,11 +1,11 @@
-//! Starts a run: plans, shows the plan, asks, starts what was shown, watches. `switchover`, `failover` and `run` share it.
+//! Starts a run: plan, display, confirm, start, watch. Shared by `switchover`, `failover` and `run`.
 //!
-//! The digest of the plan that was shown goes with every start, so that nothing else can run.
+//! Every start request carries the digest of the displayed plan, so no other plan can run.
 
 use baton_model::{
     ids::{GroupName, RunId},
-    plan::Kind,
-    view::{BookingView, PlanView},
+    plan::RunbookKind,
+    view::{PlanView, ScheduledRunView},
 };
 use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
 use clap::Args;
@@ -13,148 +13,162 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use super::{
-    Session,
-    acceptance::{self, Consent},
-    booking::At,
-    plan_arguments::PlanArguments,
+    CliSession,
+    acceptance::{self, DataLossConsent},
+    plan_arguments::RunPlanningArgs,
+    schedule::ScheduleTime,
     watch,
 };
 use crate::{
-    client::{Client, Started},
-    exit::Exit,
-    failure::{Failure, code},
+    client::{CoordinatorClient, StartedRun},
+    exit::ExitStatus,
+    failure::{CliError, code},
     output::{bookings, plan},
     terminal,
-    values::Format,
+    values::OutputFormat,
 };
 
 #[derive(Debug, Clone, Args)]
-pub struct Start {
+pub struct StartRunArgs {
     #[command(flatten)]
-    arguments: PlanArguments,
-    /// With --yes: start also where the plan says that the run would halt after the role has moved
+    arguments: RunPlanningArgs,
+    /// With --yes, start even if the plan predicts a halt after the role has moved
     #[arg(long)]
     anyway: bool,
-    /// Do not ask before starting
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Accept, for this one run, that data may be lost: needed where the plan shows a bill of what would be lost. Without
-    /// =GROUP the group's name is asked for. --yes is no acceptance
+    /// Accept possible data loss for this run; required if the plan shows a data-loss estimate. Without =GROUP, prompts
+    /// for the group name. --yes does not imply this option
     #[arg(long, value_name = "GROUP", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     accept_data_loss: Option<String>,
-    /// Do not watch the run; print its name and return. Otherwise the command lasts as long as the run, also while that waits
-    /// for a window
+    /// Print the run ID and exit instead of watching. By default the command waits for the run, even while it waits for
+    /// a maintenance window
     #[arg(short, long)]
     detach: bool,
 }
 
-/// The command that starts a run. Each takes only some kinds of runbooks.
+/// The CLI command that starts a run. It restricts which runbook kinds are allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Word {
+pub enum RunStartCommandKind {
     Switchover,
     Failover,
     Run,
 }
 
-impl Start {
+impl StartRunArgs {
     pub async fn perform(
         &self,
-        session: &Session,
-        word: Word,
+        session: &CliSession,
+        command: RunStartCommandKind,
         group: &GroupName,
         runbook: &str,
-    ) -> Result<Exit, Failure> {
+    ) -> Result<ExitStatus, CliError> {
         let mut request = self.arguments.request(group, runbook)?;
         let mut client = session.client()?;
         request.accept_data_loss = self.accept_data_loss.is_some();
         let run = loop {
             let view = client.plan(request.clone()).await?;
-            check_word(word, &view)?;
-            // With JSON, stdout is for the run. The plan is only shown to a person who is asked.
-            if session.format == Format::Table || !self.yes {
-                session.show(&plan::render(&view, &session.talk_look))?;
+            check_runbook_kind(command, &view)?;
+            // With JSON output, stdout is reserved for the run. Show the plan only if the operator is prompted.
+            if session.format == OutputFormat::Table || !self.yes {
+                session.print_rendered(&plan::render(&view, &session.stderr_style))?;
             }
-            let consent = acceptance::of(&view, self.accept_data_loss.as_deref(), self.yes)?;
-            // Typing the group's name confirms the start as well.
-            if !self.yes && !matches!(consent, Consent::Typed(_)) {
+            let consent = acceptance::obtain_consent(&view, self.accept_data_loss.as_deref(), self.yes)?;
+            // Skip the confirmation prompt if the operator typed the group's name to accept data loss, which also
+            // confirms the start.
+            if !self.yes && !matches!(consent, DataLossConsent::Typed(_)) {
                 confirm(&view, "Type yes to start it: ")?;
             }
             if self.yes && !self.anyway {
-                check_end(&view)?;
+                check_run_can_complete(&view)?;
             }
-            match start(&mut client, request.clone(), &view, consent.word()).await {
-                // By now more would be lost. The new bill is shown, and the operator is asked again.
-                Err(failure) if failure.fault.code == code::WORSE_BILL && matches!(consent, Consent::Typed(_)) => {
-                    session.talk(failure.fault.to_string())?;
+            match start(&mut client, request.clone(), &view, consent.accepted_name()).await {
+                // The data-loss estimate has grown. Show the new one and prompt again.
+                Err(failure)
+                    if failure.fault.code == code::DATA_LOSS_INCREASED
+                        && matches!(consent, DataLossConsent::Typed(_)) =>
+                {
+                    session.print_message(failure.fault.to_string())?;
                 }
-                started => break self.told(session, started?)?,
+                started => break self.report_started(session, started?)?,
             }
         };
         if self.detach {
-            session.data(&json!({"run": run}), || format!("{run}\n"))?;
-            session.talk(format!("{run} runs. Watch it with \"baton watch {run}\"."))?;
-            return Ok(Exit::Done);
+            session.print_result(&json!({"run": run}), || format!("{run}\n"))?;
+            session.print_message(format!("{run} started. Watch it with \"baton watch {run}\"."))?;
+            return Ok(ExitStatus::Done);
         }
         watch::follow(session, &mut client, &run).await
     }
 
-    /// Books the run as it is shown, instead of starting it.
-    pub async fn book(
+    /// Schedules the displayed plan instead of starting it now.
+    pub async fn schedule(
         &self,
-        session: &Session,
-        word: Word,
+        session: &CliSession,
+        command: RunStartCommandKind,
         group: &GroupName,
         runbook: &str,
-        at: At,
-    ) -> Result<Exit, Failure> {
+        at: ScheduleTime,
+    ) -> Result<ExitStatus, CliError> {
         let mut request = self.arguments.request(group, runbook)?;
-        request.at_unix_ms = at.moment(Timestamp::now(), &session.look.zone).0;
+        request.at_unix_ms = at.timestamp(Timestamp::now(), &session.style.zone).0;
         let mut client = session.client()?;
         let view = client.plan(request.clone()).await?;
-        check_word(word, &view)?;
-        if session.format == Format::Table || !self.yes {
-            session.show(&plan::render(&view, &session.talk_look))?;
+        check_runbook_kind(command, &view)?;
+        if session.format == OutputFormat::Table || !self.yes {
+            session.print_rendered(&plan::render(&view, &session.stderr_style))?;
         }
         if !self.yes {
-            confirm(&view, "Type yes to book it: ")?;
+            confirm(&view, "Type yes to schedule it: ")?;
         } else if !self.anyway {
-            check_end(&view)?;
+            check_run_can_complete(&view)?;
         }
-        // Somebody has read this in the plan, or has given --anyway. Otherwise the run has to reach its end.
+        // The scheduled run may halt after the primary role has moved only if the displayed plan predicted that, or
+        // `--anyway` was given.
         let may_halt = self.anyway || !view.fails_after_move.is_empty();
         let request = ActRequest {
             request_id: client.request_id(),
             verb: "book".to_owned(),
             guard: if may_halt { String::new() } else { "end".to_owned() },
-            start: Some(shown(request, &view)),
+            start: Some(start_request(request, &view)),
             ..ActRequest::default()
         };
-        let booked: BookingView = client.act(request).await?;
-        session.data(&booked, || bookings::booked(&booked, &session.look))?;
-        Ok(Exit::Done)
+        let scheduled: ScheduledRunView = client.act(request).await?;
+        session.print_result(&scheduled, || bookings::format_scheduled(&scheduled, &session.style))?;
+        Ok(ExitStatus::Done)
     }
 
-    /// Reports the bill with which it started, because the one that was shown may be minutes old.
-    fn told(&self, session: &Session, started: Started) -> Result<RunId, Failure> {
-        if let Some(bill) = started.bill {
-            session.talk(format!("{} starts with the loss accepted: {}.", started.run, bill.verdict()))?;
+    /// Prints the data-loss estimate that the run started with, because the displayed one may be minutes old.
+    fn report_started(&self, session: &CliSession, started: StartedRun) -> Result<RunId, CliError> {
+        if let Some(data_loss) = started.data_loss {
+            session.print_message(format!(
+                "{} started with accepted data loss: {}.",
+                started.run,
+                data_loss.verdict()
+            ))?;
         }
         Ok(started.run)
     }
 }
 
-async fn start(client: &mut Client, request: PlanRequest, view: &PlanView, accepted: &str) -> Result<Started, Failure> {
+async fn start(
+    client: &mut CoordinatorClient,
+    request: PlanRequest,
+    view: &PlanView,
+    accepted: &str,
+) -> Result<StartedRun, CliError> {
     let request = StartRequest {
         request_id: client.request_id(),
         accepted_data_loss: accepted.to_owned(),
-        shown_bill: view.bill.as_ref().map(acceptance::as_shown).unwrap_or_default().into(),
-        ..shown(request, view)
+        shown_bill: view.bill.as_ref().map(acceptance::serialize_estimate).unwrap_or_default().into(),
+        ..start_request(request, view)
     };
     client.start(request).await
 }
 
-/// The request to start the plan that was shown.
-fn shown(request: PlanRequest, view: &PlanView) -> StartRequest {
+/// Builds the request that starts the displayed plan.
+fn start_request(request: PlanRequest, view: &PlanView) -> StartRequest {
     StartRequest {
         plan: Some(PlanRequest { observe: false, ..request }),
         digest: view.digest.0.clone(),
@@ -163,45 +177,47 @@ fn shown(request: PlanRequest, view: &PlanView) -> StartRequest {
     }
 }
 
-/// A switchover never runs a forced runbook, and a failover never a planned one.
-fn check_word(word: Word, view: &PlanView) -> Result<(), Failure> {
+/// Checks the runbook's kind: `switchover` rejects forced runbooks, and `failover` rejects planned ones.
+fn check_runbook_kind(command: RunStartCommandKind, view: &PlanView) -> Result<(), CliError> {
     let (group, runbook, kind) = (&view.plan.group, &view.plan.runbook, view.plan.kind);
-    let refused = |message: String, remedy: String| Err(Failure::new(Exit::Refused, code::WRONG_WORD, message, remedy));
-    match (word, kind) {
-        (Word::Switchover, Kind::Forced) => refused(
-            format!("runbook {runbook} of {group} is forced: data may be lost, and a switchover loses none."),
-            format!("If the old side is lost, use \"baton failover {group}\"."),
+    let refused = |message: String, remedy: String| {
+        Err(CliError::new(ExitStatus::Refused, code::WRONG_RUNBOOK_KIND, message, remedy))
+    };
+    match (command, kind) {
+        (RunStartCommandKind::Switchover, RunbookKind::Forced) => refused(
+            format!("runbook {runbook} of {group} is forced and may lose data, so it cannot run as a switchover."),
+            format!("If the old primary is lost, use \"baton failover {group}\"."),
         ),
-        (Word::Failover, Kind::Planned | Kind::Maintenance) => refused(
-            format!("runbook {runbook} of {group} is not forced: it needs the old side alive."),
-            format!(
-                "Use \"baton switchover {group}\", or write \"kind: forced\" into the runbook that failover is to run."
-            ),
+        (RunStartCommandKind::Failover, RunbookKind::Planned | RunbookKind::Maintenance) => refused(
+            format!("runbook {runbook} of {group} is not forced: it requires the old primary to be available."),
+            format!("Use \"baton switchover {group}\", or set \"kind: forced\" in the failover runbook."),
         ),
-        (Word::Switchover, Kind::Planned | Kind::Maintenance) | (Word::Failover, Kind::Forced) | (Word::Run, _) => {
-            Ok(())
-        }
+        (RunStartCommandKind::Switchover, RunbookKind::Planned | RunbookKind::Maintenance)
+        | (RunStartCommandKind::Failover, RunbookKind::Forced)
+        | (RunStartCommandKind::Run, _) => Ok(()),
     }
 }
 
-/// With `--yes` nobody reads the plan. So a run that would halt after the role has moved is not started, unless the old
-/// side is lost: half a failover is better than none.
-fn check_end(view: &PlanView) -> Result<(), Failure> {
+/// Rejects a run that is predicted to halt after the primary role has moved, because with `--yes` no operator reviews
+/// the plan. Forced runs are exempt, since a partial failover is better than none.
+fn check_run_can_complete(view: &PlanView) -> Result<(), CliError> {
     let (group, runbook) = (&view.plan.group, &view.plan.runbook);
-    let Some(first) = view.fails_after_move.first().filter(|_| view.plan.kind != Kind::Forced) else { return Ok(()) };
+    let Some(first) = view.fails_after_move.first().filter(|_| view.plan.kind != RunbookKind::Forced) else {
+        return Ok(());
+    };
     let message = format!("{runbook} of {group} would halt after the role has moved: {first}");
-    let remedy = "Nothing was started. Mend that first, or give --anyway.";
-    Err(Failure::new(Exit::Refused, code::HALTS_AFTER_MOVE, message, remedy))
+    let remedy = "Nothing was started. Fix the cause first, or pass --anyway.";
+    Err(CliError::new(ExitStatus::Refused, code::HALTS_AFTER_MOVE, message, remedy))
 }
 
-/// Asks, right below the plan, which ends with the consequence.
-fn confirm(view: &PlanView, question: &str) -> Result<(), Failure> {
-    if !terminal::can_ask() {
+/// Prompts for confirmation directly below the plan, whose last line states the consequence.
+fn confirm(view: &PlanView, prompt: &str) -> Result<(), CliError> {
+    if !terminal::is_interactive() {
         let message =
-            format!("starting this wants a confirmation, and there is no terminal to ask on: {}", view.consequence);
-        let remedy = "Nothing was started. Give --yes where nobody can answer.";
-        return Err(Failure::new(Exit::Refused, code::NOT_CONFIRMED, message, remedy));
+            format!("confirmation is required to start this run, but there is no terminal: {}", view.consequence);
+        let remedy = "Nothing was started. Pass --yes in non-interactive use.";
+        return Err(CliError::new(ExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
     }
-    let answer = terminal::ask(question)?;
-    if answer == "yes" { Ok(()) } else { Err(terminal::not_yes(&answer, "started")) }
+    let answer = terminal::prompt(prompt)?;
+    if answer == "yes" { Ok(()) } else { Err(terminal::not_confirmed(&answer, "started")) }
 }

@@ -1,38 +1,38 @@
-//! `baton status`: what needs a person, and who is primary.
+//! `baton status`: shows active alerts and the primary of each group.
 
 use baton_model::{
+    alert,
     ids::GroupName,
-    matter,
-    view::{GroupView, StatusView},
+    view::{GroupView, SystemStatusView},
 };
 use clap::Args;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure, output::groups};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError, output::groups};
 
-/// Show who is primary in each group, or everything about one group
+/// Show alerts and each group's primary, or the details of one group
 #[derive(Debug, Args)]
-pub struct Status {
-    /// One group, with its members, hosts and runbooks
+pub struct StatusArgs {
+    /// Show this group with its members, hosts and runbooks
     group: Option<GroupName>,
 }
 
-impl Status {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl StatusArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
         match &self.group {
             None => {
-                let StatusView { cluster, groups, .. } = client.get("status", "").await?;
-                // Worked out here, because coordinators of older versions do not send what needs a person.
-                let view = StatusView::new(cluster, groups);
-                session.data(&view, || groups::status(&view, &session.look))?;
+                let SystemStatusView { cluster, groups, .. } = client.get("status", "").await?;
+                // Compute the alerts here, because older coordinators do not send them.
+                let view = SystemStatusView::new(cluster, groups);
+                session.print_result(&view, || groups::status(&view, &session.style))?;
             }
             Some(group) => {
                 let mut view: GroupView = client.get("group", group.as_str()).await?;
-                view.matters = matter::of_group(&view);
-                session.data(&view, || groups::group(&view, &session.look))?;
+                view.matters = alert::group_alerts(&view);
+                session.print_result(&view, || groups::group(&view, &session.style))?;
             }
         }
-        Ok(Exit::Done)
+        Ok(ExitStatus::Done)
     }
 }

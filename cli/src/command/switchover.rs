@@ -1,31 +1,35 @@
-//! `baton switchover`: the planned way. Never forced.
+//! `baton switchover`: a planned change of primary. It is never forced.
 
 use baton_model::ids::GroupName;
 use clap::Args;
 
 use super::{
-    Session,
-    booking::At,
-    start::{Start, Word},
+    CliSession,
+    schedule::ScheduleTime,
+    start::{RunStartCommandKind, StartRunArgs},
 };
-use crate::{exit::Exit, failure::Failure};
+use crate::{exit::ExitStatus, failure::CliError};
 
-/// Move the primary role with both sides alive; nothing is lost. Runs the group's runbook `switchover`
+/// Move the primary role to a standby without data loss
+///
+/// Both members must be available. Runs the group's `switchover` runbook.
 #[derive(Debug, Args)]
-pub struct Switchover {
+pub struct SwitchoverArgs {
     group: GroupName,
     #[command(flatten)]
-    start: Start,
-    /// Start it then instead of now, by your clock: 02:00, "sat 02:00" or "2026-12-05 02:00"
+    start: StartRunArgs,
+    /// Schedule the run for this local time: 02:00, "sat 02:00" or "2026-12-05 02:00"
     #[arg(long, value_name = "TIME", conflicts_with_all = ["detach", "accept_data_loss"])]
-    at: Option<At>,
+    at: Option<ScheduleTime>,
 }
 
-impl Switchover {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl SwitchoverArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         match self.at {
-            Some(at) => self.start.book(session, Word::Switchover, &self.group, "switchover", at).await,
-            None => self.start.perform(session, Word::Switchover, &self.group, "switchover").await,
+            Some(at) => {
+                self.start.schedule(session, RunStartCommandKind::Switchover, &self.group, "switchover", at).await
+            }
+            None => self.start.perform(session, RunStartCommandKind::Switchover, &self.group, "switchover").await,
         }
     }
 }

@@ -1,70 +1,72 @@
-//! `baton output`: a task's file, from its host.
+//! `baton output`: fetches a task's output or another of its files from the host.
 
 use baton_model::{
     ids::{HostName, RunId},
-    outcome::Output,
+    outcome::TaskOutput,
     view::{RunView, TaskView},
 };
 use baton_proto::v1::ReadTaskFileRequest;
 use clap::Args;
 
-use super::Session;
+use super::CliSession;
 use crate::{
-    client::Client,
-    exit::Exit,
-    failure::{Failure, code},
-    terminal::Stream,
+    client::CoordinatorClient,
+    exit::ExitStatus,
+    failure::{CliError, code},
+    terminal::OutputStream,
 };
 
-/// The name of the file with a task's whole output.
+/// The name of the file that holds a task's full output.
 const OUTPUT_FILE: &str = "output.txt";
 
-/// Print all output of a task, or another of its files, as it is on the host; also with -o json
+/// Print the full output of a task, or another of its files
+///
+/// The content is printed as it is on the host, even with -o json.
 #[derive(Debug, Args)]
-pub struct TaskOutput {
-    /// As in pom-17
+pub struct TaskOutputArgs {
+    /// The run ID, such as pom-17
     run: RunId,
-    /// As in 4 or 5[edb]
+    /// The step ID, such as 4 or 5[edb]
     step: String,
     host: HostName,
-    /// A file of the task; "baton show RUN" lists them
+    /// Print this file instead of the output; "baton show RUN" lists the files
     #[arg(long, value_name = "NAME")]
     file: Option<String>,
 }
 
-impl TaskOutput {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl TaskOutputArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
         let view = client.run_with_output(&self.run, &self.step, &self.host).await?;
-        let task = self.task_of(&view)?;
+        let task = self.find_task(&view)?;
         let has = |name: &str| task.attachments.iter().any(|file| file.name == name);
         match &self.file {
-            Some(name) if !has(name) => Err(self.no_file(task, name)),
+            Some(name) if !has(name) => Err(self.no_such_file(task, name)),
             None if !has(OUTPUT_FILE) && task.output.omitted_bytes == 0 => {
-                // Short output is in the log as a whole. Of an old run the log keeps the end alone, and
-                // the host still has the file.
-                Stream::Stdout.write(task.output.head.as_bytes())?;
-                Stream::Stdout.write(task.output.tail.as_bytes())?;
-                Ok(Exit::Done)
+                // Print the output stored in the Raft log, which is complete if it is short. For an old run the log
+                // keeps only the tail, and the full file is on the host.
+                OutputStream::Stdout.write(task.output.head.as_bytes())?;
+                OutputStream::Stdout.write(task.output.tail.as_bytes())?;
+                Ok(ExitStatus::Done)
             }
             name => {
                 let name = name.as_deref().unwrap_or(OUTPUT_FILE);
                 match fetch(&mut client, &self.run, &self.step, task, name).await {
                     Ok(content) => {
-                        Stream::Stdout.write(&content)?;
-                        Ok(Exit::Done)
+                        OutputStream::Stdout.write(&content)?;
+                        Ok(ExitStatus::Done)
                     }
-                    Err(failure) if self.file.is_none() => Err(rest(&task.output, failure)?),
+                    Err(failure) if self.file.is_none() => Err(print_excerpt(&task.output, failure)?),
                     Err(failure) => Err(failure),
                 }
             }
         }
     }
 
-    fn task_of<'a>(&self, view: &'a RunView) -> Result<&'a TaskView, Failure> {
+    fn find_task<'a>(&self, view: &'a RunView) -> Result<&'a TaskView, CliError> {
         let absent = |message: String, known: Vec<&str>| {
-            let remedy = format!("There is: {}.", if known.is_empty() { "none".to_owned() } else { known.join(", ") });
-            Failure::new(Exit::NotFound, code::NO_SUCH_TASK, message, remedy)
+            let remedy = format!("Available: {}.", if known.is_empty() { "none".to_owned() } else { known.join(", ") });
+            CliError::new(ExitStatus::NotFound, code::NO_SUCH_TASK, message, remedy)
         };
         let step = view.steps.iter().find(|step| step.id.0 == self.step).ok_or_else(|| {
             let known = view.steps.iter().map(|step| step.id.0.as_str()).collect();
@@ -76,34 +78,40 @@ impl TaskOutput {
         })
     }
 
-    fn no_file(&self, task: &TaskView, name: &str) -> Failure {
+    fn no_such_file(&self, task: &TaskView, name: &str) -> CliError {
         let known: Vec<&str> = task.attachments.iter().map(|file| file.name.as_str()).collect();
         let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
         let message = format!("step {} of {} on {} has no file {name}.", self.step, self.run, self.host);
-        Failure::new(Exit::NotFound, code::NO_SUCH_TASK, message, format!("There is: {known}."))
+        CliError::new(ExitStatus::NotFound, code::NO_SUCH_TASK, message, format!("Available: {known}."))
     }
 }
 
-/// If the host's file cannot be had, prints what the log has, and returns the failure that says so.
-fn rest(output: &Output, mut failure: Failure) -> Result<Failure, Failure> {
+/// Fallback when the host's file is unavailable: prints the coordinators' excerpt and returns an error that says so.
+fn print_excerpt(output: &TaskOutput, mut failure: CliError) -> Result<CliError, CliError> {
     if output.is_empty() || failure.fault.code == code::DAMAGED {
         return Ok(failure);
     }
-    let gap = format!("\n[{} bytes are left out here]\n", output.omitted_bytes);
+    let gap = format!("\n[{} bytes omitted]\n", output.omitted_bytes);
     for part in [&output.head, &gap, &output.tail] {
-        Stream::Stdout.write(part.as_bytes())?;
+        OutputStream::Stdout.write(part.as_bytes())?;
     }
     let message = failure.fault.message.trim_end_matches('.');
-    failure.fault.message = format!("{message}. What was printed is what the coordinators have of the output.");
+    failure.fault.message = format!("{message}. Only the excerpt stored by the coordinators was printed.");
     Ok(failure)
 }
 
-/// A task's whole output as text. If its file cannot be had, what the log has, with a line that says why.
-pub async fn whole(client: &mut Client, run: &RunId, step: &str, host: &HostName) -> Result<String, Failure> {
-    let wanted = TaskOutput { run: run.clone(), step: step.to_owned(), host: host.clone(), file: None };
+/// Returns a task's full output as text. If the file is unavailable, returns the coordinators' excerpt with an
+/// explanatory line.
+pub async fn fetch_full_output(
+    client: &mut CoordinatorClient,
+    run: &RunId,
+    step: &str,
+    host: &HostName,
+) -> Result<String, CliError> {
+    let args = TaskOutputArgs { run: run.clone(), step: step.to_owned(), host: host.clone(), file: None };
     let view = client.run_with_output(run, step, host).await?;
-    let task = wanted.task_of(&view)?;
-    let Output { head, omitted_bytes, tail } = &task.output;
+    let task = args.find_task(&view)?;
+    let TaskOutput { head, omitted_bytes, tail } = &task.output;
     if *omitted_bytes == 0 && !task.attachments.iter().any(|file| file.name == OUTPUT_FILE) {
         return Ok(format!("{head}{tail}"));
     }
@@ -111,20 +119,20 @@ pub async fn whole(client: &mut Client, run: &RunId, step: &str, host: &HostName
         Ok(content) => Ok(String::from_utf8_lossy(&content).into_owned()),
         Err(failure) if task.output.is_empty() || failure.fault.code == code::DAMAGED => Err(failure),
         Err(failure) => Ok(format!(
-            "[{} This is what the coordinators have of it.]\n{head}\n[{omitted_bytes} bytes are left out here]\n{tail}",
+            "[{} This is the excerpt stored by the coordinators.]\n{head}\n[{omitted_bytes} bytes omitted]\n{tail}",
             failure.fault.message
         )),
     }
 }
 
-/// Fetches one file of a task, and checks it against the digest in the log: only what the task wrote is printed.
+/// Fetches one file of a task and verifies it against the recorded digest, so that a modified file is never printed.
 pub async fn fetch(
-    client: &mut Client,
+    client: &mut CoordinatorClient,
     run: &RunId,
     step: &str,
     task: &TaskView,
     name: &str,
-) -> Result<Vec<u8>, Failure> {
+) -> Result<Vec<u8>, CliError> {
     let request = ReadTaskFileRequest {
         run: run.to_string(),
         step: step.to_owned(),
@@ -136,18 +144,18 @@ pub async fn fetch(
     let recorded = task.attachments.iter().find(|file| file.name == name);
     let digest = baton_model::digest::Digest::of_bytes(&content);
     match recorded {
-        Some(file) if file.sha256 != digest.0 => Err(Failure::new(
-            Exit::Failed,
+        Some(file) if file.sha256 != digest.0 => Err(CliError::new(
+            ExitStatus::Failed,
             code::DAMAGED,
             format!(
-                "{name} on {} is not what the task wrote: {} bytes with SHA-256 {}, the record says {} bytes with {}.",
+                "checksum mismatch for {name} on {}: got {} bytes with SHA-256 {}, expected {} bytes with {}.",
                 task.host,
                 content.len(),
                 digest.short(),
                 file.bytes,
                 file.sha256.get(..12).unwrap_or(&file.sha256),
             ),
-            "Somebody changed the file on the host; do not rely on it.",
+            "The file was modified on the host. Do not rely on it.",
         )),
         _ => Ok(content),
     }

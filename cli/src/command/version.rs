@@ -3,17 +3,17 @@
 use clap::Args;
 use serde_json::json;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError};
 
-/// Print the version of this command
+/// Print the CLI version
 #[derive(Debug, Args)]
-pub struct Version {}
+pub struct VersionArgs {}
 
-impl Version {
-    pub fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl VersionArgs {
+    pub fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let version = env!("CARGO_PKG_VERSION");
-        session.data(&json!({"version": version}), || format!("baton {version}\n"))?;
-        Ok(Exit::Done)
+        session.print_result(&json!({"version": version}), || format!("baton {version}\n"))?;
+        Ok(ExitStatus::Done)
     }
 }

@@ -1,197 +1,202 @@
-//! `baton watch`: a run as it goes, until it ends or waits for an operator.
+//! `baton watch`: follows a run until it finishes or waits for an operator.
 //!
-//! Watching never touches the run: Ctrl-C, a closed terminal or a lost network end the watching alone. When a coordinator
-//! goes, the next one is asked, and the picture goes on.
+//! Watching never affects the run: Ctrl-C, a closed terminal or a network failure only stop the watch. If a coordinator
+//! fails, the watch continues on the next one.
 
 use std::time::Duration;
 
 use baton_model::{
     ids::RunId,
-    time::Span,
-    view::{RunView, TaskWord},
+    time::TimeSpan,
+    view::{RunView, TaskDisplayState},
 };
 use clap::Args;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::Session;
+use super::CliSession;
 use crate::{
-    client::{Client, document},
-    exit::Exit,
-    failure::{Failure, code},
+    client::{CoordinatorClient, parse_document},
+    exit::ExitStatus,
+    failure::{CliError, code},
     output::{
         changes,
-        tree::{self, Frame},
+        tree::{self, RunTreeFrame},
     },
-    terminal::Stream,
-    values::Format,
+    terminal::OutputStream,
+    values::OutputFormat,
 };
 
-/// A turn of the spinner.
-const REDRAW_EVERY: Duration = Duration::from_millis(100);
-/// A coordinator that ends a stream at once is not asked again at once.
+/// The interval between spinner frames.
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+/// The delay before reopening a stream, to avoid a busy loop if the coordinator closes it immediately.
 const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
-/// Watch a run until it ends or waits for an operator; Ctrl-C stops watching, never the run
+/// Watch a run until it finishes or waits for an operator
+///
+/// Ctrl-C stops watching; it never stops the run.
 #[derive(Debug, Args)]
-pub struct Watch {
-    /// As in pom-17
+pub struct WatchRunArgs {
+    /// The run ID, such as pom-17
     run: RunId,
 }
 
-impl Watch {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl WatchRunArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         follow(session, &mut session.client()?, &self.run).await
     }
 }
 
-/// Shows the run until it ends, waits for an operator, or Ctrl-C. The exit code says which.
-pub async fn follow(session: &Session, client: &mut Client, run: &RunId) -> Result<Exit, Failure> {
-    let mut picture = Picture::new(session);
+/// Displays the run until it finishes, waits for an operator, or Ctrl-C is pressed. The exit code says which.
+pub async fn follow(session: &CliSession, client: &mut CoordinatorClient, run: &RunId) -> Result<ExitStatus, CliError> {
+    let mut display = RunWatchDisplay::new(session);
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
-    let mut redraw = tokio::time::interval(REDRAW_EVERY);
+    let mut redraw = tokio::time::interval(REDRAW_INTERVAL);
     loop {
         let opened = {
             let mut opening = std::pin::pin!(client.watch(run));
             loop {
                 tokio::select! {
                     opened = &mut opening => break opened,
-                    _ = redraw.tick() => picture.redraw()?,
-                    _ = &mut interrupted => return detached(session, picture, run),
+                    _ = redraw.tick() => display.redraw()?,
+                    _ = &mut interrupted => return detached(session, display, run),
                 }
             }
         };
         let mut views = match opened {
             Ok(views) => views,
-            Err(failure) => return Err(picture.out_of_sight(failure, run)?),
+            Err(failure) => return Err(display.watch_failure(failure, run)?),
         };
         let status = loop {
             tokio::select! {
                 message = views.message() => match message {
                     Ok(Some(reply)) => {
-                        let view: RunView = document(&reply.document)?;
+                        let view: RunView = parse_document(&reply.document)?;
                         let exit = exit_of(&view);
-                        picture.show(view)?;
+                        display.show(view)?;
                         if let Some(exit) = exit {
-                            picture.finish()?;
-                            // The picture on a terminal ends with the commands for now.
-                            if exit == Exit::Waiting && !picture.live {
-                                session.talk(format!("{run} waits for a person. \"baton show {run}\" says what to type."))?;
+                            display.finish()?;
+                            // On a terminal, the live view already ends with the available commands.
+                            if exit == ExitStatus::Waiting && !display.live {
+                                session.print_message(format!("{run} is waiting for an operator. Run \"baton show {run}\" to see the \
+                                 available commands."))?;
                             }
                             return Ok(exit);
                         }
                     }
-                    Ok(None) => break Status::unavailable("the coordinator ended the watch"),
+                    Ok(None) => break Status::unavailable("the coordinator closed the watch stream"),
                     Err(status) => break status,
                 },
-                _ = redraw.tick() => picture.redraw()?,
-                _ = &mut interrupted => return detached(session, picture, run),
+                _ = redraw.tick() => display.redraw()?,
+                _ = &mut interrupted => return detached(session, display, run),
             }
         };
-        client.broke_off(&status).map_err(|failure| picture.finish().err().unwrap_or(failure))?;
-        picture.lost(session, client.asking().to_string())?;
+        client.handle_stream_error(&status).map_err(|failure| display.finish().err().unwrap_or(failure))?;
+        display.connection_lost(session, client.current_address().to_string())?;
         tokio::time::sleep(REOPEN_PAUSE).await;
     }
 }
 
-/// How a view ends the watching, if it does: when it is over, or when nothing moves without an operator.
-fn exit_of(view: &RunView) -> Option<Exit> {
+/// Returns the exit code if watching should stop: the run has finished, or cannot progress without an operator.
+fn exit_of(view: &RunView) -> Option<ExitStatus> {
     let summary = &view.summary;
     if summary.over {
-        return Some(if summary.phase == "succeeded" { Exit::Done } else { Exit::Failed });
+        return Some(if summary.phase == "succeeded" { ExitStatus::Done } else { ExitStatus::Failed });
     }
-    let moves = |word| matches!(word, TaskWord::Dispatched | TaskWord::Running | TaskWord::Fencing);
-    let moving = view.steps.iter().flat_map(|step| &step.tasks).any(|task| moves(task.state));
-    (summary.waiting && !moving).then_some(Exit::Waiting)
+    let is_active =
+        |state| matches!(state, TaskDisplayState::Dispatched | TaskDisplayState::Running | TaskDisplayState::Fencing);
+    let any_active = view.steps.iter().flat_map(|step| &step.tasks).any(|task| is_active(task.state));
+    (summary.waiting && !any_active).then_some(ExitStatus::Waiting)
 }
 
-fn detached(session: &Session, mut picture: Picture<'_>, run: &RunId) -> Result<Exit, Failure> {
-    picture.finish()?;
-    session.talk(format!("No longer watching; {run} goes on. Come back with \"baton watch {run}\"."))?;
-    Ok(Exit::Detached)
+fn detached(session: &CliSession, mut display: RunWatchDisplay<'_>, run: &RunId) -> Result<ExitStatus, CliError> {
+    display.finish()?;
+    session.print_message(format!("Stopped watching; {run} continues. Watch it again with \"baton watch {run}\"."))?;
+    Ok(ExitStatus::Detached)
 }
 
-/// What is on the screen, or in the log.
-struct Picture<'a> {
-    session: &'a Session,
-    /// True on a terminal, if tables are wanted. Then a tree is drawn again and again.
+/// The watch output: a live view on a terminal, or log lines otherwise.
+struct RunWatchDisplay<'a> {
+    session: &'a CliSession,
+    /// True for table output on a terminal, where the step tree is redrawn in place.
     live: bool,
     last: Option<(RunView, Instant)>,
     lines_drawn: usize,
     notice: Option<(String, Instant)>,
 }
 
-impl<'a> Picture<'a> {
-    fn new(session: &'a Session) -> Self {
-        let live = session.format == Format::Table && Stream::Stdout.takes_escapes();
+impl<'a> RunWatchDisplay<'a> {
+    fn new(session: &'a CliSession) -> Self {
+        let live = session.format == OutputFormat::Table && OutputStream::Stdout.supports_escapes();
         Self { session, live, last: None, lines_drawn: 0, notice: None }
     }
 
-    fn show(&mut self, view: RunView) -> Result<(), Failure> {
+    fn show(&mut self, view: RunView) -> Result<(), CliError> {
         self.notice = None;
         let before = self.last.replace((view, Instant::now()));
         let Some((view, _)) = &self.last else { return Ok(()) };
         match self.session.format {
-            Format::Json => self.session.json_line(view),
-            Format::Table if self.live => self.draw(true),
-            Format::Table => {
-                let lines = changes::between(before.as_ref().map(|(view, _)| view), view, &self.session.look);
+            OutputFormat::Json => self.session.print_json_line(view),
+            OutputFormat::Table if self.live => self.draw(true),
+            OutputFormat::Table => {
+                let lines = changes::between(before.as_ref().map(|(view, _)| view), view, &self.session.style);
                 let text: String = lines.into_iter().map(|line| line + "\n").collect();
-                Stream::Stdout.write(text.as_bytes())
+                OutputStream::Stdout.write(text.as_bytes())
             }
         }
     }
 
-    fn redraw(&mut self) -> Result<(), Failure> {
+    fn redraw(&mut self) -> Result<(), CliError> {
         if self.live { self.draw(true) } else { Ok(()) }
     }
 
-    /// The stream broke off. The picture stays, and says that it is old.
-    fn lost(&mut self, session: &Session, asking: String) -> Result<(), Failure> {
-        let words = format!("The coordinator went away; the run goes on. Asking {asking}");
+    /// Handles a broken stream: keeps the last view and marks it as stale.
+    fn connection_lost(&mut self, session: &CliSession, address: String) -> Result<(), CliError> {
+        let message = format!("Lost the connection to the coordinator; the run continues. Trying {address}");
         if !self.live && self.notice.is_none() {
-            session.talk(format!("{words}."))?;
+            session.print_message(format!("{message}."))?;
         }
         let since = self.notice.as_ref().map_or_else(Instant::now, |(_, since)| *since);
-        self.notice = Some((words, since));
+        self.notice = Some((message, since));
         self.redraw()
     }
 
-    /// Draws over what was drawn before.
-    fn draw(&mut self, fit: bool) -> Result<(), Failure> {
+    /// Redraws over the previous frame.
+    fn draw(&mut self, fit: bool) -> Result<(), CliError> {
         let Some((view, received)) = &self.last else { return Ok(()) };
-        let mut look = self.session.look.clone();
-        look.width = Stream::Stdout.width();
-        let height = Stream::Stdout.size().map(|(_, height)| height).filter(|_| fit);
+        let mut style = self.session.style.clone();
+        style.width = OutputStream::Stdout.width();
+        let height = OutputStream::Stdout.size().map(|(_, height)| height).filter(|_| fit);
         let passed = if view.summary.over { 0 } else { received.elapsed().as_millis() as u64 };
-        let notice = self.notice.as_ref().map(|(words, since)| {
-            let for_so_long = crate::output::time::span(Span(since.elapsed().as_millis() as u64));
-            format!("{words} for {for_so_long}")
+        let notice = self.notice.as_ref().map(|(message, since)| {
+            let elapsed = crate::output::time::format_duration(TimeSpan(since.elapsed().as_millis() as u64));
+            format!("{message} for {elapsed}")
         });
-        let frame = Frame { view, now: view.now.plus(Span(passed)), height, notice: notice.as_deref() };
-        let text = tree::render(&frame, &look);
-        // Up to the first line of the last picture, and clear from there: one write, so that nothing flickers.
+        let frame = RunTreeFrame { view, now: view.now.plus(TimeSpan(passed)), height, notice: notice.as_deref() };
+        let text = tree::render(&frame, &style);
+        // Move to the first line of the previous frame and clear from there, in a single write to avoid flicker.
         let up = if self.lines_drawn > 0 { format!("\x1b[{}A", self.lines_drawn) } else { String::new() };
         self.lines_drawn = text.lines().count();
-        Stream::Stdout.write(format!("{up}\r\x1b[J{text}").as_bytes())
+        OutputStream::Stdout.write(format!("{up}\r\x1b[J{text}").as_bytes())
     }
 
-    /// Leaves the whole tree on the screen.
-    fn finish(&mut self) -> Result<(), Failure> {
+    /// Leaves the complete tree on the screen.
+    fn finish(&mut self) -> Result<(), CliError> {
         if self.live { self.draw(false) } else { Ok(()) }
     }
 
-    /// No coordinator answers any more. If the run was seen before, it matters more that it goes on than why nobody answers.
-    fn out_of_sight(&mut self, failure: Failure, run: &RunId) -> Result<Failure, Failure> {
+    /// Handles the loss of all coordinators. If the run was already displayed, the error stresses that the run
+    /// continues.
+    fn watch_failure(&mut self, failure: CliError, run: &RunId) -> Result<CliError, CliError> {
         self.finish()?;
-        if self.last.is_none() || failure.exit != Exit::Unreachable {
+        if self.last.is_none() || failure.exit != ExitStatus::Unreachable {
             return Ok(failure);
         }
-        Ok(Failure::new(
-            Exit::Unreachable,
-            code::OUT_OF_SIGHT,
-            format!("{run} is out of sight: {} The run goes on without being watched.", failure.fault.message),
-            format!("Come back with \"baton watch {run}\"."),
+        Ok(CliError::new(
+            ExitStatus::Unreachable,
+            code::WATCH_LOST,
+            format!("cannot watch {run} any longer: {} The run continues.", failure.fault.message),
+            format!("Watch it again with \"baton watch {run}\"."),
         ))
     }
 }

@@ -1,7 +1,7 @@
-//! `baton web`: groups and runs as pages, for a browser on this machine.
+//! `baton web`: serves the web console to a browser on this machine.
 //!
-//! The pages are made in `baton-console`. They ask as every other command does, with the same certificate, coordinators
-//! and calls. So nothing new listens on a coordinator, and a button is recorded like a typed command.
+//! `baton-console` renders the pages. It uses the same certificate, coordinators and API calls as other commands, so
+//! coordinators need no extra listener and button presses are audited like CLI commands.
 
 use std::{
     net::Ipv4Addr,
@@ -11,19 +11,19 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_console::{console::Console, desk::Desk, page::Reader, wall::Wall};
+use baton_console::{backend::ConsoleBackend, console::WebConsole, page::PageRenderContext, wall::WallDisplayServer};
 use baton_model::{
     ids::{GroupName, HostName, RunId},
     outcome::Fault,
     time::Moment,
-    view::{GroupView, HostView, PlanView, RunSummary, RunView, StatusView},
+    view::{GroupView, HostView, PlanView, RunSummary, RunView, SystemStatusView},
 };
 use baton_platform::{
-    address::Address,
+    address::HostPort,
     clock::{Clock as _, SystemClock},
-    identity::{Identity, Role},
-    random::Random,
-    system,
+    identity::{Identity, OperatorRole},
+    os,
+    random::RandomSource,
     tls::RELOAD_PERIOD_DEFAULT,
 };
 use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
@@ -32,227 +32,233 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::{Session, task_output};
+use super::{CliSession, task_output};
 use crate::{
-    client::Client,
-    exit::Exit,
-    failure::{Failure, code},
+    client::CoordinatorClient,
+    exit::ExitStatus,
+    failure::{CliError, code},
     output::text,
-    terminal::Stream,
+    terminal::OutputStream,
 };
 
-/// The timeout for what a page shows. An old page says so after five seconds, and the next coordinator is asked before that.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout for page data. A page is marked stale after five seconds, so the next coordinator must be tried before then.
+const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Show groups and runs as pages in a browser on this machine
+/// Open the web console in a browser on this machine
 #[derive(Debug, Args)]
-pub struct Web {
-    /// The port on 127.0.0.1 [default: a free one]
+pub struct WebConsoleArgs {
+    /// The port to listen on at 127.0.0.1 [default: any free port]
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     port: u16,
-    /// Print the address, and open no browser
+    /// Print the URL without opening a browser
     #[arg(long)]
     no_open: bool,
-    /// Only look: nothing is started, and no run takes a word from there
+    /// Disable starting runs and sending commands to them
     #[arg(long)]
     read_only: bool,
-    /// For a screen on a wall: one page with all groups, without a key
+    /// Serve a wall display: one read-only page with all groups, without authentication
     #[arg(long)]
     wall: bool,
-    /// Where others reach the wall, as HOST:PORT [default: on this machine alone]
+    /// The address that the wall display listens on, as HOST:PORT [default: localhost only]
     #[arg(long, value_name = "ADDR", requires = "wall", conflicts_with = "port")]
-    listen: Option<Address>,
+    listen: Option<HostPort>,
 }
 
-impl Web {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl WebConsoleArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let client = session.client()?;
         let stop = CancellationToken::new();
         let _stops = stop.clone().drop_guard();
         tokio::spawn(client.tls().clone().watch(RELOAD_PERIOD_DEFAULT, stop));
-        let reader = self.reader(&client.tls().identity(), session);
-        let desk = Arc::new(Coordinators::new(client));
+        let context = self.page_context(&client.tls().identity(), session);
+        let backend = Arc::new(CoordinatorConsoleBackend::new(client));
         let (listener, at) = self.listen().await?;
         if self.wall {
-            self.show(
+            self.announce_url(
                 &format!("http://{at}/"),
-                "Whoever reaches this address sees the wall. Ctrl-C ends it.",
+                "Anyone who can reach this address can see the wall display. Press Ctrl-C to stop.",
                 session,
             )?;
             tokio::select! {
-                ended = Wall::new(desk, reader, at.host()).serve(listener) => ended.map_err(|error| self.no_port(&at, &error))?,
+                ended = WallDisplayServer::new(backend, context, at.host()).serve(listener) => ended.map_err(|error| self.listen_error(&at, &error))?,
                 _ = tokio::signal::ctrl_c() => {}
             }
-            return Ok(Exit::Done);
+            return Ok(ExitStatus::Done);
         }
-        let console = Console::new(desk, Random::from_system(), reader);
-        let address = format!("http://{at}{}", console.way_in());
-        self.show(&address, "It is good once, within two minutes. Ctrl-C ends the pages, never a run.", session)?;
+        let console = WebConsole::new(backend, RandomSource::from_system(), context);
+        let address = format!("http://{at}{}", console.login_path());
+        self.announce_url(
+            &address,
+            "This link works once, within two minutes. Ctrl-C stops the console, never a run.",
+            session,
+        )?;
         tokio::select! {
             ended = console.serve(listener) => {
-                ended.map_err(|error| self.no_port(&at, &error))?;
-                session.talk("Nobody has looked at a page for twelve hours.")?;
+                ended.map_err(|error| self.listen_error(&at, &error))?;
+                session.print_message("The console stopped after twelve hours of inactivity.")?;
             }
             _ = tokio::signal::ctrl_c() => {}
         }
-        Ok(Exit::Done)
+        Ok(ExitStatus::Done)
     }
 
-    /// The listener, and its address for a browser. If no port was given, the address has the one that the system chose.
-    async fn listen(&self) -> Result<(TcpListener, Address), Failure> {
+    /// Binds the listener and returns its address, including the port that the system chose if none was given.
+    async fn listen(&self) -> Result<(TcpListener, HostPort), CliError> {
         let (host, port) = match &self.listen {
             Some(at) => (at.host().to_owned(), at.port()),
             None => (Ipv4Addr::LOCALHOST.to_string(), self.port),
         };
-        let refused = |error: std::io::Error| self.no_port(format_args!("{host}:{port}"), &error);
+        let refused = |error: std::io::Error| self.listen_error(format_args!("{host}:{port}"), &error);
         let listener = TcpListener::bind((host.as_str(), port)).await.map_err(refused)?;
         let given = listener.local_addr().map_err(refused)?.port();
-        Ok((listener, Address::new(&host, given).expect("a listener has a port")))
+        Ok((listener, HostPort::new(&host, given).expect("a listener has a port")))
     }
 
-    fn no_port(&self, at: impl std::fmt::Display, error: &std::io::Error) -> Failure {
+    fn listen_error(&self, at: impl std::fmt::Display, error: &std::io::Error) -> CliError {
         let remedy = match self.listen {
-            Some(_) => "Give --listen an address of this machine, with a port that is free.",
-            None => "Give another --port, or none: then a free one is taken.",
+            Some(_) => "Pass --listen a local address with a free port.",
+            None => "Pass another --port, or omit it to use any free port.",
         };
-        Failure::new(Exit::Usage, code::NO_PORT, format!("cannot listen on {at}: {error}."), remedy)
+        CliError::new(ExitStatus::Usage, code::NO_PORT, format!("cannot listen on {at}: {error}."), remedy)
     }
 
-    fn show(&self, address: &str, remark: &str, session: &Session) -> Result<(), Failure> {
-        session.data(&json!({"address": address}), || format!("{address}\n"))?;
-        session.talk(remark)?;
-        if self.no_open || !has_a_screen() { Ok(()) } else { open(address, session) }
+    fn announce_url(&self, address: &str, hint: &str, session: &CliSession) -> Result<(), CliError> {
+        session.print_result(&json!({"address": address}), || format!("{address}\n"))?;
+        session.print_message(hint)?;
+        if self.no_open || !has_display() { Ok(()) } else { open_browser(address, session) }
     }
 
-    fn reader(&self, identity: &Identity, session: &Session) -> Reader {
-        Reader {
+    fn page_context(&self, identity: &Identity, session: &CliSession) -> PageRenderContext {
+        PageRenderContext {
             base: String::new(),
-            zone: session.look.zone.clone(),
-            who: identity.name().to_string(),
+            zone: session.style.zone.clone(),
+            user: identity.name().to_string(),
             role: match identity {
                 Identity::Operator { role, .. } => *role,
-                // Coordinators refuse it whatever it asks.
-                Identity::Coordinator { .. } | Identity::Agent { .. } | Identity::Invited { .. } => Role::Viewer,
+                // Reject non-operator identities here, because the coordinators would reject all their requests anyway.
+                Identity::Coordinator { .. } | Identity::Agent { .. } | Identity::Invited { .. } => {
+                    OperatorRole::Viewer
+                }
             },
             read_only: self.read_only,
-            page: String::new(),
-            counts: false,
+            page_id: String::new(),
+            client_side_timers: false,
         }
     }
 }
 
-/// Whether somebody sits in front of this machine. Over SSH the address is printed, and a tunnel leads to it.
-fn has_a_screen() -> bool {
-    Stream::Stderr.is_terminal() && system::has_a_screen()
+/// Whether a local display is available. Over SSH the URL is only printed, for use through a tunnel.
+fn has_display() -> bool {
+    OutputStream::Stderr.is_terminal() && os::has_display()
 }
 
-fn open(address: &str, session: &Session) -> Result<(), Failure> {
-    let mut browser = system::browser(address);
+fn open_browser(address: &str, session: &CliSession) -> Result<(), CliError> {
+    let mut browser = os::browser(address);
     browser.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     match browser.spawn() {
-        // The program ends as soon as the browser has the address, or with the browser.
+        // Do not wait for the browser launcher, because it may not exit until the browser does.
         Ok(_) => Ok(()),
         Err(error) => {
             let program = browser.as_std().get_program().display();
-            session.talk(format!("No browser was opened ({program}: {error}). Open the address yourself."))
+            session.print_message(format!("Could not open a browser ({program}: {error}). Open the URL manually."))
         }
     }
 }
 
-/// Answers the pages over the client that every command has.
-struct Coordinators {
-    client: Mutex<Client>,
+/// The console backend, implemented with the regular coordinator client.
+struct CoordinatorConsoleBackend {
+    client: Mutex<CoordinatorClient>,
 }
 
-impl Coordinators {
-    fn new(client: Client) -> Self {
+impl CoordinatorConsoleBackend {
+    fn new(client: CoordinatorClient) -> Self {
         Self { client: Mutex::new(client) }
     }
 
-    /// A client for each question, so that a slow one holds up no other.
-    fn client(&self) -> Client {
+    /// Clones the client for each request, so that a slow request does not block others.
+    fn client(&self) -> CoordinatorClient {
         self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The next question goes to the coordinator that has answered this one, or to another one if none has.
-    fn answered<T>(&self, mut client: Client, answer: Result<T, Failure>) -> Result<T, Fault> {
-        if answer.as_ref().is_err_and(|failure| failure.exit == Exit::Unreachable) {
-            client.give_up_preferred();
+    /// Remembers the coordinator that responded for the next request, or moves on to another if none did.
+    fn finish_request<T>(&self, mut client: CoordinatorClient, result: Result<T, CliError>) -> Result<T, Fault> {
+        if result.as_ref().is_err_and(|failure| failure.exit == ExitStatus::Unreachable) {
+            client.try_next_coordinator();
         }
-        self.client.lock().unwrap_or_else(PoisonError::into_inner).goes_on_from(client);
-        answer.map_err(|failure| failure.fault)
+        self.client.lock().unwrap_or_else(PoisonError::into_inner).adopt_connections(client);
+        result.map_err(|failure| failure.fault)
     }
 }
 
-/// Coordinators of older versions do not send the time.
-fn told_or_own(now: Moment) -> Moment {
+/// Returns the coordinator's reported time, or the local time if an older coordinator did not send one.
+fn reported_or_local_time(now: Moment) -> Moment {
     if now == Moment::default() { Moment(SystemClock::new().now_unix_ms()) } else { now }
 }
 
 #[async_trait]
-impl Desk for Coordinators {
-    async fn status(&self) -> Result<StatusView, Fault> {
-        let mut client = self.client().within(LOOK_TIMEOUT);
-        let answer = client.get::<StatusView>("status", "").await;
-        let StatusView { mut cluster, groups, .. } = self.answered(client, answer)?;
-        cluster.now = told_or_own(cluster.now);
-        // Worked out here, because coordinators of older versions do not send what needs a person.
-        Ok(StatusView::new(cluster, groups))
+impl ConsoleBackend for CoordinatorConsoleBackend {
+    async fn status(&self) -> Result<SystemStatusView, Fault> {
+        let mut client = self.client().with_max_timeout(READ_TIMEOUT);
+        let result = client.get::<SystemStatusView>("status", "").await;
+        let SystemStatusView { mut cluster, groups, .. } = self.finish_request(client, result)?;
+        cluster.now = reported_or_local_time(cluster.now);
+        // Compute the alerts here, because older coordinators do not send them.
+        Ok(SystemStatusView::new(cluster, groups))
     }
 
     async fn group(&self, group: &GroupName) -> Result<GroupView, Fault> {
-        let mut client = self.client().within(LOOK_TIMEOUT);
-        let answer = client.get::<GroupView>("group", group.as_str()).await;
-        let view = self.answered(client, answer)?;
-        Ok(GroupView { now: told_or_own(view.now), ..view })
+        let mut client = self.client().with_max_timeout(READ_TIMEOUT);
+        let result = client.get::<GroupView>("group", group.as_str()).await;
+        let view = self.finish_request(client, result)?;
+        Ok(GroupView { now: reported_or_local_time(view.now), ..view })
     }
 
     async fn runs(&self, group: Option<&GroupName>) -> Result<Vec<RunSummary>, Fault> {
-        let mut client = self.client().within(LOOK_TIMEOUT);
-        let answer = client.list::<Vec<RunSummary>>("runs", group.map(GroupName::as_str).unwrap_or_default()).await;
-        let mut runs = self.answered(client, answer)?;
-        super::runs::newest_first(&mut runs);
+        let mut client = self.client().with_max_timeout(READ_TIMEOUT);
+        let result = client.list::<Vec<RunSummary>>("runs", group.map(GroupName::as_str).unwrap_or_default()).await;
+        let mut runs = self.finish_request(client, result)?;
+        super::runs::sort_newest_first(&mut runs);
         Ok(runs)
     }
 
     async fn run(&self, run: &RunId) -> Result<RunView, Fault> {
-        let mut client = self.client().within(LOOK_TIMEOUT);
-        let answer = client.get("run", &run.to_string()).await;
-        self.answered(client, answer)
+        let mut client = self.client().with_max_timeout(READ_TIMEOUT);
+        let result = client.get("run", &run.to_string()).await;
+        self.finish_request(client, result)
     }
 
     async fn hosts(&self) -> Result<Vec<HostView>, Fault> {
-        let mut client = self.client().within(LOOK_TIMEOUT);
-        let answer = client.list("hosts", "").await;
-        self.answered(client, answer)
+        let mut client = self.client().with_max_timeout(READ_TIMEOUT);
+        let result = client.list("hosts", "").await;
+        self.finish_request(client, result)
     }
 
     async fn output(&self, run: &RunId, step: &str, host: &HostName) -> Result<String, Fault> {
         let mut client = self.client();
-        let answer = task_output::whole(&mut client, run, step, host).await;
-        self.answered(client, answer)
+        let result = task_output::fetch_full_output(&mut client, run, step, host).await;
+        self.finish_request(client, result)
     }
 
     async fn plan(&self, request: PlanRequest) -> Result<PlanView, Fault> {
         let mut client = self.client();
-        let answer = client.plan(request).await;
-        self.answered(client, answer)
+        let result = client.plan(request).await;
+        self.finish_request(client, result)
     }
 
     async fn start(&self, request: StartRequest) -> Result<RunId, Fault> {
         let mut client = self.client();
-        let answer = client.start(request).await;
-        Ok(self.answered(client, answer)?.run)
+        let result = client.start(request).await;
+        Ok(self.finish_request(client, result)?.run)
     }
 
     async fn act(&self, request: ActRequest) -> Result<RunView, Fault> {
         let mut client = self.client();
-        let answer = client.act(request).await;
-        self.answered(client, answer)
+        let result = client.act(request).await;
+        self.finish_request(client, result)
     }
 
-    fn tell(&self, words: &str) {
-        // Where stderr is closed, nobody is left to tell.
-        let _ = Stream::Stderr.write(format!("{}\n", text::printable(words)).as_bytes());
+    fn print_line(&self, message: &str) {
+        // Ignore the error: if stderr is closed, there is nowhere to report it.
+        let _ = OutputStream::Stderr.write(format!("{}\n", text::printable(message)).as_bytes());
     }
 }

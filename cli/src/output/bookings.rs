@@ -1,35 +1,35 @@
-//! Booked runs.
+//! Renders scheduled runs.
 
-use baton_model::view::BookingView;
+use baton_model::view::ScheduledRunView;
 
 use super::{
-    look::{Look, Paint},
-    table::Table,
+    style::{OutputStyle, TextColor},
+    table::TextTable,
     time,
 };
 
-/// `baton bookings`.
-pub fn list(bookings: &[BookingView], look: &Look) -> String {
-    if bookings.is_empty() {
-        return "nothing is booked\n".to_owned();
+/// Renders the output of `baton schedule list`.
+pub fn list(scheduled_runs: &[ScheduledRunView], style: &OutputStyle) -> String {
+    if scheduled_runs.is_empty() {
+        return "no runs are scheduled\n".to_owned();
     }
-    let mut table = Table::new(&["GROUP", "RUNBOOK", "TO", "AT", "BY", "WHY IT DID NOT START"]);
-    for booking in bookings {
+    let mut table = TextTable::new(&["GROUP", "RUNBOOK", "TO", "AT", "BY", "WHY NOT STARTED"]);
+    for scheduled_run in scheduled_runs {
         table.row([
-            (Paint::Bold, booking.group.to_string()),
-            (Paint::Plain, booking.runbook.to_string()),
-            (Paint::Plain, booking.to.as_ref().map(ToString::to_string).unwrap_or_default()),
-            (Paint::Plain, time::minute(booking.at, &look.zone)),
-            (Paint::Plain, booking.by.who.to_string()),
-            (Paint::Bad, booking.missed.clone().unwrap_or_default()),
+            (TextColor::Bold, scheduled_run.group.to_string()),
+            (TextColor::Plain, scheduled_run.runbook.to_string()),
+            (TextColor::Plain, scheduled_run.to.as_ref().map(ToString::to_string).unwrap_or_default()),
+            (TextColor::Plain, time::format_minute(scheduled_run.at, &style.zone)),
+            (TextColor::Plain, scheduled_run.by.who.to_string()),
+            (TextColor::Bad, scheduled_run.missed.clone().unwrap_or_default()),
         ]);
     }
-    table.draw(look)
+    table.draw(style)
 }
 
-/// What was just booked, by both clocks.
-pub fn booked(booking: &BookingView, look: &Look) -> String {
-    let BookingView { group, runbook, to, at, .. } = booking;
+/// Confirms a newly scheduled run, with its time in the local zone and in UTC.
+pub fn format_scheduled(scheduled_run: &ScheduledRunView, style: &OutputStyle) -> String {
+    let ScheduledRunView { group, runbook, to, at, .. } = scheduled_run;
     let to = to.as_ref().map_or_else(String::new, |to| format!(" to {to}"));
-    format!("{group}: {runbook}{to} is booked for {} ({})\n", time::minute(*at, &look.zone), at.utc())
+    format!("{group}: {runbook}{to} is scheduled for {} ({})\n", time::format_minute(*at, &style.zone), at.utc())
 }

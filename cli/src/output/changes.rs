@@ -1,84 +1,94 @@
-//! What changed between two views of a run, a line each: what `watch` prints where there is no terminal to draw on.
+//! Renders the changes between two views of a run as log lines, which `watch` prints when stdout is not a terminal.
 //!
-//! Pure, so that a log file of a night's failover can be tested.
+//! Pure, so that the log of a whole failover can be tested.
 
-use baton_model::view::{HolderView, RunView, StepView, StepWord, TaskView, TaskWord};
+use baton_model::view::{LeaseHolderView, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView};
 
-use super::{look::Look, text, time, tree};
+use super::{style::OutputStyle, text, time, tree};
 
-/// The lines that the new view adds; all of it where nothing was seen before.
-pub fn between(before: Option<&RunView>, after: &RunView, look: &Look) -> Vec<String> {
-    let at = time::clock(after.now, &look.zone);
+/// Returns one line per change. Without `before`, everything counts as new.
+pub fn between(before: Option<&RunView>, after: &RunView, style: &OutputStyle) -> Vec<String> {
+    let at = time::format_time(after.now, &style.zone);
     let mut lines = Vec::new();
-    let mut say = |words: String| lines.push(format!("{at}  {}", text::one_line(&words)));
+    let mut log = |message: String| lines.push(format!("{at}  {}", text::one_line(&message)));
     let id = &after.summary.id;
     if before.is_none() {
-        let way = after.new.as_ref().map_or_else(String::new, |new| format!(", {} {} {new}", after.old, look.arrow()));
-        say(format!("{id}: {} of {}{way}", after.summary.runbook, after.summary.group));
+        let direction =
+            after.new.as_ref().map_or_else(String::new, |new| format!(", {} {} {new}", after.old, style.arrow()));
+        log(format!("{id}: {} of {}{direction}", after.summary.runbook, after.summary.group));
     }
     for step in &after.steps {
         let old = before.and_then(|view| view.steps.iter().find(|old| old.id == step.id));
         for task in &step.tasks {
-            if let Some(words) = task_changed(old, step, task, after) {
-                say(format!("{id} {} {}: {words}", step.id, task.host));
+            if let Some(message) = describe_task_change(old, step, task, after) {
+                log(format!("{id} {} {}: {message}", step.id, task.host));
             }
         }
-        if old.map_or(StepWord::Pending, |old| old.state) != step.state {
-            say(format!("{id} {} {}", step.id, step_words(step)));
+        if old.map_or(StepDisplayState::Pending, |old| old.state) != step.state {
+            log(format!("{id} {} {}", step.id, describe_step(step)));
         }
-        // The time that is left changes by itself, and is not reported.
-        let known = |holder: &HolderView| {
+        // Ignore the lease's remaining time when comparing views, because it changes constantly.
+        let known = |holder: &LeaseHolderView| {
             let mut holders = old.into_iter().flat_map(|old| &old.holders);
             holders.any(|old| (&old.host, &old.why) == (&holder.host, &holder.why))
         };
         for holder in step.holders.iter().filter(|holder| !known(holder)) {
-            say(format!("{id} {} waits for {}: {}", step.id, holder.host, holder.why));
+            log(format!("{id} {} waits for {}: {}", step.id, holder.host, holder.why));
         }
     }
     if after.transferred && !before.is_some_and(|view| view.transferred) {
         let new = after.new.as_ref().map_or("the target", |new| new.as_str());
-        say(format!("{id}: {new} is primary now"));
+        log(format!("{id}: {new} is primary now"));
     }
-    // A question to a person stands with its step.
-    let asks = after.summary.waiting && after.summary.phase == "running";
-    let changed =
-        |view: &RunView| view.summary.phase != after.summary.phase || (view.summary.why != after.summary.why && !asks);
+    // When the run is waiting at a prompt, the prompt is logged with its step.
+    let is_prompting = after.summary.waiting && after.summary.phase == "running";
+    let changed = |view: &RunView| {
+        view.summary.phase != after.summary.phase || (view.summary.why != after.summary.why && !is_prompting)
+    };
     if before.is_none_or(changed) {
-        let untold = after.summary.why.is_empty() || asks;
-        let why = if untold { String::new() } else { format!(": {}", after.summary.why) };
-        say(format!("{id} is {}{why}", after.summary.phase));
+        let omit_reason = after.summary.why.is_empty() || is_prompting;
+        let reason = if omit_reason { String::new() } else { format!(": {}", after.summary.why) };
+        let verb = match after.summary.phase.as_str() {
+            "succeeded" => "has",
+            "aborted" | "rolled back" => "was",
+            _ => "is",
+        };
+        log(format!("{id} {verb} {}{reason}", after.summary.phase));
     }
     lines
 }
 
-/// `before`: the step as it was.
-fn task_changed(before: Option<&StepView>, step: &StepView, task: &TaskView, view: &RunView) -> Option<String> {
+/// Describes a task's change, if any. `before` is the step in the previous view.
+fn describe_task_change(before: Option<&StepView>, step: &StepView, task: &TaskView, view: &RunView) -> Option<String> {
     let old = before.and_then(|step| step.tasks.iter().find(|old| old.host == task.host));
-    // Its agent has gone since it was ordered.
+    // Detect an agent that disconnected after the task was dispatched.
     let awaited = |step: &StepView| step.waits.iter().any(|wait| wait.host.as_ref() == Some(&task.host));
-    let has_gone = awaited(step) && !before.is_some_and(awaited);
-    let seen = (old.map_or(TaskWord::Pending, |old| old.state), old.map_or(0, |old| old.attempt));
+    let has_disconnected = awaited(step) && !before.is_some_and(awaited);
+    let previous = (old.map_or(TaskDisplayState::Pending, |old| old.state), old.map_or(0, |old| old.attempt));
     let note = |task: &TaskView| task.progress.as_ref().map(|progress| progress.note.clone());
-    let said_more = task.state == TaskWord::Running && note(task).is_some() && old.and_then(note) != note(task);
-    // One that waits for another attempt says why.
-    let is_to_come = task.state == TaskWord::Pending && task.summary.is_empty();
-    if seen == (task.state, task.attempt) && !said_more && !has_gone || is_to_come {
+    let has_new_progress =
+        task.state == TaskDisplayState::Running && note(task).is_some() && old.and_then(note) != note(task);
+    // A task that is pending a retry has a summary and is still logged.
+    let is_queued = task.state == TaskDisplayState::Pending && task.summary.is_empty();
+    if previous == (task.state, task.attempt) && !has_new_progress && !has_disconnected || is_queued {
         return None;
     }
-    let fault = tree::fault_of(task).map_or_else(String::new, |fault| format!(" {fault}"));
-    Some(format!("{}{fault}", step.told(task, view.now)))
+    let fault = tree::task_error(task).map_or_else(String::new, |fault| format!(" {fault}"));
+    Some(format!("{}{fault}", step.format_task_status(task, view.now)))
 }
 
-fn step_words(step: &StepView) -> String {
+fn describe_step(step: &StepView) -> String {
     let name = &step.name;
     let note = if step.note.is_empty() { String::new() } else { format!(" ({})", step.note) };
     match step.state {
-        StepWord::Pending => format!("{name}: pending again"),
-        StepWord::Running => format!("{name}: running"),
-        StepWord::Waiting => format!("{name}: waits for a person: {}", step.question.as_deref().unwrap_or(name)),
-        StepWord::Done => format!("{name}: done{note}"),
-        StepWord::Skipped => format!("{name}: skipped{note}"),
-        StepWord::Failed => format!("{name}: failed{note}"),
-        StepWord::Unknown => format!("{name}: unknown, nobody can tell whether it happened{note}"),
+        StepDisplayState::Pending => format!("{name}: pending again"),
+        StepDisplayState::Running => format!("{name}: running"),
+        StepDisplayState::Waiting => {
+            format!("{name}: waiting for an operator: {}", step.question.as_deref().unwrap_or(name))
+        }
+        StepDisplayState::Done => format!("{name}: done{note}"),
+        StepDisplayState::Skipped => format!("{name}: skipped{note}"),
+        StepDisplayState::Failed => format!("{name}: failed{note}"),
+        StepDisplayState::Unknown => format!("{name}: outcome unknown{note}"),
     }
 }

@@ -1,78 +1,82 @@
-//! The coordinators themselves.
+//! Renders the state of the coordinator cluster.
 
 use baton_model::{time::Moment, view::ClusterView};
 
 use super::{
-    look::{Look, Paint},
-    table::Table,
+    style::{OutputStyle, TextColor},
+    table::TextTable,
     text, time,
 };
 
-/// `3 coordinators, c1 leads in term 4`.
-pub fn headline(view: &ClusterView, look: &Look) -> String {
+/// Renders a summary such as `3 coordinators, leader c1 in term 4`.
+pub fn headline(view: &ClusterView, style: &OutputStyle) -> String {
     let size = text::count(view.members.len(), "coordinator");
     match &view.leader {
-        Some(leader) => format!("{size}, {} leads in term {}\n", look.paint(Paint::Bold, leader), view.term),
-        None => look.paint(Paint::Bad, &format!("{size}, none leads (term {})", view.term)) + "\n",
+        Some(leader) => format!("{size}, leader {} in term {}\n", style.paint(TextColor::Bold, leader), view.term),
+        None => style.paint(TextColor::Bad, &format!("{size}, no leader (term {})", view.term)) + "\n",
     }
 }
 
-/// `baton cluster members`.
-pub fn members(view: &ClusterView, look: &Look) -> String {
-    let mut table = Table::new(&["COORDINATOR", "ADDRESS", "PART", "LOG", "CERTIFICATE ENDS"]);
+/// Renders the output of `baton cluster members`.
+pub fn members(view: &ClusterView, style: &OutputStyle) -> String {
+    let mut table = TextTable::new(&["COORDINATOR", "ADDRESS", "ROLE", "LOG", "CERT EXPIRES"]);
     for member in &view.members {
-        let (paint, part) = match member.apart {
-            _ if member.leader => (Paint::Good, "leader"),
-            _ if member.silent => (Paint::Bad, "does not answer"),
-            _ if member.rolled_back => (Paint::Bad, "was rolled back"),
-            _ if member.diverged => (Paint::Bad, "has diverged"),
-            Some(why) => (Paint::Bad, why.as_str()),
-            None if member.spare => (Paint::Plain, "no vote"),
-            None => (Paint::Plain, "follower"),
+        let (paint, role) = match member.apart {
+            _ if member.leader => (TextColor::Good, "leader"),
+            _ if member.silent => (TextColor::Bad, "unreachable"),
+            _ if member.rolled_back => (TextColor::Bad, "rolled back"),
+            _ if member.diverged => (TextColor::Bad, "diverged"),
+            Some(reason) => (TextColor::Bad, reason.as_str()),
+            None if member.spare => (TextColor::Plain, "non-voter"),
+            None => (TextColor::Plain, "follower"),
         };
-        // The leader knows how far each one is only while it leads.
+        // Only the current leader knows each member's log position.
         let log = member.matched.map_or_else(|| "unknown".to_owned(), |index| index.to_string());
         table.row([
-            (Paint::Bold, member.name.clone()),
-            (Paint::Plain, member.address.clone()),
-            (paint, part.to_owned()),
-            (Paint::Plain, log),
-            (Paint::Plain, member.certificate_ends.map(|ends| time::day(ends, &look.zone)).unwrap_or_default()),
+            (TextColor::Bold, member.name.clone()),
+            (TextColor::Plain, member.address.clone()),
+            (paint, role.to_owned()),
+            (TextColor::Plain, log),
+            (
+                TextColor::Plain,
+                member.certificate_ends.map(|ends| time::format_date(ends, &style.zone)).unwrap_or_default(),
+            ),
         ]);
     }
     for waiting in &view.waiting {
         table.row([
-            (Paint::Bold, waiting.name.clone()),
-            (Paint::Plain, waiting.address.clone()),
-            (Paint::Plain, "waits to join".to_owned()),
-            (Paint::Plain, String::new()),
-            (Paint::Plain, String::new()),
+            (TextColor::Bold, waiting.name.clone()),
+            (TextColor::Plain, waiting.address.clone()),
+            (TextColor::Plain, "waiting to join".to_owned()),
+            (TextColor::Plain, String::new()),
+            (TextColor::Plain, String::new()),
         ]);
     }
     let facts = format!("term {}, generation {}, applied up to {}\n", view.term, view.generation, view.applied);
     let audit = view.audit.as_ref().map_or_else(String::new, |head| format!("audit trail {head}\n"));
-    let facts = look.paint(Paint::Dim, &format!("{facts}{audit}"));
-    format!("{}{facts}{}{}", table.draw(look), held_back(view), revoked(view, look))
+    let facts = style.paint(TextColor::Dim, &format!("{facts}{audit}"));
+    format!("{}{facts}{}{}", table.draw(style), format_upgrade_blockers(view), format_revocations(view, style))
 }
 
-/// The revoked certificates: those of an owner without the revocation's ID, or that were made before a time.
-fn revoked(view: &ClusterView, look: &Look) -> String {
-    let one = |(bearer, since): (&String, &Moment)| {
-        let time = time::stamp(*since, &look.zone);
-        match view.revocation_ids.get(bearer) {
-            Some(id) => format!("revoked: certificates of {bearer} issued before revocation {id} of {time}\n"),
-            None => format!("revoked: certificates of {bearer} made before {time}\n"),
+/// Formats the list of certificate revocations. A revocation with an ID covers the identity's certificates that lack
+/// that ID. One without an ID covers the certificates issued before it.
+fn format_revocations(view: &ClusterView, style: &OutputStyle) -> String {
+    let format_line = |(subject, since): (&String, &Moment)| {
+        let time = time::format_datetime(*since, &style.zone);
+        match view.revocation_ids.get(subject) {
+            Some(id) => format!("revoked: certificates of {subject} issued before revocation {id} of {time}\n"),
+            None => format!("revoked: certificates of {subject} issued before {time}\n"),
         }
     };
-    view.revoked.iter().map(one).collect()
+    view.revoked.iter().map(format_line).collect()
 }
 
-/// The coordinators that keep the cluster from using what newer versions bring; empty if there are none.
-fn held_back(view: &ClusterView) -> String {
+/// Lists the coordinators that hold back the cluster's feature level. Empty if there are none.
+fn format_upgrade_blockers(view: &ClusterView) -> String {
     let behind = view.members.iter().filter_map(|member| Some(format!("{} {}", member.name, member.behind?.as_str())));
     let behind: Vec<String> = behind.collect();
     if behind.is_empty() {
         return String::new();
     }
-    format!("{}: until all are upgraded the cluster works as the older version does\n", behind.join(", "))
+    format!("{}: the cluster stays at the older feature level until all coordinators are upgraded\n", behind.join(", "))
 }

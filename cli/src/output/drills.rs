@@ -1,67 +1,71 @@
-//! Every runbook that moves a role, with its last successful run. Those without one come first, then the oldest.
+//! Lists every runbook that moves the primary role, with its last successful run. Runbooks that have never succeeded
+//! come first, then the oldest.
 
 use baton_model::{
     ids::{GroupName, RunbookName},
     time::Moment,
-    view::{GroupView, PractisedView, RunbookView},
+    view::{GroupView, LastTransferView, RunbookView},
 };
 use serde::Serialize;
 
 use super::{
-    look::{Look, Paint},
-    table::Table,
+    style::{OutputStyle, TextColor},
+    table::TextTable,
     time,
 };
 
-/// A way to move a role.
+/// The drill status of one runbook that moves the primary role.
 #[derive(Debug, Serialize)]
-pub struct Way {
+pub struct FailoverDrillTableRow {
     pub group: GroupName,
     pub runbook: RunbookName,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub practised: Option<PractisedView>,
-    /// When the group's next drill begins, where it is booked.
+    pub practised: Option<LastTransferView>,
+    /// The start of the group's next drill, if one is scheduled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Moment>,
 }
 
-pub fn rows(groups: &[GroupView]) -> Vec<Way> {
-    let next = |group: &GroupView| Some(group.booking.as_ref().filter(|one| one.drill && one.missed.is_none())?.at);
-    let of = |group: &GroupView| -> Vec<Way> {
-        let ways = group.runbooks.iter().filter(|runbook| runbook.transfers);
-        let way = |runbook: &RunbookView| Way {
+pub fn rows(groups: &[GroupView]) -> Vec<FailoverDrillTableRow> {
+    let next = |group: &GroupView| {
+        Some(group.booking.as_ref().filter(|booking| booking.drill && booking.missed.is_none())?.at)
+    };
+    let rows_for = |group: &GroupView| -> Vec<FailoverDrillTableRow> {
+        let runbooks = group.runbooks.iter().filter(|runbook| runbook.transfers);
+        let row = |runbook: &RunbookView| FailoverDrillTableRow {
             group: group.name.clone(),
             runbook: runbook.name.clone(),
             practised: runbook.practised.clone(),
             next: next(group),
         };
-        ways.map(way).collect()
+        runbooks.map(row).collect()
     };
-    let mut rows: Vec<Way> = groups.iter().flat_map(of).collect();
-    rows.sort_by_key(|way| way.practised.as_ref().map(|practised| practised.at));
+    let mut rows: Vec<FailoverDrillTableRow> = groups.iter().flat_map(rows_for).collect();
+    rows.sort_by_key(|row| row.practised.as_ref().map(|practised| practised.at));
     rows
 }
 
-/// `baton drill`.
-pub fn table(rows: &[Way], now: Moment, look: &Look) -> String {
-    let mut table = Table::new(&["GROUP", "RUNBOOK", "WENT WELL LAST", "IN", "WITHOUT SERVICE", "NEXT DRILL"]);
-    for Way { group, runbook, practised, next } in rows {
+/// Renders the output of `baton drill`.
+pub fn table(rows: &[FailoverDrillTableRow], now: Moment, style: &OutputStyle) -> String {
+    let mut table = TextTable::new(&["GROUP", "RUNBOOK", "LAST SUCCESS", "RUN", "DOWNTIME", "NEXT DRILL"]);
+    for FailoverDrillTableRow { group, runbook, practised, next } in rows {
         let (last, run, outage) = match practised {
-            None => ((Paint::Warn, "never, as far as is known".to_owned()), String::new(), String::new()),
-            Some(PractisedView { run, at, drill, outage }) => {
-                let run = if *drill { format!("{run}, a drill") } else { run.to_string() };
-                let outage = outage.map(|outage| format!("at most {}", time::span(outage.lasted(now))));
-                ((Paint::Plain, time::day(*at, &look.zone)), run, outage.unwrap_or_default())
+            None => ((TextColor::Warn, "none recorded".to_owned()), String::new(), String::new()),
+            Some(LastTransferView { run, at, drill, outage }) => {
+                let run = if *drill { format!("{run} (drill)") } else { run.to_string() };
+                let outage =
+                    outage.map(|outage| format!("at most {}", time::format_duration(outage.max_duration(now))));
+                ((TextColor::Plain, time::format_date(*at, &style.zone)), run, outage.unwrap_or_default())
             }
         };
         table.row([
-            (Paint::Bold, group.to_string()),
-            (Paint::Plain, runbook.to_string()),
+            (TextColor::Bold, group.to_string()),
+            (TextColor::Plain, runbook.to_string()),
             last,
-            (Paint::Plain, run),
-            (Paint::Plain, outage),
-            (Paint::Plain, next.map(|next| time::minute(next, &look.zone)).unwrap_or_default()),
+            (TextColor::Plain, run),
+            (TextColor::Plain, outage),
+            (TextColor::Plain, next.map(|next| time::format_minute(next, &style.zone)).unwrap_or_default()),
         ]);
     }
-    table.draw(look)
+    table.draw(style)
 }

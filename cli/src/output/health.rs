@@ -1,115 +1,115 @@
-//! What runs, what may run, what started or stopped by itself, and which hosts differ: the lower half of `baton status GROUP`.
+//! The lower half of `baton status GROUP`: component health, the lease, agent interventions and configuration drift.
 
 use baton_model::{
-    assignment::Health,
-    view::{AutomaticView, ComponentView, GroupView},
+    assignment::ComponentHealth,
+    view::{AutoFailoverView, ComponentView, GroupView},
 };
 
 use super::{
-    line::{Line, draw_all},
-    look::{Look, Paint},
-    table::Table,
+    line::{StyledLine, draw_all},
+    style::{OutputStyle, TextColor},
+    table::TextTable,
     text, time,
 };
 
-/// Lease and automatic failover in a sentence each.
-pub fn lines(view: &GroupView, look: &Look) -> String {
-    let mut drawn = String::new();
-    let mut line = |paint: Paint, words: String| {
-        drawn.push_str(&draw_all(&Line::new(0).with(paint, words).flow(2, look), look));
+/// Summarizes the lease and automatic failover in one line each.
+pub fn lines(view: &GroupView, style: &OutputStyle) -> String {
+    let mut output = String::new();
+    let mut line = |paint: TextColor, message: String| {
+        output.push_str(&draw_all(&StyledLine::new(0).with(paint, message).wrap(2, style), style));
     };
     if let Some(lease) = &view.lease {
-        let told: Vec<String> = lease
+        let holders: Vec<String> = lease
             .holders
             .iter()
             .map(|(host, left)| match left {
-                Some(left) => format!("{host} for {} more", time::span(*left)),
-                None => format!("{host} holds none"),
+                Some(left) => format!("{host} for {} more", time::format_duration(*left)),
+                None => format!("not held by {host}"),
             })
             .collect();
         let held = lease.holders.values().all(Option::is_some);
-        let paint = if held { Paint::Plain } else { Paint::Warn };
-        line(paint, format!("lease of {}: {}", lease.lasts, told.join(", ")));
+        let paint = if held { TextColor::Plain } else { TextColor::Warn };
+        line(paint, format!("lease of {}: {}", lease.lasts, holders.join(", ")));
     }
     if let Some(automatic) = &view.automatic {
-        let paused = if automatic.paused.is_some() { ", and paused" } else { "" };
-        line(Paint::Plain, format!("automatic failover is {}{paused}{}", automatic.mode, condition(automatic)));
-        // A verdict on an earlier primary no longer counts.
+        let paused = if automatic.paused.is_some() { " (paused)" } else { "" };
+        line(TextColor::Plain, format!("automatic failover is {}{paused}{}", automatic.mode, condition(automatic)));
+        // Show the latest automatic failover decision only if it concerns the current primary.
         if let Some(judged) = automatic.judged.last().filter(|judged| judged.at > view.primary_since) {
-            let words = format!("{} {}", time::stamp(judged.at, &look.zone), text::one_line(&judged.what));
-            line(Paint::Dim, format!("last judged: {words}"));
+            let message = format!("{} {}", time::format_datetime(judged.at, &style.zone), text::one_line(&judged.what));
+            line(TextColor::Dim, format!("last evaluation: {message}"));
         }
     }
-    drawn
+    output
 }
 
-fn condition(automatic: &AutomaticView) -> String {
+fn condition(automatic: &AutoFailoverView) -> String {
     if automatic.what.is_empty() { String::new() } else { format!(": {}", text::one_line(&automatic.what)) }
 }
 
-/// Each component on each host, what agents did by themselves, and how hosts differ.
-pub fn tables(view: &GroupView, look: &Look) -> String {
-    let mut drawn = String::new();
+/// Renders the tables of component health, agent interventions and configuration drift.
+pub fn tables(view: &GroupView, style: &OutputStyle) -> String {
+    let mut output = String::new();
     if !view.components.is_empty() {
-        let mut table = Table::new(&["COMPONENT", "HOST", "MEMBER", "HEALTH", "SINCE", "LAST SEEN"]);
+        let mut table = TextTable::new(&["COMPONENT", "HOST", "MEMBER", "HEALTH", "SINCE", "LAST SEEN"]);
         for component in &view.components {
-            table.row(component_row(component, look));
+            table.row(component_row(component, style));
         }
-        drawn.push('\n');
-        drawn.push_str(&table.draw(look));
+        output.push('\n');
+        output.push_str(&table.draw(style));
     }
     if !view.alerts.is_empty() {
-        let mut table = Table::new(&["ALERT", "HOST", "WHAT THE AGENT DID BY ITSELF"]);
+        let mut table = TextTable::new(&["TIME", "HOST", "AGENT INTERVENTION"]);
         for alert in &view.alerts {
-            let paint = if alert.failed { Paint::Bad } else { Paint::Warn };
+            let paint = if alert.failed { TextColor::Bad } else { TextColor::Warn };
             table.row([
-                (Paint::Plain, time::stamp(alert.at, &look.zone)),
-                (Paint::Plain, alert.host.to_string()),
+                (TextColor::Plain, time::format_datetime(alert.at, &style.zone)),
+                (TextColor::Plain, alert.host.to_string()),
                 (paint, alert.what.clone()),
             ]);
         }
-        drawn.push('\n');
-        drawn.push_str(&table.draw(look));
+        output.push('\n');
+        output.push_str(&table.draw(style));
     }
     if !view.alike.is_empty() {
-        let mut table = Table::new(&["NOT ALIKE", "HOST", "WITH", "SINCE", "WHAT DIFFERS"]);
-        for unlike in &view.alike {
+        let mut table = TextTable::new(&["DRIFT", "HOST", "BASELINE", "SINCE", "DIFFERENCE"]);
+        for drift in &view.alike {
             table.row([
-                (Paint::Bold, unlike.name.to_string()),
-                (Paint::Plain, unlike.host.to_string()),
-                (Paint::Plain, unlike.with.to_string()),
-                (Paint::Plain, time::stamp(unlike.since, &look.zone)),
-                (if unlike.only_told { Paint::Plain } else { Paint::Warn }, unlike.told(usize::MAX)),
+                (TextColor::Bold, drift.name.to_string()),
+                (TextColor::Plain, drift.host.to_string()),
+                (TextColor::Plain, drift.with.to_string()),
+                (TextColor::Plain, time::format_datetime(drift.since, &style.zone)),
+                (if drift.only_told { TextColor::Plain } else { TextColor::Warn }, drift.describe(usize::MAX)),
             ]);
         }
-        drawn.push('\n');
-        drawn.push_str(&table.draw(look));
+        output.push('\n');
+        output.push_str(&table.draw(style));
     }
-    drawn
+    output
 }
 
-fn component_row(view: &ComponentView, look: &Look) -> [(Paint, String); 6] {
+fn component_row(view: &ComponentView, style: &OutputStyle) -> [(TextColor, String); 6] {
     let (paint, health) = match view.health {
-        None => (Paint::Warn, "no word".to_owned()),
-        Some(health) => (paint_of(health), health.as_str().to_owned()),
+        None => (TextColor::Warn, "no report".to_owned()),
+        Some(health) => (health_color(health), health.as_str().to_owned()),
     };
     let exclusive = if view.exclusive { " (exclusive)" } else { "" };
-    let at = view.at.map_or(String::new(), |at| format!("{} ", time::clock(at, &look.zone)));
+    let at = view.at.map_or(String::new(), |at| format!("{} ", time::format_time(at, &style.zone)));
     [
-        (Paint::Bold, format!("{}{exclusive}", view.component)),
-        (Paint::Plain, view.host.to_string()),
-        (Paint::Plain, view.member.as_ref().map_or("-".to_owned(), ToString::to_string)),
+        (TextColor::Bold, format!("{}{exclusive}", view.component)),
+        (TextColor::Plain, view.host.to_string()),
+        (TextColor::Plain, view.member.as_ref().map_or("-".to_owned(), ToString::to_string)),
         (paint, health),
-        (Paint::Plain, view.since.map_or("-".to_owned(), |since| time::stamp(since, &look.zone))),
-        (Paint::Dim, format!("{at}{}", text::one_line(&view.what))),
+        (TextColor::Plain, view.since.map_or("-".to_owned(), |since| time::format_datetime(since, &style.zone))),
+        (TextColor::Dim, format!("{at}{}", text::one_line(&view.what))),
     ]
 }
 
-fn paint_of(health: Health) -> Paint {
+fn health_color(health: ComponentHealth) -> TextColor {
     match health {
-        Health::Healthy => Paint::Good,
-        Health::Failed | Health::Intruding => Paint::Bad,
-        Health::Unknown => Paint::Warn,
-        Health::Stopped => Paint::Dim,
+        ComponentHealth::Healthy => TextColor::Good,
+        ComponentHealth::Failed | ComponentHealth::Intruding => TextColor::Bad,
+        ComponentHealth::Unknown => TextColor::Warn,
+        ComponentHealth::Stopped => TextColor::Dim,
     }
 }

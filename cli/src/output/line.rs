@@ -1,70 +1,71 @@
-//! One line of a picture: painted pieces on the left, something at the right edge, never wider than the terminal.
+//! One line of terminal output: styled segments on the left and an optional right-aligned one, never wider than the
+//! terminal.
 //!
-//! A live picture is redrawn by counting its lines: one that the terminal wraps would leave its remains on the screen. So a line that is too
-//! long is cut, or [flows](Line::flow) into several where all of it must be read.
+//! The live view is redrawn by counting lines, so a line that the terminal wraps would leave artifacts. A long line is
+//! therefore truncated, or [wrapped](Line::flow) if all of it must be readable.
 
 use super::{
-    look::{Look, Paint},
+    style::{OutputStyle, TextColor},
     text,
 };
 
-/// The right edge, if the screen sets none.
-const EDGE: usize = 100;
+/// The right margin when the output has no width limit.
+const DEFAULT_RIGHT_MARGIN: usize = 100;
 
 #[derive(Debug, Clone, Default)]
-pub struct Line {
-    pieces: Vec<(Paint, String)>,
-    right: Option<(Paint, String)>,
-    whole: bool,
+pub struct StyledLine {
+    pieces: Vec<(TextColor, String)>,
+    right: Option<(TextColor, String)>,
+    unbreakable: bool,
 }
 
-impl Line {
+impl StyledLine {
     pub fn new(indent: usize) -> Self {
-        Self { pieces: vec![(Paint::Plain, " ".repeat(indent))], right: None, whole: false }
+        Self { pieces: vec![(TextColor::Plain, " ".repeat(indent))], right: None, unbreakable: false }
     }
 
-    /// Adds a piece; line ends become blanks.
+    /// Appends a segment. Newlines and tabs become spaces.
     #[must_use]
-    pub fn with(mut self, paint: Paint, text: impl AsRef<str>) -> Self {
+    pub fn with(mut self, paint: TextColor, text: impl AsRef<str>) -> Self {
         self.pieces.push((paint, text::printable(text.as_ref()).replace(['\n', '\t'], " ")));
         self
     }
 
     #[must_use]
-    pub fn right(mut self, paint: Paint, text: impl Into<String>) -> Self {
+    pub fn right(mut self, paint: TextColor, text: impl Into<String>) -> Self {
         self.right = Some((paint, text.into()));
         self
     }
 
-    /// Never cuts or breaks the line, however long it is, because half a command is another command. The terminal wraps
-    /// it, so it must not stand in a live picture.
+    /// Marks the line as never truncated or wrapped, so that a suggested command can be copied intact. Do not use this
+    /// in the live view, because the terminal itself may wrap the line.
     #[must_use]
-    pub fn whole(self) -> Self {
-        Self { whole: true, ..self }
+    pub fn unbroken(self) -> Self {
+        Self { unbreakable: true, ..self }
     }
 
-    /// The same on as many lines as it takes, broken at blanks where there are any. Those after the first begin at column `hang`; what stands
-    /// at the right edge stays on the first.
-    pub fn flow(self, hang: usize, look: &Look) -> Vec<Line> {
-        if self.width() + self.right_width() <= look.width {
+    /// Wraps the line, at spaces where possible. Continuation lines start at column `hang`; the right-aligned segment
+    /// stays on the first line.
+    pub fn wrap(self, hang: usize, style: &OutputStyle) -> Vec<StyledLine> {
+        if self.width() + self.right_width() <= style.width {
             return vec![self];
         }
-        let hang = hang.min(look.width / 2);
-        let mut room = look.width.saturating_sub(self.right_width()).max(1);
+        let hang = hang.min(style.width / 2);
+        let mut available = style.width.saturating_sub(self.right_width()).max(1);
         let painted = self.pieces.iter().flat_map(|(paint, text)| text.chars().map(move |c| (*paint, c)));
-        let painted: Vec<(Paint, char)> = painted.collect();
+        let painted: Vec<(TextColor, char)> = painted.collect();
         let (mut rest, mut lines, mut right) = (painted.as_slice(), Vec::new(), self.right);
         while !rest.is_empty() {
-            let (now, later) = rest.split_at(end_of_line(rest, room));
+            let (now, later) = rest.split_at(end_of_line(rest, available));
             let indent = if lines.is_empty() { 0 } else { hang };
-            lines.push(Line { right: right.take(), ..Line::painted(indent, now) });
+            lines.push(StyledLine { right: right.take(), ..StyledLine::painted(indent, now) });
             let blanks = later.iter().take_while(|(_, c)| *c == ' ').count();
-            (rest, room) = (&later[blanks..], (look.width - hang).max(1));
+            (rest, available) = (&later[blanks..], (style.width - hang).max(1));
         }
         lines
     }
 
-    fn painted(indent: usize, characters: &[(Paint, char)]) -> Self {
+    fn painted(indent: usize, characters: &[(TextColor, char)]) -> Self {
         let mut line = Self::new(indent);
         for (paint, c) in characters {
             match line.pieces.last_mut() {
@@ -83,47 +84,47 @@ impl Line {
         self.right.as_ref().map_or(0, |(_, text)| text::width(text) + 2)
     }
 
-    /// As text, without a line end.
-    pub fn draw(&self, look: &Look) -> String {
+    /// Renders the line without a trailing newline.
+    pub fn draw(&self, style: &OutputStyle) -> String {
         let right_width = self.right_width();
-        let room = match look.width {
-            Look::WHOLE_LINES => self.width().max(EDGE.saturating_sub(right_width)),
-            _ if self.whole => self.width(),
+        let available = match style.width {
+            OutputStyle::UNLIMITED_WIDTH => self.width().max(DEFAULT_RIGHT_MARGIN.saturating_sub(right_width)),
+            _ if self.unbreakable => self.width(),
             width => width.saturating_sub(right_width),
         };
         let mut used = 0;
-        let mut drawn = String::new();
+        let mut output = String::new();
         for (paint, piece) in &self.pieces {
-            let left = room - used;
+            let left = available - used;
             let fits = text::width(piece) <= left;
-            let piece = if fits { piece.clone() } else { text::cut(piece, left, look.ellipsis()) };
+            let piece = if fits { piece.clone() } else { text::truncate(piece, left, style.ellipsis()) };
             used += text::width(&piece);
-            drawn.push_str(&look.paint(*paint, &piece));
+            output.push_str(&style.paint(*paint, &piece));
             if !fits {
                 break;
             }
         }
         if let Some((paint, right)) = &self.right {
-            drawn.push_str(&" ".repeat(room.saturating_sub(used) + 2));
-            drawn.push_str(&look.paint(*paint, right));
+            output.push_str(&" ".repeat(available.saturating_sub(used) + 2));
+            output.push_str(&style.paint(*paint, right));
         }
-        if look.color { drawn } else { drawn.trim_end().to_owned() }
+        if style.color { output } else { output.trim_end().to_owned() }
     }
 }
 
-/// How many of the characters stand on a line of this width: up to the last blank behind a word, or, where there is none, as many as fit.
-fn end_of_line(characters: &[(Paint, char)], width: usize) -> usize {
+/// Returns how many characters fit in `width`: up to the last word boundary, or as many as fit if there is none.
+fn end_of_line(characters: &[(TextColor, char)], width: usize) -> usize {
     if characters.len() <= width {
         return characters.len();
     }
     let is_blank = |at: &usize| characters[*at].1 == ' ';
     let word = (0..width).find(|at| !is_blank(at)).unwrap_or(width);
     let blank = (word..=width).rev().find(is_blank).unwrap_or(width);
-    // Without the other blanks before it.
+    // Exclude trailing spaces.
     blank - characters[..blank].iter().rev().take_while(|(_, c)| *c == ' ').count()
 }
 
-/// Lines, each with its line end.
-pub fn draw_all(lines: &[Line], look: &Look) -> String {
-    lines.iter().map(|line| line.draw(look) + "\n").collect()
+/// Renders the lines, each followed by a newline.
+pub fn draw_all(lines: &[StyledLine], style: &OutputStyle) -> String {
+    lines.iter().map(|line| line.draw(style) + "\n").collect()
 }

@@ -1,22 +1,22 @@
-//! The rows that a failover lost, as a table or as one CSV document.
+//! Renders the rows lost in a failover, as tables or as one CSV document.
 //!
-//! The files are read as CSV (RFC 4180). Nothing else is known about them here: the agent decides on the columns.
+//! The files are parsed as CSV (RFC 4180) without further assumptions: the agent defines the columns.
 
 use super::{
-    look::{Look, Paint},
+    style::{OutputStyle, TextColor},
     table, text,
 };
 
-/// One database's file.
+/// The lost rows of one database.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LostRows {
+pub struct DatabaseLostRows {
     pub database: String,
     pub columns: Vec<String>,
     pub rows: Vec<Vec<String>>,
 }
 
-impl LostRows {
-    /// The first record names the columns.
+impl DatabaseLostRows {
+    /// Parses a CSV file whose first record is the header.
     pub fn read(database: &str, csv: &str) -> Self {
         let mut records = records(csv).into_iter();
         let columns = records.next().unwrap_or_default();
@@ -24,35 +24,35 @@ impl LostRows {
     }
 }
 
-/// For people: a table for each database, with its count.
-pub fn tables(all: &[LostRows], look: &Look) -> String {
-    let mut drawn = String::new();
+/// Renders one table per database, with its row count.
+pub fn tables(all: &[DatabaseLostRows], style: &OutputStyle) -> String {
+    let mut output = String::new();
     for (n, lost) in all.iter().enumerate() {
         if n > 0 {
-            drawn.push('\n');
+            output.push('\n');
         }
-        let paint = if lost.rows.is_empty() { Paint::Good } else { Paint::Bad };
+        let paint = if lost.rows.is_empty() { TextColor::Good } else { TextColor::Bad };
         let headline = format!("{}: {} lost", lost.database, text::count(lost.rows.len(), "row"));
-        drawn.push_str(&look.paint(paint, &headline));
-        drawn.push('\n');
+        output.push_str(&style.paint(paint, &headline));
+        output.push('\n');
         if lost.rows.is_empty() {
             continue;
         }
-        let heading: Vec<(Paint, String)> =
-            lost.columns.iter().map(|name| (Paint::Dim, text::one_line(name))).collect();
-        let cell = |cell: &String| (Paint::Plain, text::one_line(cell));
-        let rows: Vec<Vec<(Paint, String)>> = lost.rows.iter().map(|row| row.iter().map(cell).collect()).collect();
-        drawn.push_str(&table::draw_rows(std::iter::once(&heading).chain(&rows), look));
+        let heading: Vec<(TextColor, String)> =
+            lost.columns.iter().map(|name| (TextColor::Dim, text::one_line(name))).collect();
+        let cell = |cell: &String| (TextColor::Plain, text::one_line(cell));
+        let rows: Vec<Vec<(TextColor, String)>> = lost.rows.iter().map(|row| row.iter().map(cell).collect()).collect();
+        output.push_str(&table::draw_rows(std::iter::once(&heading).chain(&rows), style));
     }
-    drawn
+    output
 }
 
-/// One CSV document: of one database as it is; of several with the database as the first column.
-pub fn csv(all: &[LostRows]) -> String {
+/// Renders one CSV document, with the database name as the first column.
+pub fn csv(all: &[DatabaseLostRows]) -> String {
     let mut document = String::new();
     let mut columns: Option<&[String]> = None;
     for lost in all {
-        // A heading again only where the columns change.
+        // Repeat the header only when the columns change.
         if columns != Some(&lost.columns) {
             document.push_str(&record(std::iter::once("database").chain(lost.columns.iter().map(String::as_str))));
             columns = Some(&lost.columns);
@@ -108,22 +108,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn csv_with_quotes_commas_and_line_ends_is_read_and_written_alike() {
+    fn csv_round_trips_quotes_commas_and_newlines() {
         let text = "id,note\n1,\"a \"\"b\"\", c\"\n2,\"two\nlines\"\r\n3,";
-        let lost = LostRows::read("fdb", text);
+        let lost = DatabaseLostRows::read("fdb", text);
         assert_eq!(lost.columns, ["id", "note"]);
         assert_eq!(lost.rows, [["1", "a \"b\", c"], ["2", "two\nlines"], ["3", ""]]);
-        let other = LostRows::read("edb", "id,note\n9,x\n");
+        let other = DatabaseLostRows::read("edb", "id,note\n9,x\n");
         let document = "database,id,note\nfdb,1,\"a \"\"b\"\", c\"\nfdb,2,\"two\nlines\"\nfdb,3,\nedb,9,x\n";
         assert_eq!(csv(&[lost, other]), document);
     }
 
-    /// A fuzzer has found this.
+    /// Regression test for a fuzzer finding.
     #[test]
-    fn a_columns_name_does_not_steer_a_terminal() {
-        let read = LostRows::read("fdb", "id\u{7},\u{1b}[2J\n1,2\n");
-        let look = Look { width: 80, color: false, unicode: true, zone: jiff::tz::TimeZone::UTC };
-        let drawn = tables(&[read], &look);
-        assert!(!drawn.contains(['\u{7}', '\u{1b}']), "{drawn:?}");
+    fn control_characters_in_column_names_are_escaped() {
+        let read = DatabaseLostRows::read("fdb", "id\u{7},\u{1b}[2J\n1,2\n");
+        let style = OutputStyle { width: 80, color: false, unicode: true, zone: jiff::tz::TimeZone::UTC };
+        let output = tables(&[read], &style);
+        assert!(!output.contains(['\u{7}', '\u{1b}']), "{output:?}");
     }
 }

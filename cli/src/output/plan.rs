@@ -1,218 +1,241 @@
-//! A plan before it runs: every step, every host, and what each host said it would change. Nothing is shortened,
-//! because a person says yes to all of it.
+//! Renders a plan: every step, every host and the changes that each host reported. Nothing is truncated, because the
+//! operator confirms all of it.
 
 use std::collections::{HashMap, HashSet};
 
 use baton_model::{
-    action::only_looks,
+    action::is_read_only,
     ids::{HostName, StepId},
-    outcome::Observation,
-    plan::{Condition, Kind, OnFailure, Plan, Sentence, Stdin, Step, Task, Unreachable, Work},
-    view::{ObservedTask, PlanView},
+    outcome::DryRunObservation,
+    plan::{
+        ExecutionPlan, PlanDisplayText, PlanStep, PlannedCommandStdin, PlannedTask, RunbookKind, StepCondition,
+        StepFailurePolicy, StepOperation, UnreachableHostPolicy,
+    },
+    view::{PlanView, TaskDryRunResult},
 };
 
 use super::{
-    bill,
-    line::{Line, draw_all},
-    look::{Look, Paint, Sign},
-    stdin, text,
+    data_loss,
+    line::{StyledLine, draw_all},
+    stdin,
+    style::{OutputStyle, StatusGlyph, TextColor},
+    text,
 };
 
-pub fn render(view: &PlanView, look: &Look) -> String {
+pub fn render(view: &PlanView, style: &OutputStyle) -> String {
     let plan = &view.plan;
-    let mut lines = heading(view, look);
-    lines.extend(too_late(view, look));
+    let mut lines = heading(view, style);
+    lines.extend(post_transfer_failures(view, style));
     let id_width = plan.steps().map(|step| text::width(&step.id.0)).max().unwrap_or(1);
-    let observed = view.observations.iter().map(|seen| ((&seen.step, &seen.host), seen)).collect();
+    let observed = view
+        .observations
+        .iter()
+        .map(|observed_task| ((&observed_task.step, &observed_task.host), observed_task))
+        .collect();
     let overwriting = plan.overwritten_data().into_iter().map(|overwritten| &overwritten.step.id).collect();
-    let picture = Picture { plan, observed, overwriting, id_width, indent: id_width + 3, look };
+    let renderer = PlanRenderer { plan, observed, overwriting, id_width, indent: id_width + 3, look: style };
     let mut section = "";
     for stage in &plan.stages {
         let title = if stage.precheck { "prechecks" } else { "steps" };
         if section != title {
             section = title;
-            lines.push(Line::new(0));
-            lines.push(Line::new(0).with(Paint::Dim, title));
+            lines.push(StyledLine::new(0));
+            lines.push(StyledLine::new(0).with(TextColor::Dim, title));
         }
         for step in &stage.steps {
-            lines.extend(picture.step(step, stage.precheck, stage.steps.len() > 1));
+            lines.extend(renderer.step(step, stage.precheck, stage.steps.len() > 1));
         }
     }
     if !view.warnings.is_empty() {
-        lines.push(Line::new(0));
+        lines.push(StyledLine::new(0));
         for warning in &view.warnings {
-            lines.extend(paragraph(&format!("! {warning}"), 0, Paint::Warn, look));
+            lines.extend(paragraph(&format!("! {warning}"), 0, TextColor::Warn, style));
         }
     }
-    lines.push(Line::new(0));
-    let mut drawn = draw_all(&lines, look);
-    if let Some(bill) = &view.bill {
-        let title = match bill.databases.len() {
+    lines.push(StyledLine::new(0));
+    let mut output = draw_all(&lines, style);
+    if let Some(estimate) = &view.bill {
+        let title = match estimate.databases.len() {
             0 | 1 => "data-loss estimate",
-            _ => "data-loss estimate: the worst database decides, because all of them move",
+            _ => "data-loss estimate: all databases move together, so the worst case applies",
         };
-        drawn.push_str(&draw_all(&paragraph(title, 0, Paint::Bad, look), look));
-        drawn.push_str(&bill::render(bill, look));
-        drawn.push('\n');
+        output.push_str(&draw_all(&paragraph(title, 0, TextColor::Bad, style), style));
+        output.push_str(&data_loss::render(estimate, style));
+        output.push('\n');
     }
-    drawn.push_str(&draw_all(&paragraph(&view.consequence, 0, Paint::Bold, look), look));
-    drawn
+    output.push_str(&draw_all(&paragraph(&view.consequence, 0, TextColor::Bold, style), style));
+    output
 }
 
-fn heading(view: &PlanView, look: &Look) -> Vec<Line> {
+fn heading(view: &PlanView, style: &OutputStyle) -> Vec<StyledLine> {
     let plan = &view.plan;
-    let way = match (&plan.new, plan.transfer_stage()) {
-        (Some(new), Some(_)) => format!("{} {} {new}", plan.old, look.arrow()),
+    let direction = match (&plan.new, plan.transfer_stage()) {
+        (Some(new), Some(_)) => format!("{} {} {new}", plan.old, style.arrow()),
         (Some(target), None) => format!("{} stays primary, {target} is the target", plan.old),
         (None, _) => format!("{} stays primary", plan.old),
     };
     let (paint, kind) = match plan.kind {
-        Kind::Planned => (Paint::Good, "planned"),
-        Kind::Forced if !plan.may_lose_writes() => (Paint::Warn, "forced, without data loss"),
-        Kind::Forced => (Paint::Bad, "FORCED: data may be lost"),
-        Kind::Maintenance => (Paint::Plain, "maintenance"),
+        RunbookKind::Planned => (TextColor::Good, "planned"),
+        RunbookKind::Forced if !plan.may_lose_writes() => (TextColor::Warn, "forced, without data loss"),
+        RunbookKind::Forced => (TextColor::Bad, "FORCED: data may be lost"),
+        RunbookKind::Maintenance => (TextColor::Plain, "maintenance"),
     };
-    let title = Line::new(0)
-        .with(Paint::Bold, format!("{} of {}", plan.runbook, plan.group))
-        .with(Paint::Plain, format!("{}{way}", look.dot()))
+    let title = StyledLine::new(0)
+        .with(TextColor::Bold, format!("{} of {}", plan.runbook, plan.group))
+        .with(TextColor::Plain, format!("{}{direction}", style.dot()))
         .right(paint, kind);
-    let mut lines = title.flow(2, look);
+    let mut lines = title.wrap(2, style);
     if !plan.description.is_empty() {
-        lines.extend(paragraph(&plan.description, 2, Paint::Dim, look));
+        lines.extend(paragraph(&plan.description, 2, TextColor::Dim, style));
     }
     let mut fact = |name: &str, value: String| {
-        let line = Line::new(2).with(Paint::Dim, format!("{name:<11}")).with(Paint::Plain, value);
-        lines.extend(line.flow(13, look));
+        let line = StyledLine::new(2).with(TextColor::Dim, format!("{name:<11}")).with(TextColor::Plain, value);
+        lines.extend(line.wrap(13, style));
     };
     if !plan.reason.is_empty() {
         fact("reason", plan.reason.clone());
     }
     for (name, value) in &plan.inputs {
-        fact("input", format!("{name} = {}", text::plainly(value)));
+        fact("input", format!("{name} = {}", text::format_unquoted(value)));
     }
     for (guard, reason) in &plan.overrides {
-        fact("override", format!("{guard}, because: {reason}"));
+        fact("override", format!("{guard}, reason: {reason}"));
     }
-    let dot = look.dot();
+    let dot = style.dot();
     fact(
-        "made from",
+        "based on",
         format!("epoch {}{dot}revision {}{dot}digest {}", plan.epoch, plan.group_revision, view.digest.short()),
     );
     lines
 }
 
-/// What would halt the run after the role has moved, when nothing can be undone any more. It stands above all steps.
-fn too_late(view: &PlanView, look: &Look) -> Vec<Line> {
+/// Warns about steps that would halt the run after the role has moved, when rollback is no longer possible. Shown above
+/// all steps.
+fn post_transfer_failures(view: &PlanView, style: &OutputStyle) -> Vec<StyledLine> {
     if view.fails_after_move.is_empty() {
         return Vec::new();
     }
-    let words = "!! As things are now this run would halt after the role has moved, and nothing undoes the move:";
-    let mut lines = vec![Line::new(0)];
-    lines.extend(Line::new(0).with(Paint::Bad, words).flow(3, look));
-    let told = view.fails_after_move.iter();
-    lines.extend(told.flat_map(|told| Line::new(3).with(Paint::Bad, text::one_line(told)).flow(5, look)));
+    let message =
+        "!! In the current state, this run would halt after the role has moved, and the move cannot be rolled back:";
+    let mut lines = vec![StyledLine::new(0)];
+    lines.extend(StyledLine::new(0).with(TextColor::Bad, message).wrap(3, style));
+    let failure = view.fails_after_move.iter();
+    lines.extend(
+        failure.flat_map(|failure| StyledLine::new(3).with(TextColor::Bad, text::one_line(failure)).wrap(5, style)),
+    );
     lines
 }
 
-/// What all steps are drawn with.
-struct Picture<'a> {
-    plan: &'a Plan,
-    observed: HashMap<(&'a StepId, &'a HostName), &'a ObservedTask>,
-    /// The steps that destroy a member's data.
+/// Shared context for rendering the steps of a plan.
+struct PlanRenderer<'a> {
+    plan: &'a ExecutionPlan,
+    observed: HashMap<(&'a StepId, &'a HostName), &'a TaskDryRunResult>,
+    /// The steps that overwrite a member's data.
     overwriting: HashSet<&'a StepId>,
     id_width: usize,
-    /// Where a step's name begins.
+    /// The column at which step names start.
     indent: usize,
-    look: &'a Look,
+    look: &'a OutputStyle,
 }
 
-impl Picture<'_> {
-    fn step(&self, step: &Step, precheck: bool, together: bool) -> Vec<Line> {
-        let (look, indent, id_width) = (self.look, self.indent, self.id_width);
-        let mut line =
-            Line::new(1).with(Paint::Dim, format!("{:<id_width$}  ", step.id.0)).with(Paint::Bold, &step.name);
-        if let Work::Act { tasks } = &step.work {
-            line = line.with(Paint::Dim, format!("  {}", work_of(tasks)));
+impl PlanRenderer<'_> {
+    fn step(&self, step: &PlanStep, precheck: bool, is_parallel: bool) -> Vec<StyledLine> {
+        let (style, indent, id_width) = (self.look, self.indent, self.id_width);
+        let mut line = StyledLine::new(1)
+            .with(TextColor::Dim, format!("{:<id_width$}  ", step.id.0))
+            .with(TextColor::Bold, &step.name);
+        if let StepOperation::Act { tasks } = &step.work {
+            line = line.with(TextColor::Dim, format!("  {}", summarize_tasks(tasks)));
         }
-        let mut lines = line.with(Paint::Dim, self.remarks(step, together)).flow(indent, look);
-        let say = |paint: Paint, words: &str| paragraph(words, indent, paint, look);
+        let mut lines = line.with(TextColor::Dim, self.step_notes(step, is_parallel)).wrap(indent, style);
+        let emit = |paint: TextColor, message: &str| paragraph(message, indent, paint, style);
         match &step.condition {
-            Condition::Always => {}
-            Condition::Never(why) => {
-                let (paint, sign) = look.sign(Sign::Skipped, 0);
-                let words = format!(" skipped: {why} is false");
-                let line = Line::new(indent).with(paint, sign.to_string()).with(Paint::Dim, words);
-                lines.extend(line.flow(indent + 2, look));
+            StepCondition::Always => {}
+            StepCondition::Never(reason) => {
+                let (paint, sign) = style.glyph(StatusGlyph::Skipped, 0);
+                let message = format!(" skipped: {reason} is false");
+                let line = StyledLine::new(indent).with(paint, sign.to_string()).with(TextColor::Dim, message);
+                lines.extend(line.wrap(indent + 2, style));
                 return lines;
             }
-            Condition::Deferred(when) => {
-                lines.extend(say(Paint::Dim, &format!("only if {when}, which earlier steps decide")));
+            StepCondition::Deferred(when) => {
+                lines.extend(emit(TextColor::Dim, &format!("only if {when} (depends on earlier steps)")));
             }
         }
         if let Some(refusal) = &step.refusal {
-            let guard = refusal.guard.as_ref().map_or(String::new(), |guard| format!(" (guard: {guard})"));
-            lines.extend(say(Paint::Dim, &format!("the start is refused unless it holds{guard}: {}", refusal.remedy)));
+            let guard = refusal.guard.as_ref().map_or(String::new(), |guard| format!(" (safety check: {guard})"));
+            lines.extend(emit(
+                TextColor::Dim,
+                &format!("the run cannot start unless this check passes{guard}: {}", refusal.remedy),
+            ));
         }
         match &step.work {
-            Work::Act { tasks } => {
+            StepOperation::Act { tasks } => {
                 lines.extend(self.tasks(step, tasks, precheck));
-                lines.extend(stdin::lines(&Stdin::of(tasks), indent, look));
+                lines.extend(stdin::lines(&PlannedCommandStdin::of(tasks), indent, style));
             }
-            Work::Transfer { detach_old, because } => {
+            StepOperation::Transfer { detach_old, because } => {
                 let new = self.plan.new.as_ref().map_or("the target", |new| new.as_str());
                 let epoch = self.plan.epoch.0 + 1;
-                lines.extend(say(Paint::Warn, &format!("point of no return: {new} becomes primary, epoch {epoch}")));
+                lines.extend(emit(
+                    TextColor::Warn,
+                    &format!("point of no return: {new} becomes primary, epoch {epoch}"),
+                ));
                 if *detach_old {
-                    lines.extend(say(Paint::Warn, &detached(self.plan.old.as_str(), because.as_ref())));
+                    lines.extend(emit(TextColor::Warn, &format_detach(self.plan.old.as_str(), because.as_ref())));
                 }
             }
-            Work::Detach { member, because } => {
-                lines.extend(say(Paint::Warn, &detached(member.as_str(), Some(because))));
+            StepOperation::Detach { member, because } => {
+                lines.extend(emit(TextColor::Warn, &format_detach(member.as_str(), Some(because))));
             }
-            Work::Rejoin { member } => {
-                lines.extend(say(Paint::Plain, &format!("{member} counts as a good standby again")));
+            StepOperation::Rejoin { member } => {
+                lines.extend(emit(TextColor::Plain, &format!("{member} is marked as a healthy standby again")));
             }
-            Work::Rearm => lines.extend(say(Paint::Plain, "the group may fail over by itself again")),
-            Work::ProveUnreachable { endpoints, from, guard } => {
-                let guard = guard.as_ref().map_or(String::new(), |guard| format!(" (guard: {guard})"));
-                let words = format!(
-                    "at least {} must find that nothing answers at {}{guard}",
+            StepOperation::Rearm => lines.extend(emit(TextColor::Plain, "automatic failover is re-armed")),
+            StepOperation::ProveUnreachable { endpoints, from, guard } => {
+                let guard = guard.as_ref().map_or(String::new(), |guard| format!(" (safety check: {guard})"));
+                let message = format!(
+                    "at least {} must confirm that these endpoints are unreachable: {}{guard}",
                     text::count(*from as usize, "coordinator"),
                     endpoints.join(", ")
                 );
-                lines.extend(say(Paint::Plain, &words));
+                lines.extend(emit(TextColor::Plain, &message));
             }
-            Work::Confirm { text } => lines.extend(say(Paint::Warn, &format!("a person confirms: {text}"))),
-            Work::Approval { text } => lines.extend(say(Paint::Warn, &format!("a second person approves: {text}"))),
+            StepOperation::Confirm { text } => {
+                lines.extend(emit(TextColor::Warn, &format!("requires confirmation: {text}")))
+            }
+            StepOperation::Approval { text } => {
+                lines.extend(emit(TextColor::Warn, &format!("requires approval by a second person: {text}")))
+            }
         }
         lines
     }
 
-    fn remarks(&self, step: &Step, together: bool) -> String {
+    fn step_notes(&self, step: &PlanStep, is_parallel: bool) -> String {
         let mut remarks = Vec::new();
-        if together {
-            remarks.push("together with the others of its block".to_owned());
+        if is_parallel {
+            remarks.push("in parallel with the rest of its block".to_owned());
         }
         if let Some(parallel) = step.parallel {
-            remarks.push(format!("{parallel} at once"));
+            remarks.push(format!("{parallel} at a time"));
         }
         if step.retry.attempts > 1 {
             remarks.push(format!("up to {} attempts", step.retry.attempts));
         }
         if let Some(window) = &step.window {
             remarks.push(match self.plan.overrides.contains_key("window") {
-                true => format!("does not wait for window {}, which is overridden", window.name),
+                true => format!("ignores window {} (overridden)", window.name),
                 false => format!("waits for window {} ({})", window.name, window.definition),
             });
         }
-        if step.unreachable == Unreachable::Skip {
-            remarks.push("hosts out of reach are skipped".to_owned());
+        if step.unreachable == UnreachableHostPolicy::Skip {
+            remarks.push("unreachable hosts are skipped".to_owned());
         }
-        if step.on_failure == OnFailure::Continue {
-            remarks.push("goes on if it fails".to_owned());
+        if step.on_failure == StepFailurePolicy::Continue {
+            remarks.push("continues on failure".to_owned());
         }
-        if step.on_failure == OnFailure::Rollback && self.plan.is_before_transfer(step) {
-            remarks.push("rolls back if it fails".to_owned());
+        if step.on_failure == StepFailurePolicy::Rollback && self.plan.is_before_transfer(step) {
+            remarks.push("rolls back on failure".to_owned());
         }
         if self.overwriting.contains(&step.id) {
             remarks.push("OVERWRITES DATA".to_owned());
@@ -221,52 +244,54 @@ impl Picture<'_> {
         if remarks.is_empty() { String::new() } else { format!("{dot}{}", remarks.join(dot)) }
     }
 
-    /// What each host said. The same change on several hosts is shown once.
-    fn tasks(&self, step: &Step, tasks: &[Task], precheck: bool) -> Vec<Line> {
-        let (look, below) = (self.look, self.indent + 2);
+    /// Renders each host's dry-run result. An identical change on several hosts is shown once.
+    fn tasks(&self, step: &PlanStep, tasks: &[PlannedTask], precheck: bool) -> Vec<StyledLine> {
+        let (style, below) = (self.look, self.indent + 2);
         let mut lines = Vec::new();
         let mut shown: HashMap<&str, &HostName> = HashMap::new();
         for task in tasks {
-            let mut say = |sign: Sign, paint: Paint, words: &str| lines.extend(self.task(task, sign, paint, words));
+            let mut emit = |sign: StatusGlyph, paint: TextColor, message: &str| {
+                lines.extend(self.task(task, sign, paint, message))
+            };
             if task.deferred {
-                say(Sign::Pending, Paint::Dim, "depends on what earlier steps find");
+                emit(StatusGlyph::Pending, TextColor::Dim, "depends on the results of earlier steps");
                 continue;
             }
             let Some(observed) = self.observed.get(&(&step.id, &task.host)) else {
-                say(Sign::Pending, Paint::Dim, "not asked");
+                emit(StatusGlyph::Pending, TextColor::Dim, "not checked");
                 continue;
             };
             if let Some(fault) = &observed.fault {
-                say(Sign::Failed, Paint::Bad, "could not be asked");
-                lines.extend(paragraph(&fault.to_string(), below, Paint::Bad, look));
+                emit(StatusGlyph::Failed, TextColor::Bad, "could not be checked");
+                lines.extend(paragraph(&fault.to_string(), below, TextColor::Bad, style));
                 continue;
             }
             match &observed.observation {
-                None => say(Sign::Unknown, Paint::Warn, "no answer"),
-                Some(Observation::InPlace { note }) if note.is_empty() => {
-                    say(Sign::Done, Paint::Plain, "nothing to do")
+                None => emit(StatusGlyph::Unknown, TextColor::Warn, "no response"),
+                Some(DryRunObservation::InPlace { note }) if note.is_empty() => {
+                    emit(StatusGlyph::Done, TextColor::Plain, "nothing to do")
                 }
-                Some(Observation::InPlace { note }) => {
-                    say(Sign::Done, Paint::Plain, &format!("nothing to do: {note}"));
+                Some(DryRunObservation::InPlace { note }) => {
+                    emit(StatusGlyph::Done, TextColor::Plain, &format!("nothing to do: {note}"));
                 }
-                Some(Observation::CannotTell { why }) => {
-                    say(Sign::Unknown, Paint::Warn, &format!("cannot tell: {why}"));
+                Some(DryRunObservation::CannotTell { why: reason }) => {
+                    emit(StatusGlyph::Unknown, TextColor::Warn, &format!("cannot determine: {reason}"));
                 }
-                Some(Observation::Differs { change }) => {
+                Some(DryRunObservation::Differs { change }) => {
                     let change = change.trim_end();
-                    // A precheck changes nothing: it waits, or halts the run.
-                    let (sign, paint, verb) = match (precheck, only_looks(&task.action)) {
-                        (true, _) => (Sign::Failed, Paint::Warn, "does not hold now"),
-                        // Earlier steps may see to it.
-                        (false, true) => (Sign::Pending, Paint::Plain, not_yet(step)),
-                        (false, false) => (Sign::Running, Paint::Plain, "would change"),
+                    // A precheck changes nothing: it waits or halts the run.
+                    let (sign, paint, verb) = match (precheck, is_read_only(&task.action)) {
+                        (true, _) => (StatusGlyph::Failed, TextColor::Warn, "check fails now"),
+                        // A read-only step's condition is not met yet, but earlier steps may still satisfy it.
+                        (false, true) => (StatusGlyph::Pending, TextColor::Plain, unmet_condition_text(step)),
+                        (false, false) => (StatusGlyph::Running, TextColor::Plain, "would change"),
                     };
                     match shown.get(change) {
-                        _ if !change.contains('\n') => say(sign, paint, &format!("{verb}: {change}")),
-                        Some(host) => say(sign, paint, &format!("{verb}: the same as on {host}")),
+                        _ if !change.contains('\n') => emit(sign, paint, &format!("{verb}: {change}")),
+                        Some(host) => emit(sign, paint, &format!("{verb}: the same as on {host}")),
                         None => {
-                            say(sign, paint, &format!("{verb}:"));
-                            lines.extend(change_lines(change, below, look));
+                            emit(sign, paint, &format!("{verb}:"));
+                            lines.extend(change_lines(change, below, style));
                             shown.insert(change, &task.host);
                         }
                     }
@@ -276,41 +301,41 @@ impl Picture<'_> {
         lines
     }
 
-    fn task(&self, task: &Task, sign: Sign, paint: Paint, words: &str) -> Vec<Line> {
-        // Nothing runs here, so a change has a sign that does not turn.
+    fn task(&self, task: &PlannedTask, sign: StatusGlyph, paint: TextColor, message: &str) -> Vec<StyledLine> {
+        // No step is running in a plan, so a planned change gets a static glyph instead of the spinner.
         let (sign_paint, sign) = match sign {
-            Sign::Running => (Paint::Active, if self.look.unicode { '±' } else { '~' }),
-            other => self.look.sign(other, 0),
+            StatusGlyph::Running => (TextColor::Active, if self.look.unicode { '±' } else { '~' }),
+            other => self.look.glyph(other, 0),
         };
-        let line = Line::new(self.indent)
+        let line = StyledLine::new(self.indent)
             .with(sign_paint, sign.to_string())
-            .with(Paint::Plain, format!(" {}  ", task.host))
-            .with(paint, words);
-        line.flow(self.indent + 4, self.look)
+            .with(TextColor::Plain, format!(" {}  ", task.host))
+            .with(paint, message);
+        line.wrap(self.indent + 4, self.look)
     }
 }
 
-/// For a step that changes nothing, if what it checks does not hold now.
-fn not_yet(step: &Step) -> &'static str {
+/// Returns the message for a read-only step whose condition is currently unmet.
+fn unmet_condition_text(step: &PlanStep) -> &'static str {
     match step.on_failure {
-        OnFailure::Halt => "is not so now; if it stays so, the run waits or halts here",
-        OnFailure::Rollback => "condition not met yet; if it is still not met then, this step fails",
-        OnFailure::Continue => "is not so now; if it stays so, the run goes on all the same",
+        StepFailurePolicy::Halt => "condition not met yet; the run waits or halts here if it stays unmet",
+        StepFailurePolicy::Rollback => "condition not met yet; this step fails if it stays unmet",
+        StepFailurePolicy::Continue => "condition not met yet; the run continues even if it stays unmet",
     }
 }
 
-/// What a change of role leaves behind.
-fn detached(member: &str, because: Option<&Sentence>) -> String {
-    let why = match because {
-        Some(because) if because.deferred => " (why: earlier steps decide)".to_owned(),
+/// Describes a member that the run detaches.
+fn format_detach(member: &str, because: Option<&PlanDisplayText>) -> String {
+    let reason = match because {
+        Some(because) if because.deferred => " (reason depends on earlier steps)".to_owned(),
         Some(because) => format!(" ({})", because.text),
         None => String::new(),
     };
-    format!("{member} is detached{why}: it must rejoin before the role can move again")
+    format!("{member} is detached{reason}: it must rejoin before the role can move again")
 }
 
-/// `service.stop on pom1, pom2`.
-fn work_of(tasks: &[Task]) -> String {
+/// Summarizes tasks, such as `service.stop on pom1, pom2`.
+fn summarize_tasks(tasks: &[PlannedTask]) -> String {
     let mut actions: Vec<&str> = tasks.iter().map(|task| task.action.as_str()).collect();
     actions.dedup();
     let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
@@ -320,19 +345,20 @@ fn work_of(tasks: &[Task]) -> String {
     }
 }
 
-/// A diff or SQL, line by line, with a diff's own colours.
-fn change_lines(change: &str, indent: usize, look: &Look) -> Vec<Line> {
+/// Renders a diff or SQL line by line, with diff colors.
+fn change_lines(change: &str, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
     let paint = |line: &str| match line.as_bytes().first() {
-        Some(b'+') => Paint::Good,
-        Some(b'-') => Paint::Bad,
-        Some(b'@') => Paint::Active,
-        _ => Paint::Plain,
+        Some(b'+') => TextColor::Good,
+        Some(b'-') => TextColor::Bad,
+        Some(b'@') => TextColor::Active,
+        _ => TextColor::Plain,
     };
-    let line = |line: &str| Line::new(indent).with(Paint::Dim, "| ").with(paint(line), line).flow(indent + 4, look);
+    let line =
+        |line: &str| StyledLine::new(indent).with(TextColor::Dim, "| ").with(paint(line), line).wrap(indent + 4, style);
     text::printable(change).split('\n').flat_map(line).collect()
 }
 
-fn paragraph(words: &str, indent: usize, paint: Paint, look: &Look) -> Vec<Line> {
-    let wrapped = text::wrap(&text::printable(words), look.width.saturating_sub(indent));
-    wrapped.into_iter().map(|line| Line::new(indent).with(paint, line)).collect()
+fn paragraph(message: &str, indent: usize, paint: TextColor, style: &OutputStyle) -> Vec<StyledLine> {
+    let wrapped = text::wrap(&text::printable(message), style.width.saturating_sub(indent));
+    wrapped.into_iter().map(|line| StyledLine::new(indent).with(paint, line)).collect()
 }

@@ -1,63 +1,63 @@
-//! Whether runbooks could run if they were started now: a line for all groups, and a table for those of one.
+//! Renders runbook readiness: a summary line for all groups, and a table for one group.
 
 use baton_model::{
-    readiness::Readiness,
-    view::{GroupView, ReadinessView, RunbookView},
+    readiness::RunbookReadiness,
+    view::{GroupView, RunbookReadinessView, RunbookView},
 };
 
 use super::{
-    line::{Line, draw_all},
-    look::{Look, Paint},
-    table::Table,
+    line::{StyledLine, draw_all},
+    style::{OutputStyle, TextColor},
+    table::TextTable,
     text, time,
 };
 
-/// How many of the groups that are not ready are named.
+/// Maximum number of unready groups named in the summary.
 const NAMED_MAX: usize = 4;
 
-/// The runbooks that were checked.
-fn looked_at(group: &GroupView) -> impl Iterator<Item = (&RunbookView, &ReadinessView)> {
+/// Returns the runbooks that have been checked for readiness to run, with their results.
+fn checked_runbooks(group: &GroupView) -> impl Iterator<Item = (&RunbookView, &RunbookReadinessView)> {
     group.runbooks.iter().filter_map(|runbook| Some((runbook, runbook.ready.as_ref()?)))
 }
 
 fn is_ready(group: &GroupView) -> bool {
-    !looked_at(group).any(|(_, view)| matches!(view.readiness, Readiness::NotReady { .. }))
+    !checked_runbooks(group).any(|(_, view)| matches!(view.readiness, RunbookReadiness::NotReady { .. }))
 }
 
-/// In how many groups every runbook could run; empty if nothing was checked yet.
-pub fn line(groups: &[GroupView], look: &Look) -> String {
-    let known: Vec<&GroupView> = groups.iter().filter(|group| looked_at(group).next().is_some()).collect();
+/// Summarizes how many groups have all runbooks ready. Empty if nothing has been checked yet.
+pub fn line(groups: &[GroupView], style: &OutputStyle) -> String {
+    let known: Vec<&GroupView> = groups.iter().filter(|group| checked_runbooks(group).next().is_some()).collect();
     if known.is_empty() {
         return String::new();
     }
     let unready: Vec<&str> = known.iter().filter(|group| !is_ready(group)).map(|group| group.name.as_str()).collect();
     let ready = format!("ready: {} of {}", known.len() - unready.len(), text::count(known.len(), "group"));
-    let more = if unready.len() > NAMED_MAX { format!(" {}", look.ellipsis()) } else { String::new() };
+    let more = if unready.len() > NAMED_MAX { format!(" {}", style.ellipsis()) } else { String::new() };
     let named: Vec<&str> = unready.iter().copied().take(NAMED_MAX).collect();
-    let (paint, words) = match unready.is_empty() {
-        true => (Paint::Plain, ready),
-        false => (Paint::Warn, format!("{ready}; not {}{more}", named.join(", "))),
+    let (paint, message) = match unready.is_empty() {
+        true => (TextColor::Plain, ready),
+        false => (TextColor::Warn, format!("{ready}; not ready: {}{more}", named.join(", "))),
     };
-    format!("\n{}", draw_all(&Line::new(0).with(paint, words).flow(2, look), look))
+    format!("\n{}", draw_all(&StyledLine::new(0).with(paint, message).wrap(2, style), style))
 }
 
-/// Each runbook of a group: ready, or since when and why not.
-pub fn table(group: &GroupView, look: &Look) -> String {
-    let mut table = Table::new(&["RUNBOOK", "READY", "SINCE", "WHY, OR WHAT DOES NOT COUNT"]);
+/// Renders the readiness of each runbook of a group, with its start time and any failure reason.
+pub fn table(group: &GroupView, style: &OutputStyle) -> String {
+    let mut table = TextTable::new(&["RUNBOOK", "READY", "SINCE", "REASON, OR STEPS NOT CHECKED"]);
     let mut rows = 0;
-    for (runbook, view) in looked_at(group) {
-        let (paint, ready, why) = match &view.readiness {
-            Readiness::Ready => (Paint::Good, "yes", view.left_out.join("; ")),
-            Readiness::NotReady { because } => (Paint::Warn, "no", because.to_string()),
-            Readiness::NotTried { because } => (Paint::Dim, "not tried", because.clone()),
+    for (runbook, view) in checked_runbooks(group) {
+        let (paint, ready, details) = match &view.readiness {
+            RunbookReadiness::Ready => (TextColor::Good, "yes", view.left_out.join("; ")),
+            RunbookReadiness::NotReady { because } => (TextColor::Warn, "no", because.to_string()),
+            RunbookReadiness::NotTried { because } => (TextColor::Dim, "not checked", because.clone()),
         };
         table.row([
-            (Paint::Bold, runbook.name.to_string()),
+            (TextColor::Bold, runbook.name.to_string()),
             (paint, ready.to_owned()),
-            (Paint::Plain, time::minute(view.since, &look.zone)),
-            (Paint::Plain, why),
+            (TextColor::Plain, time::format_minute(view.since, &style.zone)),
+            (TextColor::Plain, details),
         ]);
         rows += 1;
     }
-    if rows == 0 { String::new() } else { format!("\n{}", table.draw(look)) }
+    if rows == 0 { String::new() } else { format!("\n{}", table.draw(style)) }
 }

@@ -1,58 +1,63 @@
 //! The replication table of `baton status GROUP`.
 
 use baton_model::{
-    bill::length,
-    replication::{Assessment, MemberReplication, ReplicationRole},
-    size::Size,
+    data_loss::format_duration,
+    replication::{MemberReplicationStatus, ReplicationRole, StandbyPromotionReadiness},
+    size::ByteSize,
     view::GroupView,
 };
 
 use super::{
-    line::{Line, draw_all},
-    look::{Look, Paint},
-    table::Table,
+    line::{StyledLine, draw_all},
+    style::{OutputStyle, TextColor},
+    table::TextTable,
     text,
 };
 
-/// Empty if the group has no replication sample.
-pub fn table(view: &GroupView, look: &Look) -> String {
+/// Renders the replication table. Returns an empty string if no replication status has been recorded for the group.
+pub fn table(view: &GroupView, style: &OutputStyle) -> String {
     let members: Vec<_> =
         view.members.iter().filter_map(|member| Some((member, member.replication.as_ref()?))).collect();
     if members.is_empty() {
         return String::new();
     }
-    let mut table = Table::new(&["MEMBER", "HOST", "ROLE", "STATE", "MODE", "LAG", "READY"]);
+    let mut table = TextTable::new(&["MEMBER", "HOST", "ROLE", "STATE", "MODE", "LAG", "READY"]);
     let mut notes = Vec::new();
     for (member, replication) in members {
         let status = &replication.status;
         let is_standby = status.role == ReplicationRole::Standby;
-        let cell = |text: Option<&str>| (Paint::Plain, text.unwrap_or("-").to_owned());
+        let cell = |text: Option<&str>| (TextColor::Plain, text.unwrap_or("-").to_owned());
         table.row([
-            (Paint::Bold, member.name.to_string()),
-            (Paint::Plain, replication.host.to_string()),
+            (TextColor::Bold, member.name.to_string()),
+            (TextColor::Plain, replication.host.to_string()),
             cell(Some(status.role.as_str())),
             cell(is_standby.then(|| status.state.as_str())),
             cell(status.mode.filter(|_| is_standby).map(|mode| mode.as_str())),
             cell(lag(replication).filter(|_| is_standby).as_deref()),
             match replication.assessment {
-                None => (Paint::Dim, "-".to_owned()),
-                Some(Assessment::Ready) => (Paint::Good, Assessment::Ready.as_str().to_owned()),
-                Some(other) => (Paint::Warn, other.as_str().to_owned()),
+                None => (TextColor::Dim, "-".to_owned()),
+                Some(StandbyPromotionReadiness::Ready) => {
+                    (TextColor::Good, StandbyPromotionReadiness::Ready.as_str().to_owned())
+                }
+                Some(other) => (TextColor::Warn, other.as_str().to_owned()),
             },
         ]);
-        let has_reason = !status.reason.is_empty() && replication.assessment != Some(Assessment::Ready);
+        let has_reason = !status.reason.is_empty() && replication.assessment != Some(StandbyPromotionReadiness::Ready);
         let reason = has_reason.then(|| format!("{}: {}", member.name, status.reason));
         for note in reason.iter().chain(&status.warnings) {
-            notes.extend(Line::new(0).with(Paint::Warn, text::one_line(note)).flow(2, look));
+            notes.extend(StyledLine::new(0).with(TextColor::Warn, text::one_line(note)).wrap(2, style));
         }
     }
-    format!("\n{}{}", table.draw(look), draw_all(&notes, look))
+    format!("\n{}{}", table.draw(style), draw_all(&notes, style))
 }
 
-fn lag(replication: &MemberReplication) -> Option<String> {
-    let time = replication.status.lag.map(length);
-    let bytes =
-        replication.status.lag_bytes.filter(|bytes| *bytes > 0 || time.is_none()).map(|bytes| Size(bytes).rough());
+fn lag(replication: &MemberReplicationStatus) -> Option<String> {
+    let time = replication.status.lag.map(format_duration);
+    let bytes = replication
+        .status
+        .lag_bytes
+        .filter(|bytes| *bytes > 0 || time.is_none())
+        .map(|bytes| ByteSize(bytes).format_rounded());
     let parts: Vec<String> = time.into_iter().chain(bytes).collect();
     (!parts.is_empty()).then(|| parts.join(", "))
 }

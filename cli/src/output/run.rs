@@ -1,133 +1,135 @@
-//! A run in full, for `show`: its inputs, every task with its fault, output and files, and the history. And the list of runs.
+//! Renders a run in full for `show` (inputs, tasks with errors, output and files, and history), and the list of runs.
 
 use baton_model::{
-    author::Author,
-    bill::Acceptance,
+    author::ChangeAuthor,
+    data_loss::DataLossAcceptance,
     ids::RunId,
-    view::{HistoryLine, RunSummary, RunView, TaskView},
+    view::{ChangeHistoryEntry, RunSummary, RunView, TaskView},
 };
 
 use super::{
-    bill,
-    line::{Line, draw_all},
-    look::{Look, Paint},
+    data_loss,
+    line::{StyledLine, draw_all},
     stdin,
-    table::Table,
+    style::{OutputStyle, TextColor},
+    table::TextTable,
     text, time, tree,
 };
 
-/// `baton show`.
-pub fn show(view: &RunView, look: &Look) -> String {
-    let mut lines = tree::heading(view, view.now, look);
-    let facts = format!("epoch {} at the start{}plan {}", view.epoch, look.dot(), view.digest.short());
-    lines.push(Line::new(0).with(Paint::Dim, facts));
-    let told = |name: &str, value: String| {
-        Line::new(0).with(Paint::Dim, format!("{name:<8}  ")).with(Paint::Plain, value).flow(10, look)
+/// Renders the output of `baton show`.
+pub fn show(view: &RunView, style: &OutputStyle) -> String {
+    let mut lines = tree::heading(view, view.now, style);
+    let facts = format!("epoch {} at the start{}plan {}", view.epoch, style.dot(), view.digest.short());
+    lines.push(StyledLine::new(0).with(TextColor::Dim, facts));
+    let field = |name: &str, value: String| {
+        StyledLine::new(0).with(TextColor::Dim, format!("{name:<8}  ")).with(TextColor::Plain, value).wrap(10, style)
     };
     for (name, value) in &view.inputs {
-        lines.extend(told("input", format!("{name} = {}", text::plainly(value))));
+        lines.extend(field("input", format!("{name} = {}", text::format_unquoted(value))));
     }
-    for (guard, why) in &view.overrides {
-        lines.extend(told("override", format!("{guard}, because: {why}")));
+    for (guard, reason) in &view.overrides {
+        lines.extend(field("override", format!("{guard}, reason: {reason}")));
     }
-    lines.push(Line::new(0));
+    lines.push(StyledLine::new(0));
     let id_width = view.steps.iter().map(|step| text::width(&step.id.0)).max().unwrap_or(1);
     let indent = id_width + 4;
-    let mut section = tree::Section::First;
+    let mut section = tree::RunTreeSection::First;
     for step in &view.steps {
         lines.extend(section.heading(step));
-        lines.extend(tree::step_line(step, view.now, id_width, &step.note, look).flow(indent, look));
+        lines.extend(tree::step_line(step, view.now, id_width, &step.note, style).wrap(indent, style));
         if let Some(question) = step.question.as_ref().filter(|question| **question != step.name) {
-            lines.extend(paragraph(question, indent, Paint::Dim, look));
+            lines.extend(paragraph(question, indent, TextColor::Dim, style));
         }
-        lines.extend(stdin::lines(&step.stdin, indent, look));
+        lines.extend(stdin::lines(&step.stdin, indent, style));
         let host_width = step.tasks.iter().map(|task| text::width(task.host.as_str())).max().unwrap_or(0);
         for task in &step.tasks {
-            lines.extend(tree::task_line(step, task, view.now, indent, host_width, look).flow(indent + 2, look));
-            lines.extend(tree::fault_lines(task, indent + 2, look));
-            lines.extend(left_behind(task, indent + 2, look));
+            lines.extend(tree::task_line(step, task, view.now, indent, host_width, style).wrap(indent + 2, style));
+            lines.extend(tree::fault_lines(task, indent + 2, style));
+            lines.extend(task_artifacts(task, indent + 2, style));
         }
     }
-    lines.extend(tree::end(view, look));
-    let mut drawn = draw_all(&lines, look);
-    if let Some(Acceptance { typed, bill }) = &view.accepted_loss {
-        let Author { who, when, .. } = &view.summary.started;
-        let when = time::stamp(*when, &look.zone);
-        let words = format!("{who} accepted the loss of data by typing \"{typed}\" on {when}, with this bill:");
-        drawn.push('\n');
-        drawn.push_str(&draw_all(&paragraph(&words, 0, Paint::Bad, look), look));
-        drawn.push_str(&bill::render(bill, look));
+    lines.extend(tree::footer_lines(view, style));
+    let mut output = draw_all(&lines, style);
+    if let Some(DataLossAcceptance { typed, bill }) = &view.accepted_loss {
+        let ChangeAuthor { who, when, .. } = &view.summary.started;
+        let when = time::format_datetime(*when, &style.zone);
+        let message = format!("{who} accepted data loss by typing \"{typed}\" on {when}, with this estimate:");
+        output.push('\n');
+        output.push_str(&draw_all(&paragraph(&message, 0, TextColor::Bad, style), style));
+        output.push_str(&data_loss::render(bill, style));
     }
     if !view.history.is_empty() {
-        drawn.push('\n');
-        drawn.push_str(&record(&view.history, Some(&view.summary.id), look));
+        output.push('\n');
+        output.push_str(&history_table(&view.history, Some(&view.summary.id), style));
     }
-    drawn
+    output
 }
 
-/// Output, data and files of a task.
-fn left_behind(task: &TaskView, indent: usize, look: &Look) -> Vec<Line> {
+/// Renders a task's output, data and files.
+fn task_artifacts(task: &TaskView, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
     let mut lines = Vec::new();
-    let mut verbatim = |words: &str| {
-        for line in text::printable(words).trim_end_matches('\n').split('\n') {
-            lines.extend(Line::new(indent).with(Paint::Dim, "| ").with(Paint::Plain, line).flow(indent + 4, look));
+    let mut verbatim = |message: &str| {
+        for line in text::printable(message).trim_end_matches('\n').split('\n') {
+            lines.extend(
+                StyledLine::new(indent).with(TextColor::Dim, "| ").with(TextColor::Plain, line).wrap(indent + 4, style),
+            );
         }
     };
     if !task.output.head.is_empty() {
         verbatim(&task.output.head);
     }
     if task.output.omitted_bytes > 0 {
-        verbatim(&format!("[{} bytes left out; \"baton output\" fetches all of it]", task.output.omitted_bytes));
+        verbatim(&format!("[{} bytes omitted; \"baton output\" fetches the full output]", task.output.omitted_bytes));
     }
     if !task.output.tail.is_empty() {
         verbatim(&task.output.tail);
     }
     if !task.data.is_null() {
-        lines.extend(paragraph(&format!("data {}", task.data), indent, Paint::Dim, look));
+        lines.extend(paragraph(&format!("data {}", task.data), indent, TextColor::Dim, style));
     }
     for file in &task.attachments {
-        let words = format!("file {} ({} bytes)", file.name, file.bytes);
-        lines.push(Line::new(indent).with(Paint::Dim, words));
+        let message = format!("file {} ({} bytes)", file.name, file.bytes);
+        lines.push(StyledLine::new(indent).with(TextColor::Dim, message));
     }
     lines
 }
 
-fn paragraph(words: &str, indent: usize, paint: Paint, look: &Look) -> Vec<Line> {
-    let wrapped = text::wrap(&text::printable(words), look.width.saturating_sub(indent));
-    wrapped.into_iter().map(|line| Line::new(indent).with(paint, line)).collect()
+fn paragraph(message: &str, indent: usize, paint: TextColor, style: &OutputStyle) -> Vec<StyledLine> {
+    let wrapped = text::wrap(&text::printable(message), style.width.saturating_sub(indent));
+    wrapped.into_iter().map(|line| StyledLine::new(indent).with(paint, line)).collect()
 }
 
-/// Who did what, and why. `run` is the run whose record it is; none for a group's.
-pub(super) fn record(lines: &[HistoryLine], run: Option<&RunId>, look: &Look) -> String {
-    let mut table = Table::new(&["WHEN", "WHO", "WHAT"]);
+/// Renders a history table. `run` is the run that the history belongs to, or `None` for a group's history.
+pub(super) fn history_table(lines: &[ChangeHistoryEntry], run: Option<&RunId>, style: &OutputStyle) -> String {
+    let mut table = TextTable::new(&["TIME", "ACTOR", "EVENT"]);
     for line in lines {
-        let HistoryLine { author, what } = line;
-        let why = if author.why.is_empty() { String::new() } else { format!(" ({})", author.why) };
-        let run = run.filter(|_| line.is_the_runs_own());
+        let ChangeHistoryEntry { author, what } = line;
+        let reason = if author.why.is_empty() { String::new() } else { format!(" ({})", author.why) };
+        let run = run.filter(|_| line.is_run_outcome());
         table.row([
-            (Paint::Dim, time::stamp(author.when, &look.zone)),
-            (Paint::Plain, run.map_or_else(|| author.who.to_string(), ToString::to_string)),
-            (Paint::Plain, format!("{what}{why}")),
+            (TextColor::Dim, time::format_datetime(author.when, &style.zone)),
+            (TextColor::Plain, run.map_or_else(|| author.who.to_string(), ToString::to_string)),
+            (TextColor::Plain, format!("{what}{reason}")),
         ]);
     }
-    table.draw(look)
+    table.draw(style)
 }
 
-/// `baton runs`.
-pub fn list(runs: &[RunSummary], look: &Look) -> String {
-    let mut table = Table::new(&["RUN", "RUNBOOK", "STARTED", "BY", "TOOK", "STATE", "WHY"]);
+/// Renders the output of `baton runs`.
+pub fn list(runs: &[RunSummary], style: &OutputStyle) -> String {
+    let mut table = TextTable::new(&["RUN", "RUNBOOK", "STARTED", "BY", "TOOK", "STATE", "DETAILS"]);
     for run in runs {
-        let took = run.ended.map_or_else(String::new, |ended| time::span(ended.since(run.started.when)));
-        let waits = if run.waiting && !run.phase.contains("halted") { ", waits for a person" } else { "" };
+        let took = run.ended.map_or_else(String::new, |ended| time::format_duration(ended.since(run.started.when)));
+        let waits = if run.waiting && !run.phase.contains("halted") { ", waiting for an operator" } else { "" };
         table.row([
-            (Paint::Bold, run.id.to_string()),
-            (Paint::Plain, run.runbook.to_string()),
-            (Paint::Plain, time::stamp(run.started.when, &look.zone)),
-            (Paint::Plain, run.started.who.to_string()),
-            (Paint::Dim, took),
+            (TextColor::Bold, run.id.to_string()),
+            (TextColor::Plain, run.runbook.to_string()),
+            (TextColor::Plain, time::format_datetime(run.started.when, &style.zone)),
+            (TextColor::Plain, run.started.who.to_string()),
+            (TextColor::Dim, took),
             (tree::phase_paint(&run.phase, run.over, run.waiting), format!("{}{waits}", run.phase)),
-            (Paint::Plain, run.why.clone()),
+            (TextColor::Plain, run.why.clone()),
         ]);
     }
-    table.draw(look)
+    table.draw(style)
 }

@@ -1,24 +1,33 @@
-//! What a step's programs get on their standard input, line by line: it may be a statement that ends or changes something.
+//! Renders the standard input of a step's commands in full, because it may contain destructive statements.
 
-use baton_model::{ids::HostName, plan::Stdin};
+use baton_model::{ids::HostName, plan::PlannedCommandStdin};
 
 use super::{
-    line::Line,
-    look::{Look, Paint},
+    line::StyledLine,
+    style::{OutputStyle, TextColor},
     text,
 };
 
-pub(super) fn lines(given: &[Stdin], indent: usize, look: &Look) -> Vec<Line> {
+pub(super) fn lines(given: &[PlannedCommandStdin], indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
     let mut lines = Vec::new();
-    for Stdin { hosts, text } in given {
-        // If all hosts get the same text, they are named above.
-        let whose = match given.len() {
+    for PlannedCommandStdin { hosts, text } in given {
+        // Add a host name only if hosts get different input, because the step's own line already lists the hosts.
+        let host_suffix = match given.len() {
             1 => String::new(),
             _ => format!(" on {}", hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")),
         };
-        lines.extend(Line::new(indent).with(Paint::Dim, format!("standard input{whose}:")).flow(indent + 2, look));
+        lines.extend(
+            StyledLine::new(indent)
+                .with(TextColor::Dim, format!("standard input{host_suffix}:"))
+                .wrap(indent + 2, style),
+        );
         for line in text::printable(text).trim_end().split('\n') {
-            lines.extend(Line::new(indent + 2).with(Paint::Dim, "| ").with(Paint::Plain, line).flow(indent + 6, look));
+            lines.extend(
+                StyledLine::new(indent + 2)
+                    .with(TextColor::Dim, "| ")
+                    .with(TextColor::Plain, line)
+                    .wrap(indent + 6, style),
+            );
         }
     }
     lines

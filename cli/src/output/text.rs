@@ -1,30 +1,31 @@
-//! Makes text from elsewhere fit to be shown.
+//! Sanitizes, truncates and wraps text for terminal output.
 
 use serde_json::Value;
 
-/// Replaces everything that steers a terminal: a host's output must not repaint an operator's screen. Line ends and tabs stay.
+/// Replaces control characters, so that a host's output cannot manipulate the operator's terminal. Newlines and tabs
+/// are kept.
 pub fn printable(text: &str) -> String {
     let shown = |c: char| if c.is_control() && c != '\n' && c != '\t' { '\u{fffd}' } else { c };
     text.replace("\r\n", "\n").chars().map(shown).collect()
 }
 
-/// The same on one line.
+/// Like [`printable`], but collapses all whitespace onto one line.
 pub fn one_line(text: &str) -> String {
     printable(text).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// A value as it was typed: text without quotes.
-pub fn plainly(value: &Value) -> String {
+/// Formats a value as it would be typed: strings have no quotes.
+pub fn format_unquoted(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// The width in characters. Wide ones (Chinese, Japanese) count once: names of hosts and services have none.
+/// Returns the width in characters. Wide (CJK) characters count as one, which is enough for host and service names.
 pub fn width(text: &str) -> usize {
     text.chars().count()
 }
 
-/// Cuts a text to this many characters, and marks the cut.
-pub fn cut(text: &str, width_max: usize, ellipsis: &str) -> String {
+/// Truncates text to `width_max` characters, ending with an ellipsis.
+pub fn truncate(text: &str, width_max: usize, ellipsis: &str) -> String {
     if width(text) <= width_max {
         return text.to_owned();
     }
@@ -32,7 +33,7 @@ pub fn cut(text: &str, width_max: usize, ellipsis: &str) -> String {
     format!("{}{ellipsis}", kept.trim_end())
 }
 
-/// Breaks a text into lines of at most this many characters, at blanks if there are any. Its own line ends are kept.
+/// Wraps text at spaces to `width_max` characters. Existing newlines are kept.
 pub fn wrap(text: &str, width_max: usize) -> Vec<String> {
     let width_max = width_max.max(10);
     let mut lines = Vec::new();
@@ -52,8 +53,8 @@ pub fn wrap(text: &str, width_max: usize) -> Vec<String> {
     lines
 }
 
-/// As [`wrap`], of one paragraph; a word that is longer than a line is broken too. At least one line.
-pub fn fold(text: &str, width_max: usize) -> Vec<String> {
+/// Like [`wrap`] for a single paragraph, but also splits words longer than a line. Returns at least one line.
+pub fn hard_wrap(text: &str, width_max: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
@@ -73,7 +74,7 @@ pub fn fold(text: &str, width_max: usize) -> Vec<String> {
     lines
 }
 
-/// `3 hosts`, `1 host`.
+/// Formats a count with its noun, such as `3 hosts` or `1 host`.
 pub fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
@@ -83,18 +84,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hosts_output_cannot_steer_the_terminal() {
+    fn control_characters_in_host_output_are_replaced() {
         assert_eq!(printable("a\x1b[2Jb\r\nc\td\u{9b}e"), "a\u{fffd}[2Jb\nc\td\u{fffd}e");
         assert_eq!(one_line(" a\n\x07 b  c"), "a \u{fffd} b c");
     }
 
     #[test]
-    fn text_is_cut_and_wrapped_to_its_width() {
-        assert_eq!(cut("größer", 6, "…"), "größer");
-        assert_eq!(cut("größer", 5, "…"), "größ…");
+    fn text_is_truncated_and_wrapped_to_width() {
+        assert_eq!(truncate("größer", 6, "…"), "größer");
+        assert_eq!(truncate("größer", 5, "…"), "größ…");
         assert_eq!(wrap("one two three four\nfive", 10), ["one two", "three four", "five"]);
         assert_eq!(wrap("a-word-that-is-too-long for it", 10), ["a-word-that-is-too-long", "for it"]);
-        assert_eq!(fold("a-word-that-is-too-long for it", 10), ["a-word-tha", "t-is-too-l", "ong for it"]);
-        assert_eq!(fold("", 10), [""]);
+        assert_eq!(hard_wrap("a-word-that-is-too-long for it", 10), ["a-word-tha", "t-is-too-l", "ong for it"]);
+        assert_eq!(hard_wrap("", 10), [""]);
     }
 }

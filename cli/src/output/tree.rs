@@ -1,228 +1,234 @@
-//! A run as a tree of steps and tasks. `watch` draws it again and again, and leaves it on the screen at the end.
+//! Renders a run as a tree of steps and tasks. `watch` redraws it continuously and leaves the last frame on the screen.
 //!
-//! It must fit the screen, so a step that went well folds into a line, and one that runs, waits or failed unfolds. An
-//! unknown state is shown as unknown, and an old report as old.
+//! To fit the screen, a successful step collapses to one line, while a running, waiting or failed step is expanded.
+//! Unknown states and stale reports are marked as such.
 
 use baton_model::{
     time::Moment,
-    view::{RunView, StepView, StepWord, TaskView, TaskWord},
+    view::{RunView, StepDisplayState, StepView, TaskDisplayState, TaskView},
 };
 
 use super::{
-    line::{Line, draw_all},
-    look::{Look, Paint, Sign},
+    line::{StyledLine, draw_all},
+    style::{OutputStyle, StatusGlyph, TextColor},
     text, time,
 };
 
 mod footer;
 
-/// The most tasks of a step that are drawn while it runs; the others are counted.
+/// Maximum number of tasks shown for a running step; the rest are counted.
 const TASKS_MAX: usize = 12;
 
-/// One picture.
+/// The input for rendering one frame of the run tree.
 #[derive(Debug, Clone, Copy)]
-pub struct Frame<'a> {
+pub struct RunTreeFrame<'a> {
     pub view: &'a RunView,
-    /// The coordinator's clock, as far as it is known here.
+    /// The best local estimate of the coordinator's time.
     pub now: Moment,
-    /// Rows of the screen, where the picture must fit; all of it otherwise.
+    /// The screen height that the frame must fit, or `None` for no limit.
     pub height: Option<usize>,
-    /// Something about the watching itself: no coordinator answers.
+    /// A message about the watch itself, such as a lost connection.
     pub notice: Option<&'a str>,
 }
 
-/// As text, each line with its end.
-pub fn render(frame: &Frame<'_>, look: &Look) -> String {
+/// Renders the frame as newline-terminated lines.
+pub fn render(frame: &RunTreeFrame<'_>, style: &OutputStyle) -> String {
     let view = frame.view;
-    let mut head = heading(view, frame.now, look);
-    head.push(Line::new(0));
-    let mut tail = footer::lines(view, frame.now, look);
+    let mut head = heading(view, frame.now, style);
+    head.push(StyledLine::new(0));
+    let mut tail = footer::lines(view, frame.now, style);
     if let Some(notice) = frame.notice {
-        tail.push(Line::new(0).with(Paint::Warn, notice));
+        tail.push(StyledLine::new(0).with(TextColor::Warn, notice));
     }
     let id_width = view.steps.iter().map(|step| text::width(&step.id.0)).max().unwrap_or(1);
-    let mut section = Section::First;
-    let blocks: Vec<Block> = view
+    let mut section = RunTreeSection::First;
+    let blocks: Vec<RenderedStepLines> = view
         .steps
         .iter()
         .map(|step| {
             let mut lines = section.heading(step);
-            lines.extend(step_lines(step, frame, id_width, look));
-            Block { lines, word: step.state }
+            lines.extend(step_lines(step, frame, id_width, style));
+            RenderedStepLines { lines, state: step.state }
         })
         .collect();
-    // The cursor stands on a line of its own below the picture.
-    let room = frame.height.map(|height| height.saturating_sub(head.len() + tail.len() + 1));
-    head.extend(fit(blocks, room, look));
+    // Reserve one line below the frame for the cursor.
+    let available = frame.height.map(|height| height.saturating_sub(head.len() + tail.len() + 1));
+    head.extend(fit(blocks, available, style));
     head.extend(tail);
-    draw_all(&head, look)
+    draw_all(&head, style)
 }
 
-/// `pom-17  switchover of pom, db1 → db2   running 1:23`, and who asked for it.
-pub(super) fn heading(view: &RunView, now: Moment, look: &Look) -> Vec<Line> {
+/// Renders the heading, such as `pom-17  switchover of pom, db1 → db2   running 1:23`, and the requester.
+pub(super) fn heading(view: &RunView, now: Moment, style: &OutputStyle) -> Vec<StyledLine> {
     let summary = &view.summary;
-    let way = match &view.new {
-        Some(new) => format!("{}{} {} {new}", look.dot(), view.old, look.arrow()),
+    let direction = match &view.new {
+        Some(new) => format!("{}{} {} {new}", style.dot(), view.old, style.arrow()),
         None => String::new(),
     };
     let lasted = summary.ended.unwrap_or(now).since(summary.started.when);
     let paint = phase_paint(&summary.phase, summary.over, summary.waiting);
-    let title = Line::new(0)
-        .with(Paint::Bold, summary.id.to_string())
-        .with(Paint::Plain, format!("  {} of {}{way}", summary.runbook, summary.group))
-        .right(paint, format!("{}  {:>7}", summary.phase, time::span(lasted)));
-    let why = if view.reason.is_empty() { String::new() } else { format!(": {}", view.reason) };
-    let asked =
-        format!("asked for by {} at {}{why}", summary.started.who, time::stamp(summary.started.when, &look.zone));
-    vec![title, Line::new(0).with(Paint::Dim, asked)]
+    let title = StyledLine::new(0)
+        .with(TextColor::Bold, summary.id.to_string())
+        .with(TextColor::Plain, format!("  {} of {}{direction}", summary.runbook, summary.group))
+        .right(paint, format!("{}  {:>7}", summary.phase, time::format_duration(lasted)));
+    let reason = if view.reason.is_empty() { String::new() } else { format!(": {}", view.reason) };
+    let requested_by = format!(
+        "requested by {} at {}{reason}",
+        summary.started.who,
+        time::format_datetime(summary.started.when, &style.zone)
+    );
+    vec![title, StyledLine::new(0).with(TextColor::Dim, requested_by)]
 }
 
-pub(super) fn phase_paint(phase: &str, over: bool, waiting: bool) -> Paint {
+pub(super) fn phase_paint(phase: &str, over: bool, waiting: bool) -> TextColor {
     match phase {
-        "succeeded" => Paint::Good,
-        _ if over => Paint::Bad,
-        _ if waiting || phase.contains("halted") => Paint::Warn,
-        _ => Paint::Active,
+        "succeeded" => TextColor::Good,
+        _ if over => TextColor::Bad,
+        _ if waiting || phase.contains("halted") => TextColor::Warn,
+        _ => TextColor::Active,
     }
 }
 
-/// What stands below the steps.
-pub(super) fn end(view: &RunView, look: &Look) -> Vec<Line> {
-    footer::lines(view, view.now, look)
+/// Renders the footer below the steps.
+pub(super) fn footer_lines(view: &RunView, style: &OutputStyle) -> Vec<StyledLine> {
+    footer::lines(view, view.now, style)
 }
 
-struct Block {
-    lines: Vec<Line>,
-    word: StepWord,
+struct RenderedStepLines {
+    lines: Vec<StyledLine>,
+    state: StepDisplayState,
 }
 
-/// Prechecks, steps and undo are told apart by a heading, where there is more than one kind.
+/// Tracks the current section, so that prechecks, steps and undo steps get headings when there is more than one kind.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Section {
+pub(super) enum RunTreeSection {
     First,
     Prechecks,
     Steps,
     Undo,
 }
 
-impl Section {
-    pub(super) fn heading(&mut self, step: &StepView) -> Vec<Line> {
+impl RunTreeSection {
+    pub(super) fn heading(&mut self, step: &StepView) -> Vec<StyledLine> {
         let (section, title) = match (step.undo, step.precheck) {
-            (true, _) => (Section::Undo, "undo"),
-            (false, true) => (Section::Prechecks, "prechecks"),
-            (false, false) => (Section::Steps, "steps"),
+            (true, _) => (RunTreeSection::Undo, "undo"),
+            (false, true) => (RunTreeSection::Prechecks, "prechecks"),
+            (false, false) => (RunTreeSection::Steps, "steps"),
         };
         let before = std::mem::replace(self, section);
-        if before == section || (before == Section::First && section == Section::Steps) {
+        if before == section || (before == RunTreeSection::First && section == RunTreeSection::Steps) {
             return Vec::new();
         }
-        vec![Line::new(0).with(Paint::Dim, title)]
+        vec![StyledLine::new(0).with(TextColor::Dim, title)]
     }
 }
 
-pub(super) fn step_sign(word: StepWord) -> Sign {
-    match word {
-        StepWord::Pending => Sign::Pending,
-        StepWord::Running => Sign::Running,
-        StepWord::Waiting => Sign::Waiting,
-        StepWord::Done => Sign::Done,
-        StepWord::Skipped => Sign::Skipped,
-        StepWord::Failed => Sign::Failed,
-        StepWord::Unknown => Sign::Unknown,
+pub(super) fn step_glyph(state: StepDisplayState) -> StatusGlyph {
+    match state {
+        StepDisplayState::Pending => StatusGlyph::Pending,
+        StepDisplayState::Running => StatusGlyph::Running,
+        StepDisplayState::Waiting => StatusGlyph::Waiting,
+        StepDisplayState::Done => StatusGlyph::Done,
+        StepDisplayState::Skipped => StatusGlyph::Skipped,
+        StepDisplayState::Failed => StatusGlyph::Failed,
+        StepDisplayState::Unknown => StatusGlyph::Unknown,
     }
 }
 
-pub(super) fn task_sign(word: TaskWord) -> Sign {
-    match word {
-        TaskWord::Pending => Sign::Pending,
-        TaskWord::Dispatched | TaskWord::Running | TaskWord::Fencing => Sign::Running,
-        TaskWord::Unchanged | TaskWord::Changed => Sign::Done,
-        TaskWord::Failed | TaskWord::Refused => Sign::Failed,
-        TaskWord::Unknown => Sign::Unknown,
-        TaskWord::Skipped => Sign::Skipped,
+pub(super) fn task_glyph(state: TaskDisplayState) -> StatusGlyph {
+    match state {
+        TaskDisplayState::Pending => StatusGlyph::Pending,
+        TaskDisplayState::Dispatched | TaskDisplayState::Running | TaskDisplayState::Fencing => StatusGlyph::Running,
+        TaskDisplayState::Unchanged | TaskDisplayState::Changed => StatusGlyph::Done,
+        TaskDisplayState::Failed | TaskDisplayState::Refused => StatusGlyph::Failed,
+        TaskDisplayState::Unknown => StatusGlyph::Unknown,
+        TaskDisplayState::Skipped => StatusGlyph::Skipped,
     }
 }
 
-/// A step's line: sign, number, name, and the time it took.
-pub(super) fn step_line(step: &StepView, now: Moment, id_width: usize, note: &str, look: &Look) -> Line {
-    // The spinner turns once every tenth of a second. A run that has ended has no spinner.
+/// Renders a step's line: glyph, ID, name and duration.
+pub(super) fn step_line(step: &StepView, now: Moment, id_width: usize, note: &str, style: &OutputStyle) -> StyledLine {
+    // The spinner advances every 100 ms. A finished run has no spinner.
     let waits = !step.waits_for.is_empty();
-    let word = if waits { Sign::Waiting } else { step_sign(step.state) };
-    let (sign_paint, sign) = look.sign(word, now.0 / 100);
+    let state = if waits { StatusGlyph::Waiting } else { step_glyph(step.state) };
+    let (sign_paint, sign) = style.glyph(state, now.0 / 100);
     let name_paint = match step.state {
-        StepWord::Pending if waits => Paint::Bold,
-        StepWord::Pending | StepWord::Skipped => Paint::Dim,
-        StepWord::Running | StepWord::Waiting => Paint::Bold,
-        StepWord::Failed | StepWord::Unknown => sign_paint,
-        StepWord::Done => Paint::Plain,
+        StepDisplayState::Pending if waits => TextColor::Bold,
+        StepDisplayState::Pending | StepDisplayState::Skipped => TextColor::Dim,
+        StepDisplayState::Running | StepDisplayState::Waiting => TextColor::Bold,
+        StepDisplayState::Failed | StepDisplayState::Unknown => sign_paint,
+        StepDisplayState::Done => TextColor::Plain,
     };
-    let mut line = Line::new(1)
+    let mut line = StyledLine::new(1)
         .with(sign_paint, sign.to_string())
-        .with(Paint::Dim, format!(" {:<id_width$}  ", step.id.0))
+        .with(TextColor::Dim, format!(" {:<id_width$}  ", step.id.0))
         .with(name_paint, &step.name);
     if !note.is_empty() {
-        line = line.with(if waits { Paint::Warn } else { Paint::Dim }, format!("  {note}"));
+        line = line.with(if waits { TextColor::Warn } else { TextColor::Dim }, format!("  {note}"));
     }
     match step.began {
         Some(began) => {
-            let paint = if step.ended.is_some() { Paint::Dim } else { Paint::Plain };
-            line.right(paint, time::span(step.ended.unwrap_or(now).since(began)))
+            let paint = if step.ended.is_some() { TextColor::Dim } else { TextColor::Plain };
+            line.right(paint, time::format_duration(step.ended.unwrap_or(now).since(began)))
         }
         None => line,
     }
 }
 
-fn step_lines(step: &StepView, frame: &Frame<'_>, id_width: usize, look: &Look) -> Vec<Line> {
-    let well = |task: &TaskView| matches!(task.state, TaskWord::Unchanged | TaskWord::Changed);
-    let unfolds = match step.state {
-        StepWord::Pending | StepWord::Skipped => false,
-        StepWord::Running | StepWord::Waiting | StepWord::Failed | StepWord::Unknown => true,
-        StepWord::Done => !step.tasks.iter().all(well),
+fn step_lines(step: &StepView, frame: &RunTreeFrame<'_>, id_width: usize, style: &OutputStyle) -> Vec<StyledLine> {
+    let succeeded = |task: &TaskView| matches!(task.state, TaskDisplayState::Unchanged | TaskDisplayState::Changed);
+    let is_expanded = match step.state {
+        StepDisplayState::Pending | StepDisplayState::Skipped => false,
+        StepDisplayState::Running
+        | StepDisplayState::Waiting
+        | StepDisplayState::Failed
+        | StepDisplayState::Unknown => true,
+        StepDisplayState::Done => !step.tasks.iter().all(succeeded),
     };
-    let note = match (step.note.as_str(), unfolds) {
-        ("", false) => folded(step),
+    let note = match (step.note.as_str(), is_expanded) {
+        ("", false) => collapsed_summary(step),
         ("", true) => String::new(),
         (note, _) => note.to_owned(),
     };
-    let mut lines = vec![step_line(step, frame.now, id_width, &note, look)];
-    if unfolds {
-        lines.extend(task_lines(step, frame, id_width + 4, look));
+    let mut lines = vec![step_line(step, frame.now, id_width, &note, style)];
+    if is_expanded {
+        lines.extend(task_lines(step, frame, id_width + 4, style));
     }
     lines
 }
 
-/// A step's tasks in a few words.
-fn folded(step: &StepView) -> String {
+/// Summarizes the tasks of a collapsed step.
+fn collapsed_summary(step: &StepView) -> String {
     match (step.tasks.as_slice(), step.state) {
         ([], _) => String::new(),
-        (tasks, StepWord::Pending) => match tasks {
+        (tasks, StepDisplayState::Pending) => match tasks {
             [task] => format!("on {}", task.host),
             tasks => format!("on {}", text::count(tasks.len(), "host")),
         },
-        ([task], _) => format!("{}: {}", task.host, task.settled()),
-        (tasks, _) => format!("{}: {}", text::count(tasks.len(), "host"), counted(tasks.iter())),
+        ([task], _) => format!("{}: {}", task.host, task.format_outcome()),
+        (tasks, _) => format!("{}: {}", text::count(tasks.len(), "host"), count_by_state(tasks.iter())),
     }
 }
 
-/// `3 changed, 1 failed`.
-fn counted<'a>(tasks: impl Iterator<Item = &'a TaskView> + Clone) -> String {
-    const WORDS: [TaskWord; 10] = [
-        TaskWord::Failed,
-        TaskWord::Refused,
-        TaskWord::Unknown,
-        TaskWord::Running,
-        TaskWord::Fencing,
-        TaskWord::Dispatched,
-        TaskWord::Changed,
-        TaskWord::Unchanged,
-        TaskWord::Skipped,
-        TaskWord::Pending,
+/// Counts tasks by state, such as `3 changed, 1 failed`.
+fn count_by_state<'a>(tasks: impl Iterator<Item = &'a TaskView> + Clone) -> String {
+    const WORDS: [TaskDisplayState; 10] = [
+        TaskDisplayState::Failed,
+        TaskDisplayState::Refused,
+        TaskDisplayState::Unknown,
+        TaskDisplayState::Running,
+        TaskDisplayState::Fencing,
+        TaskDisplayState::Dispatched,
+        TaskDisplayState::Changed,
+        TaskDisplayState::Unchanged,
+        TaskDisplayState::Skipped,
+        TaskDisplayState::Pending,
     ];
     let parts: Vec<String> = WORDS
         .into_iter()
-        .map(|word| (word, tasks.clone().filter(|task| task.state == word).count()))
+        .map(|state| (state, tasks.clone().filter(|task| task.state == state).count()))
         .filter(|(_, number)| *number > 0)
-        .map(|(word, number)| format!("{number} {}", word.as_str()))
+        .map(|(state, number)| format!("{number} {}", state.as_str()))
         .collect();
     parts.join(", ")
 }
@@ -233,102 +239,107 @@ pub(super) fn task_line(
     now: Moment,
     indent: usize,
     host_width: usize,
-    look: &Look,
-) -> Line {
-    let (paint, sign) = look.sign(task_sign(task.state), now.0 / 100);
-    let words_paint = match task.state {
-        TaskWord::Failed | TaskWord::Refused | TaskWord::Unknown => paint,
-        TaskWord::Pending | TaskWord::Skipped => Paint::Dim,
-        _ => Paint::Plain,
+    style: &OutputStyle,
+) -> StyledLine {
+    let (paint, sign) = style.glyph(task_glyph(task.state), now.0 / 100);
+    let text_color = match task.state {
+        TaskDisplayState::Failed | TaskDisplayState::Refused | TaskDisplayState::Unknown => paint,
+        TaskDisplayState::Pending | TaskDisplayState::Skipped => TextColor::Dim,
+        _ => TextColor::Plain,
     };
-    let line = Line::new(indent)
+    let line = StyledLine::new(indent)
         .with(paint, sign.to_string())
-        .with(Paint::Plain, format!(" {:<host_width$}  ", task.host))
-        .with(words_paint, step.told(task, now));
+        .with(TextColor::Plain, format!(" {:<host_width$}  ", task.host))
+        .with(text_color, step.format_task_status(task, now));
     match task.took {
-        Some(took) => line.right(Paint::Dim, time::span(took)),
+        Some(took) => line.right(TextColor::Dim, time::format_duration(took)),
         None => line,
     }
 }
 
-/// Its fault. While another attempt is at work or still to come, this is the fault of the one before.
-pub(super) fn fault_of(task: &TaskView) -> Option<String> {
+/// Returns a task's error. During or before a retry, this is the error of the previous attempt.
+pub(super) fn task_error(task: &TaskView) -> Option<String> {
     let fault = task.fault.as_ref()?;
-    let again = match task.state {
-        TaskWord::Pending => true,
-        TaskWord::Dispatched | TaskWord::Running => task.attempt > 1,
+    let is_retry = match task.state {
+        TaskDisplayState::Pending => true,
+        TaskDisplayState::Dispatched | TaskDisplayState::Running => task.attempt > 1,
         _ => false,
     };
-    Some(if again { format!("the attempt before: {fault}") } else { fault.to_string() })
+    Some(if is_retry { format!("previous attempt: {fault}") } else { fault.to_string() })
 }
 
-/// Its fault, wrapped.
-pub(super) fn fault_lines(task: &TaskView, indent: usize, look: &Look) -> Vec<Line> {
-    let fault = fault_of(task).into_iter();
-    let wrapped = fault.flat_map(|fault| text::wrap(&fault, look.width.saturating_sub(indent + 1)));
-    wrapped.map(|line| Line::new(indent).with(Paint::Bad, line)).collect()
+/// Renders a task's error, wrapped to the screen width.
+pub(super) fn fault_lines(task: &TaskView, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
+    let fault = task_error(task).into_iter();
+    let wrapped = fault.flat_map(|fault| text::wrap(&fault, style.width.saturating_sub(indent + 1)));
+    wrapped.map(|line| StyledLine::new(indent).with(TextColor::Bad, line)).collect()
 }
 
-fn task_lines(step: &StepView, frame: &Frame<'_>, indent: usize, look: &Look) -> Vec<Line> {
+fn task_lines(step: &StepView, frame: &RunTreeFrame<'_>, indent: usize, style: &OutputStyle) -> Vec<StyledLine> {
     // Tasks that need attention come first, finished ones last. Within each kind, hosts keep their order.
     let mut tasks: Vec<&TaskView> = step.tasks.iter().collect();
     if tasks.len() > TASKS_MAX {
-        tasks.sort_by_key(|task| match task_sign(task.state) {
-            Sign::Failed | Sign::Unknown => 0,
-            Sign::Running | Sign::Waiting => 1,
-            Sign::Pending | Sign::Skipped => 2,
-            Sign::Done => 3,
+        tasks.sort_by_key(|task| match task_glyph(task.state) {
+            StatusGlyph::Failed | StatusGlyph::Unknown => 0,
+            StatusGlyph::Running | StatusGlyph::Waiting => 1,
+            StatusGlyph::Pending | StatusGlyph::Skipped => 2,
+            StatusGlyph::Done => 3,
         });
     }
     let (shown, counted_only) = tasks.split_at(tasks.len().min(TASKS_MAX));
     let host_width = shown.iter().map(|task| text::width(task.host.as_str())).max().unwrap_or(0);
     let mut lines = Vec::new();
     for task in shown {
-        lines.push(task_line(step, task, frame.now, indent, host_width, look));
-        lines.extend(fault_lines(task, indent + 2, look));
+        lines.push(task_line(step, task, frame.now, indent, host_width, style));
+        lines.extend(fault_lines(task, indent + 2, style));
     }
     if !counted_only.is_empty() {
-        let rest = counted(counted_only.iter().copied());
-        let more = format!("{} {} more: {rest}", look.ellipsis(), counted_only.len());
-        lines.push(Line::new(indent).with(Paint::Dim, more));
+        let rest = count_by_state(counted_only.iter().copied());
+        let more = format!("{} {} more: {rest}", style.ellipsis(), counted_only.len());
+        lines.push(StyledLine::new(indent).with(TextColor::Dim, more));
     }
     lines
 }
 
-/// Hides steps until the rest fits: first those that are done, then those to come, and never those that are under way.
-fn fit(blocks: Vec<Block>, room: Option<usize>, look: &Look) -> Vec<Line> {
-    let total = |blocks: &[Block]| blocks.iter().map(|block| block.lines.len()).sum::<usize>();
-    let Some(room) = room.filter(|room| total(&blocks) > *room) else {
+/// Hides steps until the rest fits: finished steps first, then pending ones, and never active ones.
+fn fit(blocks: Vec<RenderedStepLines>, available: Option<usize>, style: &OutputStyle) -> Vec<StyledLine> {
+    let total = |blocks: &[RenderedStepLines]| blocks.iter().map(|block| block.lines.len()).sum::<usize>();
+    let Some(available) = available.filter(|available| total(&blocks) > *available) else {
         return blocks.into_iter().flat_map(|block| block.lines).collect();
     };
-    let going_on = |block: &Block| !matches!(block.word, StepWord::Done | StepWord::Skipped);
-    let mut behind = blocks.iter().position(going_on).unwrap_or(blocks.len().saturating_sub(1));
+    let is_unfinished =
+        |block: &RenderedStepLines| !matches!(block.state, StepDisplayState::Done | StepDisplayState::Skipped);
+    let mut behind = blocks.iter().position(is_unfinished).unwrap_or(blocks.len().saturating_sub(1));
     let mut hidden_behind = 0;
-    let mut kept = blocks;
-    while behind > 0 && total(&kept) + usize::from(hidden_behind > 0) > room {
-        kept.remove(0);
+    let mut visible = blocks;
+    while behind > 0 && total(&visible) + usize::from(hidden_behind > 0) > available {
+        visible.remove(0);
         behind -= 1;
         hidden_behind += 1;
     }
     let mut hidden_ahead = 0;
-    let used = |kept: &[Block], ahead: usize| total(kept) + usize::from(hidden_behind > 0) + usize::from(ahead > 0);
-    while kept.len() > 1 && used(&kept, hidden_ahead) > room && kept.last().is_some_and(|b| b.word == StepWord::Pending)
+    let used = |visible: &[RenderedStepLines], ahead: usize| {
+        total(visible) + usize::from(hidden_behind > 0) + usize::from(ahead > 0)
+    };
+    while visible.len() > 1
+        && used(&visible, hidden_ahead) > available
+        && visible.last().is_some_and(|b| b.state == StepDisplayState::Pending)
     {
-        kept.pop();
+        visible.pop();
         hidden_ahead += 1;
     }
     let mut lines = Vec::new();
     if hidden_behind > 0 {
-        let (paint, sign) = look.sign(Sign::Done, 0);
-        let words = format!(" {} behind", text::count(hidden_behind, "step"));
-        lines.push(Line::new(1).with(paint, sign.to_string()).with(Paint::Dim, words));
+        let (paint, sign) = style.glyph(StatusGlyph::Done, 0);
+        let message = format!(" {} finished", text::count(hidden_behind, "step"));
+        lines.push(StyledLine::new(1).with(paint, sign.to_string()).with(TextColor::Dim, message));
     }
-    lines.extend(kept.into_iter().flat_map(|block| block.lines));
-    lines.truncate(room.saturating_sub(usize::from(hidden_ahead > 0)).max(1));
+    lines.extend(visible.into_iter().flat_map(|block| block.lines));
+    lines.truncate(available.saturating_sub(usize::from(hidden_ahead > 0)).max(1));
     if hidden_ahead > 0 {
-        let (paint, sign) = look.sign(Sign::Pending, 0);
-        let words = format!(" {} ahead", text::count(hidden_ahead, "step"));
-        lines.push(Line::new(1).with(paint, sign.to_string()).with(Paint::Dim, words));
+        let (paint, sign) = style.glyph(StatusGlyph::Pending, 0);
+        let message = format!(" {} pending", text::count(hidden_ahead, "step"));
+        lines.push(StyledLine::new(1).with(paint, sign.to_string()).with(TextColor::Dim, message));
     }
     lines
 }

@@ -1,20 +1,20 @@
-//! The real binary, with an environment of its own.
+//! Runs the real `baton` binary in an isolated environment.
 
 use std::{
     path::Path,
     process::{Command, Output, Stdio},
 };
 
-pub struct Ended {
+pub struct CliProcessOutput {
     pub code: i32,
     pub stdout: String,
     pub stderr: String,
 }
 
-impl Ended {
-    fn of(output: Output) -> Self {
+impl CliProcessOutput {
+    fn from_output(output: Output) -> Self {
         Self {
-            code: output.status.code().expect("ended by itself"),
+            code: output.status.code().expect("the process was not killed by a signal"),
             stdout: String::from_utf8(output.stdout).unwrap(),
             stderr: String::from_utf8(output.stderr).unwrap(),
         }
@@ -27,7 +27,7 @@ impl Ended {
     }
 }
 
-/// The command without the environment of whoever runs the tests.
+/// Builds the command with a clean environment.
 pub fn command(directory: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_baton"));
     command.args(arguments).current_dir(directory).env_clear().env("TZ", "UTC").env("LANG", "C.UTF-8");
@@ -35,11 +35,11 @@ pub fn command(directory: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs it to its end.
-pub fn run(directory: &Path, arguments: &[&str]) -> Ended {
-    end(command(directory, arguments))
+/// Runs the command to completion.
+pub fn run(directory: &Path, arguments: &[&str]) -> CliProcessOutput {
+    run_to_completion(command(directory, arguments))
 }
 
-pub fn end(mut command: Command) -> Ended {
-    Ended::of(command.output().unwrap())
+pub fn run_to_completion(mut command: Command) -> CliProcessOutput {
+    CliProcessOutput::from_output(command.output().unwrap())
 }

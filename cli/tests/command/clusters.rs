@@ -1,21 +1,21 @@
-//! Coordinators and a group to be shown.
+//! Test fixtures: cluster and group views.
 
 use baton_model::{
-    audit::Head,
+    alert,
+    audit::AuditChainHead,
     digest::Digest,
     ids::Epoch,
-    matter,
-    plan::Kind,
-    time::{Moment, Span},
+    plan::RunbookKind,
+    time::{Moment, TimeSpan},
     view::{
-        ClusterView, CoordinatorView, GroupQuarter, GroupView, HostRoom, HostView, LongestOutage, MemberView,
-        QuarterView, RunbookView,
+        ClusterView, CoordinatorView, GroupQuarterlyStats, GroupView, HostResources, HostView, LongestOutage,
+        MemberView, QuarterlyReportView, RunbookView,
     },
 };
 
 use crate::documents;
 
-/// In seconds.
+/// One day, in seconds.
 const DAY: u64 = 86_400;
 
 pub fn cluster_view() -> ClusterView {
@@ -42,7 +42,7 @@ pub fn cluster_view() -> ClusterView {
         level: None,
         members: vec![member("c1", true, Some(4711)), member("c2", false, Some(4711)), member("c3", false, None)],
         waiting: vec![],
-        audit: Some(Head { lines: 18_223, digest: Digest::of_bytes(b"the last line") }),
+        audit: Some(AuditChainHead { lines: 18_223, digest: Digest::of_bytes(b"the last line") }),
         mute: Vec::new(),
         now: documents::at(83),
         revoked: Default::default(),
@@ -63,7 +63,7 @@ fn host(name: &str, by: &[&str], not: &[&str]) -> HostView {
         version: (!by.is_empty()).then(|| "0.1.0".to_owned()),
         away_since: None,
         certificate_ends: (!by.is_empty()).then(|| documents::at(300 * DAY)),
-        room: (!by.is_empty()).then_some(HostRoom {
+        room: (!by.is_empty()).then_some(HostResources {
             memory_bytes: 16 << 30,
             memory_free_bytes: 3 << 30,
             processors: 4,
@@ -107,7 +107,7 @@ pub fn group_view() -> GroupView {
         synchronous_off_since: None,
         runbooks: vec![RunbookView {
             name: "switchover".parse().unwrap(),
-            kind: Kind::Planned,
+            kind: RunbookKind::Planned,
             description: "Move the database".into(),
             transfers: true,
             asks: vec![],
@@ -134,18 +134,18 @@ pub fn group_view() -> GroupView {
         matters: vec![],
         now: documents::at(83),
     };
-    weighed(view)
+    with_alerts(view)
 }
 
-/// The group with its list of what needs a person.
-pub fn weighed(view: GroupView) -> GroupView {
-    GroupView { matters: matter::of_group(&view), ..view }
+/// Returns the group with its alerts computed.
+pub fn with_alerts(view: GroupView) -> GroupView {
+    GroupView { matters: alert::group_alerts(&view), ..view }
 }
 
-/// Of one group, whose drill is overdue.
-pub fn quarter_view() -> QuarterView {
+/// Returns a quarterly report for one group whose drill is overdue.
+pub fn quarter_view() -> QuarterlyReportView {
     let objective = serde_json::json!({ "served_by": "database", "back_within": "40s", "drill_every": "90d" });
-    let line = GroupQuarter {
+    let line = GroupQuarterlyStats {
         group: "pom".parse().unwrap(),
         objective: Some(serde_json::from_value(objective).unwrap()),
         runs: 3,
@@ -153,11 +153,15 @@ pub fn quarter_view() -> QuarterView {
         moves: 2,
         forced: 1,
         drills: 0,
-        longest_outage: Some(LongestOutage { run: "pom-17".parse().unwrap(), lasted: Span::from_secs(42), kept: None }),
+        longest_outage: Some(LongestOutage {
+            run: "pom-17".parse().unwrap(),
+            lasted: TimeSpan::from_secs(42),
+            kept: None,
+        }),
         unmeasured: 0,
         worst_loss: None,
         drill_due: Some(Moment(documents::START.0 - 86_400_000)),
         incomplete: false,
     };
-    QuarterView { quarter: "2026-Q4".into(), groups: vec![line], now: documents::START }
+    QuarterlyReportView { quarter: "2026-Q4".into(), groups: vec![line], now: documents::START }
 }

@@ -1,5 +1,5 @@
-//! A coordinator with scripted answers, over the real wire: mutual TLS, operator.proto, a runtime of its own, so that
-//! it can die with all its connections at once.
+//! A mock coordinator with scripted responses, served over real gRPC and mutual TLS. It has its own runtime, so that it
+//! can be killed with all its connections at once.
 
 use std::{
     collections::BTreeMap,
@@ -11,19 +11,19 @@ use std::{
 };
 
 use baton_model::{
-    audit::Head,
-    bill::Bill,
+    audit::AuditChainHead,
+    data_loss::DataLossEstimate,
     digest::Digest,
     outcome::Fault,
     time::Moment,
-    view::{AuditView, ClusterView, MembersChangeView, PlanView, RunView, StatusView},
+    view::{AuditExportPage, ClusterView, MembershipChangeView, PlanView, RunView, SystemStatusView},
 };
 use baton_platform::{
-    ca::{CertificateAuthority, CreateOptions, IssueOptions},
+    ca::{CaOptions, CertificateAuthority, CertificateOptions},
     clock::{Clock as _, ManualClock, SystemClock},
     identity::Identity,
-    listen::{Listen as _, TcpListen},
-    tls::{AcceptOptions, Incoming, ReloadableTls},
+    listen::{ConnectionListener as _, TcpConnectionListener},
+    tls::{IncomingTlsConnections, ReloadableTlsIdentity, TlsAcceptOptions},
 };
 use baton_proto::v1::{
     certificates_server::{Certificates, CertificatesServer},
@@ -36,75 +36,76 @@ use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-/// Its answers, and the requests that it got.
+/// The mock's canned responses and the requests it has received.
 #[derive(Default)]
-pub struct Script {
-    /// It is a follower: where the leader is, if it knows.
-    pub follows: Option<Option<String>>,
-    /// It refuses everything with this.
-    pub refuses: Option<Fault>,
-    /// How many starts it takes without an answer.
+pub struct MockCoordinatorState {
+    /// If set, the mock is a follower. The inner value is the leader's address, if known.
+    pub redirect_to: Option<Option<String>>,
+    /// If set, every request fails with this error.
+    pub rejection: Option<Fault>,
+    /// The number of start requests to record and then fail as unavailable.
     pub starts_unanswered: usize,
     pub plan: Option<PlanView>,
-    /// It starts runs with this bill.
-    pub bill: Option<Bill>,
-    /// It refuses to start with this.
-    pub start_refuses: Option<Fault>,
-    /// What a watch shows; it then stays open.
+    /// The data-loss estimate returned when a run starts.
+    pub bill: Option<DataLossEstimate>,
+    /// If set, start requests fail with this error.
+    pub start_rejection: Option<Fault>,
+    /// The views sent on a watch stream, which then stays open.
     pub views: Vec<RunView>,
     pub runs: Vec<RunView>,
     pub files: BTreeMap<(String, String), Vec<u8>>,
-    /// The documents that were asked for: kind, and name or group.
-    pub asked: Vec<String>,
+    /// The get and list requests received: kind, then name or group.
+    pub queries: Vec<String>,
     pub plans: Vec<PlanRequest>,
     pub starts: Vec<StartRequest>,
     pub acts: Vec<ActRequest>,
     pub applied: Vec<ApplyRequest>,
-    /// The coordinators that were to take over the leadership.
+    /// The targets of leadership transfer requests.
     pub transfers: Vec<String>,
-    /// The changes of the coordinators themselves. The second step is the last one.
+    /// The membership change requests received. The mock reports a change as complete on the second request.
     pub changes: Vec<ClusterRequest>,
-    /// After a change it leads no more.
+    /// If set, the mock stops being the leader after a membership change.
     pub restarts: bool,
-    /// It takes groups with these warnings.
+    /// The warnings returned when a group is applied.
     pub warnings: Vec<String>,
-    /// Its answer to commands on a group.
-    pub says: Option<serde_json::Value>,
-    /// Certificate requests that wait with it, and what was brought for them.
+    /// The response to group commands.
+    pub act_response: Option<serde_json::Value>,
+    /// Pending certificate requests, and the responses delivered for them.
     pub requests: Vec<CertificateRequest>,
     pub answers: Vec<CertificateAnswer>,
-    /// Who trusts which authorities, and what it was told of a new one.
+    /// The CAs that each identity trusts, and the last announced CA rotation.
     pub trust: Vec<Trust>,
     pub succession: String,
-    /// The revoked certificates, as far as it knows them.
+    /// The revocations that this coordinator knows.
     pub revoked: BTreeMap<String, Moment>,
-    /// Its audit trail, which it shows two lines at a time.
+    /// The audit trail, served two lines at a time.
     pub audit: Vec<String>,
     /// The coordinator lacks this many lines at the start of `audit`.
     pub audit_lines_lost: usize,
-    /// What it sends as a backup, whether it is one or not.
+    /// The bytes sent as a backup, which need not be valid.
     pub backup: Vec<u8>,
 }
 
-pub struct Coordinator {
+pub struct MockCoordinator {
     pub address: String,
-    pub script: Arc<Mutex<Script>>,
-    pub tls: Arc<ReloadableTls>,
+    pub script: Arc<Mutex<MockCoordinatorState>>,
+    pub tls: Arc<ReloadableTlsIdentity>,
     runtime: Option<tokio::runtime::Runtime>,
 }
 
-impl Coordinator {
-    pub fn start(world: &World, script: Script) -> Self {
-        let tls = ReloadableTls::load(world.identity("baton://coordinator/c1", &["127.0.0.1"])).unwrap();
+impl MockCoordinator {
+    pub fn start(env: &CliTestEnv, script: MockCoordinatorState) -> Self {
+        let tls = ReloadableTlsIdentity::load(env.identity("baton://coordinator/c1", &["127.0.0.1"])).unwrap();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let script = Arc::new(Mutex::new(script));
-        let (api, shown) = (Api { script: script.clone() }, tls.clone());
+        let (api, server_tls) = (MockOperatorApi { script: script.clone() }, tls.clone());
         let address = runtime.block_on(async {
-            let listener = TcpListen::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
+            let listener = TcpConnectionListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
-            let options = AcceptOptions::default();
-            let incoming = Incoming::start(listener, shown, options.clone(), CancellationToken::new());
-            let certificates = CertificatesServer::new(Api { script: api.script.clone() });
+            let options = TlsAcceptOptions::default();
+            let incoming =
+                IncomingTlsConnections::start(listener, server_tls, options.clone(), CancellationToken::new());
+            let certificates = CertificatesServer::new(MockOperatorApi { script: api.script.clone() });
             let server = options.server().add_service(OperatorServer::new(api)).add_service(certificates);
             tokio::spawn(server.serve_with_incoming(incoming));
             address
@@ -112,35 +113,35 @@ impl Coordinator {
         Self { address, script, tls, runtime: Some(runtime) }
     }
 
-    /// Ends it with all its connections, as SIGKILL would.
-    pub fn die(&mut self) {
+    /// Stops the mock and drops all its connections, as SIGKILL would.
+    pub fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_timeout(std::time::Duration::from_secs(5));
         }
     }
 }
 
-impl Drop for Coordinator {
+impl Drop for MockCoordinator {
     fn drop(&mut self) {
-        self.die();
+        self.kill();
     }
 }
 
-/// An authority, an operator's identity, and a folder for the command to run in.
-pub struct World {
+/// A CA, an operator identity and a working directory for the CLI.
+pub struct CliTestEnv {
     directory: tempfile::TempDir,
     ca: CertificateAuthority,
 }
 
-impl World {
+impl CliTestEnv {
     pub fn new() -> Self {
         baton_platform::tls::install_crypto_provider();
         let directory = tempfile::tempdir().unwrap();
-        let options = CreateOptions::named("test".parse().unwrap());
+        let options = CaOptions::named("test".parse().unwrap());
         let ca = CertificateAuthority::create(&directory.path().join("ca"), &options, &SystemClock::new()).unwrap();
-        let world = Self { directory, ca };
-        world.identity("baton://operator/ana?role=operator", &[]);
-        world
+        let env = Self { directory, ca };
+        env.identity("baton://operator/ana?role=operator", &[]);
+        env
     }
 
     pub fn path(&self) -> &Path {
@@ -151,41 +152,41 @@ impl World {
         let identity: Identity = identity.parse().unwrap();
         let directory = self.path().join(format!("{}-{}", identity.kind(), identity.name()));
         let addresses: Vec<String> = addresses.iter().map(|&address| address.to_owned()).collect();
-        let issued = self.ca.issue(identity, &addresses, &IssueOptions::default(), &SystemClock::new()).unwrap();
+        let issued = self.ca.issue(identity, &addresses, &CertificateOptions::default(), &SystemClock::new()).unwrap();
         issued.replace(&directory).unwrap();
         directory
     }
 
-    /// An identity whose certificate has this many of its ninety days left.
-    pub fn old_identity(&self, identity: &str, days: u64) -> PathBuf {
+    /// Issues a 90-day certificate with `days` days left.
+    pub fn expiring_identity(&self, identity: &str, days: u64) -> PathBuf {
         const DAY: Duration = Duration::from_secs(86_400);
         let made = SystemClock::new().now_unix_ms() - (90 - days) * 86_400_000;
-        let options = IssueOptions { validity: DAY * 90 };
+        let options = CertificateOptions { validity: DAY * 90 };
         let issued = self.ca.issue(identity.parse().unwrap(), &[], &options, &ManualClock::at_unix_ms(made)).unwrap();
         let directory = self.path().join("old");
         issued.replace(&directory).unwrap();
         directory
     }
 
-    /// The command, with these coordinators and ana's identity in its environment.
-    pub fn command(&self, coordinators: &[&Coordinator], arguments: &[&str]) -> std::process::Command {
+    /// Builds a command whose environment names these coordinators and the identity of operator ana.
+    pub fn command(&self, coordinators: &[&MockCoordinator], arguments: &[&str]) -> std::process::Command {
         let addresses: Vec<&str> = coordinators.iter().map(|coordinator| coordinator.address.as_str()).collect();
         let mut command = crate::baton::command(self.path(), arguments);
         command.env("BATON_COORDINATORS", addresses.join(",")).env("BATON_IDENTITY", self.path().join("operator-ana"));
         command
     }
 
-    pub fn run(&self, coordinators: &[&Coordinator], arguments: &[&str]) -> crate::baton::Ended {
-        crate::baton::end(self.command(coordinators, arguments))
+    pub fn run(&self, coordinators: &[&MockCoordinator], arguments: &[&str]) -> crate::baton::CliProcessOutput {
+        crate::baton::run_to_completion(self.command(coordinators, arguments))
     }
 }
 
-struct Api {
-    script: Arc<Mutex<Script>>,
+struct MockOperatorApi {
+    script: Arc<Mutex<MockCoordinatorState>>,
 }
 
-type Reply<T> = Result<Response<T>, Status>;
-type Flow<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type GrpcResult<T> = Result<Response<T>, Status>;
+type GrpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 fn json<T: Serialize>(value: &T) -> tonic::codegen::Bytes {
     serde_json::to_vec(value).unwrap().into()
@@ -195,13 +196,13 @@ fn no_run() -> Status {
     to_status(&Fault::new("BTN-0111", "there is no such run.", "List the runs with \"baton runs\"."))
 }
 
-impl Api {
-    fn with<T>(&self, answer: impl FnOnce(&mut Script) -> Result<T, Status>) -> Reply<T> {
+impl MockOperatorApi {
+    fn with<T>(&self, answer: impl FnOnce(&mut MockCoordinatorState) -> Result<T, Status>) -> GrpcResult<T> {
         let mut script = self.script.lock().unwrap();
-        if let Some(leader) = &script.follows {
+        if let Some(leader) = &script.redirect_to {
             return Err(not_leader(leader.as_deref()));
         }
-        if let Some(fault) = &script.refuses {
+        if let Some(fault) = &script.rejection {
             return Err(to_status(fault));
         }
         answer(&mut script).map(Response::new)
@@ -209,12 +210,12 @@ impl Api {
 }
 
 #[tonic::async_trait]
-impl Certificates for Api {
-    async fn ask(&self, _: Request<AskRequest>) -> Reply<AskReply> {
-        Err(Status::unimplemented("it only gives what it has"))
+impl Certificates for MockOperatorApi {
+    async fn ask(&self, _: Request<AskRequest>) -> GrpcResult<AskReply> {
+        Err(Status::unimplemented("not supported by the mock"))
     }
 
-    async fn sign(&self, request: Request<SignRequest>) -> Reply<SignReply> {
+    async fn sign(&self, request: Request<SignRequest>) -> GrpcResult<SignReply> {
         self.with(|script| {
             let SignRequest { answers, succession, survey } = request.into_inner();
             script.answers.extend(answers);
@@ -228,8 +229,8 @@ impl Certificates for Api {
 }
 
 #[tonic::async_trait]
-impl Operator for Api {
-    async fn apply(&self, request: Request<ApplyRequest>) -> Reply<ApplyReply> {
+impl Operator for MockOperatorApi {
+    async fn apply(&self, request: Request<ApplyRequest>) -> GrpcResult<ApplyReply> {
         self.with(|script| {
             script.applied.push(request.into_inner());
             let change = serde_json::json!({
@@ -240,7 +241,7 @@ impl Operator for Api {
         })
     }
 
-    async fn plan(&self, request: Request<PlanRequest>) -> Reply<PlanReply> {
+    async fn plan(&self, request: Request<PlanRequest>) -> GrpcResult<PlanReply> {
         self.with(|script| {
             script.plans.push(request.into_inner());
             let plan =
@@ -249,33 +250,33 @@ impl Operator for Api {
         })
     }
 
-    async fn start(&self, request: Request<StartRequest>) -> Reply<StartReply> {
+    async fn start(&self, request: Request<StartRequest>) -> GrpcResult<StartReply> {
         self.with(|script| {
             script.starts.push(request.into_inner());
             if script.starts_unanswered > 0 {
                 script.starts_unanswered -= 1;
                 return Err(Status::unavailable("no quorum"));
             }
-            if let Some(fault) = &script.start_refuses {
+            if let Some(fault) = &script.start_rejection {
                 return Err(to_status(fault));
             }
             Ok(StartReply { run: "pom-17".into(), bill: script.bill.as_ref().map(json).unwrap_or_default() })
         })
     }
 
-    async fn act(&self, request: Request<ActRequest>) -> Reply<ActReply> {
+    async fn act(&self, request: Request<ActRequest>) -> GrpcResult<ActReply> {
         self.with(|script| {
             script.acts.push(request.into_inner());
-            if let Some(said) = &script.says {
-                return Ok(ActReply { document: json(said) });
+            if let Some(response) = &script.act_response {
+                return Ok(ActReply { document: json(response) });
             }
             Ok(ActReply { document: json(script.runs.first().ok_or_else(no_run)?) })
         })
     }
 
-    type WatchStream = Flow<WatchReply>;
+    type WatchStream = GrpcStream<WatchReply>;
 
-    async fn watch(&self, _: Request<WatchRequest>) -> Reply<Self::WatchStream> {
+    async fn watch(&self, _: Request<WatchRequest>) -> GrpcResult<Self::WatchStream> {
         self.with(|script| {
             let views: Vec<_> = script.views.iter().map(|view| Ok(WatchReply { document: json(view) })).collect();
             if views.is_empty() {
@@ -285,38 +286,40 @@ impl Operator for Api {
         })
     }
 
-    async fn get(&self, request: Request<GetRequest>) -> Reply<Document> {
+    async fn get(&self, request: Request<GetRequest>) -> GrpcResult<Document> {
         self.with(|script| {
             let GetRequest { kind, name } = request.into_inner();
-            script.asked.push(format!("{kind} {name}"));
+            script.queries.push(format!("{kind} {name}"));
             match kind.as_str() {
                 "status" => {
                     let groups = vec![crate::clusters::group_view()];
-                    return Ok(Document { json: json(&StatusView::new(crate::clusters::cluster_view(), groups)) });
+                    return Ok(Document {
+                        json: json(&SystemStatusView::new(crate::clusters::cluster_view(), groups)),
+                    });
                 }
                 "group" => return Ok(Document { json: json(&crate::clusters::group_view()) }),
                 "audit" => {
                     let from = name.parse::<usize>().unwrap().max(script.audit_lines_lost + 1);
                     let lines: Vec<String> = script.audit.iter().skip(from - 1).take(2).cloned().collect();
-                    let head = Head { lines: script.audit.len() as u64, digest: Digest::of_bytes(b"") };
+                    let head = AuditChainHead { lines: script.audit.len() as u64, digest: Digest::of_bytes(b"") };
                     let next = (from + lines.len()) as u64;
-                    return Ok(Document { json: json(&AuditView { head, lines, next }) });
+                    return Ok(Document { json: json(&AuditExportPage { head, lines, next }) });
                 }
-                "notices" => return Ok(Document { json: json(&crate::pictures::notices_view()) }),
+                "notices" => return Ok(Document { json: json(&crate::rendering::notices_view()) }),
                 "quarter" => return Ok(Document { json: json(&crate::clusters::quarter_view()) }),
                 _ => {}
             }
-            // Behind the run's name there may be a task's, whose output is wanted whole.
+            // The run ID may be followed by a task whose full output is requested.
             let run = name.split(' ').next().unwrap_or_default();
             let view = script.runs.iter().find(|view| view.summary.id.to_string() == run).ok_or_else(no_run)?;
             Ok(Document { json: json(view) })
         })
     }
 
-    async fn list(&self, request: Request<ListRequest>) -> Reply<Document> {
+    async fn list(&self, request: Request<ListRequest>) -> GrpcResult<Document> {
         self.with(|script| {
             let ListRequest { kind, group } = request.into_inner();
-            script.asked.push(format!("{kind} {group}"));
+            script.queries.push(format!("{kind} {group}"));
             match kind.as_str() {
                 "members" => return Ok(Document { json: json(&crate::clusters::cluster_view()) }),
                 "hosts" => {
@@ -331,9 +334,9 @@ impl Operator for Api {
         })
     }
 
-    type ReadTaskFileStream = Flow<FileChunk>;
+    type ReadTaskFileStream = GrpcStream<FileChunk>;
 
-    async fn read_task_file(&self, request: Request<ReadTaskFileRequest>) -> Reply<Self::ReadTaskFileStream> {
+    async fn read_task_file(&self, request: Request<ReadTaskFileRequest>) -> GrpcResult<Self::ReadTaskFileStream> {
         self.with(|script| {
             let request = request.into_inner();
             let content = script.files.get(&(request.run, request.name)).cloned().ok_or_else(no_run)?;
@@ -343,7 +346,7 @@ impl Operator for Api {
         })
     }
 
-    async fn cluster(&self, request: Request<ClusterRequest>) -> Reply<Document> {
+    async fn cluster(&self, request: Request<ClusterRequest>) -> GrpcResult<Document> {
         self.with(|script| {
             let (request, cluster) = (request.into_inner(), crate::clusters::cluster_view());
             if request.verb == "status" {
@@ -356,16 +359,16 @@ impl Operator for Api {
             let done = script.changes.iter().any(|before| !before.dry_run);
             let plan = if request.dry_run { vec!["c4 joins.".to_owned()] } else { vec![] };
             if script.restarts && !request.dry_run {
-                script.follows = Some(None);
+                script.redirect_to = Some(None);
             }
             script.changes.push(request);
-            Ok(Document { json: json(&MembersChangeView { plan, done, waits: None, cluster }) })
+            Ok(Document { json: json(&MembershipChangeView { plan, done, waits: None, cluster }) })
         })
     }
 
-    type BackupStream = Flow<FileChunk>;
+    type BackupStream = GrpcStream<FileChunk>;
 
-    async fn backup(&self, _: Request<BackupRequest>) -> Reply<Self::BackupStream> {
+    async fn backup(&self, _: Request<BackupRequest>) -> GrpcResult<Self::BackupStream> {
         self.with(|script| {
             let parts = script.backup.chunks(100).map(|part| Ok(FileChunk { content: part.to_vec().into() }));
             Ok(Box::pin(tokio_stream::iter(parts.collect::<Vec<_>>())) as Self::BackupStream)

@@ -1,20 +1,21 @@
-//! A plan and runs to be shown.
+//! Test fixtures: plan and run views.
 
 use baton_model::{
-    author::{Actor, Author},
+    author::{ChangeActor, ChangeAuthor},
     digest::Digest,
     ids::{Epoch, RunId, StepId},
 };
 use baton_model::{
-    outcome::{Attachment, Fault, Observation, Output},
+    outcome::{DryRunObservation, Fault, TaskAttachment, TaskOutput},
     plan::{
-        Condition, Kind, OnFailure, Opening, Plan, Refusal, Retry, Sentence, Stage, Step, StepWindow, Task,
-        Unreachable, Work,
+        BlockingPrecheck, ExecutionPlan, MaintenanceWindowOccurrence, PlanDisplayText, PlanStage, PlanStep,
+        PlannedTask, RetryPolicy, RunbookKind, StepCondition, StepFailurePolicy, StepMaintenanceWindow, StepOperation,
+        UnreachableHostPolicy,
     },
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
     view::{
-        HistoryLine, HolderView, ObservedTask, PlanView, ProgressView, RunSummary, RunView, StepView, StepWord,
-        TaskView, TaskWord, WaitView, WordView,
+        ChangeHistoryEntry, LeaseHolderView, PlanView, RunCommandView, RunSummary, RunView, StepDisplayState, StepView,
+        StepWaitConditionView, TaskDisplayState, TaskDryRunResult, TaskProgressView, TaskView,
     },
 };
 use serde_json::{Value, json};
@@ -23,33 +24,39 @@ use serde_json::{Value, json};
 pub const START: Moment = Moment(1_795_230_000_000);
 
 pub fn at(seconds: u64) -> Moment {
-    START.plus(Span::from_secs(seconds))
+    START.plus(TimeSpan::from_secs(seconds))
 }
 
-pub fn ana(seconds: u64, why: &str) -> Author {
-    Author { who: Actor::Operator("ana".into()), when: at(seconds), why: why.into() }
+pub fn ana(seconds: u64, why: &str) -> ChangeAuthor {
+    ChangeAuthor { who: ChangeActor::Operator("ana".into()), when: at(seconds), why: why.into() }
 }
 
-pub fn task(host: &str, action: &str, state: TaskWord, summary: &str) -> TaskView {
-    let settled = !matches!(state, TaskWord::Pending | TaskWord::Dispatched | TaskWord::Running | TaskWord::Fencing);
+pub fn task(host: &str, action: &str, state: TaskDisplayState, summary: &str) -> TaskView {
+    let settled = !matches!(
+        state,
+        TaskDisplayState::Pending
+            | TaskDisplayState::Dispatched
+            | TaskDisplayState::Running
+            | TaskDisplayState::Fencing
+    );
     TaskView {
         host: host.parse().unwrap(),
         action: action.into(),
-        attempt: u32::from(state != TaskWord::Pending),
+        attempt: u32::from(state != TaskDisplayState::Pending),
         state,
         summary: summary.into(),
         fault: None,
         progress: None,
-        output: Output::default(),
+        output: TaskOutput::default(),
         data: Value::Null,
         attachments: Vec::new(),
-        took: (settled && state != TaskWord::Skipped).then_some(Span(2_300)),
+        took: (settled && state != TaskDisplayState::Skipped).then_some(TimeSpan(2_300)),
     }
 }
 
-pub fn step(id: &str, name: &str, state: StepWord, tasks: Vec<TaskView>) -> StepView {
-    let began = (!matches!(state, StepWord::Pending | StepWord::Skipped)).then(|| at(10));
-    let ended = matches!(state, StepWord::Done | StepWord::Failed).then(|| at(14));
+pub fn step(id: &str, name: &str, state: StepDisplayState, tasks: Vec<TaskView>) -> StepView {
+    let began = (!matches!(state, StepDisplayState::Pending | StepDisplayState::Skipped)).then(|| at(10));
+    let ended = matches!(state, StepDisplayState::Done | StepDisplayState::Failed).then(|| at(14));
     StepView {
         id: StepId(id.into()),
         name: name.into(),
@@ -77,7 +84,7 @@ pub fn view(phase: &str, steps: Vec<StepView>) -> RunView {
             id: RunId { group: "pom".parse().unwrap(), number: 17 },
             group: "pom".parse().unwrap(),
             runbook: "switchover".parse().unwrap(),
-            kind: Kind::Planned,
+            kind: RunbookKind::Planned,
             phase: phase.into(),
             why: String::new(),
             started: ana(0, "patching"),
@@ -101,31 +108,39 @@ pub fn view(phase: &str, steps: Vec<StepView>) -> RunView {
         outage: None,
         accepted_loss: None,
         steps,
-        words: vec![word("abort", "", "undo what was done, and end")],
-        history: vec![HistoryLine { author: ana(0, "patching"), what: "started switchover of pom".into() }],
+        words: vec![offered_command("abort", "", "undo what was done, and end")],
+        history: vec![ChangeHistoryEntry { author: ana(0, "patching"), what: "started switchover of pom".into() }],
         now: at(83),
     }
 }
 
-/// `rest` is what stands behind the run in the command.
-pub fn word(verb: &str, rest: &str, says: &str) -> WordView {
+/// Builds a command that a run offers to the operator. `rest` is the command-line text after the run ID.
+pub fn offered_command(verb: &str, rest: &str, says: &str) -> RunCommandView {
     let command = format!("baton {verb} pom-17{rest} --reason …");
     let role = if verb == "approve" { "approver" } else { "operator" };
-    WordView { verb: verb.into(), step: None, host: None, says: says.into(), command, role: role.into(), refused: None }
+    RunCommandView {
+        verb: verb.into(),
+        step: None,
+        host: None,
+        says: says.into(),
+        command,
+        role: role.into(),
+        refused: None,
+    }
 }
 
-/// Adds commands before the one that ends the run.
-pub fn offer(view: &mut RunView, words: impl IntoIterator<Item = WordView>) {
+/// Inserts commands before the final `abort` command.
+pub fn offer(view: &mut RunView, words: impl IntoIterator<Item = RunCommandView>) {
     let after = std::mem::take(&mut view.words);
     view.words = words.into_iter().chain(after).collect();
 }
 
-fn offer_a_way_on(view: &mut RunView) {
-    let retry = word("retry", "", "once more what went wrong");
-    offer(view, [retry, word("skip", " 2", "go on as if it were done")]);
+fn offer_retry_and_skip(view: &mut RunView) {
+    let retry = offered_command("retry", "", "once more what went wrong");
+    offer(view, [retry, offered_command("skip", " 2", "go on as if it were done")]);
 }
 
-pub fn over(mut view: RunView, phase: &str, why: &str) -> RunView {
+pub fn finished(mut view: RunView, phase: &str, why: &str) -> RunView {
     view.words.clear();
     view.summary.phase = phase.into();
     view.summary.why = why.into();
@@ -135,19 +150,19 @@ pub fn over(mut view: RunView, phase: &str, why: &str) -> RunView {
     view
 }
 
-/// The four steps of a switchover, the first ones done.
+/// Returns the completed first steps of a switchover.
 fn first_steps() -> Vec<StepView> {
-    let mut confirmed = step("p1", "Agent-less campaigns are not running", StepWord::Done, vec![]);
+    let mut confirmed = step("p1", "Agent-less campaigns are not running", StepDisplayState::Done, vec![]);
     confirmed.note = "confirmed by ana".into();
     vec![
         confirmed,
         step(
             "1",
             "Stop POM",
-            StepWord::Done,
+            StepDisplayState::Done,
             vec![
-                task("pom1", "service.stop", TaskWord::Changed, "stopped POM"),
-                task("pom2", "service.stop", TaskWord::Unchanged, "POM was stopped"),
+                task("pom1", "service.stop", TaskDisplayState::Changed, "stopped POM"),
+                task("pom2", "service.stop", TaskDisplayState::Unchanged, "POM was stopped"),
             ],
         ),
     ]
@@ -155,12 +170,12 @@ fn first_steps() -> Vec<StepView> {
 
 fn last_steps() -> Vec<StepView> {
     vec![
-        step("3", "The role moves", StepWord::Pending, vec![]),
+        step("3", "The role moves", StepDisplayState::Pending, vec![]),
         step(
             "4",
             "Start the primary POM server",
-            StepWord::Pending,
-            vec![task("pom1", "service.start", TaskWord::Pending, "")],
+            StepDisplayState::Pending,
+            vec![task("pom1", "service.start", TaskDisplayState::Pending, "")],
         ),
     ]
 }
@@ -170,34 +185,39 @@ fn with_move(step: StepView) -> Vec<StepView> {
 }
 
 pub fn running() -> RunView {
-    let mut moving = task("db2", "mssql.ag.failover", TaskWord::Running, "");
-    moving.progress = Some(ProgressView { note: "redo queue 12 MB".into(), percent: Some(40), at: at(80) });
-    let mut silent = task("db3", "mssql.ag.failover", TaskWord::Running, "");
-    silent.progress = Some(ProgressView { note: "waiting for the role".into(), percent: None, at: at(20) });
-    let ordered = task("db4", "mssql.ag.failover", TaskWord::Dispatched, "");
-    let fenced = task("db5", "mssql.ag.failover", TaskWord::Fencing, "");
+    let mut moving = task("db2", "mssql.ag.failover", TaskDisplayState::Running, "");
+    moving.progress = Some(TaskProgressView { note: "redo queue 12 MB".into(), percent: Some(40), at: at(80) });
+    let mut silent = task("db3", "mssql.ag.failover", TaskDisplayState::Running, "");
+    silent.progress = Some(TaskProgressView { note: "waiting for the role".into(), percent: None, at: at(20) });
+    let ordered = task("db4", "mssql.ag.failover", TaskDisplayState::Dispatched, "");
+    let fenced = task("db5", "mssql.ag.failover", TaskDisplayState::Fencing, "");
     view(
         "running",
-        with_move(step("2", "Move the availability group", StepWord::Running, vec![moving, silent, ordered, fenced])),
+        with_move(step(
+            "2",
+            "Move the availability group",
+            StepDisplayState::Running,
+            vec![moving, silent, ordered, fenced],
+        )),
     )
 }
 
-/// The second step waits for its maintenance window.
-pub fn awaiting() -> RunView {
-    let mut night = step("2", "Move the availability group", StepWord::Pending, vec![]);
-    night.tasks = vec![task("db2", "mssql.ag.failover", TaskWord::Pending, "")];
+/// Returns a run whose second step is waiting for its maintenance window.
+pub fn waiting_for_window() -> RunView {
+    let mut night = step("2", "Move the availability group", StepDisplayState::Pending, vec![]);
+    night.tasks = vec![task("db2", "mssql.ag.failover", TaskDisplayState::Pending, "")];
     night.waits_for = "window maintenance, which opens 2026-11-22 01:00 UTC (02:00 Europe/Berlin)".into();
     night.note = format!("waits for {}", night.waits_for);
     let mut view = view("running", with_move(night));
     view.summary.why = format!("step 2 waits for {}", view.steps[2].waits_for);
-    offer(&mut view, [word("override", " window", "begin now, outside the window")]);
+    offer(&mut view, [offered_command("override", " window", "begin now, outside the window")]);
     view
 }
 
-/// The role waits for two hosts of the old primary.
-pub fn held() -> RunView {
-    let holder = |host: &str, why: &str, until| HolderView { host: host.parse().unwrap(), why: why.into(), until };
-    let mut moves = step("3", "The role moves", StepWord::Running, vec![]);
+/// Returns a run whose role transfer is waiting for two hosts of the old primary.
+pub fn transfer_blocked() -> RunView {
+    let holder = |host: &str, why: &str, until| LeaseHolderView { host: host.parse().unwrap(), why: why.into(), until };
+    let mut moves = step("3", "The role moves", StepDisplayState::Running, vec![]);
     moves.holders = vec![
         holder("db1", "its agent does not see pom (failed: connection refused) stopped", None),
         holder("db3", "out of reach, and may serve until its lease has certainly run out", Some(at(95))),
@@ -206,11 +226,11 @@ pub fn held() -> RunView {
     view("running", vec![moves])
 }
 
-/// A host of the second step does not take its order.
-pub fn silent() -> RunView {
-    let ordered = task("db2", "mssql.ag.failover", TaskWord::Dispatched, "");
-    let mut moves = step("2", "Move the availability group", StepWord::Running, vec![ordered]);
-    moves.waits = vec![WaitView {
+/// Returns a run whose second step is waiting for a disconnected agent.
+pub fn agent_disconnected() -> RunView {
+    let ordered = task("db2", "mssql.ag.failover", TaskDisplayState::Dispatched, "");
+    let mut moves = step("2", "Move the availability group", StepDisplayState::Running, vec![ordered]);
+    moves.waits = vec![StepWaitConditionView {
         what: "its agent is not connected".into(),
         host: Some("db2".parse().unwrap()),
         component: None,
@@ -222,99 +242,101 @@ pub fn silent() -> RunView {
 }
 
 pub fn halted() -> RunView {
-    let mut failed = task("db2", "mssql.ag.failover", TaskWord::Failed, "SQL Server refused");
+    let mut failed = task("db2", "mssql.ag.failover", TaskDisplayState::Failed, "SQL Server refused");
     failed.attempt = 2;
     failed.fault = Some(Fault::new(
         "BTN-0731",
         "the replica is not synchronized: 3 of 4 databases are SYNCHRONIZING, so that a planned failover would lose data.",
         "Wait until it is synchronized, then retry.",
     ));
-    failed.output = Output::bounded("Msg 41142, Level 16\nThe availability replica \x1b[31mis not ready\n");
-    failed.attachments = vec![Attachment { name: "output.txt".into(), bytes: 4711, sha256: "ab".into() }];
-    let mut view = view("halted", with_move(step("2", "Move the availability group", StepWord::Failed, vec![failed])));
+    failed.output = TaskOutput::bounded("Msg 41142, Level 16\nThe availability replica \x1b[31mis not ready\n");
+    failed.attachments = vec![TaskAttachment { name: "output.txt".into(), bytes: 4711, sha256: "ab".into() }];
+    let mut view =
+        view("halted", with_move(step("2", "Move the availability group", StepDisplayState::Failed, vec![failed])));
     view.summary.why = "step 2 failed on db2".into();
-    offer_a_way_on(&mut view);
+    offer_retry_and_skip(&mut view);
     view
 }
 
 pub fn waiting() -> RunView {
-    let mut asks = step("p1", "Agents are logged off", StepWord::Waiting, vec![]);
+    let mut asks = step("p1", "Agents are logged off", StepDisplayState::Waiting, vec![]);
     asks.question = Some("Log off all agents from the system. Is nobody working any more?".into());
     let mut view = view("running", std::iter::once(asks).chain(last_steps()).collect());
     view.summary.waiting = true;
-    offer(&mut view, [word("confirm", " p1", "it is so")]);
+    offer(&mut view, [offered_command("confirm", " p1", "condition holds")]);
     view
 }
 
 pub fn unknown() -> RunView {
-    let lost = task("db2", "exec.run", TaskWord::Unknown, "");
-    let mut view = view("halted", with_move(step("2", "Move the availability group", StepWord::Unknown, vec![lost])));
+    let lost = task("db2", "exec.run", TaskDisplayState::Unknown, "");
+    let mut view =
+        view("halted", with_move(step("2", "Move the availability group", StepDisplayState::Unknown, vec![lost])));
     view.summary.why = "step 2 is unknown on db2".into();
-    offer_a_way_on(&mut view);
+    offer_retry_and_skip(&mut view);
     view
 }
 
 pub fn skipped() -> RunView {
-    let gone = task("db1", "service.stop", TaskWord::Skipped, "out of reach, as the step allows");
-    let here = task("db2", "service.stop", TaskWord::Changed, "stopped dtService");
-    let mut never = step("2", "Copy the database", StepWord::Skipped, vec![]);
+    let gone = task("db1", "service.stop", TaskDisplayState::Skipped, "out of reach, as the step allows");
+    let here = task("db2", "service.stop", TaskDisplayState::Changed, "stopped dtService");
+    let mut never = step("2", "Copy the database", StepDisplayState::Skipped, vec![]);
     never.note = "input.copy_database is false".into();
-    let steps = vec![step("1", "Stop the services", StepWord::Done, vec![gone, here]), never];
-    let mut view = over(view("running", steps), "succeeded", "");
+    let steps = vec![step("1", "Stop the services", StepDisplayState::Done, vec![gone, here]), never];
+    let mut view = finished(view("running", steps), "succeeded", "");
     view.transferred = true;
     view
 }
 
 pub fn transferred() -> RunView {
     let mut view = view("running", first_steps());
-    let mut role = step("3", "The role moves", StepWord::Done, vec![]);
+    let mut role = step("3", "The role moves", StepDisplayState::Done, vec![]);
     role.note = "db2 is primary, epoch 5".into();
     view.steps.push(role);
     view.steps.push(step(
         "4",
         "Start the primary POM server",
-        StepWord::Running,
-        vec![task("pom1", "service.start", TaskWord::Running, "")],
+        StepDisplayState::Running,
+        vec![task("pom1", "service.start", TaskDisplayState::Running, "")],
     ));
     view.transferred = true;
     view
 }
 
 pub fn rolled_back() -> RunView {
-    let failed = task("db2", "mssql.ag.failover", TaskWord::Failed, "SQL Server refused");
-    let mut steps = with_move(step("2", "Move the availability group", StepWord::Failed, vec![failed]));
-    let undone = task("pom1", "service.start", TaskWord::Changed, "started POM");
-    steps.push(step("1/undo", "undo: Stop POM", StepWord::Done, vec![undone]));
-    over(view("aborted", steps), "rolled back", "aborted by ana: the window is over")
+    let failed = task("db2", "mssql.ag.failover", TaskDisplayState::Failed, "SQL Server refused");
+    let mut steps = with_move(step("2", "Move the availability group", StepDisplayState::Failed, vec![failed]));
+    let undone = task("pom1", "service.start", TaskDisplayState::Changed, "started POM");
+    steps.push(step("1/undo", "undo: Stop POM", StepDisplayState::Done, vec![undone]));
+    finished(view("aborted", steps), "rolled back", "aborted by ana: the window is over")
 }
 
-/// As many hosts as need counting.
-pub fn crowded() -> RunView {
+/// Returns a run with too many hosts to list individually.
+pub fn many_hosts() -> RunView {
     let state = |n: usize| match n {
-        0..900 => TaskWord::Changed,
-        900..903 => TaskWord::Failed,
-        _ => TaskWord::Running,
+        0..900 => TaskDisplayState::Changed,
+        900..903 => TaskDisplayState::Failed,
+        _ => TaskDisplayState::Running,
     };
     let tasks = (0..1000).map(|n| task(&format!("h{n:04}"), "file.line", state(n), "")).collect();
-    view("running", vec![step("1", "Edit the files", StepWord::Running, tasks)])
+    view("running", vec![step("1", "Edit the files", StepDisplayState::Running, tasks)])
 }
 
-fn act(host: &str, action: &str) -> Task {
-    Task { host: host.parse().unwrap(), action: action.into(), params: json!({}), deferred: false }
+fn act(host: &str, action: &str) -> PlannedTask {
+    PlannedTask { host: host.parse().unwrap(), action: action.into(), params: json!({}), deferred: false }
 }
 
-fn planned(id: &str, name: &str, work: Work) -> Step {
-    Step {
+fn planned(id: &str, name: &str, work: StepOperation) -> PlanStep {
+    PlanStep {
         id: StepId(id.into()),
         name: name.into(),
         work,
-        condition: Condition::Always,
-        timeout: Span::from_secs(60),
-        retry: Retry { attempts: 1, delay: Span(0) },
-        on_failure: OnFailure::Halt,
+        condition: StepCondition::Always,
+        timeout: TimeSpan::from_secs(60),
+        retry: RetryPolicy { attempts: 1, delay: TimeSpan(0) },
+        on_failure: StepFailurePolicy::Halt,
         overwrite: None,
         depends_on_earlier_steps: false,
-        unreachable: Unreachable::Fail,
+        unreachable: UnreachableHostPolicy::Fail,
         parallel: None,
         register: None,
         keep: None,
@@ -325,25 +347,27 @@ fn planned(id: &str, name: &str, work: Work) -> Step {
     }
 }
 
-/// A plan with work of the coordinators themselves, a step that waits for a window, and a member that is left detached.
-pub fn plan_of_a_night() -> PlanView {
-    let mut view = plan(Kind::Planned);
+/// Returns a plan with coordinator-side steps, a maintenance window and a member that ends up detached.
+pub fn plan_with_window() -> PlanView {
+    let mut view = plan(RunbookKind::Planned);
     let endpoints = vec!["10.0.0.1:5041".to_owned(), "10.0.0.2:5041".to_owned()];
-    let gone = Work::ProveUnreachable { endpoints, from: 2, guard: Some("alive".into()) };
-    let mut night = planned("1", "Stop the services", Work::Act { tasks: vec![act("db1", "service.stop")] });
-    let told = "2026-11-22 01:00 UTC (02:00 Europe/Berlin)".to_owned();
-    let opening = Opening { opens: at(79_200), closes: at(90_000), told };
+    let gone = StepOperation::ProveUnreachable { endpoints, from: 2, guard: Some("alive".into()) };
+    let mut night = planned("1", "Stop the services", StepOperation::Act { tasks: vec![act("db1", "service.stop")] });
+    let description = "2026-11-22 01:00 UTC (02:00 Europe/Berlin)".to_owned();
+    let opening = MaintenanceWindowOccurrence { opens: at(79_200), closes: at(90_000), description };
     let definition = "sun 02:00 to 05:00 Europe/Berlin".to_owned();
-    night.window = Some(StepWindow { name: "maintenance".into(), definition, openings: vec![opening] });
-    let sentence = |text: &str, deferred| Sentence { text: text.into(), deferred };
+    night.window = Some(StepMaintenanceWindow { name: "maintenance".into(), definition, openings: vec![opening] });
+    let sentence = |text: &str, deferred| PlanDisplayText { text: text.into(), deferred };
     let because = Some(sentence("site north is gone", false));
-    let role = planned("2", "The role moves", Work::Transfer { detach_old: true, because });
+    let role = planned("2", "The role moves", StepOperation::Transfer { detach_old: true, because });
     let paused = sentence("${found.why}", true);
-    let detach = planned("3", "What is left", Work::Detach { member: "db1".parse().unwrap(), because: paused });
-    let stage = |precheck, step| Stage { precheck, steps: vec![step] };
-    let mut stopped = planned("p2", "POM is stopped", Work::Act { tasks: vec![act("db1", "service.stopped")] });
+    let detach =
+        planned("3", "What is left", StepOperation::Detach { member: "db1".parse().unwrap(), because: paused });
+    let stage = |precheck, step| PlanStage { precheck, steps: vec![step] };
+    let mut stopped =
+        planned("p2", "POM is stopped", StepOperation::Act { tasks: vec![act("db1", "service.stopped")] });
     let remedy = "Stop POM with \"baton run pom stop\"".to_owned();
-    stopped.refusal = Some(Refusal { remedy, guard: Some("pom-runs".into()) });
+    stopped.refusal = Some(BlockingPrecheck { remedy, guard: Some("pom-runs".into()) });
     view.plan.stages = vec![
         stage(true, planned("p1", "The chat is gone", gone)),
         stage(true, stopped),
@@ -356,44 +380,48 @@ pub fn plan_of_a_night() -> PlanView {
     view
 }
 
-pub fn plan(kind: Kind) -> PlanView {
+pub fn plan(kind: RunbookKind) -> PlanView {
     let mut stop = planned(
         "1",
         "Stop the services",
-        Work::Act { tasks: vec![act("db1", "service.stop"), act("db2", "service.stop")] },
+        StepOperation::Act { tasks: vec![act("db1", "service.stop"), act("db2", "service.stop")] },
     );
-    stop.unreachable = Unreachable::Skip;
-    let edit = planned("2.1", "Edit fdb.properties", Work::Act { tasks: vec![act("db2", "file.properties")] });
-    let mut sql = planned("2.2", "Raise the capabilities", Work::Act { tasks: vec![act("db2", "sql.exec")] });
+    stop.unreachable = UnreachableHostPolicy::Skip;
+    let edit = planned("2.1", "Edit fdb.properties", StepOperation::Act { tasks: vec![act("db2", "file.properties")] });
+    let mut sql = planned("2.2", "Raise the capabilities", StepOperation::Act { tasks: vec![act("db2", "sql.exec")] });
     sql.retry.attempts = 3;
-    let mut copy = planned("3", "Copy the database", Work::Act { tasks: vec![act("db1", "exec.run")] });
-    copy.condition = Condition::Never("input.copy_database".into());
-    let mut later = planned("5", "Tell the clients", Work::Act { tasks: vec![act("db2", "exec.run")] });
-    later.condition = Condition::Deferred("found.clients > 0".into());
-    if let Work::Act { tasks } = &mut later.work {
+    let mut copy = planned("3", "Copy the database", StepOperation::Act { tasks: vec![act("db1", "exec.run")] });
+    copy.condition = StepCondition::Never("input.copy_database".into());
+    let mut later = planned("5", "Tell the clients", StepOperation::Act { tasks: vec![act("db2", "exec.run")] });
+    later.condition = StepCondition::Deferred("found.clients > 0".into());
+    if let StepOperation::Act { tasks } = &mut later.work {
         tasks[0].deferred = true;
     }
     let stages = vec![
-        Stage {
+        PlanStage {
             precheck: true,
-            steps: vec![planned("p1", "Nobody is working", Work::Confirm { text: "All agents are logged off".into() })],
+            steps: vec![planned(
+                "p1",
+                "Nobody is working",
+                StepOperation::Confirm { text: "All agents are logged off".into() },
+            )],
         },
-        Stage { precheck: false, steps: vec![stop] },
-        Stage { precheck: false, steps: vec![edit, sql] },
-        Stage { precheck: false, steps: vec![copy] },
-        Stage {
+        PlanStage { precheck: false, steps: vec![stop] },
+        PlanStage { precheck: false, steps: vec![edit, sql] },
+        PlanStage { precheck: false, steps: vec![copy] },
+        PlanStage {
             precheck: false,
             steps: vec![planned(
                 "4",
                 "The role moves",
-                Work::Transfer { detach_old: kind == Kind::Forced, because: None },
+                StepOperation::Transfer { detach_old: kind == RunbookKind::Forced, because: None },
             )],
         },
-        Stage { precheck: false, steps: vec![later] },
+        PlanStage { precheck: false, steps: vec![later] },
     ];
-    let plan = Plan {
+    let plan = ExecutionPlan {
         group: "pom".parse().unwrap(),
-        runbook: if kind == Kind::Forced { "failover" } else { "switchover" }.parse().unwrap(),
+        runbook: if kind == RunbookKind::Forced { "failover" } else { "switchover" }.parse().unwrap(),
         kind,
         description: "Move the database to the other server".into(),
         reason: "patching".into(),
@@ -408,11 +436,8 @@ pub fn plan(kind: Kind) -> PlanView {
         scope: Default::default(),
         stages,
     };
-    let observed = |step: &str, host: &str, observation: Option<Observation>, fault: Option<Fault>| ObservedTask {
-        step: StepId(step.into()),
-        host: host.parse().unwrap(),
-        observation,
-        fault,
+    let observed = |step: &str, host: &str, observation: Option<DryRunObservation>, fault: Option<Fault>| {
+        TaskDryRunResult { step: StepId(step.into()), host: host.parse().unwrap(), observation, fault }
     };
     let diff = "--- /etc/fdb.properties\n+++ /etc/fdb.properties\n@@ -1,2 +1,2 @@\n # hosts\n-hosts=10.0.0.1,10.0.0.2\n+hosts=10.0.0.2\n";
     PlanView {
@@ -421,9 +446,14 @@ pub fn plan(kind: Kind) -> PlanView {
         bill: None,
         observations: vec![
             observed("1", "db1", None, Some(Fault::new("BTN-0140", "host db1 is out of reach.", "Start its agent."))),
-            observed("1", "db2", Some(Observation::InPlace { note: "dtService is stopped".into() }), None),
-            observed("2.1", "db2", Some(Observation::Differs { change: diff.into() }), None),
-            observed("2.2", "db2", Some(Observation::CannotTell { why: "the database is not open".into() }), None),
+            observed("1", "db2", Some(DryRunObservation::InPlace { note: "dtService is stopped".into() }), None),
+            observed("2.1", "db2", Some(DryRunObservation::Differs { change: diff.into() }), None),
+            observed(
+                "2.2",
+                "db2",
+                Some(DryRunObservation::CannotTell { why: "the database is not open".into() }),
+                None,
+            ),
             observed(
                 "5",
                 "db2",

@@ -1,4 +1,4 @@
-//! The command as operators and scripts meet it: golden pictures, the real binary, and coordinators that answer over mTLS.
+//! CLI tests: golden output, the real binary, and mock coordinators over mTLS.
 
 mod baton;
 mod coordinator;
@@ -7,17 +7,17 @@ mod clusters;
 
 mod help;
 mod messages;
-mod pictures;
+mod rendering;
 mod signing;
-mod losing;
-mod typing;
+mod data_loss;
+mod prompts;
 mod offline;
-mod asking;
-mod auditing;
-mod saving;
+mod requests;
+mod audit;
+mod backup;
 mod starting;
 mod watching;
-mod fetching;
+mod task_files;
 mod web;
 mod manual;
 mod options;

@@ -1,7 +1,8 @@
-//! Every command, flag, parameter and key of the manual has a test that gives it another value than usual, and checks
-//! what its sentence promises. `trials.txt` names these tests.
+//! Every documented command, flag, parameter and key must have a test that sets a non-default value and checks the
+//! documented behavior. `option-coverage.txt` lists these tests.
 //!
-//! So no option can be read and ignored: a new one fails here until it has a trial, and a removed one takes its line along.
+//! This prevents options that are parsed but ignored: a new option fails here until it has a test, and a removed one
+//! until its line is deleted.
 
 mod options;
 mod page;
@@ -14,29 +15,29 @@ use std::{
     path::Path,
 };
 
-use page::Page;
-use sources::Sources;
-use table::Trial;
+use page::UserManualSection;
+use sources::TestSourceCache;
+use table::TestCoverage;
 
-/// A file of the repository.
+/// Reads a file relative to the repository root.
 fn read(path: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The word by which an option is found where it is used: a flag itself, and the last word of everything else.
-fn word(option: &str) -> &str {
+/// Returns the keyword to search for in a test: the flag itself, or the last component of any other option.
+fn search_term(option: &str) -> &str {
     let (before, last) = option.rsplit_once(' ').unwrap_or(("", option));
     if last.starts_with("--") {
         return last;
     }
-    // An argument without a name is known by its command.
+    // A positional argument is identified by its command.
     let last = if last.starts_with('[') { before } else { last };
     last.rsplit([' ', '.']).next().unwrap_or(last)
 }
 
-/// Whether a word stands there, and not only as a part of another one.
-fn has(text: &str, word: &str) -> bool {
+/// Whether `text` contains `word` as a whole word.
+fn contains_word(text: &str, word: &str) -> bool {
     let is_part = |sign: char| sign.is_alphanumeric() || sign == '_';
     let stands =
         |(at, _): (usize, &str)| !text[..at].ends_with(is_part) && !text[at + word.len()..].starts_with(is_part);
@@ -44,48 +45,48 @@ fn has(text: &str, word: &str) -> bool {
 }
 
 #[test]
-fn every_option_of_the_manual_has_a_trial_and_every_trial_an_option() {
-    let (options, sections) = (options::all(), table::sections(include_str!("trials.txt")));
-    let (mut sources, mut tried) = (Sources::default(), BTreeSet::new());
+fn every_documented_option_has_a_listed_test() {
+    let (options, sections) = (options::all(), table::sections(include_str!("option-coverage.txt")));
+    let (mut sources, mut tried) = (TestSourceCache::default(), BTreeSet::new());
     let (mut faults, mut untried, mut met) = (Vec::new(), Vec::new(), BTreeMap::<&str, usize>::new());
     for section in &sections {
-        let page = Page::of(&section.page, &section.heading);
+        let page = UserManualSection::load(&section.page, &section.heading);
         for row in &section.rows {
-            let fault = match &row.trial {
-                _ if !options.contains(&row.option) => Some("is no option any more: take it out".to_owned()),
-                _ if !tried.insert(&row.option) => Some("stands here twice".to_owned()),
-                _ if !page.names(&row.option) => {
-                    Some(format!("does not stand in {}: {}", section.page, section.heading))
+            let fault = match &row.coverage {
+                _ if !options.contains(&row.option) => Some("is no longer an option: remove it".to_owned()),
+                _ if !tried.insert(&row.option) => Some("is listed twice".to_owned()),
+                _ if !page.mentions(&row.option) => {
+                    Some(format!("is not documented in {}: {}", section.page, section.heading))
                 }
-                Trial::None(why) => {
+                TestCoverage::None(why) => {
                     untried.push(format!("{}: {why}", row.option));
                     None
                 }
-                Trial::Tests { tests, with } => {
+                TestCoverage::Tests { tests, with } => {
                     *met.entry(&row.stand_in).or_default() += 1;
-                    sources.fault(word(&row.option), tests, with)
+                    sources.check_coverage(search_term(&row.option), tests, with)
                 }
             };
-            faults.extend(fault.map(|fault| format!("trials.txt:{}: {} {fault}", row.line, row.option)));
+            faults.extend(fault.map(|fault| format!("option-coverage.txt:{}: {} {fault}", row.line, row.option)));
         }
     }
     let missing = options.iter().filter(|option| !tried.contains(option));
-    faults.extend(missing.map(|option| format!("{option} has no trial: name one in trials.txt")));
+    faults.extend(missing.map(|option| format!("{option} has no test: list one in option-coverage.txt")));
     for (stand_in, number) in &met {
         match *stand_in {
-            "" => println!("{number} are tried with the thing itself"),
-            what => println!("{number} are tried with a stand-in of {what}"),
+            "" => println!("{number} are tested against the real system"),
+            what => println!("{number} are tested with a mock of {what}"),
         }
     }
-    println!("{} have no trial:\n{}", untried.len(), untried.join("\n"));
+    println!("{} have no test:\n{}", untried.len(), untried.join("\n"));
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
 #[test]
-fn a_word_is_found_by_itself_alone() {
+fn option_search_matches_whole_words_only() {
     let words =
         ["baton plan --to", "baton retry [STEP]", "baton cluster members", "agent.toml log.file", "Step.role.transfer"];
-    assert_eq!(words.map(word), ["--to", "retry", "members", "file", "transfer"]);
-    assert!(has("{ \"to\": 1 }", "to") && has("[\"--to\", \"db2\"]", "--to"));
-    assert!(!has("tow onto_to", "to"));
+    assert_eq!(words.map(search_term), ["--to", "retry", "members", "file", "transfer"]);
+    assert!(contains_word("{ \"to\": 1 }", "to") && contains_word("[\"--to\", \"db2\"]", "--to"));
+    assert!(!contains_word("tow onto_to", "to"));
 }

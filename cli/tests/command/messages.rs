@@ -1,18 +1,23 @@
-//! Every `baton …` that a message or a page tells people to type is a command that can be parsed.
+//! Checks that every `baton …` command suggested in a message or in the manual parses.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-use baton_cli::arguments::Arguments;
+use baton_cli::arguments::BatonCliArgs;
 use clap::Parser as _;
 
-/// Where messages of the product are written.
+/// The directories that contain user-facing messages.
 const SOURCES: [&str; 6] = ["shared", "coordinator", "agent", "cli/src", "cli/console/src", "deploy"];
-/// Texts that nobody is told to type: commands that a sentence only mentions, the beginning by which a command is
-/// known, and the text that a signature covers.
-const MENTIONED: [&str; 8] = [
+/// Strings that are not suggestions: commands that are only mentioned, prefixes used for matching, and text covered by
+/// signatures.
+const MENTIONED: [&str; 13] = [
+    "baton cluster replace",
+    "baton apply",
+    "baton retry",
+    "baton run",
+    "baton switchover",
     "baton output",
     "baton approve",
     "baton cluster backup",
@@ -23,8 +28,8 @@ const MENTIONED: [&str; 8] = [
     "baton authority ends\\0",
 ];
 
-/// The texts of all files below `of` with this ending.
-fn texts(of: &str, ending: &str) -> Vec<(PathBuf, String)> {
+/// Reads all files under `of` whose names end with `ending`.
+fn read_files(of: &str, ending: &str) -> Vec<(PathBuf, String)> {
     fn walk(path: PathBuf, ending: &str, found: &mut Vec<(PathBuf, String)>) {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
         if path.is_dir() {
@@ -42,8 +47,8 @@ fn texts(of: &str, ending: &str) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// Every text in quotes that begins with the command's name and another word.
-fn told(text: &str) -> Vec<String> {
+/// Extracts every quoted string that starts with the binary name and a subcommand.
+fn extract_commands(text: &str) -> Vec<String> {
     let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let mut whole = String::new();
     for line in product.lines() {
@@ -51,13 +56,13 @@ fn told(text: &str) -> Vec<String> {
         if ["//!", "// ", "# "].iter().any(|remark| line.starts_with(remark)) {
             continue;
         }
-        // A string that goes on in the next line.
+        // Join string literals that continue on the next line.
         match line.strip_suffix('\\') {
             Some(begun) => whole.push_str(begun),
             None => whole.extend([line, "\n"]),
         }
     }
-    // A quote in a string is escaped: either kind begins or ends a command.
+    // Both plain and escaped quotes delimit a command.
     let quoted = whole.lines().flat_map(|line| line.split(['"', '(', ')'])).map(|part| part.trim_end_matches('\\'));
     let commands = quoted.filter(|part| {
         part.strip_prefix("baton ").is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_lowercase()))
@@ -65,8 +70,8 @@ fn told(text: &str) -> Vec<String> {
     commands.map(str::to_owned).collect()
 }
 
-/// Puts a name into each placeholder, of the right kind: a group's cannot stand for a run's.
-fn filled(command: &str) -> String {
+/// Replaces each placeholder with a sample value of the right kind, since a group name is not a valid run ID.
+fn fill_placeholders(command: &str) -> String {
     let mut typed = String::new();
     let mut rest = command;
     while let Some((before, after)) = rest.split_once('{') {
@@ -83,8 +88,8 @@ fn filled(command: &str) -> String {
     typed + rest
 }
 
-/// Splits a line as a shell does, up to the shell's own signs.
-fn words(line: &str) -> Vec<String> {
+/// Splits a line like a shell, stopping at a comment, redirect or pipe.
+fn shell_split(line: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut quoted = false;
     for letter in line.chars() {
@@ -114,21 +119,23 @@ fn words(line: &str) -> Vec<String> {
     typed
 }
 
-/// Why it is no command; none where it is one, or asks for help.
-fn wrong(line: &str) -> Option<String> {
-    let error = Arguments::try_parse_from(words(line)).err()?;
+/// Returns the parse error, or `None` if the line is valid or requests help.
+fn parse_error(line: &str) -> Option<String> {
+    let error = BatonCliArgs::try_parse_from(shell_split(line)).err()?;
     (error.exit_code() != 0).then(|| error.to_string())
 }
 
 #[test]
-fn every_command_in_a_message_can_be_typed() {
-    let files = SOURCES.iter().flat_map(|source| [texts(source, ".rs"), texts(source, ".yaml")].concat());
+fn every_command_suggested_in_messages_parses() {
+    let files = SOURCES.iter().flat_map(|source| [read_files(source, ".rs"), read_files(source, ".yaml")].concat());
     let mut found = 0;
     let mut faults = Vec::new();
     for (path, text) in files {
-        for command in told(&text).into_iter().filter(|command| !MENTIONED.contains(&command.as_str())) {
+        for command in extract_commands(&text).into_iter().filter(|command| !MENTIONED.contains(&command.as_str())) {
             found += 1;
-            faults.extend(wrong(&filled(&command)).map(|why| format!("{}: {command}\n{why}", path.display())));
+            faults.extend(
+                parse_error(&fill_placeholders(&command)).map(|why| format!("{}: {command}\n{why}", path.display())),
+            );
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
@@ -136,15 +143,15 @@ fn every_command_in_a_message_can_be_typed() {
 }
 
 #[test]
-fn every_command_in_a_page_can_be_typed() {
-    let pages = ["docs", "README.md", "deploy"].iter().flat_map(|page| texts(page, ".md"));
+fn every_command_shown_in_manual_parses() {
+    let pages = ["docs", "README.md", "deploy"].iter().flat_map(|page| read_files(page, ".md"));
     let mut found = 0;
     let mut faults = Vec::new();
     for (path, text) in pages {
         for line in text.lines().filter_map(|line| line.strip_prefix("    ")).filter(|line| line.starts_with("baton "))
         {
             found += 1;
-            faults.extend(wrong(line).map(|why| format!("{}: {line}\n{why}", path.display())));
+            faults.extend(parse_error(line).map(|why| format!("{}: {line}\n{why}", path.display())));
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
@@ -152,14 +159,17 @@ fn every_command_in_a_page_can_be_typed() {
 }
 
 #[test]
-fn a_command_that_cannot_be_typed_is_found() {
+fn command_checker_detects_invalid_suggestions() {
     let source =
         "// \"baton nothing\"\nFault::new(\"a\", \"See \\\"baton show GROUP\\\", \\\n    or (baton show {run}).\")\n";
-    assert_eq!(told(source), ["baton show GROUP", "baton show {run}"]);
-    assert!(wrong(&filled("baton show GROUP")).is_some() && wrong(&filled("baton show {group}")).is_some());
-    assert_eq!(wrong(&filled("baton show {run}")), None);
+    assert_eq!(extract_commands(source), ["baton show GROUP", "baton show {run}"]);
+    assert!(
+        parse_error(&fill_placeholders("baton show GROUP")).is_some()
+            && parse_error(&fill_placeholders("baton show {group}")).is_some()
+    );
+    assert_eq!(parse_error(&fill_placeholders("baton show {run}")), None);
     assert_eq!(
-        words("baton run pom x --override window=\"a b\" [STEP] # why"),
+        shell_split("baton run pom x --override window=\"a b\" [STEP] # why"),
         ["baton", "run", "pom", "x", "--override", "window=a b"]
     );
 }

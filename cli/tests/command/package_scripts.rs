@@ -1,14 +1,14 @@
-//! The packages' own scripts (`deploy/package/scripts`), called as dpkg and rpm call them, on a host whose service manager
-//! notes what it is asked.
+//! Tests the package maintainer scripts (`deploy/package/scripts`) as dpkg and rpm call them, with a mock service
+//! manager that records its calls.
 
 use std::{fs, path::Path};
 
-use crate::packages::{Bench, ROOT, rpm};
+use crate::packages::{PackageFixture, ROOT, rpm};
 
 const AGENT: &str = "baton-agent";
 const COORDINATOR: &str = "baton-coordinator";
 
-/// Calls that concern other packages, or that leave everything as it is (Debian policy, chapter 6).
+/// Invocations that concern other packages or must change nothing (Debian Policy, chapter 6).
 const NOTHING_TO_DO: [(&str, &[&str]); 12] = [
     ("postinst", &["abort-upgrade", "0.2.0-1"]),
     ("postinst", &["abort-remove"]),
@@ -24,39 +24,39 @@ const NOTHING_TO_DO: [(&str, &[&str]); 12] = [
     ("postrm", &["disappear", "other", "1.0"]),
 ];
 
-/// A host on which both services run.
-struct Host(Bench);
+/// A simulated host on which both services are running.
+struct SimulatedHost(PackageFixture);
 
-impl Host {
+impl SimulatedHost {
     fn new() -> Self {
-        let bench = Bench::new();
-        fs::create_dir_all(bench.path("host/run/systemd/system")).expect("made");
+        let fixture = PackageFixture::new();
+        fs::create_dir_all(fixture.path("host/run/systemd/system")).expect("made");
         let answer = "exit \"$(cat \"$DPKG_ROOT/answer-$1\" 2>/dev/null || echo 0)\"";
-        bench.script("manager/systemctl", &format!("echo \"$@\" >>\"$DPKG_ROOT/said\"; {answer}"));
+        fixture.script("manager/systemctl", &format!("echo \"$@\" >>\"$DPKG_ROOT/said\"; {answer}"));
         for service in [AGENT, COORDINATOR] {
-            bench.script(&format!("host/usr/bin/{service}"), &format!("echo {service} \"$@\" >>\"$DPKG_ROOT/said\""));
+            fixture.script(&format!("host/usr/bin/{service}"), &format!("echo {service} \"$@\" >>\"$DPKG_ROOT/said\""));
         }
-        Self(bench)
+        Self(fixture)
     }
 
-    /// The service manager fails from now on when it gets this verb.
-    fn fails(&self, verb: &str, code: i32) {
+    /// Makes the mock service manager exit with `code` for this verb.
+    fn fail_verb(&self, verb: &str, code: i32) {
         self.0.write(&format!("host/answer-{verb}"), &code.to_string());
     }
 
-    /// Runs a package's script. Returns whether it succeeded, its output, and what the host's programs were asked.
+    /// Runs a maintainer script. Returns whether it succeeded, its output, and the calls it made.
     fn call(&self, package: &str, script: &str, arguments: &[&str]) -> (bool, String, Vec<String>) {
         let text = fs::read_to_string(format!("{ROOT}/deploy/package/scripts/{script}")).expect("a script");
-        let place = self.0.write(&format!("scripts/{script}"), &text.replace("@service@", package));
-        let words = [&[place.to_str().expect("text")][..], arguments].concat();
-        let (succeeded, told) = self.0.run(Path::new("sh"), &words);
-        (succeeded, told, self.0.asked())
+        let path = self.0.write(&format!("scripts/{script}"), &text.replace("@service@", package));
+        let args = [&[path.to_str().expect("text")][..], arguments].concat();
+        let (succeeded, output) = self.0.run(Path::new("sh"), &args);
+        (succeeded, output, self.0.take_calls())
     }
 }
 
 #[test]
-fn what_dpkg_calls_for_another_reason_touches_no_service() {
-    let host = Host::new();
+fn unrelated_dpkg_invocations_do_not_touch_services() {
+    let host = SimulatedHost::new();
     for (script, arguments) in NOTHING_TO_DO {
         for package in [AGENT, COORDINATOR] {
             let called = host.call(package, script, arguments);
@@ -66,95 +66,96 @@ fn what_dpkg_calls_for_another_reason_touches_no_service() {
 }
 
 #[test]
-fn a_service_manager_without_an_answer_leaves_no_package_half_installed_and_none_that_cannot_be_removed() {
-    let host = Host::new();
-    host.fails("daemon-reload", 1);
+fn systemctl_failure_does_not_break_install_or_removal() {
+    let host = SimulatedHost::new();
+    host.fail_verb("daemon-reload", 1);
     for (script, argument) in [("postinst", "configure"), ("postrm", "remove"), ("postrm", "purge")] {
-        let (succeeded, told, _) = host.call(AGENT, script, &[argument]);
-        assert!(succeeded && told.contains("systemctl daemon-reload"), "{script} {argument}: {told}");
+        let (succeeded, output, _) = host.call(AGENT, script, &[argument]);
+        assert!(succeeded && output.contains("systemctl daemon-reload"), "{script} {argument}: {output}");
     }
-    // There is no such unit.
-    host.fails("stop", 5);
+    // Exit code 5: the unit does not exist.
+    host.fail_verb("stop", 5);
     assert!(host.call(AGENT, "prerm", &["remove"]).0);
-    host.fails("stop", 1);
-    assert!(!host.call(AGENT, "prerm", &["remove"]).0, "it may still run");
+    host.fail_verb("stop", 1);
+    assert!(!host.call(AGENT, "prerm", &["remove"]).0, "the service may still be running");
 }
 
 #[test]
-fn an_upgrade_restarts_nothing_where_the_administrator_forbids_it() {
-    let host = Host::new();
+fn package_upgrade_skips_restart_when_policy_rc_d_forbids_it() {
+    let host = SimulatedHost::new();
     host.0.script("host/usr/sbin/policy-rc.d", "[ \"$*\" != 'baton-agent restart' ] || exit 101");
-    let (succeeded, told, asked) = host.call(AGENT, "postinst", &["configure", "0.1.0-1"]);
-    assert!(succeeded && told.contains("policy-rc.d forbids it"), "{told}");
-    assert_eq!(asked, ["daemon-reload", "status baton-agent"]);
+    let (succeeded, output, recorded_calls) = host.call(AGENT, "postinst", &["configure", "0.1.0-1"]);
+    assert!(succeeded && output.contains("policy-rc.d forbids it"), "{output}");
+    assert_eq!(recorded_calls, ["daemon-reload", "status baton-agent"]);
     host.0.script("host/usr/sbin/policy-rc.d", "exit 104");
-    let (_, _, asked) = host.call(AGENT, "postinst", &["configure", "0.1.0-1"]);
-    assert_eq!(asked.last().map(String::as_str), Some("restart baton-agent"));
+    let (_, _, recorded_calls) = host.call(AGENT, "postinst", &["configure", "0.1.0-1"]);
+    assert_eq!(recorded_calls.last().map(String::as_str), Some("restart baton-agent"));
 }
 
 #[test]
-fn who_removes_an_agent_learns_what_nobody_guards_and_who_installs_it_again_how_it_starts() {
-    let host = Host::new();
-    host.fails("status", 3);
-    let (_, told, _) = host.call(AGENT, "postinst", &["configure"]);
-    assert_eq!(told, "", "it is not set up yet");
+fn agent_removal_and_reinstall_print_next_steps() {
+    let host = SimulatedHost::new();
+    host.fail_verb("status", 3);
+    let (_, output, _) = host.call(AGENT, "postinst", &["configure"]);
+    assert_eq!(output, "", "the agent is not configured yet");
     host.0.write("host/etc/baton/agent.toml", "");
-    let (_, told, _) = host.call(AGENT, "postrm", &["remove"]);
-    assert!(told.contains("take this host out of its groups"), "{told}");
-    let (succeeded, told, asked) = host.call(AGENT, "postinst", &["configure", "0.1.0-1"]);
-    assert!(succeeded && told.contains("systemctl enable --now baton-agent"), "{told}");
-    assert_eq!(asked, ["daemon-reload", "status baton-agent"], "it is not started unasked");
+    let (_, output, _) = host.call(AGENT, "postrm", &["remove"]);
+    assert!(output.contains("remove this host from its groups"), "{output}");
+    let (succeeded, output, recorded_calls) = host.call(AGENT, "postinst", &["configure", "0.1.0-1"]);
+    assert!(succeeded && output.contains("systemctl enable --now baton-agent"), "{output}");
+    assert_eq!(recorded_calls, ["daemon-reload", "status baton-agent"], "the agent is not started automatically");
 }
 
 #[test]
-fn a_coordinators_user_has_the_group_that_its_unit_names() {
-    let host = Host::new();
+fn coordinator_postinst_creates_group_before_user() {
+    let host = SimulatedHost::new();
     for program in ["getent", "groupadd", "useradd", "chown"] {
-        // Nobody is known yet.
+        // `getent` fails: the user and group do not exist yet.
         let text = format!("echo {program} \"$@\" >>\"$DPKG_ROOT/said\"; [ {program} != getent ]");
         host.0.script(&format!("manager/{program}"), &text);
     }
-    let (succeeded, told, asked) = host.call(COORDINATOR, "postinst", &["configure"]);
-    assert!(succeeded, "{told}");
-    let at = |begin: &str| asked.iter().position(|line| line.starts_with(begin));
+    let (succeeded, output, recorded_calls) = host.call(COORDINATOR, "postinst", &["configure"]);
+    assert!(succeeded, "{output}");
+    let at = |begin: &str| recorded_calls.iter().position(|line| line.starts_with(begin));
     assert!(
         at("groupadd --system baton").is_some_and(|group| Some(group) < at("useradd --system --gid baton ")),
-        "{asked:?}"
+        "{recorded_calls:?}"
     );
 }
 
 #[test]
-fn a_purge_does_not_offer_the_keys_of_the_other_service_for_deletion() {
-    let host = Host::new();
+fn package_purge_suggests_deleting_only_its_own_keys() {
+    let host = SimulatedHost::new();
     host.0.write("host/etc/baton/agent.toml", "identity = \"/etc/baton/agent-identity\"\n");
     host.0.write("host/etc/baton/coordinator.toml", "identity = \"/etc/baton/identity\"\n");
-    for folder in ["identity", "agent-identity"] {
-        host.0.write(&format!("host/etc/baton/{folder}/key.pem"), "a key");
+    for directory in ["identity", "agent-identity"] {
+        host.0.write(&format!("host/etc/baton/{directory}/key.pem"), "a key");
     }
-    let (_, told, _) = host.call(AGENT, "postrm", &["purge"]);
-    assert!(told.contains("/etc/baton/agent-identity") && !told.contains("/etc/baton/identity"), "{told}");
-    let (_, told, _) = host.call(COORDINATOR, "postrm", &["remove"]);
-    assert!(told.contains("baton cluster remove"), "the cluster still counts it: {told}");
-    let (_, told, _) = host.call(COORDINATOR, "postrm", &["purge"]);
-    assert!(told.contains("/etc/baton/identity"), "{told}");
+    let (_, output, _) = host.call(AGENT, "postrm", &["purge"]);
+    assert!(output.contains("/etc/baton/agent-identity") && !output.contains("/etc/baton/identity"), "{output}");
+    let (_, output, _) = host.call(COORDINATOR, "postrm", &["remove"]);
+    assert!(output.contains("baton cluster remove"), "the cluster still counts it: {output}");
+    let (_, output, _) = host.call(COORDINATOR, "postrm", &["purge"]);
+    assert!(output.contains("/etc/baton/identity"), "{output}");
 }
 
-/// rpm runs the scripts of both versions during an upgrade. Each gets the number of versions that are left.
+/// During an upgrade, rpm runs the scripts of both versions and passes each the number of versions that remain
+/// installed.
 #[test]
-fn red_hats_scripts_restart_the_service_once_in_an_upgrade_and_end_it_with_the_last_version() {
-    let host = Host::new();
+fn rpm_scripts_restart_on_upgrade_and_stop_on_removal() {
+    let host = SimulatedHost::new();
     let packages = host.0.build("packages");
     let run = |calls: &[(&str, &str)]| {
         for (script, versions) in calls {
             let text = rpm(&packages, AGENT, &format!("%{{{script}}}"));
-            let (succeeded, told) = host.0.run(Path::new("sh"), &["-c", &text, "sh", versions]);
-            assert!(succeeded, "{script} {versions}: {told}");
+            let (succeeded, output) = host.0.run(Path::new("sh"), &["-c", &text, "sh", versions]);
+            assert!(succeeded, "{script} {versions}: {output}");
         }
-        host.0.asked()
+        host.0.take_calls()
     };
-    let asked = ["daemon-reload", "status baton-agent", "baton-agent --may-restart", "restart baton-agent"];
-    assert_eq!(run(&[("POSTIN", "2"), ("PREUN", "1"), ("POSTUN", "1")]), asked);
-    let asked =
+    let recorded_calls = ["daemon-reload", "status baton-agent", "baton-agent --may-restart", "restart baton-agent"];
+    assert_eq!(run(&[("POSTIN", "2"), ("PREUN", "1"), ("POSTUN", "1")]), recorded_calls);
+    let recorded_calls =
         ["status baton-agent", "baton-agent --may-restart", "stop baton-agent", "disable baton-agent", "daemon-reload"];
-    assert_eq!(run(&[("PREUN", "0"), ("POSTUN", "0")]), asked);
+    assert_eq!(run(&[("PREUN", "0"), ("POSTUN", "0")]), recorded_calls);
 }

@@ -1,5 +1,5 @@
-//! `deploy/package/build` over small stand-ins for the programs: what each package holds, and when its scripts leave a service alone.
-//! Real systems install them in tests/long.
+//! Tests `deploy/package/build` with stub binaries: the contents of each package, and when its scripts leave a service
+//! running. tests/long installs the packages on real systems.
 
 use std::{
     fs,
@@ -10,15 +10,15 @@ use std::{
 
 pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-/// What both services' packages hold.
-const OF_A_SERVICE: [&str; 5] = [
+/// The files in both service packages.
+const SERVICE_PACKAGE_FILES: [&str; 5] = [
     "-rw-r--r-- /etc/needrestart/conf.d/SERVICE.conf",
     "-rwxr-xr-x /usr/bin/SERVICE",
     "-rw-r--r-- /usr/lib/systemd/system/SERVICE.service",
     "-rw-r--r-- /usr/share/baton/samples/PART.toml",
     "-rw-r--r-- /usr/share/doc/SERVICE/copyright",
 ];
-const OF_THE_COMMAND: [&str; 12] = [
+const CLI_PACKAGE_FILES: [&str; 12] = [
     "-rwxr-xr-x /usr/bin/baton",
     "-rw-r--r-- /usr/share/bash-completion/completions/baton",
     "-rw-r--r-- /usr/share/baton/samples/notices.yaml",
@@ -33,20 +33,20 @@ const OF_THE_COMMAND: [&str; 12] = [
     "-rw-r--r-- /usr/share/zsh/vendor-completions/_baton",
 ];
 
-/// A folder with stand-ins for the programs, and a host of its own below `host`.
-pub struct Bench(tempfile::TempDir);
+/// A temporary directory with stub binaries and a simulated root file system under `host`.
+pub struct PackageFixture(tempfile::TempDir);
 
-impl Bench {
-    /// The programs are stand-ins that note their arguments, and fail if the file `refuses` exists. `baton` is the real
-    /// one, because its output is packed.
+impl PackageFixture {
+    /// Creates stubs that record their arguments and fail if the file `refuses` exists. `baton` is the real binary,
+    /// because its output is packaged.
     pub fn new() -> Self {
-        let bench = Self(tempfile::tempdir().expect("a folder"));
-        bench.script("programs/baton", &format!("exec {} \"$@\"", env!("CARGO_BIN_EXE_baton")));
+        let fixture = Self(tempfile::tempdir().expect("a folder"));
+        fixture.script("programs/baton", &format!("exec {} \"$@\"", env!("CARGO_BIN_EXE_baton")));
         for program in ["baton-agent", "baton-coordinator", "baton-lab", "baton-pwsh"] {
             let text = format!("echo {program} \"$@\" >>\"$DPKG_ROOT/said\"; [ ! -e \"$DPKG_ROOT/refuses\" ]");
-            bench.script(&format!("programs/{program}"), &text);
+            fixture.script(&format!("programs/{program}"), &text);
         }
-        bench
+        fixture
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -65,23 +65,23 @@ impl Bench {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("set");
     }
 
-    /// Makes the packages in this folder.
+    /// Builds the packages into the directory `to`.
     pub fn build(&self, to: &str) -> PathBuf {
         let mut build = Command::new(format!("{ROOT}/deploy/package/build"));
         build.arg("--programs").arg(self.path("programs")).arg("--to").arg(self.path(to));
-        said(build.env("SOURCE_DATE_EPOCH", "1700000000"));
+        stdout_of(build.env("SOURCE_DATE_EPOCH", "1700000000"));
         self.path(to)
     }
 
-    /// Makes the packages, and unpacks the archive. Returns its installer.
+    /// Builds the packages, unpacks the archive and returns the path of its installer.
     fn unpack(&self) -> PathBuf {
         let unpack = "tar -xzf *.tar.gz && mv baton-*/ ../archive";
-        said(Command::new("sh").arg("-c").arg(unpack).current_dir(self.build("packages")));
+        stdout_of(Command::new("sh").arg("-c").arg(unpack).current_dir(self.build("packages")));
         self.path("archive/install.sh")
     }
 
-    /// Runs a program as on a host of its own, whose service manager notes its arguments. Returns whether it
-    /// succeeded, and its whole output.
+    /// Runs a program against the simulated host and its mock service manager. Returns whether it succeeded, and its
+    /// combined output.
     pub fn run(&self, program: &Path, arguments: &[&str]) -> (bool, String) {
         let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("manager").display());
         let output =
@@ -90,64 +90,66 @@ impl Bench {
         (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
     }
 
-    /// The arguments that the host's programs got since the last time.
-    pub fn asked(&self) -> Vec<String> {
+    /// Returns and clears the calls recorded on the simulated host.
+    pub fn take_calls(&self) -> Vec<String> {
         let path = self.path("host/said");
-        let asked = fs::read_to_string(&path).unwrap_or_default();
+        let calls = fs::read_to_string(&path).unwrap_or_default();
         fs::write(&path, "").expect("written");
-        asked.lines().map(str::to_owned).collect()
+        calls.lines().map(str::to_owned).collect()
     }
 }
 
-/// What a package for Red Hat says of itself, in the form of `rpm --queryformat`.
-pub fn rpm(folder: &Path, package: &str, form: &str) -> String {
-    let is_it = |path: &PathBuf| {
+/// Queries an RPM package. `form` is passed to `rpm --queryformat`.
+pub fn rpm(directory: &Path, package: &str, form: &str) -> String {
+    let is_package = |path: &PathBuf| {
         let name = path.file_name().expect("a name").to_string_lossy();
         let version = name.strip_prefix(package).and_then(|rest| rest.strip_prefix('-')).unwrap_or_default();
         name.ends_with(".rpm") && version.starts_with(|letter: char| letter.is_ascii_digit())
     };
-    let mut files = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
-    let file = files.find(is_it).expect("tests/run installs rpm, which makes this package");
-    // It puts a database into the caller's home.
-    said(Command::new("rpm").args(["--query", "--package", "--queryformat", form]).arg(file).env("HOME", folder))
+    let mut files = fs::read_dir(directory).expect("a folder").map(|entry| entry.expect("an entry").path());
+    let file = files.find(is_package).expect("tests/run installs rpm, which makes this package");
+    // rpm creates a database in the caller's home directory.
+    stdout_of(
+        Command::new("rpm").args(["--query", "--package", "--queryformat", form]).arg(file).env("HOME", directory),
+    )
 }
 
-fn said(command: &mut Command) -> String {
+fn stdout_of(command: &mut Command) -> String {
     let output = command.output().expect("it starts");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// What a package holds beside folders: mode and path.
-fn held(package: &Path) -> Vec<String> {
-    let listed = said(Command::new("dpkg-deb").arg("--contents").arg(package));
+/// Lists the mode and path of each file in a Debian package, excluding directories.
+fn deb_contents(package: &Path) -> Vec<String> {
+    let listed = stdout_of(Command::new("dpkg-deb").arg("--contents").arg(package));
     let files = listed.lines().filter(|line| !line.starts_with('d')).map(|line| {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        assert_eq!(words[1], "root/root", "{line}");
-        format!("{} {}", words[0], words[words.len() - 1].trim_start_matches('.'))
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        assert_eq!(columns[1], "root/root", "{line}");
+        format!("{} {}", columns[0], columns[columns.len() - 1].trim_start_matches('.'))
     });
     let mut files: Vec<String> = files.collect();
     files.sort();
     files
 }
 
-/// Everything below a folder of the repository, as it is installed.
-fn shipped(folder: &Path, at: &str, found: &mut Vec<String>) {
-    for entry in fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry")) {
-        let (path, place) = (entry.path(), format!("{at}/{}", entry.file_name().display()));
+/// Lists the files under a repository directory as they would be installed.
+fn list_installed(directory: &Path, at: &str, found: &mut Vec<String>) {
+    for entry in fs::read_dir(directory).expect("a folder").map(|entry| entry.expect("an entry")) {
+        let (path, target) = (entry.path(), format!("{at}/{}", entry.file_name().display()));
         if path.is_dir() {
-            shipped(&path, &place, found);
+            list_installed(&path, &target, found);
         } else {
             let is_program = fs::metadata(&path).expect("a file").permissions().mode() & 0o100 != 0;
-            found.push(format!("{} {place}", if is_program { "-rwxr-xr-x" } else { "-rw-r--r--" }));
+            found.push(format!("{} {target}", if is_program { "-rwxr-xr-x" } else { "-rw-r--r--" }));
         }
     }
 }
 
 #[test]
-fn packages_hold_what_is_listed_and_the_same_bytes_each_time() {
-    let bench = Bench::new();
-    let (first, second) = (bench.build("first"), bench.build("second"));
+fn packages_are_reproducible_and_contain_expected_files() {
+    let fixture = PackageFixture::new();
+    let (first, second) = (fixture.build("first"), fixture.build("second"));
     let mut names = Vec::new();
     for entry in fs::read_dir(&first).expect("a folder").map(|entry| entry.expect("an entry")) {
         let other = second.join(entry.file_name());
@@ -161,117 +163,127 @@ fn packages_hold_what_is_listed_and_the_same_bytes_each_time() {
     let manual = Path::new(ROOT).join("docs");
     for part in ["agent", "coordinator"] {
         let service = format!("baton-{part}");
-        let mut listed = OF_A_SERVICE.map(|line| line.replace("SERVICE", &service).replace("PART", part)).to_vec();
-        shipped(&manual, &format!("/usr/share/doc/{service}"), &mut listed);
+        let mut listed =
+            SERVICE_PACKAGE_FILES.map(|line| line.replace("SERVICE", &service).replace("PART", part)).to_vec();
+        list_installed(&manual, &format!("/usr/share/doc/{service}"), &mut listed);
         if part == "agent" {
             listed.push("-rw-r--r-- /usr/share/baton/samples/policy.toml".to_owned());
         }
         listed.sort();
-        assert_eq!(held(&package(&service)), listed);
-        let control = bench.path(&service);
-        said(Command::new("dpkg-deb").arg("--control").arg(package(&service)).arg(&control));
+        assert_eq!(deb_contents(&package(&service)), listed);
+        let control = fixture.path(&service);
+        stdout_of(Command::new("dpkg-deb").arg("--control").arg(package(&service)).arg(&control));
         for script in ["postinst", "prerm", "postrm"] {
-            said(Command::new("sh").arg("-n").arg(control.join(script)));
+            stdout_of(Command::new("sh").arg("-n").arg(control.join(script)));
         }
         let configuration = fs::read_to_string(control.join("conffiles")).expect("a list");
         assert_eq!(
             configuration,
             format!("/etc/needrestart/conf.d/{service}.conf\n"),
-            "nothing else in /etc is a package's"
+            "the package owns nothing else in /etc"
         );
     }
-    let mut listed = OF_THE_COMMAND.map(str::to_owned).to_vec();
+    let mut listed = CLI_PACKAGE_FILES.map(str::to_owned).to_vec();
     let deploy = Path::new(ROOT).join("deploy");
-    for folder in ["monitoring", "runbooks"] {
-        shipped(&deploy.join(folder), &format!("/usr/share/baton/{folder}"), &mut listed);
+    for directory in ["monitoring", "runbooks"] {
+        list_installed(&deploy.join(directory), &format!("/usr/share/baton/{directory}"), &mut listed);
     }
     for sample in ["mariadb", "your-product"] {
-        shipped(&deploy.join("samples").join(sample), &format!("/usr/share/baton/samples/{sample}"), &mut listed);
+        list_installed(
+            &deploy.join("samples").join(sample),
+            &format!("/usr/share/baton/samples/{sample}"),
+            &mut listed,
+        );
     }
-    shipped(&manual, "/usr/share/doc/baton", &mut listed);
+    list_installed(&manual, "/usr/share/doc/baton", &mut listed);
     listed.sort();
-    assert_eq!(held(&package("baton")), listed);
-    let installed = bench.path("installed");
-    said(Command::new("dpkg-deb").arg("--extract").arg(package("baton")).arg(&installed));
+    assert_eq!(deb_contents(&package("baton")), listed);
+    let installed = fixture.path("installed");
+    stdout_of(Command::new("dpkg-deb").arg("--extract").arg(package("baton")).arg(&installed));
     let page = fs::read_to_string(installed.join("usr/share/doc/baton/products/avaya-pom.md")).expect("a page");
     assert!(page.contains("](/usr/share/baton/runbooks/avaya-pom/group.yaml)"), "its links lead to installed files");
     for name in ["baton", "baton-agent", "baton-coordinator"] {
-        let red_hats = rpm(&first, name, "[%{FILEMODES:perms} %{FILENAMES}\n]");
-        let mut files: Vec<&str> = red_hats.lines().filter(|line| !line.starts_with('d')).collect();
+        let rpm_listing = rpm(&first, name, "[%{FILEMODES:perms} %{FILENAMES}\n]");
+        let mut files: Vec<&str> = rpm_listing.lines().filter(|line| !line.starts_with('d')).collect();
         files.sort_unstable();
-        // zsh looks there for them.
-        let debians = held(&package(name)).join("\n").replace("zsh/vendor-completions", "zsh/site-functions");
-        assert_eq!(files.join("\n"), debians);
+        // zsh on Red Hat uses a different completion directory.
+        let deb_listing =
+            deb_contents(&package(name)).join("\n").replace("zsh/vendor-completions", "zsh/site-functions");
+        assert_eq!(files.join("\n"), deb_listing);
     }
 }
 
 #[test]
-fn an_archive_without_room_on_the_disk_leaves_the_version_before_as_it_was() {
-    let bench = Bench::new();
-    let installer = bench.unpack();
-    // An installation that was killed has left its file beside the administrator's own.
-    let own = bench.write("host/etc/needrestart/conf.d/baton-agent.conf", "# own\n");
-    bench.write("host/etc/needrestart/conf.d/baton-agent.conf.baton-new", "# left\n");
-    assert!(bench.run(&installer, &["agent"]).0);
+fn archive_install_on_full_disk_keeps_previous_version() {
+    let fixture = PackageFixture::new();
+    let installer = fixture.unpack();
+    // A killed installation left its temporary file next to the administrator's own.
+    let own = fixture.write("host/etc/needrestart/conf.d/baton-agent.conf", "# own\n");
+    fixture.write("host/etc/needrestart/conf.d/baton-agent.conf.baton-new", "# left\n");
+    assert!(fixture.run(&installer, &["agent"]).0);
     assert_eq!(fs::read_to_string(own).expect("it is there"), "# own\n");
     let sums = "find . -type f -exec sha256sum {} + | sort";
-    let files = || said(Command::new("sh").arg("-c").arg(sums).current_dir(bench.path("host")));
+    let files = || stdout_of(Command::new("sh").arg("-c").arg(sums).current_dir(fixture.path("host")));
     let before = files();
-    // From now on no file can grow beyond 4 KiB, so the licence does not fit.
+    // Limit file size to 4 KiB, so that writing the license fails.
     let installer = installer.to_str().expect("text");
-    let (installed, told) = bench.run(Path::new("sh"), &["-c", "ulimit -f 8; \"$0\" agent", installer]);
-    assert!(!installed, "{told}");
+    let (installed, output) = fixture.run(Path::new("sh"), &["-c", "ulimit -f 8; \"$0\" agent", installer]);
+    assert!(!installed, "{output}");
     assert_eq!(files(), before);
 }
 
 #[test]
-fn a_service_that_is_needed_is_neither_restarted_nor_removed_and_no_key_is_deleted() {
-    let bench = Bench::new();
-    let installer = bench.unpack();
-    fs::create_dir_all(bench.path("host/run/systemd/system")).expect("made");
-    // Its one service runs where the file `runs` is.
-    bench.script(
+fn installer_does_not_stop_service_that_is_still_needed() {
+    let fixture = PackageFixture::new();
+    let installer = fixture.unpack();
+    fs::create_dir_all(fixture.path("host/run/systemd/system")).expect("made");
+    // The mock reports the service as running if the file `runs` exists.
+    fixture.script(
         "manager/systemctl",
         "echo \"$@\" >>\"$DPKG_ROOT/said\"; [ \"$1\" != status ] || [ -e \"$DPKG_ROOT/runs\" ]",
     );
 
-    assert!(bench.run(&installer, &["agent"]).0);
-    assert_eq!(bench.asked(), ["daemon-reload", "status baton-agent"], "it is not started unasked");
-    let secrets = fs::metadata(bench.path("host/etc/baton/secrets")).expect("a folder");
+    assert!(fixture.run(&installer, &["agent"]).0);
+    assert_eq!(
+        fixture.take_calls(),
+        ["daemon-reload", "status baton-agent"],
+        "the service is not started automatically"
+    );
+    let secrets = fs::metadata(fixture.path("host/etc/baton/secrets")).expect("a folder");
     assert_eq!(secrets.permissions().mode() & 0o777, 0o700);
 
     let (key, journal) = ("host/etc/baton/identity/key.pem", "host/srv/baton/journal.redb");
-    let configuration = bench.write("host/etc/baton/agent.toml", "state = \"/srv/baton\" # on the other disk\n");
-    bench.write(key, "a key");
-    bench.write(journal, "a journal");
-    bench.write("host/runs", "");
-    let refuses = bench.write("host/refuses", "");
-    let (installed, told) = bench.run(&installer, &["agent"]);
-    assert!(installed && told.contains("baton-agent was not restarted"), "{told}");
-    assert_eq!(bench.asked(), ["daemon-reload", "status baton-agent", "baton-agent --may-restart"]);
-    let (removed, told) = bench.run(&installer, &["--remove", "agent"]);
-    assert!(!removed && told.contains("baton-agent is not removed"), "{told}");
-    assert!(bench.path("host/usr/bin/baton-agent").exists());
-    assert_eq!(bench.asked(), ["status baton-agent", "baton-agent --may-restart"]);
+    let configuration = fixture.write("host/etc/baton/agent.toml", "state = \"/srv/baton\" # on the other disk\n");
+    fixture.write(key, "a key");
+    fixture.write(journal, "a journal");
+    fixture.write("host/runs", "");
+    let refuses = fixture.write("host/refuses", "");
+    let (installed, output) = fixture.run(&installer, &["agent"]);
+    assert!(installed && output.contains("baton-agent was not restarted"), "{output}");
+    assert_eq!(fixture.take_calls(), ["daemon-reload", "status baton-agent", "baton-agent --may-restart"]);
+    let (removed, output) = fixture.run(&installer, &["--remove", "agent"]);
+    assert!(!removed && output.contains("cannot remove baton-agent"), "{output}");
+    assert!(fixture.path("host/usr/bin/baton-agent").exists());
+    assert_eq!(fixture.take_calls(), ["status baton-agent", "baton-agent --may-restart"]);
 
     fs::remove_file(refuses).expect("removed");
-    assert!(bench.run(&installer, &["agent"]).0);
-    assert_eq!(bench.asked().last().map(String::as_str), Some("restart baton-agent"));
-    assert!(bench.run(&installer, &["--remove", "agent"]).0);
-    let asked =
+    assert!(fixture.run(&installer, &["agent"]).0);
+    assert_eq!(fixture.take_calls().last().map(String::as_str), Some("restart baton-agent"));
+    assert!(fixture.run(&installer, &["--remove", "agent"]).0);
+    let calls =
         ["status baton-agent", "baton-agent --may-restart", "stop baton-agent", "disable baton-agent", "daemon-reload"];
-    assert_eq!(bench.asked(), asked);
-    assert!(!bench.path("host/usr/bin/baton-agent").exists() && configuration.exists());
+    assert_eq!(fixture.take_calls(), calls);
+    assert!(!fixture.path("host/usr/bin/baton-agent").exists() && configuration.exists());
 
-    let (purged, told) = bench.run(&bench.path("archive/scripts/baton-agent/postrm"), &["purge"]);
-    assert!(purged && told.contains("/etc/baton/identity") && told.contains("/srv/baton"), "{told}");
-    assert!(!configuration.exists() && bench.path(key).exists() && bench.path(journal).exists());
+    let (purged, output) = fixture.run(&fixture.path("archive/scripts/baton-agent/postrm"), &["purge"]);
+    assert!(purged && output.contains("/etc/baton/identity") && output.contains("/srv/baton"), "{output}");
+    assert!(!configuration.exists() && fixture.path(key).exists() && fixture.path(journal).exists());
 
-    // An old appliance.
-    fs::remove_dir_all(bench.path("host/run")).expect("removed");
-    fs::create_dir_all(bench.path("host/etc/init.d")).expect("made");
-    assert!(bench.run(&installer, &["agent"]).0);
-    let script = bench.path("host/etc/init.d/baton-agent");
-    said(Command::new("sh").arg("-n").arg(&script));
-    assert!(bench.run(&installer, &["--remove", "agent"]).0 && !script.exists());
+    // Simulate an old appliance without systemd.
+    fs::remove_dir_all(fixture.path("host/run")).expect("removed");
+    fs::create_dir_all(fixture.path("host/etc/init.d")).expect("made");
+    assert!(fixture.run(&installer, &["agent"]).0);
+    let script = fixture.path("host/etc/init.d/baton-agent");
+    stdout_of(Command::new("sh").arg("-n").arg(&script));
+    assert!(fixture.run(&installer, &["--remove", "agent"]).0 && !script.exists());
 }

@@ -1,4 +1,4 @@
-//! The authority's machine fetches what waits with a coordinator, and brings back certificates that fit.
+//! Tests that the CA machine fetches pending certificate requests from coordinators and returns valid certificates.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -7,54 +7,59 @@ use std::{
 
 use baton_model::{outcome::Fault, time::Moment};
 use baton_platform::{
-    ca::{CertificateAuthority, CreateOptions, Invitation, IssueOptions, Succession, Wish},
+    ca::{
+        CaOptions, CaRotation, CertificateAuthority, CertificateOptions, EnrollmentInvitation, KeyAwaitingCertificate,
+    },
     clock::{Clock as _, ManualClock, SystemClock},
-    tls::{Credentials, Material},
+    tls::{PemCredentials, TlsMaterial},
 };
 use baton_proto::v1::Trust;
 
-use crate::coordinator::{Coordinator, Script, World};
+use crate::coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState};
 
-/// A request of this agent's, as it waits with a coordinator.
-fn wish(world: &World, host: &str) -> Wish {
-    let present = Credentials::read(&world.identity(&format!("baton://agent/{host}"), &[])).unwrap();
-    Wish::new(&present, &world.path().join(format!("next-{host}"))).unwrap()
+/// Creates a certificate request for this host's agent.
+fn certificate_request(env: &CliTestEnv, host: &str) -> KeyAwaitingCertificate {
+    let present = PemCredentials::read(&env.identity(&format!("baton://agent/{host}"), &[])).unwrap();
+    KeyAwaitingCertificate::new(&present, &env.path().join(format!("next-{host}"))).unwrap()
 }
 
-/// Whether a certificate was brought for a request.
-fn is_signed(coordinator: &Coordinator, wish: &Wish) -> bool {
+/// Whether a certificate was delivered for the request.
+fn is_signed(coordinator: &MockCoordinator, pending: &KeyAwaitingCertificate) -> bool {
     let script = coordinator.script.lock().unwrap();
-    script.answers.iter().any(|answer| answer.request == wish.request().request && !answer.certificate.is_empty())
+    script.answers.iter().any(|answer| answer.request == pending.request().request && !answer.certificate.is_empty())
 }
 
-/// How many days the certificate is valid that was brought for a request.
-fn days(world: &World, coordinator: &Coordinator, wish: &Wish) -> Option<i64> {
+/// Returns the validity, in days, of the certificate delivered for the request.
+fn validity_days(env: &CliTestEnv, coordinator: &MockCoordinator, pending: &KeyAwaitingCertificate) -> Option<i64> {
     let script = coordinator.script.lock().unwrap();
-    let answer = script.answers.iter().find(|answer| answer.request == wish.request().request)?;
-    let directory = tempfile::tempdir_in(world.path()).unwrap();
-    wish.fulfil(&answer.certificate, SystemTime::now()).unwrap().replace(directory.path()).unwrap();
-    let (identity, validity) = Material::read_certificate(directory.path()).unwrap();
-    assert_eq!(identity, *wish.whom());
+    let answer = script.answers.iter().find(|answer| answer.request == pending.request().request)?;
+    let directory = tempfile::tempdir_in(env.path()).unwrap();
+    pending.accept_certificate(&answer.certificate, SystemTime::now()).unwrap().replace(directory.path()).unwrap();
+    let (identity, validity) = TlsMaterial::read_certificate(directory.path()).unwrap();
+    assert_eq!(identity, *pending.identity());
     Some((validity.ends_unix_s - validity.begins_unix_s) / 86_400)
 }
 
 #[test]
-fn what_hosts_ask_for_is_signed_for_as_long_as_is_said_and_brought_back() {
-    let world = World::new();
-    std::fs::rename(world.path().join("ca"), world.path().join("own")).unwrap();
-    let [db1, db2] = ["db1", "db2"].map(|host| wish(&world, host));
-    let coordinator = Coordinator::start(&world, Script { requests: vec![db1.request().clone()], ..Script::default() });
+fn ca_signs_pending_requests_with_requested_validity() {
+    let env = CliTestEnv::new();
+    std::fs::rename(env.path().join("ca"), env.path().join("own")).unwrap();
+    let [db1, db2] = ["db1", "db2"].map(|host| certificate_request(&env, host));
+    let coordinator = MockCoordinator::start(
+        &env,
+        MockCoordinatorState { requests: vec![db1.request().clone()], ..MockCoordinatorState::default() },
+    );
     let sign = ["ca", "sign", "--ca", "own", "--days", "9"];
-    assert_eq!(world.run(&[&coordinator], &sign).expect(0).stdout, "baton://agent/db1 is signed\n");
-    assert_eq!(days(&world, &coordinator, &db1), Some(9));
-    assert_eq!(world.run(&[&coordinator], &sign).expect(0).stderr, "Nobody asks for a certificate.\n");
+    assert_eq!(env.run(&[&coordinator], &sign).expect(0).stdout, "signed baton://agent/db1\n");
+    assert_eq!(validity_days(&env, &coordinator, &db1), Some(9));
+    assert_eq!(env.run(&[&coordinator], &sign).expect(0).stderr, "No certificate requests are pending.\n");
 
-    let mut serving = world.command(&[&coordinator], &["ca", "serve", "--ca", "own", "--days", "3"]).spawn().unwrap();
+    let mut serving = env.command(&[&coordinator], &["ca", "serve", "--ca", "own", "--days", "3"]).spawn().unwrap();
     coordinator.script.lock().unwrap().requests.push(db2.request().clone());
-    let begun = Instant::now();
+    let started = Instant::now();
     let signed = loop {
-        let signed = days(&world, &coordinator, &db2);
-        if signed.is_some() || begun.elapsed() > Duration::from_secs(60) {
+        let signed = validity_days(&env, &coordinator, &db2);
+        if signed.is_some() || started.elapsed() > Duration::from_secs(60) {
             break signed;
         }
         std::thread::sleep(Duration::from_millis(20));
@@ -64,94 +69,105 @@ fn what_hosts_ask_for_is_signed_for_as_long_as_is_said_and_brought_back() {
     assert_eq!(signed, Some(3));
 }
 
-/// Otherwise it would look like a service that works, and sign nothing.
+/// `ca serve` must exit on an invalid configuration, or the service would appear healthy while signing nothing.
 #[test]
-fn an_authority_that_is_not_there_is_told_to_whoever_would_serve_it() {
-    let world = World::new();
-    let coordinator = Coordinator::start(&world, Script::default());
+fn ca_serve_command_exits_on_invalid_configuration() {
+    let env = CliTestEnv::new();
+    let coordinator = MockCoordinator::start(&env, MockCoordinatorState::default());
     let wrong: [(&[&str], &str); 3] = [
         (&["--ca", "nowhere"], "BTN-0318 cannot read nowhere/ca.pem"),
         (&["--identity", "nowhere"], "BTN-0303 cannot read nowhere/"),
         (&["--days", "0"], "invalid value '0' for '--days <DAYS>'"),
     ];
-    for (options, told) in wrong {
-        let said = world.run(&[&coordinator], &[&["ca", "serve"][..], options].concat()).expect(2).stderr;
-        assert!(said.contains(told), "{said}");
+    for (options, expected) in wrong {
+        let output = env.run(&[&coordinator], &[&["ca", "serve"][..], options].concat()).expect(2).stderr;
+        assert!(output.contains(expected), "{output}");
     }
 }
 
 #[test]
-fn what_keeps_a_service_from_signing_is_told_to_programs_too() {
-    let world = World::new();
-    let mut gone = Coordinator::start(&world, Script::default());
-    gone.die();
-    let mut serving = world.command(&[&gone], &["ca", "serve", "-o", "json"]).spawn().unwrap();
-    let mut said = String::new();
-    BufReader::new(serving.stderr.take().unwrap()).read_line(&mut said).unwrap();
+fn ca_serve_command_reports_errors_as_json() {
+    let env = CliTestEnv::new();
+    let mut gone = MockCoordinator::start(&env, MockCoordinatorState::default());
+    gone.kill();
+    let mut serving = env.command(&[&gone], &["ca", "serve", "-o", "json"]).spawn().unwrap();
+    let mut output = String::new();
+    BufReader::new(serving.stderr.take().unwrap()).read_line(&mut output).unwrap();
     serving.kill().unwrap();
     serving.wait().unwrap();
-    let said: serde_json::Value = serde_json::from_str(&said).unwrap();
-    assert_eq!(said["error"]["code"], "BTN-0803");
+    let output: serde_json::Value = serde_json::from_str(&output).unwrap();
+    assert_eq!(output["error"]["code"], "BTN-0803");
 }
 
 #[test]
-fn a_stolen_key_is_renewed_by_no_coordinator_that_has_not_heard_of_it() {
-    let world = World::new();
-    let [stolen, good] = ["db1", "db2"].map(|host| wish(&world, host));
+fn revoked_key_is_not_renewed_through_stale_coordinator() {
+    let env = CliTestEnv::new();
+    let [stolen, good] = ["db1", "db2"].map(|host| certificate_request(&env, host));
     let requests = vec![stolen.request().clone(), good.request().clone()];
-    let lags = Coordinator::start(&world, Script { requests, ..Script::default() });
+    let lags = MockCoordinator::start(&env, MockCoordinatorState { requests, ..MockCoordinatorState::default() });
     let since = Moment(SystemClock::new().now_unix_ms() + 1_000);
-    let knows = Script { revoked: [("agent/db1".to_owned(), since)].into(), ..Script::default() };
-    let knows = Coordinator::start(&world, knows);
-    let said = world.run(&[&lags, &knows], &["ca", "sign"]).expect(0).stdout;
-    assert!(said.starts_with("refused: BTN-0335 the client certificate of baton://agent/db1 was revoked"), "{said}");
-    assert!(said.ends_with("baton://agent/db2 is signed\n"), "{said}");
+    let knows =
+        MockCoordinatorState { revoked: [("agent/db1".to_owned(), since)].into(), ..MockCoordinatorState::default() };
+    let knows = MockCoordinator::start(&env, knows);
+    let output = env.run(&[&lags, &knows], &["ca", "sign"]).expect(0).stdout;
+    assert!(
+        output.starts_with("refused: BTN-0335 the client certificate of baton://agent/db1 was revoked"),
+        "{output}"
+    );
+    assert!(output.ends_with("signed baton://agent/db2\n"), "{output}");
 }
 
 #[test]
-fn a_coordinator_that_refuses_holds_up_nothing_that_waits_with_another_one() {
-    let world = World::new();
-    let wish = wish(&world, "db1");
-    let refuses = Script { refuses: Some(Fault::new("BTN-0305", "not you.", "")), ..Script::default() };
-    let refuses = Coordinator::start(&world, refuses);
-    let asked = Coordinator::start(&world, Script { requests: vec![wish.request().clone()], ..Script::default() });
-    let signed = world.run(&[&refuses, &asked], &["ca", "sign"]).expect(0);
-    assert_eq!(signed.stdout, "baton://agent/db1 is signed\n");
-    assert!(world.run(&[&refuses], &["ca", "sign"]).expect(5).stderr.contains("BTN-0305"));
+fn rejecting_coordinator_does_not_block_other_signing_requests() {
+    let env = CliTestEnv::new();
+    let pending = certificate_request(&env, "db1");
+    let refuses = MockCoordinatorState {
+        rejection: Some(Fault::new("BTN-0305", "not you.", "")),
+        ..MockCoordinatorState::default()
+    };
+    let refuses = MockCoordinator::start(&env, refuses);
+    let healthy = MockCoordinator::start(
+        &env,
+        MockCoordinatorState { requests: vec![pending.request().clone()], ..MockCoordinatorState::default() },
+    );
+    let signed = env.run(&[&refuses, &healthy], &["ca", "sign"]).expect(0);
+    assert_eq!(signed.stdout, "signed baton://agent/db1\n");
+    assert!(env.run(&[&refuses], &["ca", "sign"]).expect(5).stderr.contains("BTN-0305"));
 }
 
-/// Everything that a coordinator would tell of these, who all trust the same authorities.
+/// Builds a coordinator's trust reports for identities that all trust the same CAs.
 fn trust(names: &[&str], authorities: &[String]) -> Vec<Trust> {
     let one = |name: &&str| Trust { identity: format!("baton://{name}"), authorities: authorities.to_vec() };
     names.iter().map(one).collect()
 }
 
 #[test]
-fn an_authority_is_replaced_step_by_step_and_who_would_be_cut_off_is_named() {
+fn ca_rotation_advances_stepwise_and_names_lagging_hosts() {
     const COORDINATORS: [&str; 3] = ["coordinator/c1", "coordinator/c2", "coordinator/c3"];
-    let world = World::new();
-    let c2 = Credentials::read(&world.identity("baton://coordinator/c2", &["127.0.0.1"])).unwrap();
-    let c2 = Wish::new(&c2, &world.path().join("next-c2")).unwrap();
-    let db1 = wish(&world, "db1");
+    let env = CliTestEnv::new();
+    let c2 = PemCredentials::read(&env.identity("baton://coordinator/c2", &["127.0.0.1"])).unwrap();
+    let c2 = KeyAwaitingCertificate::new(&c2, &env.path().join("next-c2")).unwrap();
+    let db1 = certificate_request(&env, "db1");
     let requests = vec![c2.request().clone(), db1.request().clone()];
-    let coordinator = Coordinator::start(&world, Script { requests, ..Script::default() });
-    let replace = |more: &[&str]| world.run(&[&coordinator], &[&["ca", "replace", "ca", "new"][..], more].concat());
-    let signed = |wish: &Wish| is_signed(&coordinator, wish);
+    let coordinator =
+        MockCoordinator::start(&env, MockCoordinatorState { requests, ..MockCoordinatorState::default() });
+    let replace = |more: &[&str]| env.run(&[&coordinator], &[&["ca", "replace", "ca", "new"][..], more].concat());
+    let signed = |pending: &KeyAwaitingCertificate| is_signed(&coordinator, pending);
 
-    let said = replace(&[]).expect(3).stdout;
-    assert!(said.starts_with("not heard: agent/db1, agent/db2, agent/db3, coordinator/c1, "), "{said}");
+    let output = replace(&[]).expect(3).stdout;
+    assert!(output.starts_with("no report: agent/db1, agent/db2, agent/db3, coordinator/c1, "), "{output}");
     assert!(!signed(&db1));
     let refused = replace(&["--finish", "--anyway"]).expect(5).stderr;
-    assert!(refused.starts_with("BTN-0340 most coordinators "), "{refused}");
-    let (new, c1) = (world.path().join("new"), world.path().join("coordinator-c1"));
-    let succession = Succession::read(&new).unwrap().unwrap();
-    assert!(!succession.is_over());
-    assert_eq!(coordinator.script.lock().unwrap().succession, succession.to_json());
-    assert!(succession.follow(&c1).unwrap());
+    assert!(refused.starts_with("BTN-0340 cannot finish the CA rotation: a majority of coordinators "), "{refused}");
+    let (new, c1) = (env.path().join("new"), env.path().join("coordinator-c1"));
+    let rotation = CaRotation::read(&new).unwrap().unwrap();
+    assert!(!rotation.is_finished());
+    assert_eq!(coordinator.script.lock().unwrap().succession, rotation.to_json());
+    assert!(rotation.update_trust_bundle(&c1).unwrap());
     coordinator.tls.reload();
     let mut authorities = coordinator.tls.material().authorities().to_vec();
 
-    // Every coordinator trusts both, so agents get their certificates.
+    // All coordinators trust both CAs, so agents get their certificates.
     coordinator.script.lock().unwrap().trust = trust(&COORDINATORS, &authorities);
     replace(&[]).expect(3);
     assert_eq!([signed(&db1), signed(&c2)], [true, false]);
@@ -160,62 +176,63 @@ fn an_authority_is_replaced_step_by_step_and_who_would_be_cut_off_is_named() {
     let hosts = trust(&["agent/db1", "agent/db2"], &authorities);
     coordinator.script.lock().unwrap().trust.extend(hosts);
     let refused = replace(&["--finish"]).expect(5).stderr;
-    assert!(refused.starts_with("BTN-0340 ") && refused.contains("cut off: agent/db3."), "{refused}");
+    assert!(refused.starts_with("BTN-0340 ") && refused.contains("disconnected: agent/db3."), "{refused}");
     replace(&["--finish", "--anyway"]).expect(3);
     assert!(signed(&c2));
 
-    // They have taken them up.
+    // The coordinators have loaded their new certificates.
     coordinator.script.lock().unwrap().trust = trust(&COORDINATORS, &authorities);
-    let authority = CertificateAuthority::open(&new).unwrap();
+    let ca = CertificateAuthority::open(&new).unwrap();
     let (identity, addresses) = ("baton://coordinator/c1".parse().unwrap(), ["127.0.0.1".to_owned()]);
-    let issued = authority.issue(identity, &addresses, &IssueOptions::default(), &SystemClock::new()).unwrap();
+    let issued = ca.issue(identity, &addresses, &CertificateOptions::default(), &SystemClock::new()).unwrap();
     issued.replace(&c1).unwrap();
     coordinator.tls.reload();
     replace(&["--finish", "--anyway"]).expect(0);
     assert!(coordinator.script.lock().unwrap().succession.contains("\"ends\""));
-    let own = Material::load(&world.path().join("operator-ana")).unwrap();
+    let own = TlsMaterial::load(&env.path().join("operator-ana")).unwrap();
     assert_eq!(own.authorities(), &authorities[..1], "only the new one");
 }
 
-/// Coordinators that are lost would otherwise hold up those that are to take their place.
+/// If invited identities had to wait for the CA rotation, a lost coordinator would block its own replacement.
 #[test]
-fn who_is_invited_or_soon_without_a_certificate_waits_for_no_coordinator() {
-    let world = World::new();
-    let coordinator = Coordinator::start(&world, Script::default());
-    let run = |arguments: &[&str], code| world.run(&[&coordinator], arguments).expect(code).stdout;
+fn ca_rotation_signs_invited_and_expiring_identities_immediately() {
+    let env = CliTestEnv::new();
+    let coordinator = MockCoordinator::start(&env, MockCoordinatorState::default());
+    let run = |arguments: &[&str], code| env.run(&[&coordinator], arguments).expect(code).stdout;
     run(&["ca", "replace", "ca", "new"], 3);
     let invite = ["ca", "invite", "coordinator", "c4", "--address", "127.0.0.1", "--ca", "new", "-o", "json"];
-    let said: serde_json::Value = serde_json::from_str(&run(&invite, 0)).unwrap();
-    let invitation = Invitation::read(said["line"].as_str().unwrap()).unwrap();
-    let c4 = Wish::new(&invitation.credentials, &world.path().join("next-c4")).unwrap();
-    let old = Credentials::read(&world.old_identity("baton://agent/db2", 9)).unwrap();
-    let db2 = Wish::new(&old, &world.path().join("next-db2")).unwrap();
-    let db1 = wish(&world, "db1");
-    coordinator.script.lock().unwrap().requests = [&db1, &db2, &c4].map(|wish| wish.request().clone()).to_vec();
+    let output: serde_json::Value = serde_json::from_str(&run(&invite, 0)).unwrap();
+    let invitation = EnrollmentInvitation::decode(output["line"].as_str().unwrap()).unwrap();
+    let c4 = KeyAwaitingCertificate::new(&invitation.credentials, &env.path().join("next-c4")).unwrap();
+    let old = PemCredentials::read(&env.expiring_identity("baton://agent/db2", 9)).unwrap();
+    let db2 = KeyAwaitingCertificate::new(&old, &env.path().join("next-db2")).unwrap();
+    let db1 = certificate_request(&env, "db1");
+    coordinator.script.lock().unwrap().requests = [&db1, &db2, &c4].map(|pending| pending.request().clone()).to_vec();
     run(&["ca", "sign", "--ca", "new"], 0);
-    assert_eq!([&db1, &db2, &c4].map(|wish| is_signed(&coordinator, wish)), [false, true, true]);
+    assert_eq!([&db1, &db2, &c4].map(|pending| is_signed(&coordinator, pending)), [false, true, true]);
 }
 
 #[test]
-fn an_authority_that_ends_soon_still_renews_the_identity_that_it_serves_with() {
+fn ca_serve_command_renews_own_certificate_near_ca_expiry() {
     const DAY: Duration = Duration::from_secs(86_400);
-    let world = World::new();
-    let mut gone = Coordinator::start(&world, Script::default());
-    gone.die();
-    let options = CreateOptions { validity: DAY * 40, ..CreateOptions::named("test".parse().unwrap()) };
-    let authority = CertificateAuthority::create(&world.path().join("ends"), &options, &SystemClock::new()).unwrap();
+    let env = CliTestEnv::new();
+    let mut gone = MockCoordinator::start(&env, MockCoordinatorState::default());
+    gone.kill();
+    let options = CaOptions { validity: DAY * 40, ..CaOptions::named("test".parse().unwrap()) };
+    let ca = CertificateAuthority::create(&env.path().join("ends"), &options, &SystemClock::new()).unwrap();
     let made = ManualClock::at_unix_ms(SystemClock::new().now_unix_ms() - 30 * 86_400_000);
-    let (robot, sixty) = ("baton://operator/robot?role=admin".parse().unwrap(), IssueOptions { validity: DAY * 60 });
-    let identity = world.path().join("robot");
-    authority.issue(robot, &[], &sixty, &made).unwrap().replace(&identity).unwrap();
-    let ends = || Material::read_certificate(&identity).unwrap().1.ends_unix_s;
+    let (robot, sixty) =
+        ("baton://operator/robot?role=admin".parse().unwrap(), CertificateOptions { validity: DAY * 60 });
+    let identity = env.path().join("robot");
+    ca.issue(robot, &[], &sixty, &made).unwrap().replace(&identity).unwrap();
+    let ends = || TlsMaterial::read_certificate(&identity).unwrap().1.ends_unix_s;
     let before = ends();
     let arguments = ["ca", "serve", "--ca", "ends", "--identity", "robot"];
-    let mut serving = world.command(&[&gone], &arguments).spawn().unwrap();
-    // It reports that nobody answers, or what else keeps it from signing.
-    let mut said = String::new();
-    BufReader::new(serving.stderr.take().unwrap()).read_line(&mut said).unwrap();
+    let mut serving = env.command(&[&gone], &arguments).spawn().unwrap();
+    // Wait for the first error, which shows that one round has completed.
+    let mut output = String::new();
+    BufReader::new(serving.stderr.take().unwrap()).read_line(&mut output).unwrap();
     serving.kill().unwrap();
     serving.wait().unwrap();
-    assert!(ends() > before, "{said}");
+    assert!(ends() > before, "{output}");
 }

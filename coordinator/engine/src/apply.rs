@@ -1,11 +1,11 @@
-//! Applies an entry of the log to the replicated state, which changes in no other way. Each command has a file.
+//! Applies Raft log entries to the replicated state. Nothing else changes the state. Each command has its own file.
 //!
-//! Every node applies the same entries in the same order and must come to the same bytes. Nothing here may read a clock,
-//! draw a random number or do I/O.
+//! Every node applies the same entries in the same order and must produce identical bytes. No code here may read a
+//! clock, use randomness or do I/O.
 
 use baton_model::{
-    audit::Line,
-    author::Author,
+    audit::AuditRecord,
+    author::ChangeAuthor,
     digest::Digest,
     ids::{GroupName, RunId},
     outcome::Fault,
@@ -13,15 +13,15 @@ use baton_model::{
 
 use crate::{
     audit,
-    command::{Answer, Command, Proposal},
-    level::Level,
-    state::{Group, Happening, Phase, RECORD_MAX, REQUESTS_MAX, Run, State},
+    command::{LogCommand, Proposal, ProposalResult},
+    level::{FeatureLevel, GatedClusterFeature},
+    state::{GROUP_HISTORY_MAX, Group, HistoryEvent, REQUESTS_MAX, ReplicatedState, Run, RunPhase},
 };
 
 mod abort_run;
 mod acknowledge_fence;
-mod begin_anew;
-mod bookings;
+mod recover_cluster;
+mod scheduled_runs;
 mod confirm_cause;
 mod confirm_primary;
 mod confirm_step;
@@ -33,19 +33,19 @@ mod follow_up;
 mod end_lease;
 mod events;
 mod expire_task;
-mod holding;
-mod notices;
+mod lease_holders;
+mod notifications;
 mod open_window;
 mod override_guard;
 mod pause_automatic;
 mod raise_generation;
 mod raise_level;
-mod record_deeds;
+mod record_interventions;
 mod record_dispatch;
 mod record_readiness;
 mod record_sample;
-mod record_serving;
-mod report_sightings;
+mod record_outage;
+mod report_connection_checks;
 mod report_task;
 mod resume_run;
 mod retry_tasks;
@@ -54,68 +54,78 @@ mod skip_tasks;
 mod skip_unreachable;
 mod start_run;
 
-pub use bookings::may_be_booked;
-pub use define_group::busy;
-pub use skip_tasks::{leaves_out_a_question, leaves_out_all_hosts, leaves_out_an_approval};
-pub use start_run::{hindrance, loss_is_accepted};
+pub use define_group::group_busy;
+pub use scheduled_runs::check_schedulable;
+pub use skip_tasks::{skips_all_hosts, skips_approval, skips_confirmation};
+pub use start_run::{check_data_loss_accepted, start_blocker};
 
-/// Whether a host's report would change nothing. Such a report is not proposed, so that one host
-/// cannot fill the log.
-pub fn is_in_vain(state: &State, command: &Command) -> bool {
+/// Returns whether applying a host's report would change nothing. Such reports are not proposed, so that one host
+/// cannot fill the Raft log.
+pub fn is_redundant(state: &ReplicatedState, command: &LogCommand) -> bool {
     match command {
-        Command::ReportTask { task, .. } | Command::DeclineTask { task, .. } => !report_task::is_awaited(state, task),
-        Command::RecordDeeds { host, deeds } => !record_deeds::is_news(state, host, deeds),
+        LogCommand::ReportTask { task, .. } | LogCommand::DeclineTask { task, .. } => {
+            !report_task::is_awaited(state, task)
+        }
+        LogCommand::RecordDeeds { host, deeds: interventions } => {
+            !record_interventions::has_new_interventions(state, host, interventions)
+        }
         _ => false,
     }
 }
 
-/// Where an entry stands in the log.
+/// The index and term of a Raft log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Position {
+pub struct LogPosition {
     pub index: u64,
     pub term: u64,
 }
 
-/// What each command's function receives besides the state.
-struct Context<'a> {
+/// The log index and author, passed to every command handler.
+struct LogApplyContext<'a> {
     index: u64,
-    author: &'a Author,
+    author: &'a ChangeAuthor,
+    /// The cluster's feature level before the entry.
+    level: FeatureLevel,
 }
 
-/// Applies one entry. A refusal changes nothing but the index and the record of requests.
-pub fn apply(state: &mut State, position: Position, proposal: &Proposal) -> Answer {
-    recorded(state, position, proposal).0
+/// Applies one entry. A rejected command only updates the applied index and the request deduplication table.
+pub fn apply(state: &mut ReplicatedState, position: LogPosition, proposal: &Proposal) -> ProposalResult {
+    apply_with_audit(state, position, proposal).0
 }
 
-/// Does the same as [`apply`], and also returns the line that the audit trail has gained.
-pub fn recorded(state: &mut State, position: Position, proposal: &Proposal) -> (Answer, Option<Line>) {
+/// Like [`apply`], but also returns the new audit trail line.
+pub fn apply_with_audit(
+    state: &mut ReplicatedState,
+    position: LogPosition,
+    proposal: &Proposal,
+) -> (ProposalResult, Option<AuditRecord>) {
     assert!(position.index > state.index, "entry {} after {} was applied", position.index, state.index);
     state.index = position.index;
     state.latest = state.latest.max(proposal.author.when);
     if let Some(request) = &proposal.request
-        && let Some(answer) = state.answer_of(request)
+        && let Some(result) = state.cached_result(request)
     {
-        return (answer.clone(), None);
+        return (result.clone(), None);
     }
     let group = audit::group_of(&proposal.command);
     let epoch = audit::epoch(state, group);
-    let context = Context { index: position.index, author: &proposal.author };
-    let before = events::before(state, &proposal.command);
-    let answer = match dispatch(state, &context, &proposal.command) {
-        Ok(answer) => answer,
-        Err(fault) => Answer::Refused { fault },
+    let context = LogApplyContext { index: position.index, author: &proposal.author, level: state.level };
+    let before = events::capture(state, &proposal.command);
+    let result = match dispatch(state, &context, &proposal.command) {
+        Ok(result) => result,
+        Err(fault) => ProposalResult::Refused { fault },
     };
     let mut line = None;
-    if !matches!(answer, Answer::Refused { .. } | Answer::Already) {
+    if !matches!(result, ProposalResult::Refused { .. } | ProposalResult::Already) {
         if let Some(before) = before {
-            events::note(state, &context, &proposal.command, before);
+            events::record(state, &context, &proposal.command, before);
         }
         let record = serde_json::to_string(&(&state.audit.digest, position.index, proposal))
             .expect("proposals have string keys and no failing serializers");
         state.audit.entries += 1;
         state.audit.digest = Digest::of_bytes(record.as_bytes());
         let moved = group.filter(|_| epoch.is_some() && audit::epoch(state, group) != epoch);
-        line = audit::line(state, position.index, proposal, &answer, moved);
+        line = audit::audit_line(state, position.index, proposal, &result, moved);
         if let Some(line) = &line {
             state.audit.trail = Some(line.head());
         }
@@ -124,157 +134,183 @@ pub fn recorded(state: &mut State, position: Position, proposal: &Proposal) -> (
         if state.requests.len() == REQUESTS_MAX {
             state.requests.pop_front();
         }
-        state.requests.push_back((request.clone(), answer.clone()));
+        state.requests.push_back((request.clone(), result.clone()));
     }
-    (answer, line)
+    (result, line)
 }
 
-fn dispatch(state: &mut State, context: &Context<'_>, command: &Command) -> Result<Answer, Fault> {
-    confirm_primary::may_act(state, command)?;
+fn dispatch(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    command: &LogCommand,
+) -> Result<ProposalResult, Fault> {
+    confirm_primary::check_command_allowed(state, command)?;
     match command {
-        Command::DefineGroup { group, definition, as_before } => {
+        LogCommand::DefineGroup { group, definition, as_before } => {
             define_group::define(state, context, group, definition, as_before.as_ref())
         }
-        Command::RemoveGroup { group } => define_group::remove(state, group),
-        Command::DefineAccess { access } => Ok(define_access::define(state, access)),
-        Command::StartRun { plan, digest, acceptance, cause } => {
-            let said = start_run::Said { acceptance: acceptance.as_deref(), cause: cause.as_deref(), drill: None };
-            start_run::start(state, context, plan, digest, &said)
+        LogCommand::RemoveGroup { group } => define_group::remove(state, group),
+        LogCommand::DefineAccess { access } => Ok(define_access::define(state, access)),
+        LogCommand::StartRun { plan, digest, acceptance, cause } => {
+            let options =
+                start_run::RunStartOptions { acceptance: acceptance.as_deref(), cause: cause.as_deref(), drill: None };
+            start_run::start(state, context, plan, digest, &options)
         }
-        Command::BookRun { at, inputs, plan } => bookings::book(state, context, *at, inputs, plan),
-        Command::BookDrill { group, at, there, back } => bookings::book_drill(state, context, group, *at, there, back),
-        Command::PutOffDrill { group } => bookings::put_off(state, context, group),
-        Command::Unbook { group } => bookings::unbook(state, context, group),
-        Command::StartBooked { booking, plan, digest } => bookings::start(state, context, *booking, plan, digest),
-        Command::MissBooking { group, booking, why } => bookings::miss(state, context, group, *booking, why),
-        Command::RecordSample { group, sample, host, sampled } => {
+        LogCommand::BookRun { at, inputs, plan } => scheduled_runs::schedule_run(state, context, *at, inputs, plan),
+        LogCommand::BookDrill { group, at, there, back } => {
+            scheduled_runs::schedule_drill(state, context, group, *at, there, back)
+        }
+        LogCommand::PutOffDrill { group } => scheduled_runs::postpone_drill(state, context, group),
+        LogCommand::Unbook { group } => scheduled_runs::cancel(state, context, group),
+        LogCommand::StartBooked { booking, plan, digest } => {
+            scheduled_runs::start(state, context, *booking, plan, digest)
+        }
+        LogCommand::MissBooking { group, booking, why: reason } => {
+            scheduled_runs::record_missed(state, context, group, *booking, reason)
+        }
+        LogCommand::RecordSample { group, sample, host, sampled } => {
             record_sample::record(state, group, sample, host, sampled)
         }
-        Command::ConfirmCause { run, evidence } => confirm_cause::confirm(state, context, run, evidence),
-        Command::CallOffRun { run, why } => confirm_cause::call_off(state, context, run, why),
-        Command::EndLease { run, step, index, host, how } => {
+        LogCommand::ConfirmCause { run, evidence } => confirm_cause::confirm(state, context, run, evidence),
+        LogCommand::CallOffRun { run, why: reason } => confirm_cause::cancel(state, context, run, reason),
+        LogCommand::EndLease { run, step, index, host, how } => {
             end_lease::end(state, context, run, step, *index, host, how)
         }
-        Command::ReopenLease { run, step, index, host, why } => {
-            end_lease::reopen(state, context, run, step, *index, host, why)
+        LogCommand::ReopenLease { run, step, index, host, why: reason } => {
+            end_lease::reopen(state, context, run, step, *index, host, reason)
         }
-        Command::RecordHolding { group, host, epoch, index } => {
-            Ok(holding::record(state, group, host, *epoch, index.unwrap_or(0)))
+        LogCommand::RecordHolding { group, host, epoch, index } => {
+            Ok(lease_holders::confirm_holder(state, group, host, *epoch, index.unwrap_or(0)))
         }
-        Command::DoubtHolding { group, host, epoch, why } => Ok(holding::doubt(state, group, host, *epoch, why)),
-        Command::ForgetLease { group, defined } => Ok(holding::forget(state, group, *defined)),
-        Command::GiveUpLease { run, step, index, why } => end_lease::give_up(state, context, run, step, *index, why),
-        Command::SetAutomatic { group, word } => pause_automatic::say(state, context, group, *word),
-        Command::RecordJudgement { group, what } => pause_automatic::judge(state, context, group, what),
-        Command::RecordReadiness { group, found } => record_readiness::record(state, context, group, found),
-        Command::RecordServing { run, outage } => Ok(record_serving::record(state, run, outage)),
-        Command::RecordDeeds { host, deeds } => record_deeds::record(state, context, host, deeds),
-        Command::ReportTask { task, report } => report_task::report(state, context, task, report),
-        Command::DeclineTask { task, fault } => report_task::decline(state, context, task, fault),
-        Command::ExpireTask { task } => expire_task::expire(state, context, task),
-        Command::RecordDispatch { tasks } => record_dispatch::record(state, tasks),
-        Command::SkipUnreachable { task, evidence, at_rest } => {
+        LogCommand::DoubtHolding { group, host, epoch, why: reason } => {
+            Ok(lease_holders::unconfirm_holder(state, group, host, *epoch, reason))
+        }
+        LogCommand::ForgetLease { group, defined } => Ok(lease_holders::forget_old_lease(state, group, *defined)),
+        LogCommand::GiveUpLease { run, step, index, why: reason } => {
+            end_lease::give_up(state, context, run, step, *index, reason)
+        }
+        LogCommand::SetAutomatic { group, word } => pause_automatic::set_automatic(state, context, group, *word),
+        LogCommand::RecordJudgement { group, what: message } => {
+            pause_automatic::record_decision(state, context, group, message)
+        }
+        LogCommand::RecordReadiness { group, found } => record_readiness::record(state, context, group, found),
+        LogCommand::RecordServing { run, outage } => Ok(record_outage::record(state, run, outage)),
+        LogCommand::RecordDeeds { host, deeds: interventions } => {
+            record_interventions::record(state, context, host, interventions)
+        }
+        LogCommand::ReportTask { task, report } => report_task::report(state, context, task, report),
+        LogCommand::DeclineTask { task, fault } => report_task::decline(state, context, task, fault),
+        LogCommand::ExpireTask { task } => expire_task::expire(state, context, task),
+        LogCommand::RecordDispatch { tasks } => record_dispatch::record(state, tasks),
+        LogCommand::SkipUnreachable { task, evidence, at_rest } => {
             skip_unreachable::skip(state, context, task, evidence, *at_rest)
         }
-        Command::AcknowledgeFence { run, host, index } => {
+        LogCommand::AcknowledgeFence { run, host, index } => {
             acknowledge_fence::acknowledge(state, context, run, host, *index)
         }
-        Command::ConfirmStep { run, step } => confirm_step::confirm(state, context, run, step),
-        Command::OpenWindow { run, stage, clocks, coordinators } => {
+        LogCommand::ConfirmStep { run, step } => confirm_step::confirm(state, context, run, step),
+        LogCommand::OpenWindow { run, stage, clocks, coordinators } => {
             open_window::open(state, context, run, *stage, clocks, *coordinators)
         }
-        Command::ReportSightings { run, step, index, sightings, coordinators } => {
-            let said = report_sightings::Said { index: *index, sightings, coordinators: *coordinators };
-            report_sightings::report(state, context, run, step, &said)
+        LogCommand::ReportSightings { run, step, index, sightings, coordinators } => {
+            let options = report_connection_checks::ConnectionReport {
+                index: *index,
+                checks: sightings,
+                coordinators: *coordinators,
+            };
+            report_connection_checks::report(state, context, run, step, &options)
         }
-        Command::OverrideGuard { run, guard } => override_guard::override_guard(state, context, run, guard),
-        Command::RetryTasks { run, target } => retry_tasks::retry(state, context, run, target),
-        Command::SkipTasks { run, target } => skip_tasks::skip(state, context, run, target),
-        Command::ResumeRun { run } => resume_run::resume(state, context, run),
-        Command::AbortRun { run } => abort_run::abort(state, context, run),
-        Command::DeclareLost { group, member } => declare_lost::declare(state, context, group, member),
-        Command::DefineNotices { source, events } => Ok(notices::define(state, context, source, *events)),
-        Command::NoteMatters { begun, ended, forgotten } => Ok(notices::note(state, context, begun, ended, forgotten)),
-        Command::RecordTold { channel, taken } => Ok(notices::told(state, context, channel, taken)),
-        Command::RaiseGeneration { generation } => raise_generation::raise(state, *generation),
-        Command::BeginAnew { generation, leap, provisional, .. } => {
-            begin_anew::begin(state, context, *generation, *leap, *provisional)
+        LogCommand::OverrideGuard { run, guard } => override_guard::override_guard(state, context, run, guard),
+        LogCommand::RetryTasks { run, target } => retry_tasks::retry(state, context, run, target),
+        LogCommand::SkipTasks { run, target } => skip_tasks::skip(state, context, run, target),
+        LogCommand::ResumeRun { run } => resume_run::resume(state, context, run),
+        LogCommand::AbortRun { run } => abort_run::abort(state, context, run),
+        LogCommand::DeclareLost { group, member } => declare_lost::declare(state, context, group, member),
+        LogCommand::DefineNotices { source, events } => Ok(notifications::define(state, context, source, *events)),
+        LogCommand::NoteMatters { begun, ended, forgotten } => {
+            Ok(notifications::record_alerts(state, context, begun, ended, forgotten))
         }
-        Command::DisputeGroup { group, evidence } => begin_anew::dispute(state, context, group, evidence),
-        Command::ConfirmPrimary { group, member } => confirm_primary::confirm(state, context, group, member),
-        Command::RaiseLevel { level } => Ok(raise_level::raise(state, *level)),
-        Command::ChangeMembers { .. } => Ok(Answer::Done),
-        Command::Revoke { identity, id } => revoke::revoke(state, context, identity, id.as_ref()),
+        LogCommand::RecordTold { channel, taken } => Ok(notifications::record_delivery(state, context, channel, taken)),
+        LogCommand::RaiseGeneration { generation } => raise_generation::raise(state, *generation),
+        LogCommand::BeginAnew { generation, leap, provisional, .. } => {
+            recover_cluster::recover(state, context, *generation, *leap, *provisional)
+        }
+        LogCommand::DisputeGroup { group, evidence } => recover_cluster::dispute(state, context, group, evidence),
+        LogCommand::ConfirmPrimary { group, member } => confirm_primary::confirm(state, context, group, member),
+        LogCommand::RaiseLevel { level } => Ok(raise_level::raise(state, *level)),
+        LogCommand::ChangeMembers { .. } => Ok(ProposalResult::Done),
+        LogCommand::Revoke { identity, id } => revoke::revoke(state, context, identity, id.as_ref()),
     }
 }
 
-/// Takes a run out of the state, so that `work` can change both, and puts it back.
+/// Temporarily removes a run from the state, so that `work` can mutate both.
 fn with_run<T>(
-    state: &mut State,
+    state: &mut ReplicatedState,
     id: &RunId,
-    work: impl FnOnce(&mut State, &mut Run) -> Result<T, Fault>,
+    work: impl FnOnce(&mut ReplicatedState, &mut Run) -> Result<T, Fault>,
 ) -> Result<T, Fault> {
-    let mut run = state.runs.remove(id).ok_or_else(|| no_run(id))?;
-    let was_open = !run.phase.is_over();
+    let mut run = state.runs.remove(id).ok_or_else(|| run_not_found(id))?;
+    let was_open = !run.phase.is_finished();
     let result = work(state, &mut run);
-    let ends = was_open && run.phase.is_over();
+    let ends = was_open && run.phase.is_finished();
     state.runs.insert(id.clone(), run);
     if ends {
-        close(state, id);
+        close_run(state, id);
     }
     result
 }
 
-/// Records what an operator did to a group outside of its runs, and why.
-fn note(group: &mut Group, level: Level, context: &Context<'_>, what: String) {
-    if level < Level(4) {
+/// Appends an operator action outside any run to the group's history.
+fn record_history(group: &mut Group, level: FeatureLevel, context: &LogApplyContext<'_>, message: String) {
+    if !level.has(GatedClusterFeature::GroupHistory) {
         return;
     }
-    if group.record.len() == RECORD_MAX {
+    if group.record.len() == GROUP_HISTORY_MAX {
         group.record.pop_front();
     }
-    group.record.push_back(Happening { author: context.author.clone(), what });
+    group.record.push_back(HistoryEvent { author: context.author.clone(), what: message });
 }
 
-/// Frees the group of a run that has ended.
-fn close(state: &mut State, id: &RunId) {
+/// Releases the group after its run has finished.
+fn close_run(state: &mut ReplicatedState, id: &RunId) {
     if let Some(group) = state.groups.get_mut(&id.group)
         && group.open_run.as_ref() == Some(id)
     {
         group.open_run = None;
     }
-    if state.level >= Level(4) {
-        settle(state, id);
+    if state.level.has(GatedClusterFeature::SettledRuns) {
+        settle_aborted_run(state, id);
     }
-    if state.level >= Level(5) {
-        ended_runs::remember(state, id);
-        bookings::follow_move(state, id);
+    if state.level.has(GatedClusterFeature::ScheduledRuns) {
+        ended_runs::record_summary(state, id);
+        scheduled_runs::update_after_transfer(state, id);
     }
-    if state.level >= Level(7) {
+    if state.level.has(GatedClusterFeature::RunFollowUp) {
         follow_up::record(state, id);
     }
-    ended_runs::forget(state, &id.group);
+    ended_runs::prune(state, &id.group);
 }
 
-/// Marks an aborted run as settled once a run with the same runbook, target and inputs has succeeded.
-fn settle(state: &mut State, id: &RunId) {
-    let Some(run) = state.runs.get(id).filter(|run| run.phase == Phase::Succeeded) else { return };
-    let is_the_same = |left: &&Run| {
-        let (left, plan) = (&left.plan, &run.plan);
-        (&left.runbook, &left.new, &left.inputs) == (&plan.runbook, &plan.new, &plan.inputs)
+/// Marks an aborted run's leftover changes as resolved, once a later run with the same runbook, target and inputs has
+/// succeeded.
+fn settle_aborted_run(state: &mut ReplicatedState, id: &RunId) {
+    let Some(run) = state.runs.get(id).filter(|run| run.phase == RunPhase::Succeeded) else { return };
+    let is_the_same = |aborted: &&Run| {
+        let (aborted, plan) = (&aborted.plan, &run.plan);
+        (&aborted.runbook, &aborted.new, &aborted.inputs) == (&plan.runbook, &plan.new, &plan.inputs)
     };
-    let left = state.given_up(&id.group).filter(is_the_same).map(|left| left.id.clone());
-    if let Some(id) = left
-        && let Some(left) = state.runs.get_mut(&id)
+    let aborted = state.unresolved_aborted_run(&id.group).filter(is_the_same).map(|aborted| aborted.id.clone());
+    if let Some(id) = aborted
+        && let Some(aborted) = state.runs.get_mut(&id)
     {
-        left.settled = true;
+        aborted.settled = true;
     }
 }
 
-fn no_run(id: &RunId) -> Fault {
+fn run_not_found(id: &RunId) -> Fault {
     Fault::new("BTN-0111", format!("there is no run {id}."), "List the runs with \"baton runs\".")
 }
 
-fn no_group(group: &GroupName) -> Fault {
+fn group_not_found(group: &GroupName) -> Fault {
     Fault::new("BTN-0110", format!("there is no group {group}."), "List the groups with \"baton status\".")
 }

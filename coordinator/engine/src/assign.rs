@@ -1,50 +1,51 @@
-//! The part that each host has in its group now. It is derived from the committed state, so that
-//! every leader sends agents the same.
+//! Derives each host's current role in its group from the committed state, so that every leader sends agents the same
+//! assignments.
 
 use std::collections::BTreeSet;
 
 use baton_model::{
-    assignment::Part,
+    assignment::HostRole,
     ids::{GroupName, HostName, MemberName},
-    time::Span,
+    time::TimeSpan,
 };
 
-use crate::state::{Group, Phase, State, run::Verdict};
+use crate::state::{Group, ReplicatedState, RunPhase, run::StepVerdict};
 
-/// Whether the role is about to leave the primary: a transfer waits for its lease to end.
-pub fn yielding(state: &State, name: &GroupName) -> bool {
+/// Whether the primary is being demoted: a role transfer is waiting for its lease to end.
+pub fn is_demoting(state: &ReplicatedState, name: &GroupName) -> bool {
     state.open_run(name).is_some_and(|run| {
-        let awaits = |step| run.steps.get(step).is_some_and(|step| matches!(step.verdict, Verdict::AwaitsLease { .. }));
-        matches!(run.phase, Phase::Running | Phase::Halted { .. }) && run.current_steps().iter().any(awaits)
+        let awaits =
+            |step| run.steps.get(step).is_some_and(|step| matches!(step.verdict, StepVerdict::AwaitsLease { .. }));
+        matches!(run.phase, RunPhase::Running | RunPhase::Halted { .. }) && run.current_steps().iter().any(awaits)
     })
 }
 
-/// The part of a host of `member`. `None` stands for a shared host.
-pub fn part_of(state: &State, name: &GroupName, group: &Group, member: Option<&MemberName>) -> Part {
-    part(group, yielding(state, name), member)
+/// Returns the role of a host of `member`. `None` means a shared host.
+pub fn host_role(state: &ReplicatedState, name: &GroupName, group: &Group, member: Option<&MemberName>) -> HostRole {
+    host_role_with(group, is_demoting(state, name), member)
 }
 
-/// Does the same as [`part_of`], for a caller that knows already whether the primary is yielding.
-pub fn part(group: &Group, yielding: bool, member: Option<&MemberName>) -> Part {
+/// Like [`host_role`], for callers that already know whether the primary is being demoted.
+pub fn host_role_with(group: &Group, is_releasing: bool, member: Option<&MemberName>) -> HostRole {
     match member {
-        None => Part::Shared,
-        Some(member) if *member != group.primary => Part::Standby,
-        Some(_) if yielding => Part::Yielding,
-        Some(_) => Part::Primary,
+        None => HostRole::Shared,
+        Some(member) if *member != group.primary => HostRole::Standby,
+        Some(_) if is_releasing => HostRole::Yielding,
+        Some(_) => HostRole::Primary,
     }
 }
 
-/// The hosts whose lease must have ended before the role leaves the primary; none where the group has no lease.
-pub fn holders(group: &Group) -> impl Iterator<Item = &HostName> {
+/// Returns the hosts whose leases must end before the primary role can move to another member. Empty if the group has
+/// no lease.
+pub fn lease_holders(group: &Group) -> impl Iterator<Item = &HostName> {
     let rules = group.definition.lease.iter().chain(&group.lease_before);
     let named: BTreeSet<&HostName> = rules.flat_map(|rule| rule.holders.get(&group.primary)).flatten().collect();
-    // A host that an operator has taken out of the group reports nothing about it any more, so
-    // nothing waits for it.
+    // A host that was removed from the group no longer reports on it, so nothing waits for that host.
     named.into_iter().filter(|host| group.definition.hosts.contains(*host))
 }
 
-/// How long a holder may rely on its lease after the leader last renewed it. `None` if the group has no lease.
-pub fn surely_over(group: &Group) -> Option<Span> {
+/// The longest time a holder may rely on its lease after the last renewal. `None` if the group has no lease.
+pub fn max_lease_validity(group: &Group) -> Option<TimeSpan> {
     let rules = group.definition.lease.iter().chain(&group.lease_before);
-    rules.map(|rule| rule.lease.surely_over()).max()
+    rules.map(|rule| rule.lease.guaranteed_expiry()).max()
 }

@@ -1,128 +1,130 @@
-//! The form of commands and snapshots on disk: JSON with a version, so that a later version can
-//! recognise and convert it.
+//! The on-disk encoding of commands and snapshots: versioned JSON, so that later releases can recognize and convert it.
 //!
-//! An unknown field is an error. A coordinator that ignored it would silently compute another state
-//! than those that know it.
+//! An unknown field is an error. A coordinator that ignored it would silently diverge from those that know it.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    command::{Command, Proposal},
-    level::Level,
-    state::State,
+    command::{LogCommand, Proposal},
+    level::FeatureLevel,
+    state::ReplicatedState,
 };
 
-use self::unknown::unknown;
+use self::unknown::first_unknown_field;
 
 mod unknown;
 
-/// Raised when the form of proposals or of the state changes.
+/// Incremented when the encoding of proposals or of the state changes.
 pub const VERSION: u32 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum CodecError {
-    #[error("not understood: {0}")]
+pub enum StateCodecError {
+    #[error("cannot decode: {0}")]
     Malformed(String),
     #[error(
-        "written in version {found} of the form; this program knows version {VERSION}. Use a program at least as new as the one that wrote it."
+        "format version {found} is not supported (this binary supports version {VERSION}). Use a Baton version at least as new as the one that wrote the data."
     )]
     Version { found: u32 },
-    #[error("it says {place}, which this program does not know")]
+    #[error("unknown field {place}")]
     Unknown { place: String },
-    /// Every field may be known, but from this level on other coordinators compute what this program does not.
-    #[error("it is of level {found}; this program knows level {}", Level::OURS)]
-    Level { found: Level },
+    /// The data requires a feature level that this binary does not support. Even if every field is known, other
+    /// coordinators would compute different results.
+    #[error("feature level {found} is not supported (this binary supports up to level {})", FeatureLevel::SUPPORTED)]
+    Level { found: FeatureLevel },
 }
 
 #[derive(Serialize)]
-struct Out<'a, T> {
+struct VersionedDocumentRef<'a, T> {
     version: u32,
     body: &'a T,
 }
 
 #[derive(Deserialize)]
-struct Header {
+struct EncodingVersionHeader {
     version: u32,
 }
 
 #[derive(Deserialize)]
-struct In<T> {
+struct VersionedDocument<T> {
     body: T,
 }
 
 fn encode<T: Serialize>(body: &T) -> Vec<u8> {
-    serde_json::to_vec(&Out { version: VERSION, body })
+    serde_json::to_vec(&VersionedDocumentRef { version: VERSION, body })
         .expect("replicated types have string keys and no failing serializers")
 }
 
-/// Reads a document and ignores unknown fields. Nothing that enters the replicated state is read with it alone.
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    let header: Header = serde_json::from_slice(bytes).map_err(|error| CodecError::Malformed(error.to_string()))?;
+/// Decodes a document, ignoring unknown fields. Never use this alone for data that enters the replicated state.
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StateCodecError> {
+    let header: EncodingVersionHeader =
+        serde_json::from_slice(bytes).map_err(|error| StateCodecError::Malformed(error.to_string()))?;
     if header.version != VERSION {
-        return Err(CodecError::Version { found: header.version });
+        return Err(StateCodecError::Version { found: header.version });
     }
-    serde_json::from_slice::<In<T>>(bytes).map(|read| read.body).map_err(|error| CodecError::Malformed(brief(&error)))
+    serde_json::from_slice::<VersionedDocument<T>>(bytes)
+        .map(|read| read.body)
+        .map_err(|error| StateCodecError::Malformed(shorten_error(&error)))
 }
 
-/// Cuts the list of all possible names from serde's message.
-fn brief(error: &serde_json::Error) -> String {
+/// Removes the list of expected names from serde's error message.
+fn shorten_error(error: &serde_json::Error) -> String {
     let text = error.to_string();
     text.split(", expected one of").next().unwrap_or_default().to_owned()
 }
 
-/// Reads a document, and refuses it if any part of it is unknown.
-fn decode_whole<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Result<T, CodecError> {
+/// Decodes a document and rejects it if it has any unknown field.
+fn decode_strict<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Result<T, StateCodecError> {
     let body: T = decode(bytes)?;
-    let malformed = |error: serde_json::Error| CodecError::Malformed(error.to_string());
-    let said: In<serde_json::Value> = serde_json::from_slice(bytes).map_err(malformed)?;
-    // What was not understood is missing when the parsed value is written again.
-    let understood = serde_json::to_value(&body).map_err(malformed)?;
-    match unknown(&said.body, &understood) {
+    let malformed = |error: serde_json::Error| StateCodecError::Malformed(error.to_string());
+    let raw: VersionedDocument<serde_json::Value> = serde_json::from_slice(bytes).map_err(malformed)?;
+    // Unknown fields are those missing after a round trip.
+    let round_tripped = serde_json::to_value(&body).map_err(malformed)?;
+    match first_unknown_field(&raw.body, &round_tripped) {
         None => Ok(body),
-        Some(place) => Err(CodecError::Unknown { place }),
+        Some(path) => Err(StateCodecError::Unknown { place: path }),
     }
 }
 
-fn known(level: Level) -> Result<(), CodecError> {
-    if level <= Level::OURS { Ok(()) } else { Err(CodecError::Level { found: level }) }
+fn check_level_supported(level: FeatureLevel) -> Result<(), StateCodecError> {
+    if level <= FeatureLevel::SUPPORTED { Ok(()) } else { Err(StateCodecError::Level { found: level }) }
 }
 
 pub fn encode_proposal(proposal: &Proposal) -> Vec<u8> {
     encode(proposal)
 }
 
-pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, CodecError> {
-    let proposal: Proposal = decode_whole(bytes)?;
-    if let Command::RaiseLevel { level } = &proposal.command {
-        known(*level)?;
+pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, StateCodecError> {
+    let proposal: Proposal = decode_strict(bytes)?;
+    if let LogCommand::RaiseLevel { level } = &proposal.command {
+        check_level_supported(*level)?;
     }
     Ok(proposal)
 }
 
-pub fn encode_answer(answer: &crate::command::Answer) -> Vec<u8> {
+pub fn encode_answer(answer: &crate::command::ProposalResult) -> Vec<u8> {
     encode(answer)
 }
 
-pub fn decode_answer(bytes: &[u8]) -> Result<crate::command::Answer, CodecError> {
+pub fn decode_answer(bytes: &[u8]) -> Result<crate::command::ProposalResult, StateCodecError> {
     decode(bytes)
 }
 
 #[derive(Serialize)]
-struct Flat<'a> {
-    state: &'a State,
+struct StateSnapshotRef<'a> {
+    state: &'a ReplicatedState,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Read {
-    state: State,
+struct StateSnapshot {
+    state: ReplicatedState,
 }
 
-pub fn encode_state(state: &State) -> Vec<u8> {
-    encode(&Flat { state })
+pub fn encode_state(state: &ReplicatedState) -> Vec<u8> {
+    encode(&StateSnapshotRef { state })
 }
 
-pub fn decode_state(bytes: &[u8]) -> Result<State, CodecError> {
-    let Read { state } = decode_whole(bytes)?;
-    known(state.level)?;
+pub fn decode_state(bytes: &[u8]) -> Result<ReplicatedState, StateCodecError> {
+    let StateSnapshot { state } = decode_strict(bytes)?;
+    check_level_supported(state.level)?;
     Ok(state)
 }

@@ -1,131 +1,131 @@
-//! What can be asked of the replicated state. Imperative names; one file each under `apply/`.
+//! The commands that change the replicated state. Each has a file under `apply/`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    access::Access,
-    assignment::Intervention,
-    author::Author,
-    bill::{Acceptance, Sampled},
+    access::AccessRules,
+    assignment::AgentIntervention,
+    author::ChangeAuthor,
+    data_loss::{DataLossAcceptance, TimestampedHostSample},
     digest::Digest,
     group::Lease,
     ids::{ChannelName, Epoch, GroupName, HostName, MemberName, RunId, RunbookName, SampleName, StepId, TaskId},
-    notices::Severity,
+    notifications::NotificationSeverity,
     outage::Outage,
-    outcome::{Fault, Report},
-    plan::Plan,
-    readiness::Readiness,
-    time::{Moment, Span},
+    outcome::{Fault, TaskReport},
+    plan::ExecutionPlan,
+    readiness::RunbookReadiness,
+    time::{Moment, TimeSpan},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{connection_check::ConnectionCheck, level::Level, state::Back};
+use crate::{connection_check::CoordinatorConnectivityReport, level::FeatureLevel, state::DrillFailback};
 
-/// One entry of the log, as its proposer wrote it.
+/// One Raft log entry, as written by its proposer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Proposal {
-    pub author: Author,
-    /// Identifies a request that its sender may repeat after a timeout. A repeated request gets the
-    /// first answer, and is not applied again.
+    pub author: ChangeAuthor,
+    /// Identifies a request that the sender may retry after a timeout. A retry gets the original result and is not
+    /// applied again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
-    pub command: Command,
+    pub command: LogCommand,
 }
 
-/// A file as the operator wrote it. The state keeps sources, not parsed forms: a parser that changes between versions must
-/// not make two coordinators of one cluster differ.
+/// A configuration file's path and original text. The state stores text instead of parsed values, so that parser
+/// changes between versions cannot make coordinators diverge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Source {
+pub struct DefinitionSource {
     pub path: String,
     pub text: String,
 }
 
-impl Source {
+impl DefinitionSource {
     pub fn digest(&self) -> Digest {
         Digest::of_bytes(self.text.as_bytes())
     }
 }
 
-/// What the engine needs to know about a group. The planner reads the rest from the sources.
+/// The parts of a group's configuration that the engine needs. The planner reads the rest from the source files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Definition {
+pub struct GroupDefinition {
     pub members: BTreeSet<MemberName>,
-    /// Holds the role when the group is defined for the first time; ignored afterwards.
+    /// The initial primary. Ignored after the group has been created.
     pub first_primary: MemberName,
     pub hosts: BTreeSet<HostName>,
-    pub source: Source,
-    pub runbooks: BTreeMap<RunbookName, Source>,
-    /// Present where the group may fail over automatically. The engine checks each automatic start against it.
+    pub source: DefinitionSource,
+    pub runbooks: BTreeMap<RunbookName, DefinitionSource>,
+    /// Set if the group may fail over automatically. The engine checks every automatic run against it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub automatic: Option<AutomaticRule>,
+    pub automatic: Option<AutomaticFailoverRule>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lease: Option<LeaseRule>,
+    pub lease: Option<GroupLeaseSettings>,
 }
 
-/// What the engine needs to know about an automatic policy whose mode is `on`.
+/// The settings of an automatic failover policy in mode `on` that the engine needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct AutomaticRule {
+pub struct AutomaticFailoverRule {
     pub runbook: RunbookName,
-    pub cooldown: Span,
+    pub cooldown: TimeSpan,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LeaseRule {
+pub struct GroupLeaseSettings {
     pub lease: Lease,
     /// For each member, the hosts with components that must not run without the lease.
     pub holders: BTreeMap<MemberName, BTreeSet<HostName>>,
 }
 
-/// Hosts of which a new definition demands no more than the previous one: the same components must
-/// be stopped there, in the same way, and no time limit is longer.
+/// The hosts for which a new group definition does not tighten the lease requirements. The same components must be
+/// stopped in the same way, and no time limit has grown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct AsBefore {
-    /// Index of the entry with the previous definition. If there was another one in between, this
-    /// value is ignored.
+pub struct HostsWithUnchangedLeaseTerms {
+    /// Log index of the previous definition. The value is ignored if another definition was applied in between.
     pub defined: u64,
     pub hosts: BTreeSet<HostName>,
 }
 
-/// An operator's command about automatic failover.
+/// An operator's command to pause, resume or rearm automatic failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum AutomaticWord {
+pub enum AutomaticFailoverAction {
     Pause,
     Resume,
-    /// Lifts the limit that an automatic failover has set.
+    /// Allows automatic failover again after an automatic run.
     Rearm,
 }
 
-impl AutomaticWord {
+impl AutomaticFailoverAction {
     pub fn as_str(self) -> &'static str {
         match self {
-            AutomaticWord::Pause => "pause",
-            AutomaticWord::Resume => "resume",
-            AutomaticWord::Rearm => "rearm",
+            AutomaticFailoverAction::Pause => "pause",
+            AutomaticFailoverAction::Resume => "resume",
+            AutomaticFailoverAction::Rearm => "rearm",
         }
     }
 }
 
-/// Which of a run's tasks an operator means.
+/// Selects the tasks of a run that a retry or skip applies to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Target {
-    /// Without it: every task that holds the run up.
+pub struct TaskSelector {
+    /// If unset, selects every task that blocks the run.
     pub step: Option<StepId>,
     pub host: Option<HostName>,
 }
 
-impl Target {
+impl TaskSelector {
     pub fn covers(&self, step: &StepId, host: &HostName) -> bool {
-        self.step.as_ref().is_none_or(|wanted| wanted == step) && self.host.as_ref().is_none_or(|wanted| wanted == host)
+        self.step.as_ref().is_none_or(|selected| selected == step)
+            && self.host.as_ref().is_none_or(|selected| selected == host)
     }
 }
 
-/// A matter that has lasted long enough to be reported. A matter is a problem that needs a person.
+/// An alert that has persisted long enough to be reported. An alert is a problem that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Note {
+pub struct RaisedAlert {
     pub key: String,
-    pub grade: Severity,
+    pub grade: NotificationSeverity,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupName>,
     pub since: Moment,
@@ -134,108 +134,108 @@ pub struct Note {
     pub command: Option<String>,
 }
 
-/// A notice that a channel has accepted.
+/// A notification that a channel has accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Taken {
+pub struct DeliveredNotification {
     pub key: String,
-    /// Number of the matter. The same key may later stand for another matter, with another number.
+    /// The alert's number. A later alert may reuse the key with a different number.
     pub number: u64,
-    /// Counts the notices about this matter to this channel, from 1.
+    /// Sequence number of this notification for the alert and channel, starting at 1.
     pub turn: u32,
-    pub grade: Severity,
-    /// The notice says that the matter has ended.
+    pub grade: NotificationSeverity,
+    /// Whether the notification reports the alert as resolved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ended: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "command")]
-pub enum Command {
-    /// The first definition makes the group, at epoch 1; later ones change it. Refused while a run is open.
+pub enum LogCommand {
+    /// Creates a group at epoch 1, or updates it. Rejected while a run is open.
     DefineGroup {
         group: GroupName,
-        definition: Definition,
-        /// Set by the proposer, which has parsed both files. The engine keeps them as text.
+        definition: GroupDefinition,
+        /// The hosts whose lease requirements are unchanged. The proposer computes this, because the engine stores
+        /// group files only as text.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        as_before: Option<AsBefore>,
+        as_before: Option<HostsWithUnchangedLeaseTerms>,
     },
     RemoveGroup {
         group: GroupName,
     },
-    /// Applies an access file, which says who may do what. Without one, certificates alone decide.
+    /// Applies an access file, which defines permissions. Without one, certificates alone determine access.
     DefineAccess {
-        access: Access,
+        access: AccessRules,
     },
-    /// Starts a plan. The digest shows that it is the plan that was shown.
+    /// Starts a run. The digest proves that the plan is the one the operator reviewed.
     StartRun {
-        plan: Box<Plan>,
+        plan: Box<ExecutionPlan>,
         digest: Digest,
-        /// Given where the plan can lose data, and valid for this run only.
+        /// The operator's acceptance of possible data loss. Valid for this run only.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        acceptance: Option<Box<Acceptance>>,
-        /// Why the run starts automatically. Only a coordinator may say so, and only for the
-        /// runbook that the group's policy names.
+        acceptance: Option<Box<DataLossAcceptance>>,
+        /// The cause of an automatic run. Only a coordinator may set it, and only for the runbook named in the group's
+        /// policy.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cause: Option<String>,
     },
-    /// Books the plan that was shown, to start at this time.
+    /// Schedules the reviewed plan to start at the given time.
     BookRun {
         at: Moment,
         /// The inputs as the operator typed them.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         inputs: BTreeMap<String, String>,
-        plan: Box<Plan>,
+        plan: Box<ExecutionPlan>,
     },
-    /// Books a drill, which shows that the role can move. A second run moves the role back when the
-    /// first has succeeded.
+    /// Schedules a failover drill. After the first run succeeds, a second run moves the role back.
     BookDrill {
         group: GroupName,
         at: Moment,
         there: RunbookName,
-        back: Back,
+        back: DrillFailback,
     },
-    /// Prevents automatic drills for a week.
+    /// Postpones automatic drills for a week.
     PutOffDrill {
         group: GroupName,
     },
-    /// Removes the group's booking.
+    /// Cancels the group's scheduled run.
     Unbook {
         group: GroupName,
     },
-    /// Starts a booked run at its time. The plan is new, and does the same as the one that was shown.
+    /// Starts a scheduled run. The plan is freshly built and equivalent to the reviewed one.
     StartBooked {
-        /// Index of the entry that made the booking.
+        /// Log index of the entry that scheduled the run.
         booking: u64,
-        plan: Box<Plan>,
+        plan: Box<ExecutionPlan>,
         digest: Digest,
     },
-    /// A booked run did not start in time, or its new plan would do something else than was shown.
+    /// Records that a scheduled run did not start in time, or that its fresh plan differs from the reviewed one.
     MissBooking {
         group: GroupName,
         booking: u64,
         why: String,
     },
-    /// The cause of an automatic run was checked again and still exists, so the run may act.
+    /// Records that the cause of an automatic run still exists, so the run may proceed.
     ConfirmCause {
         run: RunId,
         evidence: String,
     },
-    /// The cause of an automatic run is gone. The run ends before it has done anything.
+    /// Cancels an automatic run before it acts, because its cause has cleared.
     CallOffRun {
         run: RunId,
         why: String,
     },
-    /// A host of the old primary has released its lease, or the lease has certainly expired.
+    /// Records that a host of the old primary has released its lease, or that the lease has certainly expired.
     EndLease {
         run: RunId,
         step: StepId,
-        /// Index of the entry since which the transfer waits.
+        /// Log index at which the role transfer started waiting.
         index: u64,
         host: HostName,
         how: String,
     },
-    /// A host whose lease had ended reports a component that must not run there. The transfer waits
-    /// for this host again.
+    /// Makes the role transfer wait for a host again, because it reports an exclusive component running after its lease
+    /// ended.
     ReopenLease {
         run: RunId,
         step: StepId,
@@ -243,31 +243,31 @@ pub enum Command {
         host: HostName,
         why: String,
     },
-    /// A holder's agent has confirmed the lease of this epoch. If the host falls silent from now
-    /// on, it proves that the host no longer serves once the lease has expired.
+    /// Records that a host's agent has confirmed this epoch's lease. If the host becomes unreachable, it counts as
+    /// fenced once the lease has expired.
     RecordHolding {
         group: GroupName,
         host: HostName,
         epoch: Epoch,
-        /// Index of the assignment that the agent has confirmed.
+        /// Raft log index of the role assignment that the agent has confirmed.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         index: Option<u64>,
     },
-    /// A holder runs a component that must not run there, or cannot stop it. From now on its
-    /// silence proves nothing.
+    /// Records that a host cannot be trusted to fence itself: it runs an exclusive component that it should not, or
+    /// cannot stop one. The host no longer counts as fenced when its lease expires.
     DoubtHolding {
         group: GroupName,
         host: HostName,
         epoch: Epoch,
         why: String,
     },
-    /// The group's file no longer has a lease, and every lease that was granted before has expired.
+    /// Records that the group file no longer defines a lease and all earlier leases have expired.
     ForgetLease {
         group: GroupName,
-        /// Index of the entry with that file.
+        /// Raft log index of the group definition that removed the lease.
         defined: u64,
     },
-    /// The end of a lease could not be proven in time. The transfer fails.
+    /// Fails the role transfer because the end of a lease could not be confirmed in time.
     GiveUpLease {
         run: RunId,
         step: StepId,
@@ -276,194 +276,196 @@ pub enum Command {
     },
     SetAutomatic {
         group: GroupName,
-        word: AutomaticWord,
+        word: AutomaticFailoverAction,
     },
-    /// What a policy that only observes would have done.
+    /// Records what an automatic failover policy in observe mode would have done.
     RecordJudgement {
         group: GroupName,
         what: String,
     },
-    /// Whether runbooks could run, where that has changed. It does not put plans out of date.
+    /// Records changes in whether runbooks are ready to run. Does not invalidate plans.
     RecordReadiness {
         group: GroupName,
-        found: BTreeMap<RunbookName, Readiness>,
+        found: BTreeMap<RunbookName, RunbookReadiness>,
     },
-    /// When clients lost the service while this run moved the role. A second entry adds when they had it again.
+    /// Records the start of the client outage during a role transfer. A second entry adds the end.
     RecordServing {
         run: RunId,
         outage: Outage,
     },
-    /// What an agent did on its host without an order.
+    /// Records interventions: actions that an agent took on its host on its own initiative.
     RecordDeeds {
         host: HostName,
-        deeds: Vec<Intervention>,
+        deeds: Vec<AgentIntervention>,
     },
-    /// A sample: a host's answer to a question that is asked regularly. It does not put plans out of date.
+    /// Records a sample, the result of a periodic query on a host. Does not invalidate plans.
     RecordSample {
         group: GroupName,
         sample: SampleName,
         host: HostName,
-        sampled: Sampled,
+        sampled: TimestampedHostSample,
     },
-    /// An agent reports how a task ended.
+    /// Records a task's outcome as reported by its agent.
     ReportTask {
         task: TaskId,
-        report: Box<Report>,
+        report: Box<TaskReport>,
     },
-    /// An agent refused the order. Nothing was done.
+    /// Records that an agent refused to run a task and changed nothing.
     DeclineTask {
         task: TaskId,
         fault: Fault,
     },
-    /// No report came within the task's time and a grace period, so its outcome is unknown.
+    /// Marks a task's outcome as unknown because no report arrived within its timeout plus a grace period.
     ExpireTask {
         task: TaskId,
     },
-    /// These tasks are about to be ordered, and may be at work from now on. Written before each
-    /// order of a step with `unreachable: skip`, so that the log shows which came first: the order,
-    /// or the decision to leave the host out.
+    /// Records that these tasks are about to be sent and may be running from now on.
+    ///
+    /// This is written before each task of a step with `unreachable: skip`, so that the log shows whether the task was
+    /// sent before its host was skipped.
     RecordDispatch {
         tasks: Vec<TaskId>,
     },
-    /// A majority of coordinators does not reach the host.
+    /// Skips a task whose host a majority of coordinators cannot reach.
     SkipUnreachable {
         task: TaskId,
         evidence: String,
-        /// The task is certainly not at work, even if it was ordered: the host's lease ended longer
-        /// ago than the task may take.
+        /// The task cannot still be running, even if it was sent: more than its timeout has passed since the host's
+        /// lease expired.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         at_rest: bool,
     },
-    /// The host has the raised fence on disk, and nothing older runs there.
+    /// Records that a host has persisted the new fence and runs no task from before that fence.
     AcknowledgeFence {
         run: RunId,
         host: HostName,
         index: u64,
     },
-    /// A person's yes to a `confirm` or `approval` step.
+    /// An operator confirms a `confirm` or `approval` step.
     ConfirmStep {
         run: RunId,
         step: StepId,
     },
-    /// The steps of the run's stage `stage` may begin: their windows are open by the entry's stamp and by most coordinators' clocks.
+    /// Lets the steps of `stage` start: their maintenance windows are open by the entry's timestamp and by a majority
+    /// of coordinator clocks.
     OpenWindow {
         run: RunId,
         stage: usize,
-        /// The time on the clock of each coordinator that answered.
+        /// The clock reading of each coordinator that responded.
         clocks: BTreeMap<String, Moment>,
-        /// Number of coordinators with a vote.
+        /// Number of voting coordinators.
         coordinators: u32,
     },
-    /// Results of the connection checks that the entry at `index` asked the coordinators for.
+    /// Records the results of the connection checks requested by the entry at `index`.
     ReportSightings {
         run: RunId,
         step: StepId,
         index: u64,
-        sightings: Vec<ConnectionCheck>,
-        /// Number of coordinators with a vote.
+        sightings: Vec<CoordinatorConnectivityReport>,
+        /// Number of voting coordinators.
         coordinators: u32,
     },
-    /// An operator overrides one of the run's guards, for this run only.
+    /// An operator overrides a safety check, for this run only.
     OverrideGuard {
         run: RunId,
         guard: String,
     },
     RetryTasks {
         run: RunId,
-        target: Target,
+        target: TaskSelector,
     },
     SkipTasks {
         run: RunId,
-        target: Target,
+        target: TaskSelector,
     },
-    /// Go on after a halt whose cause is gone.
+    /// Resumes a halted run whose cause has been resolved.
     ResumeRun {
         run: RunId,
     },
     AbortRun {
         run: RunId,
     },
-    /// An operator declares that a member will not come back as it was. The role may move without it.
+    /// An operator declares a member permanently lost, so that the role can move without it.
     DeclareLost {
         group: GroupName,
         member: MemberName,
     },
-    /// Applies the file of notices, which says whom to notify of problems that need a person.
+    /// Applies the notification file, which defines the channels that receive alerts.
     DefineNotices {
-        source: Source,
-        /// At least one channel wants events too. Set by the proposer, which has parsed the file.
+        source: DefinitionSource,
+        /// Whether any channel subscribes to events. Set by the proposer, which has parsed the file.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         events: bool,
     },
-    /// Matters that the leader has seen begin and end, and those of which no channel needs another notice.
+    /// Records alerts that were raised or resolved, and drops those that need no further notification.
     NoteMatters {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        begun: Vec<Note>,
+        begun: Vec<RaisedAlert>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         ended: Vec<String>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         forgotten: Vec<String>,
     },
-    /// A channel has accepted these notices. Written after the delivery: the next leader sends
-    /// again what is not recorded.
+    /// Records notifications that a channel has accepted. Written after delivery, so a new leader resends anything not
+    /// recorded.
     RecordTold {
         channel: ChannelName,
-        taken: Vec<Taken>,
+        taken: Vec<DeliveredNotification>,
     },
-    /// Raises the generation above every earlier one, so that agents refuse all orders from an old majority.
+    /// Raises the cluster generation, so that agents reject all task orders from the former coordinators.
     RaiseGeneration {
         generation: u64,
     },
-    /// The cluster begins anew from this state. Numbers that hosts remember leap above everything
-    /// that they may have seen since, and a person must confirm each group's primary.
+    /// Disaster recovery: restarts the cluster from this state. Counters jump past any value that hosts may have seen,
+    /// and an operator must confirm each group's primary.
     BeginAnew {
         /// Higher than every earlier generation.
         generation: u64,
-        /// How many runs may have been started that this state does not know.
+        /// Upper bound on the number of runs that this state may be missing.
         leap: u64,
-        /// What the cluster begins with, and why.
+        /// Describes the source of the recovered state and the reason for the recovery.
         what: String,
-        /// The state comes from a backup, and the former cluster may still be running. Hosts are not contacted until
-        /// a second `BeginAnew` takes over from it.
+        /// The state comes from a backup, and the former cluster may still be running. Hosts are not contacted until a
+        /// second recovery command takes over.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         provisional: bool,
     },
-    /// A host of the group has seen newer state than this. The group stops until its primary is confirmed.
+    /// Records that a host has seen newer state than the coordinators. The group is blocked until its primary is
+    /// confirmed.
     DisputeGroup {
         group: GroupName,
         evidence: String,
     },
-    /// An operator confirms who is primary of a group after the cluster has begun anew.
+    /// An operator confirms a group's primary after disaster recovery.
     ConfirmPrimary {
         group: GroupName,
         member: MemberName,
     },
-    /// Every coordinator understands this level, so entries may use what it brought. Only the
-    /// leader writes this, and the level never falls.
+    /// Raises the feature level once every coordinator supports it. Only the leader proposes this, and the level never
+    /// decreases.
     RaiseLevel {
-        level: Level,
+        level: FeatureLevel,
     },
-    /// An operator adds, replaces or removes coordinators. This state does not list them; the entry
-    /// records who did it, and why.
+    /// Records who added, replaced or removed coordinators, and why. The membership itself is not part of this state.
     ChangeMembers {
         what: String,
     },
-    /// Revokes the certificates of an identity (`agent/db1`) that do not carry `id`. Without an ID: those that were
-    /// made before the entry's stamp.
+    /// Revokes the certificates of an identity (`agent/db1`) that do not carry `id`. Without an ID, revokes those
+    /// issued before the entry's timestamp.
     Revoke {
         identity: String,
-        /// From level 7 on.
+        /// The revocation's ID. Available since feature level 7.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         id: Option<String>,
     },
 }
 
-/// The answer to a proposal.
+/// The result of applying a proposal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "answer")]
-pub enum Answer {
+pub enum ProposalResult {
     Done,
-    /// The state says so already; nothing changed.
+    /// The proposal changed nothing, because the state already reflects it.
     Already,
     Defined {
         revision: u64,
@@ -474,4 +476,61 @@ pub enum Answer {
     Refused {
         fault: Fault,
     },
+}
+
+impl LogCommand {
+    /// The group that the command addresses. `None` if it addresses the cluster, or may address several groups.
+    pub fn group(&self) -> Option<&GroupName> {
+        match self {
+            LogCommand::DefineGroup { group, .. }
+            | LogCommand::RemoveGroup { group, .. }
+            | LogCommand::BookDrill { group, .. }
+            | LogCommand::PutOffDrill { group, .. }
+            | LogCommand::Unbook { group, .. }
+            | LogCommand::MissBooking { group, .. }
+            | LogCommand::RecordHolding { group, .. }
+            | LogCommand::DoubtHolding { group, .. }
+            | LogCommand::ForgetLease { group, .. }
+            | LogCommand::SetAutomatic { group, .. }
+            | LogCommand::RecordJudgement { group, .. }
+            | LogCommand::RecordReadiness { group, .. }
+            | LogCommand::RecordSample { group, .. }
+            | LogCommand::DeclareLost { group, .. }
+            | LogCommand::DisputeGroup { group, .. }
+            | LogCommand::ConfirmPrimary { group, .. } => Some(group),
+            LogCommand::StartRun { plan, .. }
+            | LogCommand::BookRun { plan, .. }
+            | LogCommand::StartBooked { plan, .. } => Some(&plan.group),
+            LogCommand::ReportTask { task, .. }
+            | LogCommand::DeclineTask { task, .. }
+            | LogCommand::ExpireTask { task, .. }
+            | LogCommand::SkipUnreachable { task, .. } => Some(&task.run.group),
+            LogCommand::ConfirmCause { run, .. }
+            | LogCommand::CallOffRun { run, .. }
+            | LogCommand::EndLease { run, .. }
+            | LogCommand::ReopenLease { run, .. }
+            | LogCommand::GiveUpLease { run, .. }
+            | LogCommand::RecordServing { run, .. }
+            | LogCommand::AcknowledgeFence { run, .. }
+            | LogCommand::ConfirmStep { run, .. }
+            | LogCommand::OpenWindow { run, .. }
+            | LogCommand::ReportSightings { run, .. }
+            | LogCommand::OverrideGuard { run, .. }
+            | LogCommand::RetryTasks { run, .. }
+            | LogCommand::SkipTasks { run, .. }
+            | LogCommand::ResumeRun { run, .. }
+            | LogCommand::AbortRun { run, .. } => Some(&run.group),
+            LogCommand::DefineAccess { .. }
+            | LogCommand::RecordDeeds { .. }
+            | LogCommand::RecordDispatch { .. }
+            | LogCommand::DefineNotices { .. }
+            | LogCommand::NoteMatters { .. }
+            | LogCommand::RecordTold { .. }
+            | LogCommand::RaiseGeneration { .. }
+            | LogCommand::BeginAnew { .. }
+            | LogCommand::RaiseLevel { .. }
+            | LogCommand::ChangeMembers { .. }
+            | LogCommand::Revoke { .. } => None,
+        }
+    }
 }

@@ -1,173 +1,202 @@
-//! What coordinators saw when they tried to connect, and what it proves.
+//! The results of the coordinators' connection checks, and whether they prove that endpoints are unreachable.
 //!
-//! The verdict is computed when the entry is applied, on every node alike, and not by the leader that asked.
+//! Every node computes the verdict when it applies the entry. The leader that requested the checks does not decide.
 
 use std::collections::BTreeSet;
 
+use baton_encoding::truncate_bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Coordinators in one entry, at most.
-pub const SIGHTINGS_MAX: usize = 32;
-/// Bytes of one reason.
-pub const WHY_BYTES_MAX: usize = 200;
+use crate::level::FeatureLevel;
 
-/// Bytes of the results in a run's record. The entry in the log has all of them.
-const TOLD_BYTES_MAX: usize = 4096;
+/// Maximum number of coordinator results in one log entry.
+pub const CONNECTION_CHECKS_MAX: usize = 32;
+/// Maximum length of one connection error message.
+pub const REASON_BYTES_MAX: usize = 200;
 
-/// What one coordinator saw.
+/// Maximum length of the results in a run's history. The log entry has the full results.
+const SUMMARY_BYTES_MAX: usize = 4096;
+
+/// One coordinator's connection results.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ConnectionCheck {
+pub struct CoordinatorConnectivityReport {
     pub coordinator: String,
-    /// In the order in which they were asked for.
-    pub endpoints: Vec<Seen>,
+    /// The results, in request order.
+    pub endpoints: Vec<EndpointConnectionResult>,
 }
 
-/// One endpoint, tried once.
+/// The result of one connection attempt to an endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Seen {
+pub struct EndpointConnectionResult {
     pub endpoint: String,
-    pub connection: Connection,
+    pub connection: ConnectionOutcome,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "connection")]
-pub enum Connection {
-    /// Something listens there.
+pub enum ConnectionOutcome {
+    /// The connection succeeded.
     Made,
-    /// Refused, or nobody answered in time.
+    /// The connection was refused or timed out.
     NotMade { why: String },
-    /// The coordinator's own trouble: a name that it cannot resolve. It proves nothing.
+    /// The check failed locally, for example in name resolution. This proves nothing about the endpoint.
     CannotTell { why: String },
 }
 
-/// `Ok`: enough coordinators looked, and none could connect to anything. `Err`: why that is not
-/// proven. Both name who saw what.
-pub fn unreachable(
+/// Returns `Ok` if enough coordinators tried and none could connect to any endpoint, and otherwise `Err` with the
+/// reason. Both texts include each coordinator's results.
+pub fn verify_unreachable(
     endpoints: &[String],
-    sightings: &[ConnectionCheck],
+    checks: &[CoordinatorConnectivityReport],
     from: u32,
     coordinators: u32,
+    level: FeatureLevel,
 ) -> Result<String, String> {
-    let told = || cut(sightings.iter().map(words).collect::<Vec<_>>().join("; "));
+    let format_checks = || checks.iter().map(|check| format_check(check, level)).collect::<Vec<_>>().join("; ");
+    let summary = || truncate_bytes(&format_checks(), SUMMARY_BYTES_MAX);
     if from > coordinators {
-        return Err(format!(
-            "it takes the word of {from} coordinators, and the cluster has {coordinators}; write a smaller from"
+        return Err(text!(
+            level,
+            too_few_coordinators,
+            "the check requires {from} coordinators, but the cluster has {coordinators}; lower \"from\" in \
+                 the step",
+            from,
+            coordinators
         ));
     }
-    let connected: Vec<String> = sightings.iter().filter_map(connects).collect();
+    let connected: Vec<String> = checks.iter().filter_map(describe_connected).collect();
     if !connected.is_empty() {
-        return Err(format!("it is not unreachable: {}. Seen: {}", connected.join("; "), told()));
-    }
-    // A coordinator that is named twice counts once.
-    let looked: BTreeSet<&str> = sightings
-        .iter()
-        .filter(|sighting| saw_all(sighting, endpoints))
-        .map(|sighting| sighting.coordinator.as_str())
-        .collect();
-    let looked = looked.len();
-    if looked < from as usize {
-        let seen = if sightings.is_empty() { "nobody answered".to_owned() } else { told() };
-        return Err(format!(
-            "the word of {from} coordinators is wanted, and {looked} of {coordinators} could tell. Seen: {seen}"
+        return Err(text!(
+            level,
+            endpoint_reachable,
+            "an endpoint is still reachable: {connected}. Results: {results}",
+            connected = connected.join("; "),
+            results = summary()
         ));
     }
-    Ok(format!("{looked} of {coordinators} coordinators could connect to nothing. Seen: {}", told()))
-}
-
-/// Cuts the text to what the record takes.
-fn cut(mut told: String) -> String {
-    if told.len() > TOLD_BYTES_MAX {
-        let end = (0..=TOLD_BYTES_MAX).rev().find(|at| told.is_char_boundary(*at)).unwrap_or(0);
-        told.truncate(end);
-        told.push('…');
+    // Count a duplicated coordinator once.
+    let conclusive: BTreeSet<&str> =
+        checks.iter().filter(|check| all_failed(check, endpoints)).map(|check| check.coordinator.as_str()).collect();
+    let conclusive = conclusive.len();
+    if conclusive < from as usize {
+        let result = if checks.is_empty() { text!(level, no_results, "no coordinator responded") } else { summary() };
+        return Err(text!(
+            level,
+            too_few_results,
+            "the check requires {from} coordinators, but only {conclusive} of {coordinators} had a conclusive \
+                 result. Results: {result}",
+            from,
+            conclusive,
+            coordinators,
+            result
+        ));
     }
-    told
+    Ok(text!(
+        level,
+        endpoints_unreachable,
+        "{conclusive} of {coordinators} coordinators could not connect to any endpoint. Results: {results}",
+        conclusive,
+        coordinators,
+        results = summary()
+    ))
 }
 
-/// Whether this coordinator tried every endpoint, and certainly could not connect.
-fn saw_all(sighting: &ConnectionCheck, endpoints: &[String]) -> bool {
-    let failed = |wanted: &String| {
-        let seen = sighting.endpoints.iter().find(|seen| seen.endpoint == *wanted);
-        seen.is_some_and(|seen| matches!(seen.connection, Connection::NotMade { .. }))
+/// Whether this coordinator tried every endpoint and definitely failed to connect.
+fn all_failed(check: &CoordinatorConnectivityReport, endpoints: &[String]) -> bool {
+    let failed = |endpoint: &String| {
+        let result = check.endpoints.iter().find(|result| result.endpoint == *endpoint);
+        result.is_some_and(|result| matches!(result.connection, ConnectionOutcome::NotMade { .. }))
     };
     endpoints.iter().all(failed)
 }
 
-fn connects(sighting: &ConnectionCheck) -> Option<String> {
-    let made = sighting.endpoints.iter().filter(|seen| seen.connection == Connection::Made);
-    let made: Vec<&str> = made.map(|seen| seen.endpoint.as_str()).collect();
-    (!made.is_empty()).then(|| format!("{} connects to {}", sighting.coordinator, made.join(", ")))
+fn describe_connected(check: &CoordinatorConnectivityReport) -> Option<String> {
+    let made = check.endpoints.iter().filter(|result| result.connection == ConnectionOutcome::Made);
+    let made: Vec<&str> = made.map(|result| result.endpoint.as_str()).collect();
+    (!made.is_empty()).then(|| format!("{} connects to {}", check.coordinator, made.join(", ")))
 }
 
-/// `c1: chat1:5041 connected, chat2:5041 not (refused)`.
-fn words(sighting: &ConnectionCheck) -> String {
-    let one = |seen: &Seen| match &seen.connection {
-        Connection::Made => format!("{} connected", seen.endpoint),
-        Connection::NotMade { why } => format!("{} not ({why})", seen.endpoint),
-        Connection::CannotTell { why } => format!("{} cannot tell ({why})", seen.endpoint),
+/// Formats one coordinator's result for each endpoint.
+fn format_check(check: &CoordinatorConnectivityReport, level: FeatureLevel) -> String {
+    let format_result = |result: &EndpointConnectionResult| match &result.connection {
+        ConnectionOutcome::Made => format!("{} connected", result.endpoint),
+        ConnectionOutcome::NotMade { why: reason } => {
+            text!(level, connection_failed, "{endpoint} unreachable ({reason})", reason, endpoint = result.endpoint)
+        }
+        ConnectionOutcome::CannotTell { why: reason } => {
+            text!(
+                level,
+                connection_inconclusive,
+                "{endpoint} inconclusive ({reason})",
+                reason,
+                endpoint = result.endpoint
+            )
+        }
     };
-    format!("{}: {}", sighting.coordinator, sighting.endpoints.iter().map(one).collect::<Vec<_>>().join(", "))
+    format!("{}: {}", check.coordinator, check.endpoints.iter().map(format_result).collect::<Vec<_>>().join(", "))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn sighting(coordinator: &str, seen: &[(&str, char)]) -> ConnectionCheck {
-        let connection = |word: char| match word {
-            '+' => Connection::Made,
-            '-' => Connection::NotMade { why: "refused".to_owned() },
-            _ => Connection::CannotTell { why: "no such name".to_owned() },
+    fn connection_check(coordinator: &str, result: &[(&str, char)]) -> CoordinatorConnectivityReport {
+        let connection = |symbol: char| match symbol {
+            '+' => ConnectionOutcome::Made,
+            '-' => ConnectionOutcome::NotMade { why: "refused".to_owned() },
+            _ => ConnectionOutcome::CannotTell { why: "no such name".to_owned() },
         };
-        let seen = seen
-            .iter()
-            .map(|(endpoint, word)| Seen { endpoint: (*endpoint).to_owned(), connection: connection(*word) });
-        ConnectionCheck { coordinator: coordinator.to_owned(), endpoints: seen.collect() }
+        let result = result.iter().map(|(endpoint, symbol)| EndpointConnectionResult {
+            endpoint: (*endpoint).to_owned(),
+            connection: connection(*symbol),
+        });
+        CoordinatorConnectivityReport { coordinator: coordinator.to_owned(), endpoints: result.collect() }
     }
 
-    fn judge(sightings: &[ConnectionCheck], from: u32, coordinators: u32) -> Result<String, String> {
-        unreachable(&["a:1".to_owned(), "b:2".to_owned()], sightings, from, coordinators)
+    fn judge(checks: &[CoordinatorConnectivityReport], from: u32, coordinators: u32) -> Result<String, String> {
+        verify_unreachable(&["a:1".to_owned(), "b:2".to_owned()], checks, from, coordinators, FeatureLevel::SUPPORTED)
     }
 
     #[test]
-    fn none_may_connect_and_enough_must_have_looked() {
-        let dead = |name: &str| sighting(name, &[("a:1", '-'), ("b:2", '-')]);
+    fn endpoint_is_unreachable_only_if_enough_coordinators_fail_to_connect() {
+        let dead = |name: &str| connection_check(name, &[("a:1", '-'), ("b:2", '-')]);
         assert_eq!(
             judge(&[dead("c1"), dead("c3")], 2, 3),
-            Ok("2 of 3 coordinators could connect to nothing. Seen: c1: a:1 not (refused), b:2 not (refused); c3: a:1 not (refused), b:2 not (refused)".to_owned())
+            Ok("2 of 3 coordinators could not connect to any endpoint. Results: c1: a:1 unreachable (refused), b:2 unreachable (refused); c3: a:1 unreachable (refused), b:2 unreachable (refused)".to_owned())
         );
-        // One successful connection is enough, however many fail and even if too few were asked.
-        for sightings in [
-            vec![dead("c1"), dead("c2"), sighting("c3", &[("a:1", '-'), ("b:2", '+')])],
-            vec![sighting("c3", &[("a:1", '?'), ("b:2", '+')])],
+        // One successful connection proves that the endpoint is reachable, even if the other attempts failed or too few
+        // coordinators responded.
+        for checks in [
+            vec![dead("c1"), dead("c2"), connection_check("c3", &[("a:1", '-'), ("b:2", '+')])],
+            vec![connection_check("c3", &[("a:1", '?'), ("b:2", '+')])],
         ] {
-            let why = judge(&sightings, 2, 3).expect_err("it lives");
-            assert!(why.starts_with("it is not unreachable: c3 connects to b:2. Seen: "), "{why}");
+            let reason = judge(&checks, 2, 3).expect_err("it lives");
+            assert!(reason.starts_with("an endpoint is still reachable: c3 connects to b:2. Results: "), "{reason}");
         }
-        // A broken resolver, an endpoint left out, no answer: nothing that proves anything.
-        for sightings in [
+        // A resolver error, a missing endpoint or a missing response proves nothing.
+        for checks in [
             vec![dead("c1")],
             vec![dead("c1"), dead("c1")],
-            vec![dead("c1"), sighting("c2", &[("a:1", '-'), ("b:2", '?')])],
-            vec![dead("c1"), sighting("c2", &[("a:1", '-')])],
+            vec![dead("c1"), connection_check("c2", &[("a:1", '-'), ("b:2", '?')])],
+            vec![dead("c1"), connection_check("c2", &[("a:1", '-')])],
         ] {
-            let why = judge(&sightings, 2, 3).expect_err("one voice is too few");
+            let reason = judge(&checks, 2, 3).expect_err("one voice is too few");
             assert!(
-                why.starts_with("the word of 2 coordinators is wanted, and 1 of 3 could tell. Seen: c1: a:1 not"),
-                "{why}"
+                reason.starts_with("the check requires 2 coordinators, but only 1 of 3 had a conclusive result. Results: c1: a:1 unreachable"),
+                "{reason}"
             );
         }
         assert_eq!(
             judge(&[], 1, 3),
-            Err("the word of 1 coordinators is wanted, and 0 of 3 could tell. Seen: nobody answered".to_owned())
+            Err("the check requires 1 coordinators, but only 0 of 3 had a conclusive result. Results: no coordinator responded".to_owned())
         );
         assert_eq!(
             judge(&[dead("c1")], 2, 1),
-            Err("it takes the word of 2 coordinators, and the cluster has 1; write a smaller from".to_owned())
+            Err("the check requires 2 coordinators, but the cluster has 1; lower \"from\" in the step".to_owned())
         );
         assert!(judge(&[dead("c1")], 1, 1).is_ok());
-        let many: Vec<ConnectionCheck> = (0..300).map(|n| dead(&format!("c{n}"))).collect();
-        assert!(judge(&many, 2, 300).expect("dead").len() < TOLD_BYTES_MAX + 100);
+        let many: Vec<CoordinatorConnectivityReport> = (0..300).map(|n| dead(&format!("c{n}"))).collect();
+        assert!(judge(&many, 2, 300).expect("dead").len() < SUMMARY_BYTES_MAX + 100);
     }
 }

@@ -1,224 +1,238 @@
-//! Derives from the state what is to be done now. A new leader computes the same answer from the same state.
+//! Derives the leader's pending work from the replicated state. A new leader derives the same work from the same state.
 
 use std::collections::BTreeMap;
 
 use baton_model::{
     ids::{HostName, RunId, StepId, TaskId},
-    plan::{Unreachable, Work},
-    time::{Moment, Span},
+    plan::{StepOperation, UnreachableHostPolicy},
+    time::{Moment, TimeSpan},
 };
 use serde_json::Value;
 
 use crate::state::{
-    Phase, Run, State, TaskState, TaskStatus,
-    run::{Verdict, is_undo},
+    ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
+    run::{StepVerdict, is_undo},
 };
-use crate::{assign, level::Level};
+use crate::{
+    assign,
+    level::{FeatureLevel, GatedClusterFeature},
+};
 
 /// How long the coordinator waits for a report after the task's own timeout, which the agent enforces.
-const GRACE: Span = Span::from_secs(30);
+const GRACE: TimeSpan = TimeSpan::from_secs(30);
 
-/// The same for a task that may be left out if its host is silent. Only the end of the host's
-/// lease, with an allowance for its clock, proves that the task is no longer at work.
-const GRACE_OF_SILENCE: Span = Span::from_secs(40);
+/// How long to wait for a report, beyond the task's timeout, if the task may be skipped on an unreachable host. Only
+/// lease expiry plus an allowance for clock drift proves that the task has stopped.
+const UNREACHABLE_GRACE: TimeSpan = TimeSpan::from_secs(40);
 
-/// How long the coordinator waits for a host to acknowledge a fence. After that the attempt counts as unknown.
-pub const FENCE_PATIENCE: Span = Span::from_secs(120);
+/// How long the coordinator waits for a host to acknowledge a fence. After that, the attempt's outcome is unknown.
+pub const FENCE_TIMEOUT: TimeSpan = TimeSpan::from_secs(120);
 
-/// When [`crate::command::Command::ExpireTask`] is due if nothing is heard until then. `None`:
-/// nothing is awaited.
-pub fn gives_up(task: &TaskState, level: Level) -> Option<Moment> {
+/// Returns when [`crate::command::LogCommand::ExpireTask`] becomes due if no report arrives. `None` if no report is
+/// expected.
+pub fn expiry_deadline(task: &TaskState, level: FeatureLevel) -> Option<Moment> {
     match &task.status {
         TaskStatus::Due { not_before, .. } => Some(not_before.plus(task.timeout).plus(grace(task, level))),
-        TaskStatus::Fencing { since, .. } => Some(since.plus(FENCE_PATIENCE)),
+        TaskStatus::Fencing { since, .. } => Some(since.plus(FENCE_TIMEOUT)),
         TaskStatus::Pending | TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => None,
     }
 }
 
-/// How long a task is waited for beyond its own timeout.
-pub fn grace(task: &TaskState, level: Level) -> Span {
-    if task.dispatched && level >= Level(3) {
-        // The host counts the timeout, and its clock may run slow.
-        Span(task.timeout.0 / 10 + GRACE_OF_SILENCE.0)
+/// How long to wait for a task's report beyond its own timeout.
+pub fn grace(task: &TaskState, level: FeatureLevel) -> TimeSpan {
+    if task.dispatched && level.has(GatedClusterFeature::ClockDriftAllowance) {
+        // The host measures the timeout, and its clock may run slow.
+        TimeSpan(task.timeout.0 / 10 + UNREACHABLE_GRACE.0)
     } else {
         GRACE
     }
 }
 
-/// How long a transfer waits for leases to end if its step has no timeout.
-pub const LEASE_PATIENCE: Span = Span::from_secs(900);
+/// How long a role transfer waits for leases to end if its step has no timeout.
+pub const DEFAULT_LEASE_WAIT: TimeSpan = TimeSpan::from_secs(900);
 
-/// Everything that is to be done now, and when to ask again.
+/// The work that the leader must do now, and when to check again.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Duties {
-    /// In the order of their authority, so that an agent never sees an index fall.
-    pub orders: Vec<DueOrder>,
-    pub raises: Vec<DueRaise>,
-    /// Tasks past deadline and grace, fences past patience: propose `ExpireTask`.
+pub struct LeaderPendingWork {
+    /// The task orders to send, sorted by fence index so that an agent never sees the index decrease.
+    pub orders: Vec<PendingTaskOrder>,
+    pub fences: Vec<PendingFenceRequest>,
+    /// Tasks past their deadline and grace period, and timed-out fences: propose `ExpireTask`.
     pub expired: Vec<TaskId>,
-    /// Stages whose windows are open: when most coordinators' clocks agree, propose `OpenWindow`.
-    pub openings: Vec<DueOpening>,
+    /// Stages whose maintenance windows are open. The leader proposes `OpenWindow` once a majority of coordinator
+    /// clocks agree.
+    pub openings: Vec<PendingMaintenanceWindowOpening>,
     /// Automatic runs whose cause must be checked again: propose `ConfirmCause` or `CallOffRun`.
     pub rechecks: Vec<RunId>,
     /// Transfers that wait for leases to end: propose `EndLease` or `GiveUpLease`.
-    pub leases: Vec<DueLease>,
+    pub leases: Vec<PendingLeaseExpiryWait>,
     /// Connection checks for the coordinators: propose `ReportSightings`.
-    pub probes: Vec<DueProbe>,
-    /// The next moment at which the answer changes without a new entry.
+    pub probes: Vec<PendingConnectionCheck>,
+    /// The next time at which the pending work changes without a new log entry.
     pub wake: Option<Moment>,
 }
 
-/// An order without the leader's term, which the dispatcher adds.
+/// A task order that is ready to send to an agent. The dispatcher adds the leader's term.
 #[derive(Debug, Clone, PartialEq)]
-pub struct DueOrder {
+pub struct PendingTaskOrder {
     pub task: TaskId,
     pub index: u64,
     pub action: String,
     pub params: Value,
-    pub timeout: Span,
+    pub timeout: TimeSpan,
     pub since: Moment,
-    pub unreachable: Unreachable,
-    /// With `unreachable: skip`, whether the log says that the task may have been ordered. It must
-    /// not be sent before that: propose `RecordDispatch`.
+    pub unreachable: UnreachableHostPolicy,
+    /// With `unreachable: skip`, whether the dispatch is recorded in the log. If not, propose `RecordDispatch` before
+    /// sending.
     pub dispatched: bool,
 }
 
-impl DueOrder {
-    /// Whether `RecordDispatch` must come first. Without that entry nobody could tell later whether
-    /// it is safe to leave the host out.
+impl PendingTaskOrder {
+    /// Whether `RecordDispatch` must be committed first. Without it, there is no way to determine later whether
+    /// skipping the host is safe.
     pub fn awaits_record(&self) -> bool {
-        self.unreachable == Unreachable::Skip && !self.dispatched
+        self.unreachable == UnreachableHostPolicy::Skip && !self.dispatched
     }
 
-    /// Whether everything older of the run must end on the host before this begins. That is so for
-    /// an undo action: an attempt of unknown end that was skipped may still be at work, and would
-    /// otherwise take effect after its undo. Nothing older is wanted on the host any more.
-    pub fn ends_older(&self) -> bool {
+    /// Returns whether the run's older tasks must stop on the host before this task starts.
+    ///
+    /// This is true for undo actions, because a skipped attempt with an unknown outcome may still be running and could
+    /// take effect after its undo.
+    pub fn fences_older_orders(&self) -> bool {
         is_undo(&self.task.step)
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct DueRaise {
+pub struct PendingFenceRequest {
     pub run: RunId,
     pub host: HostName,
     pub index: u64,
 }
 
-/// The windows for which a run's current stage waits are open now.
+/// A run whose current stage is waiting for maintenance windows that are now open.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct DueOpening {
+pub struct PendingMaintenanceWindowOpening {
     pub run: RunId,
     pub stage: usize,
 }
 
-/// A transfer waits for the leases of these hosts to end.
+/// A role transfer that is waiting for the leases of these hosts to end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DueLease {
+pub struct PendingLeaseExpiryWait {
     pub run: RunId,
     pub step: StepId,
-    /// Index of the entry since which it waits.
+    /// Log index at which the wait started.
     pub index: u64,
     pub hosts: Vec<HostName>,
-    /// Those whose lease has ended already.
+    /// Hosts whose lease has already ended.
     pub ended: Vec<HostName>,
-    /// How long the run has gone on.
-    pub run_for: Span,
-    /// The reason of an operator who has overridden the lease, and so vouches that unreachable
-    /// hosts no longer serve.
+    /// Time since the run started.
+    pub run_for: TimeSpan,
+    /// The reason given by an operator who overrode the lease check, asserting that unreachable hosts are no longer
+    /// serving.
     pub overridden: Option<String>,
-    /// It has waited long enough: the step fails, and somebody decides.
+    /// The wait has timed out: the step fails and an operator must decide.
     pub give_up: bool,
 }
 
-/// A step that the coordinators themselves carry out.
+/// A connection check that the coordinators run themselves.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DueProbe {
+pub struct PendingConnectionCheck {
     pub run: RunId,
     pub step: StepId,
     pub index: u64,
     pub endpoints: Vec<String>,
-    /// For each connection.
-    pub timeout: Span,
+    /// The timeout for each connection attempt.
+    pub timeout: TimeSpan,
 }
 
-/// Derives the duties from committed state alone.
-pub fn due(state: &State, now: Moment) -> Duties {
-    due_except(state, now, |_| None)
+/// Derives the pending work from the committed state alone.
+pub fn pending_work(state: &ReplicatedState, now: Moment) -> LeaderPendingWork {
+    pending_work_except(state, now, |_| None)
 }
 
-/// Does the same as [`due`], without the orders that the caller has sent already. A thousand hosts
-/// report one by one, and each report must not cost a thousand copies.
+/// Like [`pending_work`], but omits the task orders that the caller has already sent. This avoids copying a thousand
+/// orders for each report when a thousand hosts report one by one.
 ///
-/// `given` returns the authority under which a task was ordered. If the authority has risen since, the
-/// order is due again, so that a fence raised for another task of the host does not end this one. Zero
-/// means that the host has the task, but was not sent it in its present session and may wait for that.
-pub fn due_except(state: &State, now: Moment, given: impl Fn(&TaskId) -> Option<u64>) -> Duties {
-    let mut duties = Duties::default();
-    for run in state.runs.values().filter(|run| !run.phase.is_over()) {
-        due_of(state, run, now, &given, &mut duties);
+/// `sent_index` returns the fence index with which a task was sent. If the index has risen since, the order is due
+/// again, so that a fence for another task on the host does not cancel it. Zero means that the host has the task from
+/// an earlier session and may be waiting for it to be resent.
+pub fn pending_work_except(
+    state: &ReplicatedState,
+    now: Moment,
+    sent_index: impl Fn(&TaskId) -> Option<u64>,
+) -> LeaderPendingWork {
+    let mut work = LeaderPendingWork::default();
+    for run in state.runs.values().filter(|run| !run.phase.is_finished()) {
+        collect_run_work(state, run, now, &sent_index, &mut work);
     }
-    duties.orders.sort_by(|a, b| (a.index, &a.task).cmp(&(b.index, &b.task)));
-    duties
+    work.orders.sort_by(|a, b| (a.index, &a.task).cmp(&(b.index, &b.task)));
+    work
 }
 
-fn due_of(state: &State, run: &Run, now: Moment, given: &impl Fn(&TaskId) -> Option<u64>, duties: &mut Duties) {
-    let wake = |duties: &mut Duties, at: Moment| {
-        duties.wake = Some(duties.wake.map_or(at, |other| other.min(at)));
+fn collect_run_work(
+    state: &ReplicatedState,
+    run: &Run,
+    now: Moment,
+    sent_index: &impl Fn(&TaskId) -> Option<u64>,
+    work: &mut LeaderPendingWork,
+) {
+    let wake = |work: &mut LeaderPendingWork, at: Moment| {
+        work.wake = Some(work.wake.map_or(at, |other| other.min(at)));
     };
     let awaited = run.awaited_windows(&run.plan);
-    if run.phase == Phase::Running && !awaited.is_empty() {
+    if run.phase == RunPhase::Running && !awaited.is_empty() {
         if awaited.iter().all(|(_, window)| window.is_open(now)) {
-            duties.openings.push(DueOpening { run: run.id.clone(), stage: run.stage });
+            work.openings.push(PendingMaintenanceWindowOpening { run: run.id.clone(), stage: run.stage });
         }
         let next = awaited.iter().filter_map(|(_, window)| window.next_opening(now)).map(|opening| opening.opens);
         if let Some(next) = next.min() {
-            wake(duties, next);
+            wake(work, next);
         }
     }
-    if run.phase == Phase::Checking {
-        duties.rechecks.push(run.id.clone());
+    if run.phase == RunPhase::Checking {
+        work.rechecks.push(run.id.clone());
     }
-    if run.phase == Phase::Running {
+    if run.phase == RunPhase::Running {
         for lease in leases(state, run, now) {
-            duties.leases.push(lease);
+            work.leases.push(lease);
         }
-        duties.probes.extend(probes(run));
+        work.probes.extend(probes(run));
     }
     let level = state.level;
-    // The position of each host's fence in `duties.raises`.
-    let mut raised: BTreeMap<&HostName, usize> = BTreeMap::new();
+    // The position of each host's fence in the list of pending fences.
+    let mut fence_positions: BTreeMap<&HostName, usize> = BTreeMap::new();
     for (step, state) in &run.steps {
         let mut name: Option<TaskId> = None;
         for task in &state.tasks {
-            let Some(gives_up) = gives_up(task, level) else { continue };
-            if now >= gives_up {
-                duties.expired.push(run.task_id(step, task));
+            let Some(deadline) = expiry_deadline(task, level) else { continue };
+            if now >= deadline {
+                work.expired.push(run.task_id(step, task));
                 continue;
             }
-            wake(duties, gives_up);
+            wake(work, deadline);
             match &task.status {
                 TaskStatus::Due { index, not_before, since } => {
                     if now < *not_before {
-                        wake(duties, *not_before);
+                        wake(work, *not_before);
                         continue;
                     }
-                    // One id is changed in place for all tasks of a step: most of them were ordered
-                    // already, and a new id costs three allocations.
+                    // Reuse one id for all tasks of a step: most were already sent, and a new id costs three
+                    // allocations.
                     let id = name.get_or_insert_with(|| run.task_id(step, task));
                     id.host = task.host.clone();
                     id.attempt = task.attempt;
-                    match given(id) {
-                        Some(authority) if authority == *index => continue,
-                        // The host has the task already. The order only brings it the newer authority.
+                    match sent_index(id) {
+                        Some(fence_index) if fence_index == *index => continue,
+                        // The host already has the task. Resending only updates its fence index.
                         Some(_) => {}
-                        // A halted run waits for the tasks that are at work, but does not start one
-                        // that was never sent.
+                        // A halted run waits for running tasks but does not start unsent ones.
                         None if !is_dispatching(run) => continue,
                         None => {}
                     }
-                    duties.orders.push(DueOrder {
-                        unreachable: run.ruling_step(step).map_or(Unreachable::Fail, |step| step.unreachable),
+                    work.orders.push(PendingTaskOrder {
+                        unreachable: run.source_step(step).map_or(UnreachableHostPolicy::Fail, |step| step.unreachable),
                         task: id.clone(),
                         index: *index,
                         action: task.action.clone(),
@@ -230,11 +244,15 @@ fn due_of(state: &State, run: &Run, now: Moment, given: &impl Fn(&TaskId) -> Opt
                 }
                 TaskStatus::Fencing { index, .. } => {
                     // Each host gets one fence, the highest.
-                    let at = *raised.entry(&task.host).or_insert_with(|| {
-                        duties.raises.push(DueRaise { run: run.id.clone(), host: task.host.clone(), index: *index });
-                        duties.raises.len() - 1
+                    let at = *fence_positions.entry(&task.host).or_insert_with(|| {
+                        work.fences.push(PendingFenceRequest {
+                            run: run.id.clone(),
+                            host: task.host.clone(),
+                            index: *index,
+                        });
+                        work.fences.len() - 1
                     });
-                    duties.raises[at].index = duties.raises[at].index.max(*index);
+                    work.fences[at].index = work.fences[at].index.max(*index);
                 }
                 TaskStatus::Pending | TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => {}
             }
@@ -242,42 +260,46 @@ fn due_of(state: &State, run: &Run, now: Moment, given: &impl Fn(&TaskId) -> Opt
     }
 }
 
-/// The current stage's transfer, where it waits for leases to end.
-fn leases(state: &State, run: &Run, now: Moment) -> Vec<DueLease> {
+/// Returns the current stage's role transfer if it is waiting for leases to end.
+fn leases(state: &ReplicatedState, run: &Run, now: Moment) -> Vec<PendingLeaseExpiryWait> {
     let Some(group) = state.groups.get(&run.id.group) else { return Vec::new() };
     let steps = run.plan.stages.get(run.stage).map_or(&[][..], |stage| &stage.steps).iter();
     steps
         .filter_map(|step| {
-            let Verdict::AwaitsLease { index, since, ended } = &run.steps.get(&step.id)?.verdict else { return None };
-            let patience = if step.timeout.0 == 0 { LEASE_PATIENCE } else { step.timeout };
-            Some(DueLease {
+            let StepVerdict::AwaitsLease { index, since, ended } = &run.steps.get(&step.id)?.verdict else {
+                return None;
+            };
+            let timeout = if step.timeout.0 == 0 { DEFAULT_LEASE_WAIT } else { step.timeout };
+            Some(PendingLeaseExpiryWait {
                 run: run.id.clone(),
                 step: step.id.clone(),
                 index: *index,
-                hosts: assign::holders(group).filter(|host| !ended.contains_key(*host)).cloned().collect(),
+                hosts: assign::lease_holders(group).filter(|host| !ended.contains_key(*host)).cloned().collect(),
                 ended: ended.keys().cloned().collect(),
                 run_for: now.since(run.started.when),
                 overridden: run.overridden("lease").map(str::to_owned),
-                give_up: now >= since.plus(patience),
+                give_up: now >= since.plus(timeout),
             })
         })
         .collect()
 }
 
-/// The current stage's steps that ask the coordinators for connection checks.
-fn probes(run: &Run) -> impl Iterator<Item = DueProbe> + '_ {
+/// Returns the current stage's pending connection checks.
+fn probes(run: &Run) -> impl Iterator<Item = PendingConnectionCheck> + '_ {
     let steps = run.plan.stages.get(run.stage).map_or(&[][..], |stage| &stage.steps).iter();
     steps.filter_map(|step| {
-        let Work::ProveUnreachable { endpoints, .. } = &step.work else { return None };
-        let Verdict::Probing { index } = run.steps.get(&step.id)?.verdict else { return None };
+        let StepOperation::ProveUnreachable { endpoints, .. } = &step.work else { return None };
+        let StepVerdict::Probing { index } = run.steps.get(&step.id)?.verdict else { return None };
         let (run, step_id) = (run.id.clone(), step.id.clone());
-        Some(DueProbe { run, step: step_id, index, endpoints: endpoints.clone(), timeout: step.timeout })
+        Some(PendingConnectionCheck { run, step: step_id, index, endpoints: endpoints.clone(), timeout: step.timeout })
     })
 }
 
-/// The fence of an open run on one host: an order below it is stale. `None` if a halted run waits for a task
-/// there. The task's authority may have risen since it was ordered, and a halted run does not order it again.
-pub fn mark_on(run: &Run, host: &HostName) -> Option<u64> {
+/// Returns an unfinished run's fence on one host; task orders with a lower index are stale.
+///
+/// Returns `None` if the run is halted and waiting for a task on that host. A halted run does not resend tasks, so a
+/// raised fence would cancel that task.
+pub fn fence_on_host(run: &Run, host: &HostName) -> Option<u64> {
     let tasks = run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.host == *host);
     let lowest = tasks
         .filter_map(|task| match task.status {
@@ -293,5 +315,5 @@ pub fn mark_on(run: &Run, host: &HostName) -> Option<u64> {
 }
 
 fn is_dispatching(run: &Run) -> bool {
-    matches!(run.phase, Phase::Running | Phase::Aborting)
+    matches!(run.phase, RunPhase::Running | RunPhase::Aborting)
 }

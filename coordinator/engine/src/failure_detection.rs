@@ -1,118 +1,128 @@
-//! Decides whether the primary has failed: from what the coordinators report of its components, and
-//! for how long.
+//! Decides whether the primary has failed, from the coordinators' reports on its components and how long the failure
+//! has lasted.
 //!
-//! One coordinator's broken uplink decides nothing. Each failure needs a majority, and a coordinator
-//! that did not answer counts as having seen none. Nothing here reads a clock: moments are parameters.
+//! Each failure needs a majority, so one coordinator's broken uplink cannot trigger a failover. A coordinator that did
+//! not respond counts as seeing no failure. No code here reads a clock: timestamps are parameters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    assignment::{Health, Seen},
-    group::Condition,
+    assignment::{ComponentHealth, ComponentProbeResult},
+    group::FailoverCondition,
     ids::{ComponentName, GroupName, HostName},
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
 };
 
-/// What one coordinator knows.
+/// One coordinator's view of host connectivity and component health.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Voice {
+pub struct CoordinatorHealthReport {
     pub coordinator: String,
-    /// It has been up for long enough that a host which is not connected to it counts as out of reach.
-    pub settled: bool,
-    /// Hosts that are connected to it.
-    pub reached: BTreeSet<HostName>,
-    /// What their agents last said.
-    pub seen: BTreeMap<HostName, Vec<Seen>>,
+    /// Whether the coordinator has been up long enough for a disconnected host to count as unreachable.
+    pub is_warmed_up: bool,
+    /// The hosts connected to this coordinator.
+    pub connected: BTreeSet<HostName>,
+    /// The latest component reports from those hosts.
+    pub observations: BTreeMap<HostName, Vec<ComponentProbeResult>>,
 }
 
-/// What is to be decided.
+/// The failure condition to evaluate, and the hosts that it applies to.
 #[derive(Debug, Clone, Copy)]
-pub struct Question<'a> {
+pub struct FailureDetectionInput<'a> {
     pub group: &'a GroupName,
-    pub condition: &'a Condition,
+    pub condition: &'a FailoverCondition,
     /// The primary's components, and the hosts of each.
     pub hosts: &'a BTreeMap<ComponentName, Vec<HostName>>,
-    /// Number of coordinators with a vote.
+    /// Number of voting coordinators.
     pub coordinators: usize,
 }
 
 /// What counts as evidence of a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Evidence {
-    /// An agent's report, or that its host is out of reach.
+enum FailureEvidence {
+    /// An agent's failure report, or an unreachable host.
     Any,
-    /// An agent's report alone.
-    Seen,
+    /// Only an agent's failure report.
+    Reported,
 }
 
-/// What a component's failure on a host looks like to one coordinator.
-fn failure(
-    voice: &Voice,
-    question: &Question<'_>,
-    evidence: Evidence,
+/// Describes the failure of a component on a host as seen by one coordinator, if any.
+fn observed_failure(
+    report: &CoordinatorHealthReport,
+    input: &FailureDetectionInput<'_>,
+    evidence: FailureEvidence,
     component: &ComponentName,
     host: &HostName,
 ) -> Option<String> {
-    if !voice.reached.contains(host) {
-        return (voice.settled && evidence == Evidence::Any).then(|| "out of reach".to_owned());
+    if !report.connected.contains(host) {
+        return (report.is_warmed_up && evidence == FailureEvidence::Any).then(|| "unreachable".to_owned());
     }
-    let mut seen = voice.seen.get(host)?.iter();
-    let seen = seen.find(|seen| seen.group == *question.group && seen.component == *component)?;
-    (seen.health == Health::Failed).then(|| seen.what.clone())
+    let mut seen = report.observations.get(host)?.iter();
+    let seen = seen.find(|seen| seen.group == *input.group && seen.component == *component)?;
+    (seen.health == ComponentHealth::Failed).then(|| seen.what.clone())
 }
 
-/// If a majority reports the failure: what it saw, and who.
-fn failed(
-    question: &Question<'_>,
-    voices: &[Voice],
-    evidence: Evidence,
+/// Describes the failure if a majority of coordinators reports it.
+fn majority_failure(
+    input: &FailureDetectionInput<'_>,
+    reports: &[CoordinatorHealthReport],
+    evidence: FailureEvidence,
     component: &ComponentName,
     host: &HostName,
 ) -> Option<String> {
-    // A coordinator that is named twice counts once.
-    let mut told: BTreeMap<&str, String> = BTreeMap::new();
-    for voice in voices {
-        if let Some(what) = failure(voice, question, evidence, component, host) {
-            told.insert(&voice.coordinator, what);
+    // Count a duplicated coordinator once.
+    let mut failures: BTreeMap<&str, String> = BTreeMap::new();
+    for report in reports {
+        if let Some(description) = observed_failure(report, input, evidence, component, host) {
+            failures.insert(&report.coordinator, description);
         }
     }
-    if told.len() <= question.coordinators / 2 {
+    if failures.len() <= input.coordinators / 2 {
         return None;
     }
-    let what: BTreeSet<&String> = told.values().collect();
-    let what: Vec<&str> = what.into_iter().map(String::as_str).collect();
+    let description: BTreeSet<&String> = failures.values().collect();
+    let description: Vec<&str> = description.into_iter().map(String::as_str).collect();
     Some(format!(
-        "{component} on {host}: {} (say {} of {} coordinators)",
-        what.join("; "),
-        told.len(),
-        question.coordinators
+        "{component} on {host}: {} (reported by {} of {} coordinators)",
+        description.join("; "),
+        failures.len(),
+        input.coordinators
     ))
 }
 
-/// Whether the condition holds now. `Some`: what has failed, in words.
-pub fn judge(question: &Question<'_>, voices: &[Voice]) -> Option<String> {
-    judge_by(question, voices, Evidence::Any)
+/// Returns a description of the failure if the condition is currently met.
+pub fn detect_failure(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHealthReport]) -> Option<String> {
+    detect_with_evidence(input, reports, FailureEvidence::Any)
 }
 
-/// Whether at least one coordinator sees a failure. If [`judge`] finds none yet, the others may hear of it in a
-/// moment, because an agent reports to each coordinator separately.
-pub fn is_suspected(question: &Question<'_>, voices: &[Voice]) -> bool {
-    let alone = Question { coordinators: 1, ..*question };
-    voices.iter().any(|voice| judge(&alone, std::slice::from_ref(voice)).is_some())
+/// Whether at least one coordinator sees a failure. Even if [`detect_failure`] finds none yet, the others may see it shortly,
+/// because an agent reports to each coordinator separately.
+pub fn is_suspected(input: &FailureDetectionInput<'_>, reports: &[CoordinatorHealthReport]) -> bool {
+    let alone = FailureDetectionInput { coordinators: 1, ..*input };
+    reports.iter().any(|report| detect_failure(&alone, std::slice::from_ref(report)).is_some())
 }
 
-/// How long the failure that [`judge`] has found must last. That is `holds_for`, as the policy says, but at
-/// least `back` if no agent has reported it. An agent that restarts or takes a new certificate into use is out
-/// of reach of all coordinators for a moment, while its primary is well. It is connected again within `back`.
-pub fn patience(question: &Question<'_>, voices: &[Voice], holds_for: Span, back: Span) -> Span {
-    let is_seen = judge_by(question, voices, Evidence::Seen).is_some();
-    if is_seen { holds_for } else { holds_for.max(back) }
+/// Returns how long a failure must last before it is confirmed: the policy's `holds_for`, raised to `reconnect_time` if
+/// no agent reported the failure.
+///
+/// An agent that restarts or rotates its certificate is briefly unreachable although its primary is healthy.
+pub fn required_duration(
+    input: &FailureDetectionInput<'_>,
+    reports: &[CoordinatorHealthReport],
+    holds_for: TimeSpan,
+    reconnect_time: TimeSpan,
+) -> TimeSpan {
+    let is_reported = detect_with_evidence(input, reports, FailureEvidence::Reported).is_some();
+    if is_reported { holds_for } else { holds_for.max(reconnect_time) }
 }
 
-fn judge_by(question: &Question<'_>, voices: &[Voice], evidence: Evidence) -> Option<String> {
-    let hosts = |component: &ComponentName| question.hosts.get(component).map_or(&[][..], Vec::as_slice);
+fn detect_with_evidence(
+    input: &FailureDetectionInput<'_>,
+    reports: &[CoordinatorHealthReport],
+    evidence: FailureEvidence,
+) -> Option<String> {
+    let hosts = |component: &ComponentName| input.hosts.get(component).map_or(&[][..], Vec::as_slice);
     let found = |component: &ComponentName| -> Vec<Option<String>> {
-        hosts(component).iter().map(|host| failed(question, voices, evidence, component, host)).collect()
+        hosts(component).iter().map(|host| majority_failure(input, reports, evidence, component, host)).collect()
     };
     let somewhere = |component: &ComponentName| found(component).iter().any(Option::is_some);
     // A component without hosts cannot have failed everywhere.
@@ -120,96 +130,100 @@ fn judge_by(question: &Question<'_>, voices: &[Voice], evidence: Evidence) -> Op
         let found = found(component);
         !found.is_empty() && found.iter().all(Option::is_some)
     };
-    if !question.condition.holds(somewhere, everywhere) {
+    if !input.condition.holds(somewhere, everywhere) {
         return None;
     }
-    let mut told: Vec<String> = Vec::new();
-    for component in question.condition.components() {
-        for what in found(component).into_iter().flatten() {
-            if !told.contains(&what) {
-                told.push(what);
+    let mut failures: Vec<String> = Vec::new();
+    for component in input.condition.components() {
+        for description in found(component).into_iter().flatten() {
+            if !failures.contains(&description) {
+                failures.push(description);
             }
         }
     }
-    Some(told.join("; "))
+    Some(failures.join("; "))
 }
 
-/// How long a condition has held without a break, as one leader has seen it.
+/// Tracks how long a failure condition has held continuously, as observed by the current leader.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FailureDetector {
-    /// The epoch that is looked at. A failure of an earlier primary says nothing about this one.
+    /// The epoch being monitored. Failures of an earlier primary do not count.
     epoch: u64,
     since: Option<Moment>,
-    /// Failures before this do not count.
-    calm_until: Moment,
+    /// End of the grace period. Earlier failures do not count.
+    grace_until: Moment,
 }
 
-/// What follows from a look.
+/// The result of one failure detection check.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Finding {
-    /// All is well, or it is too early to say.
-    Quiet,
-    /// The condition holds since then, but not for long enough yet.
-    Holds { since: Moment, what: String },
+pub enum FailureDetectionResult {
+    /// There is no failure, or the grace period is still running.
+    NoFailure,
+    /// The condition has held since `since`, but not long enough yet.
+    Pending { since: Moment, description: String },
     /// The condition has held for long enough.
-    Due { since: Moment, what: String },
+    Confirmed { since: Moment, description: String },
 }
 
 impl FailureDetector {
-    /// Begins with a grace: services take a while, and a new leader has heard nothing yet.
-    pub fn begin(epoch: u64, now: Moment, grace: Span) -> Self {
-        Self { epoch, since: None, calm_until: now.plus(grace) }
+    /// Starts with a grace period, because services need time to start and a new leader has no reports yet.
+    pub fn start(epoch: u64, now: Moment, grace: TimeSpan) -> Self {
+        Self { epoch, since: None, grace_until: now.plus(grace) }
     }
 
-    /// One look. `busy`: a run is open, or the group is left alone for another reason. Moments are of a clock that does not jump.
-    pub fn look(
+    /// Processes one check. `busy` means that a run is open or the group is excluded for another reason. Timestamps
+    /// must come from a monotonic clock.
+    pub fn check(
         &mut self,
         epoch: u64,
         now: Moment,
         verdict: Option<String>,
         busy: bool,
-        holds_for: Span,
-        grace: Span,
-    ) -> Finding {
+        holds_for: TimeSpan,
+        grace: TimeSpan,
+    ) -> FailureDetectionResult {
         if busy || epoch != self.epoch {
-            *self = Self::begin(epoch, now, grace);
-            return Finding::Quiet;
+            *self = Self::start(epoch, now, grace);
+            return FailureDetectionResult::NoFailure;
         }
-        let Some(what) = verdict else {
+        let Some(description) = verdict else {
             self.since = None;
-            return Finding::Quiet;
+            return FailureDetectionResult::NoFailure;
         };
-        if now < self.calm_until {
-            return Finding::Quiet;
+        if now < self.grace_until {
+            return FailureDetectionResult::NoFailure;
         }
         let since = *self.since.get_or_insert(now);
-        if now.since(since) >= holds_for { Finding::Due { since, what } } else { Finding::Holds { since, what } }
+        if now.since(since) >= holds_for {
+            FailureDetectionResult::Confirmed { since, description }
+        } else {
+            FailureDetectionResult::Pending { since, description }
+        }
     }
 }
 
-/// Decides when the coordinators are asked next what they see: at the usual pace, or sooner if that can decide
-/// something.
+/// Chooses when to poll the coordinators next: at the normal interval, or sooner if that could confirm a failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pace {
-    usual: Span,
-    early: Span,
+pub struct FailureDetectionPollTimer {
+    usual: TimeSpan,
+    early: TimeSpan,
 }
 
-impl Pace {
-    /// The first wait for coordinators that have not yet heard of a failure that another one sees. Each further wait is
-    /// twice as long, because a coordinator that alone does not reach a host may report that for days.
-    const EARLY: Span = Span(5);
+impl FailureDetectionPollTimer {
+    /// The initial delay before repolling when only some coordinators see a failure. It doubles each time, because a
+    /// single coordinator may be unable to reach a host for days.
+    const EARLY: TimeSpan = TimeSpan(5);
 
-    pub fn new(usual: Span) -> Self {
+    pub fn new(usual: TimeSpan) -> Self {
         Self { usual, early: Self::EARLY }
     }
 
-    /// Returns the time from one look to the next. `due_in` is the time until the first failure has lasted for long
-    /// enough, and `suspected` is what [`is_suspected`] has returned.
-    pub fn next(&mut self, due_in: Option<Span>, suspected: bool) -> Span {
+    /// Returns the delay until the next poll. `due_in` is the time until the earliest failure has lasted long enough,
+    /// and `suspected` is the result of [`is_suspected`].
+    pub fn next(&mut self, due_in: Option<TimeSpan>, suspected: bool) -> TimeSpan {
         let next = if suspected { self.early } else { self.usual };
-        self.early = if suspected { Span(self.early.0 * 2).min(self.usual) } else { Self::EARLY };
-        next.min(due_in.unwrap_or(self.usual)).max(Span(1))
+        self.early = if suspected { TimeSpan(self.early.0 * 2).min(self.usual) } else { Self::EARLY };
+        next.min(due_in.unwrap_or(self.usual)).max(TimeSpan(1))
     }
 }
 
@@ -221,20 +235,25 @@ mod tests {
         text.parse().expect("a name")
     }
 
-    /// `+` healthy, `-` failed, `?` unknown, ` ` no session with the host.
-    fn voice(coordinator: &str, words: &[(&str, &str, char)]) -> Voice {
-        let mut voice = Voice { coordinator: coordinator.to_owned(), settled: true, ..Voice::default() };
-        for (component, host, word) in words {
-            if *word == ' ' {
+    /// Builds a coordinator's health report from one character per component: `+` healthy, `-` failed, `?` unknown, or
+    /// a space if the host has no session.
+    fn coordinator_report(coordinator: &str, states: &[(&str, &str, char)]) -> CoordinatorHealthReport {
+        let mut report = CoordinatorHealthReport {
+            coordinator: coordinator.to_owned(),
+            is_warmed_up: true,
+            ..CoordinatorHealthReport::default()
+        };
+        for (component, host, symbol) in states {
+            if *symbol == ' ' {
                 continue;
             }
-            voice.reached.insert(name(host));
-            let health = match word {
-                '+' => Health::Healthy,
-                '-' => Health::Failed,
-                _ => Health::Unknown,
+            report.connected.insert(name(host));
+            let health = match symbol {
+                '+' => ComponentHealth::Healthy,
+                '-' => ComponentHealth::Failed,
+                _ => ComponentHealth::Unknown,
             };
-            voice.seen.entry(name(host)).or_default().push(Seen {
+            report.observations.entry(name(host)).or_default().push(ComponentProbeResult {
                 group: name("dm"),
                 component: name(component),
                 health,
@@ -243,25 +262,25 @@ mod tests {
                 what: "it is dead".to_owned(),
             });
         }
-        voice
+        report
     }
 
-    fn ask<T>(coordinators: usize, answer: impl Fn(&Question<'_>) -> T) -> T {
-        let condition = Condition { any: vec![name("daemon")], all: vec![name("agent")] };
+    fn with_input<T>(coordinators: usize, answer: impl Fn(&FailureDetectionInput<'_>) -> T) -> T {
+        let condition = FailoverCondition { any: vec![name("daemon")], all: vec![name("agent")] };
         let hosts = BTreeMap::from([
             (name("daemon"), vec![name("dm1")]),
             (name("agent"), vec![name("a1"), name("a2"), name("a3")]),
         ]);
-        answer(&Question { group: &name("dm"), condition: &condition, hosts: &hosts, coordinators })
+        answer(&FailureDetectionInput { group: &name("dm"), condition: &condition, hosts: &hosts, coordinators })
     }
 
-    fn look(voices: &[Voice], coordinators: usize) -> Option<String> {
-        ask(coordinators, |question| judge(question, voices))
+    fn detect(reports: &[CoordinatorHealthReport], coordinators: usize) -> Option<String> {
+        with_input(coordinators, |input| detect_failure(input, reports))
     }
 
-    fn all(coordinator: &str, daemon: char, agents: &str) -> Voice {
+    fn all(coordinator: &str, daemon: char, agents: &str) -> CoordinatorHealthReport {
         let agents: Vec<char> = agents.chars().collect();
-        voice(
+        coordinator_report(
             coordinator,
             &[
                 ("daemon", "dm1", daemon),
@@ -273,34 +292,34 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_needs_most_coordinators_and_all_means_every_host() {
-        let said = |daemon: char, agents: &str| ["c1", "c2", "c3"].map(|name| all(name, daemon, agents));
-        assert_eq!(look(&said('+', "+++"), 3), None);
-        let told = look(&said('-', "+++"), 3).expect("the daemon is dead");
-        assert_eq!(told, "daemon on dm1: it is dead (say 3 of 3 coordinators)");
-        assert_eq!(look(&said('?', "+++"), 3), None, "unknown is not failed");
-        assert_eq!(look(&said('+', "-++"), 3), None, "one agent of three");
-        assert_eq!(look(&said('+', "--+"), 3), None, "two agents of three");
-        assert!(look(&said('+', "---"), 3).is_some(), "all agents");
-        assert!(look(&said(' ', "+++"), 3).expect("gone").contains("out of reach"));
-        assert!(look(&said('+', "-- "), 3).is_some(), "an agent whose host is gone is no agent");
+    fn failure_is_detected_when_majority_sees_configured_condition() {
+        let unanimous = |daemon: char, agents: &str| ["c1", "c2", "c3"].map(|name| all(name, daemon, agents));
+        assert_eq!(detect(&unanimous('+', "+++"), 3), None);
+        let failures = detect(&unanimous('-', "+++"), 3).expect("the daemon is dead");
+        assert_eq!(failures, "daemon on dm1: it is dead (reported by 3 of 3 coordinators)");
+        assert_eq!(detect(&unanimous('?', "+++"), 3), None, "unknown is not failed");
+        assert_eq!(detect(&unanimous('+', "-++"), 3), None, "one agent of three");
+        assert_eq!(detect(&unanimous('+', "--+"), 3), None, "two agents of three");
+        assert!(detect(&unanimous('+', "---"), 3).is_some(), "all agents");
+        assert!(detect(&unanimous(' ', "+++"), 3).expect("gone").contains("unreachable"));
+        assert!(detect(&unanimous('+', "-- "), 3).is_some(), "an agent whose host is gone is no agent");
     }
 
     #[test]
-    fn one_voice_decides_nothing() {
-        assert_eq!(look(&[all("c1", ' ', "   "), all("c2", '+', "+++"), all("c3", '+', "+++")], 3), None);
-        assert_eq!(look(&[all("c1", ' ', "   ")], 3), None, "the others do not answer");
-        assert_eq!(look(&[all("c1", '-', "+++"), all("c1", '-', "+++")], 3), None, "one that speaks twice");
-        let young = |name: &str| Voice { settled: false, ..all(name, ' ', "   ") };
-        assert_eq!(look(&[young("c1"), young("c2"), young("c3")], 3), None, "all have just been started");
-        assert!(look(&[all("c1", ' ', "+++"), all("c2", '-', "+++"), all("c3", '+', "+++")], 3).is_some());
-        assert!(look(&[all("c1", '-', "+++")], 1).is_some());
-        assert_eq!(look(&[all("c1", '-', "+++"), all("c2", '-', "+++")], 4), None, "half is no majority");
+    fn minority_of_coordinators_cannot_confirm_failure() {
+        assert_eq!(detect(&[all("c1", ' ', "   "), all("c2", '+', "+++"), all("c3", '+', "+++")], 3), None);
+        assert_eq!(detect(&[all("c1", ' ', "   ")], 3), None, "the others do not answer");
+        assert_eq!(detect(&[all("c1", '-', "+++"), all("c1", '-', "+++")], 3), None, "one that speaks twice");
+        let young = |name: &str| CoordinatorHealthReport { is_warmed_up: false, ..all(name, ' ', "   ") };
+        assert_eq!(detect(&[young("c1"), young("c2"), young("c3")], 3), None, "all have just been started");
+        assert!(detect(&[all("c1", ' ', "+++"), all("c2", '-', "+++"), all("c3", '+', "+++")], 3).is_some());
+        assert!(detect(&[all("c1", '-', "+++")], 1).is_some());
+        assert_eq!(detect(&[all("c1", '-', "+++"), all("c2", '-', "+++")], 4), None, "half is no majority");
     }
 
     #[test]
-    fn what_one_coordinator_sees_is_suspected_until_most_do() {
-        let suspected = |voices: &[Voice]| ask(3, |question| is_suspected(question, voices));
+    fn failure_seen_by_single_coordinator_is_suspected() {
+        let suspected = |reports: &[CoordinatorHealthReport]| with_input(3, |input| is_suspected(input, reports));
         assert!(suspected(&[all("c1", '-', "+++"), all("c2", '+', "+++"), all("c3", '+', "+++")]));
         assert!(
             !suspected(&[all("c1", '+', "-++"), all("c2", '+', "+-+")]),
@@ -309,51 +328,62 @@ mod tests {
         assert!(!suspected(&[all("c1", '?', "+++")]));
     }
 
-    /// A failure that had to last for 100 ms used to start a failover only after 250 to 500 ms.
+    /// Regression: a failure with a 100 ms threshold only triggered a failover after 250 to 500 ms.
     #[test]
-    fn the_next_look_comes_when_a_failure_is_due_or_when_others_may_have_heard() {
-        let mut pace = Pace::new(Span(250));
-        assert_eq!(pace.next(None, false), Span(250));
-        assert_eq!(pace.next(Some(Span(100)), false), Span(100));
-        assert_eq!(pace.next(Some(Span::from_secs(30)), false), Span(250), "it may have ended by then");
-        assert_eq!(pace.next(Some(Span(0)), false), Span(1));
-        let early: Vec<u64> = (0..8).map(|_| pace.next(None, true).0).collect();
+    fn poll_interval_shortens_when_failure_is_due_or_suspected() {
+        let mut interval = FailureDetectionPollTimer::new(TimeSpan(250));
+        assert_eq!(interval.next(None, false), TimeSpan(250));
+        assert_eq!(interval.next(Some(TimeSpan(100)), false), TimeSpan(100));
+        assert_eq!(interval.next(Some(TimeSpan::from_secs(30)), false), TimeSpan(250), "it may have ended by then");
+        assert_eq!(interval.next(Some(TimeSpan(0)), false), TimeSpan(1));
+        let early: Vec<u64> = (0..8).map(|_| interval.next(None, true).0).collect();
         assert_eq!(early, [5, 10, 20, 40, 80, 160, 250, 250]);
-        assert_eq!((pace.next(None, false), pace.next(None, true)), (Span(250), Span(5)));
+        assert_eq!((interval.next(None, false), interval.next(None, true)), (TimeSpan(250), TimeSpan(5)));
     }
 
-    /// With a policy that acts at once, a primary was stopped because its agent was killed and came back a second later.
+    /// Regression: with a short threshold, a primary was stopped because its agent was killed and restarted a second
+    /// later.
     #[test]
-    fn a_host_whose_agent_is_started_anew_has_not_failed() {
-        let (at_once, back) = (Span(100), Span::from_secs(4));
-        let patient =
-            |voices: &[Voice], holds_for: Span| ask(3, |question| patience(question, voices, holds_for, back));
-        let said = |daemon: char, agents: &str| ["c1", "c2", "c3"].map(|name| all(name, daemon, agents));
-        assert_eq!(patient(&said('-', "+++"), at_once), at_once, "its agent says so");
-        assert_eq!(patient(&said(' ', "+++"), at_once), back);
-        assert_eq!(patient(&said(' ', "---"), at_once), at_once, "others have failed as well");
-        assert_eq!(patient(&said('+', "-- "), at_once), back, "one of them may be well");
-        assert_eq!(patient(&said(' ', "+++"), Span::from_secs(30)), Span::from_secs(30));
-        let one_saw_it = [all("c1", ' ', "+++"), all("c2", '-', "+++"), all("c3", '+', "+++")];
-        assert_eq!(patient(&one_saw_it, at_once), back);
+    fn restarting_agent_does_not_count_as_host_failure() {
+        let (at_once, reconnect_time) = (TimeSpan(100), TimeSpan::from_secs(4));
+        let required = |reports: &[CoordinatorHealthReport], holds_for: TimeSpan| {
+            with_input(3, |input| required_duration(input, reports, holds_for, reconnect_time))
+        };
+        let unanimous = |daemon: char, agents: &str| ["c1", "c2", "c3"].map(|name| all(name, daemon, agents));
+        assert_eq!(required(&unanimous('-', "+++"), at_once), at_once, "its agent says so");
+        assert_eq!(required(&unanimous(' ', "+++"), at_once), reconnect_time);
+        assert_eq!(required(&unanimous(' ', "---"), at_once), at_once, "others have failed as well");
+        assert_eq!(required(&unanimous('+', "-- "), at_once), reconnect_time, "one of them may be well");
+        assert_eq!(required(&unanimous(' ', "+++"), TimeSpan::from_secs(30)), TimeSpan::from_secs(30));
+        let single_report = [all("c1", ' ', "+++"), all("c2", '-', "+++"), all("c3", '+', "+++")];
+        assert_eq!(required(&single_report, at_once), reconnect_time);
     }
 
     #[test]
-    fn it_must_hold_without_a_break_and_not_in_the_grace() {
-        let (holds_for, grace) = (Span::from_secs(10), Span::from_secs(30));
+    fn failure_must_persist_continuously_after_grace_period() {
+        let (holds_for, grace) = (TimeSpan::from_secs(10), TimeSpan::from_secs(30));
         let at = |seconds: u64| Moment(seconds * 1000);
         let bad = || Some("dead".to_owned());
-        let mut detector = FailureDetector::begin(1, at(0), grace);
+        let mut detector = FailureDetector::start(1, at(0), grace);
         let mut see =
-            |seconds, verdict, busy, epoch| detector.look(epoch, at(seconds), verdict, busy, holds_for, grace);
-        assert_eq!(see(10, bad(), false, 1), Finding::Quiet, "in the grace");
-        assert_eq!(see(31, bad(), false, 1), Finding::Holds { since: at(31), what: "dead".into() });
-        assert_eq!(see(35, None, false, 1), Finding::Quiet);
-        assert!(matches!(see(40, bad(), false, 1), Finding::Holds { .. }), "a break begins anew");
-        assert_eq!(see(50, bad(), false, 1), Finding::Due { since: at(40), what: "dead".into() });
-        assert_eq!(see(60, bad(), true, 1), Finding::Quiet, "a run is open");
-        assert_eq!(see(80, bad(), false, 1), Finding::Quiet, "and its grace follows");
-        assert!(matches!(see(91, bad(), false, 1), Finding::Holds { .. }));
-        assert_eq!(see(92, bad(), false, 2), Finding::Quiet, "another primary");
+            |seconds, verdict, busy, epoch| detector.check(epoch, at(seconds), verdict, busy, holds_for, grace);
+        assert_eq!(see(10, bad(), false, 1), FailureDetectionResult::NoFailure, "in the grace");
+        assert_eq!(
+            see(31, bad(), false, 1),
+            FailureDetectionResult::Pending { since: at(31), description: "dead".into() }
+        );
+        assert_eq!(see(35, None, false, 1), FailureDetectionResult::NoFailure);
+        assert!(
+            matches!(see(40, bad(), false, 1), FailureDetectionResult::Pending { .. }),
+            "an interruption restarts the timer"
+        );
+        assert_eq!(
+            see(50, bad(), false, 1),
+            FailureDetectionResult::Confirmed { since: at(40), description: "dead".into() }
+        );
+        assert_eq!(see(60, bad(), true, 1), FailureDetectionResult::NoFailure, "a run is open");
+        assert_eq!(see(80, bad(), false, 1), FailureDetectionResult::NoFailure, "and its grace follows");
+        assert!(matches!(see(91, bad(), false, 1), FailureDetectionResult::Pending { .. }));
+        assert_eq!(see(92, bad(), false, 2), FailureDetectionResult::NoFailure, "another primary");
     }
 }

@@ -1,40 +1,40 @@
-//! What must hold after every entry. Checked in tests and simulation after each apply; a file each.
+//! Invariants of the replicated state, one per file. Tests and the simulator check them after every entry.
 
-use crate::{command::Proposal, state::State};
+use crate::{command::Proposal, state::ReplicatedState};
 
-pub mod authority;
+pub mod fence_index;
 pub mod bounded;
-pub mod counting;
+pub mod monotonic_counters;
 pub mod lease;
 pub mod level;
-pub mod named;
+pub mod skip_scope;
 pub mod one_primary;
 pub mod one_run;
 pub mod order;
 pub mod window;
 
-/// A broken promise, and where.
+/// An invariant violation and its description.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
+pub struct InvariantViolation {
     pub invariant: &'static str,
-    pub what: String,
+    pub message: String,
 }
 
-/// Every invariant over the state after this entry, and over the change from `before`.
-pub fn check(before: &State, after: &State, entry: &Proposal) -> Vec<Violation> {
-    let mut found = Vec::new();
-    let mut say = |invariant: &'static str, whats: Vec<String>| {
-        found.extend(whats.into_iter().map(|what| Violation { invariant, what }));
+/// Checks all invariants on the state after an entry, and on the change from `before`.
+pub fn check(before: &ReplicatedState, after: &ReplicatedState, entry: &Proposal) -> Vec<InvariantViolation> {
+    let mut violations = Vec::new();
+    let mut record = |invariant: &'static str, messages: Vec<String>| {
+        violations.extend(messages.into_iter().map(|message| InvariantViolation { invariant, message }));
     };
-    say("one primary", one_primary::check(before, after));
-    say("lease", lease::check(before, after));
-    say("one run at a time", one_run::check(after));
-    say("order", order::check(after));
-    say("authority", authority::check(before, after));
-    say("window", window::check(before, after));
-    say("counting", counting::check(before, after));
-    say("bounded", bounded::check(after));
-    say("level", level::check(before, after));
-    say("named", named::check(before, after, entry));
-    found
+    record("one primary", one_primary::check(before, after));
+    record("lease", lease::check(before, after));
+    record("one run at a time", one_run::check(after));
+    record("order", order::check(after));
+    record("authority", fence_index::check(before, after));
+    record("window", window::check(before, after));
+    record("counting", monotonic_counters::check(before, after));
+    record("bounded", bounded::check(after));
+    record("level", level::check(before, after));
+    record("named", skip_scope::check(before, after, entry));
+    violations
 }

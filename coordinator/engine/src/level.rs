@@ -1,12 +1,14 @@
-//! The level of the cluster: what every coordinator understands. Nothing newer is written into the
-//! log or computed from it.
+//! The cluster's feature level: the features that every coordinator supports. Nothing newer is written to the log or
+//! computed from it.
 //!
 //! A coordinator stops at an entry that it does not know, and when two of three stop, the cluster has no
-//! majority. So the state has a level. [`Command::RaiseLevel`](crate::command::Command::RaiseLevel) raises
+//! majority. So the state has a level. [`LogCommand::RaiseLevel`](crate::command::Command::RaiseLevel) raises
 //! it when every coordinator knows the next one, and what came with a level is proposed only after that.
 //!
 //! Coordinators of different versions must compute the same state. So anything that `apply` computes in
-//! a new way begins with `if state.level >= Level(N)`, and so does a new function in expressions.
+//! a new way begins with `if state.level.has(Feature::Name)`, and so does a new function in expressions.
+//! Add a [`GatedClusterFeature`] for it at the unreleased level, and list new commands and fields in [`FEATURES_BY_LEVEL`]. Changing a
+//! stored message is such a change too: see `released_text.rs`.
 
 use std::fmt;
 
@@ -14,154 +16,291 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{command::Proposal, state::State};
+use crate::{command::Proposal, state::ReplicatedState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
-pub struct Level(pub u32);
+pub struct FeatureLevel(pub u32);
 
-impl Level {
-    /// The level of the first release, which knows nothing of levels.
-    pub const FIRST: Level = Level(1);
-    /// What this program knows.
-    pub const OURS: Level = Level(7);
+impl FeatureLevel {
+    /// The level of the first release, which predates feature levels.
+    pub const FIRST: FeatureLevel = FeatureLevel(1);
+    /// The highest feature level that this binary supports.
+    pub const SUPPORTED: FeatureLevel = FeatureLevel(7);
+
+    /// Whether a cluster at this level has the feature.
+    pub fn has(self, feature: GatedClusterFeature) -> bool {
+        self >= feature.level()
+    }
 
     pub fn is_first(&self) -> bool {
-        *self == Level::FIRST
+        *self == FeatureLevel::FIRST
     }
 }
 
-impl Default for Level {
+/// Behaviour that is enabled only from a certain feature level on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GatedClusterFeature {
+    /// A skip that names a host skips only that host.
+    SkipOneHost,
+    /// Agents acknowledge the lease terms of each group file, and a host can lose its status as a confirmed lease
+    /// holder.
+    LeaseAcknowledgement,
+    /// A lease override covers only unreachable hosts, and can be given during a run.
+    LeaseOverridePerHost,
+    /// Task deadlines allow for a slow clock on the host.
+    ClockDriftAllowance,
+    /// A step that is allowed to fail may also continue after an unknown outcome, if that is harmless.
+    HarmlessUnknownOutcome,
+    /// A group file can accept the risk of two primaries.
+    AcceptTwoPrimaries,
+    /// A group records operator commands outside of runs.
+    GroupHistory,
+    /// Run history and refusals name steps, questions and overrides.
+    DetailedHistory,
+    /// The changes left by an aborted run can be marked as resolved.
+    SettledRuns,
+    /// Finished runs are pruned by size, and those needed as evidence are kept longer.
+    EvidenceRuns,
+    /// A removed group remembers its hosts.
+    RemovedGroupHosts,
+    /// The built-in `adopt` runbook.
+    Adopt,
+    /// A retry or skip applies to one blocked step at a time.
+    StepwiseDecisions,
+    /// An operator's retry resets the step's attempt count.
+    RetryResetsAttempts,
+    /// Step names, questions and reasons can use registered values.
+    StepTextValues,
+    /// A step that produces no result keeps the previously stored value.
+    KeepKnownValues,
+    /// Undo honours `parallel` and action timeouts, restores member status and reports what remains.
+    PreciseUndo,
+    /// `exec.check`, `file.digest`, `host.room`, `wait.pause` and the file syntax released with them.
+    HostCheckActions,
+    /// The hash-chained audit trail.
+    AuditTrail,
+    /// Access files.
+    AccessRules,
+    /// Notification channels.
+    Notifications,
+    /// Recorded readiness of runbooks.
+    RunbookReadiness,
+    /// Recorded downtime of a role transfer.
+    OutageMeasurement,
+    /// Scheduled runs, drills and summaries of finished runs.
+    ScheduledRuns,
+    /// The `pg.*` actions and the file syntax released with them.
+    PostgresActions,
+    /// A step that re-enables automatic failover reports when it was already enabled.
+    AlreadyArmedNote,
+    /// Members and hosts can be added during a run while the primary is unconfirmed.
+    RedefineDuringRecovery,
+    /// Stored messages use the current wording instead of that in `released_text.rs`.
+    StandardWording,
+    /// A group records rollbacks and skipped work; the built-in catch-up runbook.
+    RunFollowUp,
+    /// `on_failure: rollback` and the file syntax released with it.
+    AutomaticRollback,
+    /// `pg.logical.state`.
+    LogicalReplicationActions,
+    /// Any run can record an accepted data loss.
+    AcceptedLossOnAnyRun,
+    /// Periodic query results record replication progress, and can invalidate evidence of synchronous replication.
+    ReplicationProgress,
+    /// Hosts can report that a recovered cluster state is outdated, and aborts take a disaster recovery into account.
+    RecoveryChecks,
+    /// An access file can grant permissions on hosts.
+    HostGrants,
+    /// Revocations have IDs.
+    RevocationIds,
+    /// A new Raft log never reuses the node ID of its predecessor.
+    UniqueNodeIds,
+}
+
+impl GatedClusterFeature {
+    /// Returns the feature level that introduced this feature. The value never changes after that feature level is
+    /// released.
+    pub const fn level(self) -> FeatureLevel {
+        match self {
+            Self::SkipOneHost => FeatureLevel(2),
+            Self::LeaseAcknowledgement
+            | Self::LeaseOverridePerHost
+            | Self::ClockDriftAllowance
+            | Self::HarmlessUnknownOutcome
+            | Self::AcceptTwoPrimaries => FeatureLevel(3),
+            Self::GroupHistory
+            | Self::DetailedHistory
+            | Self::SettledRuns
+            | Self::EvidenceRuns
+            | Self::RemovedGroupHosts
+            | Self::Adopt
+            | Self::StepwiseDecisions
+            | Self::RetryResetsAttempts
+            | Self::StepTextValues
+            | Self::KeepKnownValues
+            | Self::PreciseUndo
+            | Self::HostCheckActions => FeatureLevel(4),
+            Self::AuditTrail
+            | Self::AccessRules
+            | Self::Notifications
+            | Self::RunbookReadiness
+            | Self::OutageMeasurement
+            | Self::ScheduledRuns
+            | Self::PostgresActions
+            | Self::AlreadyArmedNote => FeatureLevel(5),
+            Self::RedefineDuringRecovery => FeatureLevel(6),
+            Self::StandardWording
+            | Self::RunFollowUp
+            | Self::AutomaticRollback
+            | Self::LogicalReplicationActions
+            | Self::AcceptedLossOnAnyRun
+            | Self::ReplicationProgress
+            | Self::RecoveryChecks
+            | Self::HostGrants
+            | Self::RevocationIds
+            | Self::UniqueNodeIds => FeatureLevel(7),
+        }
+    }
+}
+
+impl Default for FeatureLevel {
     fn default() -> Self {
-        Level::FIRST
+        FeatureLevel::FIRST
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for FeatureLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
-/// Everything that came after the first level, with the level that brought it. A test finds what is
-/// missing here.
+/// Every field and command added after the first level, with the level that introduced it. A test detects missing
+/// entries.
 ///
-/// A path leads through a proposal or, if it begins with `state`, through a state. `.*` is each item of
-/// a list or a map, `[key=word]` an object whose `key` is `word`, and `=word` the value `word` itself.
-/// A path covers everything below it. A field that is missing or null needs no level.
-pub const BROUGHT: &[(Level, &str)] = &[
-    (Level(2), "command[command=raise_level]"),
-    (Level(2), "state.level"),
-    (Level(3), "command[command=define_group].as_before"),
-    (Level(3), "command[command=reopen_lease]"),
-    (Level(3), "command[command=record_holding].index"),
-    (Level(3), "command[command=doubt_holding]"),
-    (Level(3), "command[command=forget_lease]"),
-    (Level(3), "state.groups.*.doubted"),
-    (Level(3), "state.groups.*.defined"),
-    (Level(4), "state.groups.*.record"),
-    (Level(4), "state.removed.*.hosts"),
-    (Level(4), "state.runs.*.before"),
-    (Level(4), "state.runs.*.settled"),
-    (Level(4), "state.runs.*.steps.*.name"),
-    (Level(4), "state.runs.*.steps.*.question"),
-    (Level(4), "state.runs.*.steps.*.tasks.*.spent"),
-    (Level(5), "command[command=change_members]"),
-    (Level(5), "command[command=revoke]"),
-    (Level(5), "state.revoked"),
-    (Level(5), "state.audit.trail"),
-    (Level(5), "command[command=define_access]"),
-    (Level(5), "state.access"),
-    (Level(5), "command[command=define_notices]"),
-    (Level(5), "command[command=note_matters]"),
-    (Level(5), "command[command=record_told]"),
-    (Level(5), "state.notices"),
-    (Level(5), "command[command=record_readiness]"),
-    (Level(5), "state.groups.*.readiness"),
-    (Level(5), "command[command=begin_anew]"),
-    (Level(5), "command[command=confirm_primary]"),
-    (Level(5), "state.begun"),
-    (Level(5), "state.anew"),
-    (Level(5), "state.groups.*.unsettled"),
-    (Level(5), "command[command=record_serving]"),
-    (Level(5), "state.runs.*.outage"),
-    (Level(5), "state.groups.*.ended"),
-    (Level(5), "state.groups.*.ends"),
-    (Level(5), "command[command=book_run]"),
-    (Level(5), "command[command=unbook]"),
-    (Level(5), "command[command=start_booked]"),
-    (Level(5), "command[command=miss_booking]"),
-    (Level(5), "state.groups.*.booking"),
-    (Level(5), "command[command=book_drill]"),
-    (Level(5), "command[command=put_off_drill]"),
-    (Level(5), "state.groups.*.drill_put_off"),
-    (Level(5), "state.runs.*.drill"),
-    (Level(7), "command[command=start_run].plan.stages.*.steps.*.on_failure=rollback"),
-    (Level(7), "command[command=start_run].plan.stages.*.steps.*.overwrite"),
-    (Level(7), "command[command=start_run].plan.stages.*.steps.*.depends_on_earlier_steps"),
-    (Level(7), "command[command=book_run].plan.stages.*.steps.*.on_failure=rollback"),
-    (Level(7), "command[command=book_run].plan.stages.*.steps.*.overwrite"),
-    (Level(7), "command[command=book_run].plan.stages.*.steps.*.depends_on_earlier_steps"),
-    (Level(7), "command[command=start_booked].plan.stages.*.steps.*.on_failure=rollback"),
-    (Level(7), "command[command=start_booked].plan.stages.*.steps.*.overwrite"),
-    (Level(7), "command[command=start_booked].plan.stages.*.steps.*.depends_on_earlier_steps"),
-    (Level(7), "state.runs.*.plan.stages.*.steps.*.on_failure=rollback"),
-    (Level(7), "state.runs.*.plan.stages.*.steps.*.overwrite"),
-    (Level(7), "state.runs.*.plan.stages.*.steps.*.depends_on_earlier_steps"),
-    (Level(7), "state.groups.*.booking.shown.stages.*.steps.*.on_failure=rollback"),
-    (Level(7), "state.groups.*.booking.shown.stages.*.steps.*.overwrite"),
-    (Level(7), "state.groups.*.booking.shown.stages.*.steps.*.depends_on_earlier_steps"),
-    (Level(7), "command[command=define_access].access.access.*.hosts"),
-    (Level(7), "state.access.access.*.hosts"),
-    (Level(7), "command[command=revoke].id"),
-    (Level(7), "state.revocation_ids"),
-    (Level(7), "state.superseded_revocations"),
-    (Level(7), "command[command=record_sample].sampled.progress"),
-    (Level(7), "state.groups.*.samples.*.*.latest.progress"),
-    (Level(7), "state.groups.*.samples.*.*.as_primary.progress"),
-    (Level(7), "command[command=begin_anew].provisional"),
-    (Level(7), "state.anew.provisional"),
-    (Level(7), "command[command=dispute_group]"),
-    (Level(7), "state.groups.*.disputed"),
-    (Level(7), "state.groups.*.rollback"),
-    (Level(7), "state.groups.*.skipped"),
-    (Level(7), "state.runs.*.rollback_cause"),
+/// A path refers to a proposal or, if it starts with `state`, to the state. `.*` matches each item of a list or map,
+/// `[key=word]` an object whose `key` is `word`, and `=word` the value `word` itself. A path covers everything below
+/// it. A missing or null field needs no level.
+pub const FEATURES_BY_LEVEL: &[(FeatureLevel, &str)] = &[
+    (FeatureLevel(2), "command[command=raise_level]"),
+    (FeatureLevel(2), "state.level"),
+    (FeatureLevel(3), "command[command=define_group].as_before"),
+    (FeatureLevel(3), "command[command=reopen_lease]"),
+    (FeatureLevel(3), "command[command=record_holding].index"),
+    (FeatureLevel(3), "command[command=doubt_holding]"),
+    (FeatureLevel(3), "command[command=forget_lease]"),
+    (FeatureLevel(3), "state.groups.*.doubted"),
+    (FeatureLevel(3), "state.groups.*.defined"),
+    (FeatureLevel(4), "state.groups.*.record"),
+    (FeatureLevel(4), "state.removed.*.hosts"),
+    (FeatureLevel(4), "state.runs.*.before"),
+    (FeatureLevel(4), "state.runs.*.settled"),
+    (FeatureLevel(4), "state.runs.*.steps.*.name"),
+    (FeatureLevel(4), "state.runs.*.steps.*.question"),
+    (FeatureLevel(4), "state.runs.*.steps.*.tasks.*.spent"),
+    (FeatureLevel(5), "command[command=change_members]"),
+    (FeatureLevel(5), "command[command=revoke]"),
+    (FeatureLevel(5), "state.revoked"),
+    (FeatureLevel(5), "state.audit.trail"),
+    (FeatureLevel(5), "command[command=define_access]"),
+    (FeatureLevel(5), "state.access"),
+    (FeatureLevel(5), "command[command=define_notices]"),
+    (FeatureLevel(5), "command[command=note_matters]"),
+    (FeatureLevel(5), "command[command=record_told]"),
+    (FeatureLevel(5), "state.notices"),
+    (FeatureLevel(5), "command[command=record_readiness]"),
+    (FeatureLevel(5), "state.groups.*.readiness"),
+    (FeatureLevel(5), "command[command=begin_anew]"),
+    (FeatureLevel(5), "command[command=confirm_primary]"),
+    (FeatureLevel(5), "state.begun"),
+    (FeatureLevel(5), "state.anew"),
+    (FeatureLevel(5), "state.groups.*.unsettled"),
+    (FeatureLevel(5), "command[command=record_serving]"),
+    (FeatureLevel(5), "state.runs.*.outage"),
+    (FeatureLevel(5), "state.groups.*.ended"),
+    (FeatureLevel(5), "state.groups.*.ends"),
+    (FeatureLevel(5), "command[command=book_run]"),
+    (FeatureLevel(5), "command[command=unbook]"),
+    (FeatureLevel(5), "command[command=start_booked]"),
+    (FeatureLevel(5), "command[command=miss_booking]"),
+    (FeatureLevel(5), "state.groups.*.booking"),
+    (FeatureLevel(5), "command[command=book_drill]"),
+    (FeatureLevel(5), "command[command=put_off_drill]"),
+    (FeatureLevel(5), "state.groups.*.drill_put_off"),
+    (FeatureLevel(5), "state.runs.*.drill"),
+    (FeatureLevel(7), "command[command=start_run].plan.stages.*.steps.*.on_failure=rollback"),
+    (FeatureLevel(7), "command[command=start_run].plan.stages.*.steps.*.overwrite"),
+    (FeatureLevel(7), "command[command=start_run].plan.stages.*.steps.*.depends_on_earlier_steps"),
+    (FeatureLevel(7), "command[command=book_run].plan.stages.*.steps.*.on_failure=rollback"),
+    (FeatureLevel(7), "command[command=book_run].plan.stages.*.steps.*.overwrite"),
+    (FeatureLevel(7), "command[command=book_run].plan.stages.*.steps.*.depends_on_earlier_steps"),
+    (FeatureLevel(7), "command[command=start_booked].plan.stages.*.steps.*.on_failure=rollback"),
+    (FeatureLevel(7), "command[command=start_booked].plan.stages.*.steps.*.overwrite"),
+    (FeatureLevel(7), "command[command=start_booked].plan.stages.*.steps.*.depends_on_earlier_steps"),
+    (FeatureLevel(7), "state.runs.*.plan.stages.*.steps.*.on_failure=rollback"),
+    (FeatureLevel(7), "state.runs.*.plan.stages.*.steps.*.overwrite"),
+    (FeatureLevel(7), "state.runs.*.plan.stages.*.steps.*.depends_on_earlier_steps"),
+    (FeatureLevel(7), "state.groups.*.booking.shown.stages.*.steps.*.on_failure=rollback"),
+    (FeatureLevel(7), "state.groups.*.booking.shown.stages.*.steps.*.overwrite"),
+    (FeatureLevel(7), "state.groups.*.booking.shown.stages.*.steps.*.depends_on_earlier_steps"),
+    (FeatureLevel(7), "command[command=define_access].access.access.*.hosts"),
+    (FeatureLevel(7), "state.access.access.*.hosts"),
+    (FeatureLevel(7), "command[command=revoke].id"),
+    (FeatureLevel(7), "state.revocation_ids"),
+    (FeatureLevel(7), "state.superseded_revocations"),
+    (FeatureLevel(7), "command[command=record_sample].sampled.progress"),
+    (FeatureLevel(7), "state.groups.*.samples.*.*.latest.progress"),
+    (FeatureLevel(7), "state.groups.*.samples.*.*.as_primary.progress"),
+    (FeatureLevel(7), "command[command=begin_anew].provisional"),
+    (FeatureLevel(7), "state.anew.provisional"),
+    (FeatureLevel(7), "command[command=dispute_group]"),
+    (FeatureLevel(7), "state.groups.*.disputed"),
+    (FeatureLevel(7), "state.groups.*.rollback"),
+    (FeatureLevel(7), "state.groups.*.skipped"),
+    (FeatureLevel(7), "state.runs.*.rollback_cause"),
 ];
 
-/// The level that a coordinator needs to understand this proposal.
-pub fn of_proposal(proposal: &Proposal) -> Level {
-    needed(BROUGHT, &serde_json::to_value(proposal).expect("proposals have string keys and no failing serializers"))
+/// Returns the feature level required to apply this proposal.
+pub fn required_for_proposal(proposal: &Proposal) -> FeatureLevel {
+    required_level(
+        FEATURES_BY_LEVEL,
+        &serde_json::to_value(proposal).expect("proposals have string keys and no failing serializers"),
+    )
 }
 
-/// The level that a coordinator needs to understand this state.
-pub fn of_state(state: &State) -> Level {
-    needed(BROUGHT, &json!({ "state": state }))
+/// Returns the feature level required to load this state.
+pub fn required_for_state(state: &ReplicatedState) -> FeatureLevel {
+    required_level(FEATURES_BY_LEVEL, &json!({ "state": state }))
 }
 
-fn needed(brought: &[(Level, &str)], said: &Value) -> Level {
-    let levels = brought.iter().filter(|(_, path)| says(said, path)).map(|(level, _)| *level);
-    levels.max().unwrap_or(Level::FIRST)
+fn required_level(features: &[(FeatureLevel, &str)], document: &Value) -> FeatureLevel {
+    let levels = features.iter().filter(|(_, path)| has_path(document, path)).map(|(level, _)| *level);
+    levels.max().unwrap_or(FeatureLevel::FIRST)
 }
 
-/// Whether anything stands at this path. The first key has no dot before it.
-fn says(value: &Value, path: &str) -> bool {
+/// Whether the document has a value at this path. The first key has no leading dot.
+fn has_path(value: &Value, path: &str) -> bool {
     if path.is_empty() {
         return !value.is_null();
     }
-    if let Some(word) = path.strip_prefix('=') {
-        return value == word;
+    if let Some(literal) = path.strip_prefix('=') {
+        return value == literal;
     }
-    if let Some((tag, below)) = path.strip_prefix('[').and_then(|path| path.split_once(']')) {
-        let tagged = tag.split_once('=').is_some_and(|(key, word)| value.get(key).is_some_and(|said| said == word));
-        return tagged && says(value, below);
+    if let Some((tag, rest)) = path.strip_prefix('[').and_then(|path| path.split_once(']')) {
+        let tagged =
+            tag.split_once('=').is_some_and(|(key, literal)| value.get(key).is_some_and(|actual| actual == literal));
+        return tagged && has_path(value, rest);
     }
     let path = path.strip_prefix('.').unwrap_or(path);
-    let (key, below) = path.split_at(path.find(['.', '[', '=']).unwrap_or(path.len()));
+    let (key, rest) = path.split_at(path.find(['.', '[', '=']).unwrap_or(path.len()));
     match value {
-        Value::Object(fields) if key == "*" => fields.values().any(|value| says(value, below)),
-        Value::Object(fields) => fields.get(key).is_some_and(|value| says(value, below)),
-        Value::Array(items) if key == "*" => items.iter().any(|value| says(value, below)),
-        Value::Array(items) => key.parse().ok().and_then(|at: usize| items.get(at)).is_some_and(|it| says(it, below)),
+        Value::Object(fields) if key == "*" => fields.values().any(|value| has_path(value, rest)),
+        Value::Object(fields) => fields.get(key).is_some_and(|value| has_path(value, rest)),
+        Value::Array(items) if key == "*" => items.iter().any(|value| has_path(value, rest)),
+        Value::Array(items) => {
+            key.parse().ok().and_then(|at: usize| items.get(at)).is_some_and(|item| has_path(item, rest))
+        }
         _ => false,
     }
 }
@@ -171,16 +310,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_needs_the_level_that_brought_it_and_what_is_left_out_needs_none() {
-        let brought = &[
-            (Level(2), "command[command=frobnicate]"),
-            (Level(3), "command[command=start].plan.stages.*.steps.*.gently"),
-            (Level(4), "command[command=start].plan.mode=wild"),
-            (Level(5), "command[command=start].pair.1.new"),
+    fn required_feature_level_is_highest_among_fields_present() {
+        let features = &[
+            (FeatureLevel(2), "command[command=frobnicate]"),
+            (FeatureLevel(3), "command[command=start].plan.stages.*.steps.*.gently"),
+            (FeatureLevel(4), "command[command=start].plan.mode=wild"),
+            (FeatureLevel(5), "command[command=start].pair.1.new"),
         ];
         let start = |plan: Value| json!({ "command": { "command": "start", "plan": plan, "pair": [1, {}] } });
         let gently = |how: Value| start(json!({ "stages": [{ "steps": [{ "id": 1 }, { "gently": how }] }] }));
-        for (said, level) in [
+        for (document, level) in [
             (json!({ "command": { "command": "frobnicate" } }), 2),
             (json!({ "command": { "command": "stop", "plan": { "mode": "wild" } } }), 1),
             (gently(json!(false)), 3),
@@ -190,7 +329,7 @@ mod tests {
             (start(json!({ "mode": "wild" })), 4),
             (json!({ "command": { "command": "start", "pair": [{ "new": 1 }, { "new": 1 }] } }), 5),
         ] {
-            assert_eq!(needed(brought, &said), Level(level), "{said}");
+            assert_eq!(required_level(features, &document), FeatureLevel(level), "{document}");
         }
     }
 }

@@ -1,8 +1,11 @@
-//! The engine: what the coordinators agree on, and what follows from it.
+//! The engine: the coordinators' replicated state machine, and the work derived from it.
 //!
-//! Pure and deterministic. [`apply::apply`] is the only way the replicated state changes; [`due::due`] says what the state
-//! asks to be done now. No clock, no randomness, no I/O, no runtime: time comes in with the entry, as its proposer's stamp.
-//! Read in this order:
+//! Pure and deterministic. Only [`apply::apply`] changes the replicated state, and [`due::due`] derives the pending
+//! work. There is no clock, randomness, I/O or runtime: time arrives as each entry's timestamp. The modules are listed
+//! in reading order.
+
+#[macro_use]
+mod released_text;
 
 pub mod apply;
 pub mod assign;
@@ -15,5 +18,5 @@ pub mod level;
 pub mod progress;
 pub mod connection_check;
 pub mod state;
-pub mod telling;
+pub mod notifications;
 pub mod failure_detection;

@@ -1,4 +1,4 @@
-//! The replicated state: who is primary, and every run. Ordered maps throughout, so that every node holds the same bytes.
+//! The replicated state: each group's primary and all runs. Maps are ordered, so that every node holds identical bytes.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -6,129 +6,132 @@ use std::{
 };
 
 use baton_model::{
-    access::Access,
-    audit::Head,
-    bill::Samples,
+    access::AccessRules,
+    audit::AuditChainHead,
+    data_loss::GroupSamples,
     digest::Digest,
-    ended_run::{EndedRun, Ends},
+    ended_run::{FinishedRunSummary, RunResultCounts},
     ids::{Epoch, GroupName, HostName, MemberName, RunId, RunbookName},
-    plan::SkippedWork,
-    readiness::Verdict,
+    plan::SkippedHostTasks,
+    readiness::LatestRunbookReadiness,
     runbook::ADOPT,
     time::Moment,
-    view::Rollback,
+    view::RollbackRecord,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    command::{Answer, Definition, LeaseRule},
-    level::Level,
+    command::{GroupDefinition, GroupLeaseSettings, ProposalResult},
+    level::FeatureLevel,
     progress,
 };
 
 pub mod automatic;
-pub mod booking;
-pub mod notices;
+pub mod scheduled_run;
+pub mod notifications;
 pub mod run;
 
-pub use automatic::{Alert, Alerts, AutomaticState, Limited};
-pub use booking::{Back, Booking, Drill};
-pub use notices::NoticesState;
-pub use run::{Happening, Phase, Run, StepState, TaskState, TaskStatus};
+pub use automatic::{
+    AgentInterventionAlert, AgentInterventionAlerts, AutomaticFailoverLockout, AutomaticFailoverState,
+};
+pub use notifications::NotificationState;
+pub use run::{HistoryEvent, Run, RunPhase, StepState, TaskState, TaskStatus};
+pub use scheduled_run::{DrillFailback, DrillRun, ScheduledRun};
 
-/// Answers remembered for requests that may be asked again.
+/// Maximum number of results stored for deduplicating retried requests.
 pub const REQUESTS_MAX: usize = 512;
-/// Ended runs kept per group; older ones leave the state.
+/// Maximum number of finished runs kept per group. Older runs are pruned.
 pub const ENDED_RUNS_MAX: usize = 30;
-/// Older runs that are kept as well, from level 4 on: those that accepted a loss of data or
-/// overrode a guard, and those of which hosts keep files.
+/// Maximum number of older runs kept in addition, since feature level 4: runs that accepted data loss, overrode a
+/// safety check, or left files on hosts.
 pub const EVIDENCE_RUNS_MAX: usize = 30;
-/// Tasks in all ended runs of a group. Above this number only the newest run and those kept as evidence stay.
+/// Maximum total number of tasks in a group's finished runs. Above this limit, only the newest run and the runs
+/// retained for investigation are kept.
 pub const ENDED_TASKS_MAX: usize = 100_000;
-/// Bytes of output and data in all ended runs of a group. The newest run keeps all that it has.
+/// Maximum size of output and data in a group's finished runs. The newest run is never trimmed.
 pub const ENDED_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes of a task's output that stay beyond that limit.
-pub const OUTPUT_LEFT_BYTES: usize = 200;
-/// Ended runs of which the group keeps a summary.
-pub const REMEMBERED_RUNS_MAX: usize = 120;
-/// Lines of a group's own record.
-pub const RECORD_MAX: usize = 50;
-/// Bytes of JSON that the hosts of one step may find together. `register` and `keep` copy it.
-pub const FOUND_BYTES_MAX: usize = 256 * 1024;
-/// Facts kept per group.
+/// Bytes of a task's output that are kept when a run is trimmed.
+pub const TRIMMED_OUTPUT_BYTES: usize = 200;
+/// Maximum number of run summaries kept per group.
+pub const RUN_SUMMARIES_MAX: usize = 120;
+/// Maximum number of entries in a group's history.
+pub const GROUP_HISTORY_MAX: usize = 50;
+/// Maximum JSON size of one step's results across all hosts. `register` and `keep` copy them.
+pub const STEP_RESULT_BYTES_MAX: usize = 256 * 1024;
+/// Maximum number of facts (step results kept for later runs) stored per group.
 pub const FACTS_MAX: usize = 32;
-/// Bytes of the reason why a member is detached.
-pub const BECAUSE_BYTES_MAX: usize = 1024;
-/// Identities whose older certificates are revoked.
+/// Maximum length of the reason why a member is detached.
+pub const DETACH_REASON_BYTES_MAX: usize = 1024;
+/// Maximum number of identities with revoked certificates.
 pub const REVOKED_MAX: usize = 4096;
-/// Names of removed groups remembered.
+/// Maximum number of removed groups that are tracked.
 pub const REMOVED_MAX: usize = 4096;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct State {
+pub struct ReplicatedState {
     /// Index of the last entry applied.
     pub index: u64,
     pub generation: u64,
-    /// Index of the entry with which the cluster began anew, or zero. Hosts that go by an older
-    /// assignment know nothing of this cluster. From level 5 on.
+    /// Raft log index of the last disaster recovery, or zero. A host whose role assignment is older does not know of
+    /// the recovery. Since feature level 5.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub begun: u64,
-    /// When the cluster last began anew. From level 5 on.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub anew: Option<Anew>,
-    /// What every coordinator understands. Left out at the first level, because older coordinators
-    /// must hold the same bytes.
-    #[serde(default, skip_serializing_if = "Level::is_first")]
-    pub level: Level,
-    /// The latest stamp of any entry. Proposers stamp no earlier, so that time does not go back with the leader.
+    /// The last disaster recovery (restore or force-quorum). Since feature level 5.
+    #[serde(rename = "anew", default, skip_serializing_if = "Option::is_none")]
+    pub last_recovery: Option<RecoveryRecord>,
+    /// The cluster's feature level. Omitted at the first level, so that older coordinators hold identical bytes.
+    #[serde(default, skip_serializing_if = "FeatureLevel::is_first")]
+    pub level: FeatureLevel,
+    /// The latest timestamp of any entry. Proposers never use an earlier one, so time does not go backward after a
+    /// leader change.
     #[serde(default)]
     pub latest: Moment,
     pub groups: BTreeMap<GroupName, Group>,
-    /// A group that is defined again continues these numbers, because agents refuse runs and epochs
-    /// that they have seen end.
+    /// The last epoch and run number of each removed group. A recreated group continues from them, because agents
+    /// reject numbers that they have already seen.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub removed: BTreeMap<GroupName, Removed>,
+    pub removed: BTreeMap<GroupName, RemovedGroup>,
     pub runs: BTreeMap<RunId, Run>,
-    /// Who may do what. `None`: certificates alone decide. From level 5 on.
+    /// The access rules. If unset, certificates alone determine access. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub access: Option<Arc<Access>>,
-    /// Present once a file of notices was applied. From level 5 on.
+    pub access: Option<Arc<AccessRules>>,
+    /// Set once a notification file has been applied. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub notices: Option<NoticesState>,
-    pub requests: VecDeque<(String, Answer)>,
+    pub notices: Option<NotificationState>,
+    pub requests: VecDeque<(String, ProposalResult)>,
     pub audit: AuditHead,
-    /// Identities (`agent/db1`) whose certificates are revoked if they were made before this moment.
+    /// For each identity (`agent/db1`), the time before which its certificates are revoked.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, Moment>,
-    /// The ID of the latest revocation of these identities. It decides instead of the moment. From level 7 on.
+    /// The ID of each identity's latest revocation, which takes precedence over the timestamp. Since feature level 7.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revocation_ids: BTreeMap<String, String>,
-    /// The IDs of earlier revocations of these identities, the latest last. From level 7 on.
+    /// The IDs of each identity's earlier revocations, oldest first. Since feature level 7.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub superseded_revocations: BTreeMap<String, VecDeque<String>>,
 }
 
-/// The cluster has begun anew from a state that may lack what hosts have seen.
+/// A disaster recovery from a state that may be older than what hosts have seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Anew {
+pub struct RecoveryRecord {
     pub at: Moment,
-    /// How many runs, epochs and revisions of a group this state may lack.
+    /// Upper bound on the runs, epochs and revisions of a group that this state may be missing.
     pub leap: u64,
-    /// The state was restored from a backup and has not taken over from the former cluster yet. From level 7 on.
+    /// The state was restored from a backup and has not yet taken over from the former cluster. Since feature level 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub provisional: bool,
 }
 
-/// Each entry's hash covers the one before, so a changed past shows.
+/// The head of the audit hash chain. Each entry's hash covers the previous one, so tampering is detectable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditHead {
     pub entries: u64,
     pub digest: Digest,
-    /// Head of the audit trail, whose lines are kept when the entries are gone. From level 5 on.
+    /// Head of the audit trail, whose lines outlive log compaction. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trail: Option<Head>,
+    pub trail: Option<AuditChainHead>,
 }
 
 impl Default for AuditHead {
@@ -139,83 +142,84 @@ impl Default for AuditHead {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Group {
-    /// Shared, because it holds whole files: readers outside of the state's lock need no copy.
-    pub definition: Arc<Definition>,
-    /// Rises with every change of definition, role, standing or fact, because plans are made from these.
+    /// Shared, because it holds whole files and readers outside the state's lock should not copy them.
+    pub definition: Arc<GroupDefinition>,
+    /// Increases with every change of definition, primary, member status or fact, because plans depend on these.
     pub revision: u64,
     pub epoch: Epoch,
     pub primary: MemberName,
     pub primary_since: Moment,
-    /// Members that are not good standbys. A good one is not listed.
-    pub standings: BTreeMap<MemberName, MemberCondition>,
-    /// What steps with `keep` found, by name: outlives the run.
+    /// Members that are detached or lost. Healthy standbys are not listed.
+    pub standings: BTreeMap<MemberName, MemberUnavailability>,
+    /// Results of steps with `keep`, by name. They outlive the run.
     pub facts: BTreeMap<String, Value>,
-    /// Hosts' answers to the regular questions, by sample and by host.
+    /// The latest results of periodic queries, by query name and host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub samples: Samples,
+    pub samples: GroupSamples,
     pub open_run: Option<RunId>,
     pub last_run: u64,
-    #[serde(default, skip_serializing_if = "AutomaticState::is_default")]
-    pub automatic: AutomaticState,
-    #[serde(default, skip_serializing_if = "Alerts::is_empty")]
-    pub alerts: Alerts,
-    /// What operators did to the group outside of its runs, and why: the latest last. From level 4 on.
+    #[serde(default, skip_serializing_if = "AutomaticFailoverState::is_default")]
+    pub automatic: AutomaticFailoverState,
+    #[serde(default, skip_serializing_if = "AgentInterventionAlerts::is_empty")]
+    pub alerts: AgentInterventionAlerts,
+    /// Operator actions on the group outside its runs, oldest first. Since feature level 4.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
-    pub record: VecDeque<Happening>,
-    /// Whether each runbook could run, and since when. From level 5 on.
+    pub record: VecDeque<HistoryEvent>,
+    /// Whether each runbook is ready to run, and since when. Since feature level 5.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub readiness: BTreeMap<RunbookName, Verdict>,
-    /// What stays of each ended run when the run is forgotten: the latest last. From level 5 on.
+    pub readiness: BTreeMap<RunbookName, LatestRunbookReadiness>,
+    /// Summaries of finished runs, oldest first. They outlive the pruned runs. Since feature level 5.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
-    pub ended: VecDeque<EndedRun>,
-    /// How each runbook's runs have ended, all of them. From level 5 on.
+    pub ended: VecDeque<FinishedRunSummary>,
+    /// Outcome counters for all runs of each runbook. Since feature level 5.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub ends: BTreeMap<RunbookName, Ends>,
-    /// A run that is to start at a time. From level 5 on.
+    pub ends: BTreeMap<RunbookName, RunResultCounts>,
+    /// The group's scheduled run. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub booking: Option<Booking>,
-    /// No automatic drill begins before this moment. From level 5 on.
+    pub booking: Option<ScheduledRun>,
+    /// No automatic drill starts before this time. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_put_off: Option<Moment>,
-    /// Holders whose agents have confirmed the lease of this file in this epoch. Only their silence
-    /// proves, in time, that the lease has expired.
+    /// Lease holders whose agents have confirmed the lease for the current group file and epoch. Only these count as
+    /// fenced when they are unreachable and the lease has expired.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub holding: BTreeSet<HostName>,
-    /// Holders whose silence proves nothing, with the reason where it is known.
+    /// Lease holders that do not count as fenced when their lease expires, with the reason if known.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub doubted: BTreeMap<HostName, String>,
-    /// The index of the entry that brought the definition; zero where that is not remembered.
+    /// Log index of the current definition, or zero if it was not recorded.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub defined: u64,
-    /// Leases of earlier files of this epoch, on which holders may still rely.
+    /// Lease terms from earlier group files in this epoch, which holders may still rely on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lease_before: Option<LeaseRule>,
-    /// When the cluster began anew, if nobody has confirmed the group's primary since. From level 5 on.
+    pub lease_before: Option<GroupLeaseSettings>,
+    /// Time of the disaster recovery, if the group's primary has not been confirmed since. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
-    /// Evidence from a host that this state is outdated, if that is why the group is unsettled. From level 7 on.
+    /// Set if the primary is unconfirmed because a host has seen newer state than the coordinators. Holds that host's
+    /// evidence. Since feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
-    /// The last run that undid itself, until a run succeeds or an operator acknowledges it. From level 7 on.
+    /// The last automatic rollback, until a run succeeds or an operator acknowledges it. Since feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rollback: Option<Rollback>,
-    /// Hosts on which a run skipped steps because they were unreachable. From level 7 on.
+    pub rollback: Option<RollbackRecord>,
+    /// Steps that were skipped on unreachable hosts, by host. Since feature level 7.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub skipped: BTreeMap<HostName, SkippedWork>,
+    pub skipped: BTreeMap<HostName, SkippedHostTasks>,
 }
 
 impl Group {
-    /// When the role last moved with success. If that run is forgotten: since when the present
-    /// primary has the role.
-    pub fn practised(&self) -> Moment {
-        self.ended.iter().rev().find(|run| run.is_practice()).map_or(self.primary_since, |run| run.ended)
+    /// Returns the time of the last successful role transfer or, if that run was pruned, when the current primary took
+    /// the role.
+    pub fn last_successful_transfer(&self) -> Moment {
+        self.ended.iter().rev().find(|run| run.is_successful_transfer()).map_or(self.primary_since, |run| run.ended)
     }
 
-    /// Whether the group's hosts get no assignments, for any group. Their assignments are older
-    /// than the cluster's new beginning, and nobody has confirmed the primary since. No host ever
-    /// knew a group that was defined afterwards.
-    pub fn silences_hosts(&self, anew: Option<Anew>) -> bool {
-        self.disputed.is_some() || self.unsettled.is_some_and(|since| anew.is_none_or(|anew| since <= anew.at))
+    /// Returns whether this group's hosts must get no role assignments at all, for any group. That is the case while
+    /// the primary is unconfirmed after a disaster recovery. Groups created after the recovery are exempt.
+    pub fn blocks_assignments(&self, recovery: Option<RecoveryRecord>) -> bool {
+        self.disputed.is_some()
+            || self.unsettled.is_some_and(|since| recovery.is_none_or(|recovery| since <= recovery.at))
     }
 }
 
@@ -223,60 +227,60 @@ fn is_zero(index: &u64) -> bool {
     *index == 0
 }
 
-/// What is left of a removed group.
+/// The state retained for a removed group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Removed {
+pub struct RemovedGroup {
     pub epoch: Epoch,
     pub revision: u64,
     pub last_run: u64,
-    /// The member that was primary. `None` if the group was removed before this was recorded.
+    /// The last primary. Unset if the group was removed before this field existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<MemberName>,
-    #[serde(default, skip_serializing_if = "AutomaticState::is_default")]
-    pub automatic: AutomaticState,
+    #[serde(default, skip_serializing_if = "AutomaticFailoverState::is_default")]
+    pub automatic: AutomaticFailoverState,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub standings: BTreeMap<MemberName, MemberCondition>,
-    /// Hosts that must hear of the removal. An agent that does not would stop components that still
-    /// serve there. From level 4 on.
+    pub standings: BTreeMap<MemberName, MemberUnavailability>,
+    /// Hosts that must be notified of the removal. Otherwise their agents would stop components that are still serving.
+    /// Since feature level 4.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub hosts: BTreeSet<HostName>,
 }
 
-/// Why a member is not a good standby.
+/// Why a member is not a usable standby.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "standing")]
-pub enum MemberCondition {
-    /// Was primary; the role moved away without it. It must rejoin before the role moves again.
+pub enum MemberUnavailability {
+    /// A former primary that did not take part in the role transfer. It must rejoin before the role moves again.
     Detached {
         by: RunId,
         since: Moment,
-        /// In the words of the run's step; empty where it had none.
+        /// The reason given by the run's step, or empty.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         because: String,
     },
-    /// An operator says that it will not come back as it was.
+    /// An operator declared the member permanently lost.
     Lost { since: Moment, why: String },
 }
 
-impl State {
-    /// See [`Anew::provisional`].
+impl ReplicatedState {
+    /// See [`RecoveryRecord::provisional`].
     pub fn is_provisional(&self) -> bool {
-        self.anew.is_some_and(|anew| anew.provisional)
+        self.last_recovery.is_some_and(|recovery| recovery.provisional)
     }
 
-    /// The open run of a group.
+    /// Returns the group's open run, if any.
     pub fn open_run(&self, group: &GroupName) -> Option<&Run> {
         self.groups.get(group)?.open_run.as_ref().and_then(|run| self.runs.get(run))
     }
 
-    /// In the order of their numbers.
+    /// Returns the group's runs, ordered by number.
     pub(crate) fn runs_of(&self, group: &GroupName) -> impl DoubleEndedIterator<Item = &Run> {
         let of = |number| RunId { group: group.clone(), number };
         self.runs.range(of(0)..=of(u64::MAX)).map(|(_, run)| run)
     }
 
-    /// When somebody last did something to a group through Baton: its role was recorded, or a run has ended.
-    pub fn last_touched(&self, group: &GroupName) -> Moment {
+    /// Returns when Baton last changed the group: its primary was recorded, or a run finished.
+    pub fn last_change(&self, group: &GroupName) -> Moment {
         let recorded = self.groups.get(group).map(|group| group.primary_since).unwrap_or_default();
         self.runs_of(group).filter_map(|run| run.ended).fold(recorded, Moment::max)
     }
@@ -284,46 +288,49 @@ impl State {
     /// When the role last moved or a run last succeeded. Either may have repaired replication.
     pub fn last_success(&self, group: &GroupName) -> Moment {
         let recorded = self.groups.get(group).map(|group| group.primary_since).unwrap_or_default();
-        let succeeded = self.runs_of(group).rev().find(|run| run.phase == Phase::Succeeded);
+        let succeeded = self.runs_of(group).rev().find(|run| run.phase == RunPhase::Succeeded);
         succeeded.and_then(|run| run.ended).map_or(recorded, |ended| ended.max(recorded))
     }
 
-    /// The last run that has ended and says how the group stands: it moved the role, or was aborted and left something.
-    pub fn landmark(&self, group: &GroupName) -> Option<&Run> {
-        let mut ended = self.runs_of(group).rev().filter(|run| run.phase.is_over());
-        ended.find(|run| run.transferred || progress::leaves_something(run))
+    /// Returns the last finished run that determines the group's status: it moved the role, or was aborted and left
+    /// changes.
+    pub fn last_significant_run(&self, group: &GroupName) -> Option<&Run> {
+        let mut ended = self.runs_of(group).rev().filter(|run| run.phase.is_finished());
+        ended.find(|run| run.transferred || progress::left_changes(run))
     }
 
-    /// The run that was aborted before its end, until what it left on hosts is settled.
-    pub fn given_up(&self, group: &GroupName) -> Option<&Run> {
+    /// Returns the aborted run whose leftover changes on hosts have not been resolved yet.
+    pub fn unresolved_aborted_run(&self, group: &GroupName) -> Option<&Run> {
         let (epoch, since) = self.groups.get(group).map(|group| (group.epoch, group.primary_since))?;
-        let is_open = |run: &&Run| matches!(run.phase, Phase::Aborted { .. }) && !run.settled;
-        // A run of a group that was removed meanwhile no longer counts. If the whole cluster has
-        // begun anew, the epoch has leapt, but the role stayed where it was.
-        let leapt = |run: &&Run| self.begun > 0 && run.ended.is_some_and(|ended| ended >= since);
-        let is_of_now = |run: &&Run| run.plan.epoch.0 + u64::from(run.transferred) == epoch.0 || leapt(run);
-        self.landmark(group).filter(is_open).filter(is_of_now)
+        let is_open = |run: &&Run| matches!(run.phase, RunPhase::Aborted { .. }) && !run.settled;
+        // Ignore runs from before the group was removed and recreated. After disaster recovery the epoch has jumped,
+        // but the role has not moved.
+        let epoch_jumped = |run: &&Run| self.begun > 0 && run.ended.is_some_and(|ended| ended >= since);
+        let is_current_epoch =
+            |run: &&Run| run.plan.epoch.0 + u64::from(run.transferred) == epoch.0 || epoch_jumped(run);
+        self.last_significant_run(group).filter(is_open).filter(is_current_epoch)
     }
 
-    /// The run that gave the present primary its role. `None` if it is forgotten, or if the role
-    /// moved without Baton and was only recorded.
-    pub fn mover(&self, group: &GroupName) -> Option<&Run> {
+    /// Returns the run that promoted the current primary. `None` if it was pruned, or if the role moved outside Baton
+    /// and was only recorded.
+    pub fn promoting_run(&self, group: &GroupName) -> Option<&Run> {
         let epoch = self.groups.get(group)?.epoch;
         let has_moved = |run: &&Run| run.transferred && run.plan.epoch.0 + 1 == epoch.0;
         self.runs_of(group).rev().find(has_moved).filter(|run| run.plan.runbook.as_str() != ADOPT)
     }
 
-    /// Runs that have moved the role without clients being seen to be served again, the latest first.
-    pub fn unserved(&self, group: &GroupName) -> impl Iterator<Item = &Run> {
+    /// Returns the runs whose client outage has no recorded end, newest first.
+    pub fn runs_with_open_outage(&self, group: &GroupName) -> impl Iterator<Item = &Run> {
         self.runs_of(group).rev().filter(|run| run.outage.is_some_and(|outage| outage.to.is_none()))
     }
 
-    /// Runs numbered below this are over: their orders are refused even where the journal was pruned.
-    pub fn floor(&self, group: &GroupName) -> u64 {
+    /// Returns the run number below which all runs have finished. Agents use it to reject tasks from those runs even
+    /// after pruning their journals.
+    pub fn run_number_floor(&self, group: &GroupName) -> u64 {
         self.groups.get(group).map_or(0, |group| group.open_run.as_ref().map_or(group.last_run + 1, |open| open.number))
     }
 
-    pub fn answer_of(&self, request: &str) -> Option<&Answer> {
-        self.requests.iter().find(|(id, _)| id == request).map(|(_, answer)| answer)
+    pub fn cached_result(&self, request: &str) -> Option<&ProposalResult> {
+        self.requests.iter().find(|(id, _)| id == request).map(|(_, result)| result)
     }
 }

@@ -1,47 +1,46 @@
-//! The replicated state, as the log sees it.
+//! The interface between the Raft log and the replicated state.
 //!
-//! This is the whole contract between consensus and the engine: bytes in, bytes out, one entry
-//! after another, the same on every node. An [`Application`] uses no clock, randomness, files or
-//! network, because every node computes each entry again, and so does a node that restarts.
+//! This is the entire contract between consensus and the engine: bytes in, bytes out, one entry at a time, identically
+//! on every node. An [`RaftApplication`] must not use clocks, randomness, files or the network, because every node applies
+//! each entry independently, and again after a restart.
 
 /// One committed entry, ready to be applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppliedEntry<'a> {
-    /// Position in the log. Grows with every entry, but not by one: the log has entries of its own.
+    /// The log index. It increases with every entry, but has gaps where Raft's internal entries are.
     pub index: u64,
-    /// Term of the leader that wrote the entry. At most one leader per term, so it fences by itself.
+    /// Term of the leader that wrote the entry. There is at most one leader per term, so the term is a fencing token.
     pub term: u64,
-    /// What was proposed.
+    /// The proposed bytes.
     pub payload: &'a [u8],
 }
 
-/// A copy of the state at one moment, which still has to become bytes.
-pub type Frozen = Box<dyn FnOnce() -> Vec<u8> + Send>;
+/// A point-in-time copy of the state, serialized when called.
+pub type DeferredSnapshot = Box<dyn FnOnce() -> Vec<u8> + Send>;
 
-/// A deterministic state. The only way to change it is an entry.
-pub trait Application: Send + Sync + 'static {
-    /// Changes the state, and returns the answer for the proposer. An entry that is wrong gets an
-    /// answer too. An error means that this program cannot know the entry, because a newer version
-    /// wrote it. It stops this node before the entry until the program knows it, since a node that
-    /// skipped it would differ from the others. A panic stops the node as well.
+/// A deterministic state machine that changes only by applying log entries.
+pub trait RaftApplication: Send + Sync + 'static {
+    /// Applies an entry and returns the response for the proposer. An invalid entry also gets a response. An error
+    /// means that a newer version wrote the entry and this binary cannot interpret it. The node then stops before the
+    /// entry until it is upgraded, because skipping it would make the state diverge. A panic also stops the node.
     fn apply(&mut self, entry: AppliedEntry<'_>) -> Result<Vec<u8>, String>;
 
-    /// The whole state, so that [`Application::restore`] can rebuild it.
+    /// Serializes the whole state for [`RaftApplication::restore`].
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Does the same as [`Application::snapshot`] in two parts. Entries and readers wait only for
-    /// the first one, so this pays if a copy of the state is quicker than its bytes.
-    fn freeze(&self) -> Frozen {
+    /// A two-phase [`RaftApplication::snapshot`]. Only the first phase blocks entries and readers, so this helps if cloning
+    /// the state is faster than serializing it.
+    fn freeze(&self) -> DeferredSnapshot {
         let snapshot = self.snapshot();
         Box::new(|| snapshot)
     }
 
-    /// Whether this state was restored from a backup and has not replaced the former cluster yet. Until then the
-    /// former coordinators are not told to stop.
+    /// Whether this state was restored from a backup and has not yet replaced the former cluster. Until it has, the
+    /// former coordinators are not asked to stop.
     fn is_provisional(&self) -> bool {
         false
     }
 
-    /// Replaces the state with one that [`Application::snapshot`] wrote, perhaps an older version of it.
+    /// Replaces the state with the output of [`RaftApplication::snapshot`], possibly from an older version.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), String>;
 }

@@ -1,20 +1,20 @@
-//! openraft's own test suite for storage, run on our store and state machine in each of their configurations.
+//! Runs openraft's storage test suite against each configuration of the store and state machine.
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
-use crate::disk::Disk;
-use crate::machine::Machine;
-use crate::options::Storage;
-use crate::raft::{Tokio, Types};
+use crate::disk::SimulatedDisk;
+use crate::machine::StateMachine;
+use crate::options::StorageOptions;
+use crate::raft::{RaftRuntime, RaftTypes};
 use crate::store::LogStore;
-use crate::{Application, AppliedEntry};
+use crate::{AppliedEntry, RaftApplication};
 
 #[derive(Default)]
-struct Counter(u64);
+struct CounterRaftApplication(u64);
 
-impl Application for Counter {
+impl RaftApplication for CounterRaftApplication {
     fn apply(&mut self, _: AppliedEntry<'_>) -> Result<Vec<u8>, String> {
         self.0 += 1;
         Ok(self.snapshot())
@@ -30,40 +30,43 @@ impl Application for Counter {
     }
 }
 
-struct Builder<F>(F);
+struct TestStoreBuilder<F>(F);
 
-impl<F> StoreBuilder<Types<Tokio>, LogStore, Machine<Counter>, TempDir> for Builder<F>
+impl<F> StoreBuilder<RaftTypes<RaftRuntime>, LogStore, StateMachine<CounterRaftApplication>, TempDir>
+    for TestStoreBuilder<F>
 where
-    F: Fn(&TempDir) -> Storage + Send + Sync,
+    F: Fn(&TempDir) -> StorageOptions + Send + Sync,
 {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine<Counter>), StorageError<Types<Tokio>>> {
+    async fn build(
+        &self,
+    ) -> Result<(TempDir, LogStore, StateMachine<CounterRaftApplication>), StorageError<RaftTypes<RaftRuntime>>> {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let store = LogStore::open(self.0(&directory)).expect("a new store opens");
-        let machine = Machine::new(Counter::default(), store.clone());
+        let machine = StateMachine::new(CounterRaftApplication::default(), store.clone());
         Ok((directory, store, machine))
     }
 }
 
-async fn suite(storage: impl Fn(&TempDir) -> Storage + Send + Sync) {
-    Suite::test_all(Builder(storage)).await.expect("the suite passes");
+async fn run_suite(storage: impl Fn(&TempDir) -> StorageOptions + Send + Sync) {
+    Suite::test_all(TestStoreBuilder(storage)).await.expect("the suite passes");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_suite_passes_on_a_file() {
-    suite(|directory| Storage::file(directory.path().join("log.redb"))).await;
+async fn openraft_storage_suite_passes_with_file_backend() {
+    run_suite(|directory| StorageOptions::file(directory.path().join("log.redb"))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_suite_passes_on_a_file_when_nothing_durable_stays_in_memory() {
-    suite(|directory| Storage::file(directory.path().join("log.redb")).tail_bytes_max(0)).await;
+async fn openraft_storage_suite_passes_with_uncached_file_backend() {
+    run_suite(|directory| StorageOptions::file(directory.path().join("log.redb")).tail_bytes_max(0)).await;
 }
 
 #[tokio::test]
-async fn the_suite_passes_in_memory_with_inline_commits() {
-    suite(|_| Storage::backend(Disk::default().open()).inline_commit()).await;
+async fn openraft_storage_suite_passes_with_inline_commits() {
+    run_suite(|_| StorageOptions::backend(SimulatedDisk::default().open()).inline_commit()).await;
 }
 
 #[tokio::test]
-async fn the_suite_passes_with_inline_commits_when_nothing_durable_stays_in_memory() {
-    suite(|_| Storage::backend(Disk::default().open()).inline_commit().tail_bytes_max(0)).await;
+async fn openraft_storage_suite_passes_with_uncached_inline_commits() {
+    run_suite(|_| StorageOptions::backend(SimulatedDisk::default().open()).inline_commit().tail_bytes_max(0)).await;
 }

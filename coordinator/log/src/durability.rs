@@ -1,5 +1,4 @@
-//! What the store has acknowledged is there when it is opened again, even after a power cut at any
-//! possible moment.
+//! Tests that acknowledged writes survive reopening the store, even after a power loss at any point.
 
 use std::io;
 use std::time::Duration;
@@ -10,24 +9,27 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
-use crate::disk::Disk;
-use crate::options::Storage;
-use crate::raft::{CommittedLeaderId, Entry, EntryPayload, LogId, Node, Payload, SnapshotMeta, Tokio, Types, Vote};
-use crate::store::{Beginning, LogStore, RandomId, begin_anew, beside};
+use crate::disk::SimulatedDisk;
+use crate::options::StorageOptions;
+use crate::raft::{
+    CommittedLeaderId, EntryPayload, LogId, ProposalBytes, RaftLogEntry, RaftNode, RaftRuntime, RaftTypes,
+    SnapshotMeta, Vote,
+};
+use crate::store::{DiskOrLineageId, LogStore, RecoverySeed, temporary_path, write_recovery_log};
 
-type T = Types<Tokio>;
+type T = RaftTypes<RaftRuntime>;
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)
 }
 
-fn entry(term: u64, index: u64, size: usize) -> Entry {
-    let payload = Payload(Bytes::from(vec![(index % 251) as u8; size]));
-    Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(payload) }
+fn entry(term: u64, index: u64, size: usize) -> RaftLogEntry {
+    let payload = ProposalBytes(Bytes::from(vec![(index % 251) as u8; size]));
+    RaftLogEntry { log_id: log_id(term, index), payload: EntryPayload::Normal(payload) }
 }
 
-/// Appends, and returns what the callback will say.
-async fn append(store: &mut LogStore, entries: Vec<Entry>) -> impl Future<Output = io::Result<()>> + use<> {
+/// Appends entries and returns a future for the flush callback's result.
+async fn append(store: &mut LogStore, entries: Vec<RaftLogEntry>) -> impl Future<Output = io::Result<()>> + use<> {
     let (sender, receiver) = T::oneshot();
     let queued = RaftLogStorage::<T>::append(store, entries, IOFlushed::<T>::signal(sender)).await;
     async move {
@@ -36,14 +38,14 @@ async fn append(store: &mut LogStore, entries: Vec<Entry>) -> impl Future<Output
     }
 }
 
-async fn read(store: &mut LogStore) -> Vec<Entry> {
+async fn read(store: &mut LogStore) -> Vec<RaftLogEntry> {
     RaftLogReader::<T>::try_get_log_entries(store, 0..u64::MAX).await.expect("the log is readable")
 }
 
-/// A small deterministic generator, so that a failing seed can be run again.
-struct Chance(u64);
+/// A small deterministic random generator, so that a failing seed can be replayed.
+struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     fn below(&mut self, n: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         (self.0 >> 33) % n
@@ -51,10 +53,10 @@ impl Chance {
 }
 
 #[tokio::test]
-async fn everything_is_there_after_the_file_is_opened_again() {
+async fn log_vote_and_snapshot_survive_reopening_the_store() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("log.redb");
-    let mut store = LogStore::open(Storage::file(&path)).expect("a new store opens");
+    let mut store = LogStore::open(StorageOptions::file(&path)).expect("a new store opens");
     RaftLogStorage::<T>::save_vote(&mut store, &Vote::new_committed(3, 7)).await.expect("the vote is saved");
     let appended = append(&mut store, (1..=20).map(|i| entry(3, i, 100)).collect()).await;
     appended.await.expect("the entries are durable");
@@ -67,109 +69,109 @@ async fn everything_is_there_after_the_file_is_opened_again() {
     store.close().await.expect("closed");
 
     // The first store still exists, but has closed the file.
-    let mut again = LogStore::open(Storage::file(&path)).expect("the store opens again");
-    let state = RaftLogStorage::<T>::get_log_state(&mut again).await.expect("the state is readable");
+    let mut reopened = LogStore::open(StorageOptions::file(&path)).expect("the store opens again");
+    let state = RaftLogStorage::<T>::get_log_state(&mut reopened).await.expect("the state is readable");
     assert_eq!(state.last_purged_log_id, Some(log_id(3, 5)));
     assert_eq!(state.last_log_id, Some(log_id(3, 15)));
-    assert_eq!(read(&mut again).await, (6..=15).map(|i| entry(3, i, 100)).collect::<Vec<_>>());
-    assert_eq!(RaftLogReader::<T>::read_vote(&mut again).await.expect("readable"), Some(Vote::new_committed(3, 7)));
-    assert_eq!(RaftLogStorage::<T>::read_committed(&mut again).await.expect("readable"), Some(log_id(3, 12)));
-    assert_eq!(again.load_snapshot().expect("readable"), Some((meta, snapshot)));
+    assert_eq!(read(&mut reopened).await, (6..=15).map(|i| entry(3, i, 100)).collect::<Vec<_>>());
+    assert_eq!(RaftLogReader::<T>::read_vote(&mut reopened).await.expect("readable"), Some(Vote::new_committed(3, 7)));
+    assert_eq!(RaftLogStorage::<T>::read_committed(&mut reopened).await.expect("readable"), Some(log_id(3, 12)));
+    assert_eq!(reopened.load_snapshot().expect("readable"), Some((meta, snapshot)));
 }
 
 #[tokio::test]
-async fn a_store_whose_disk_failed_reports_every_later_write_as_failed() {
-    let disk = Disk::default();
-    let mut store = LogStore::open(Storage::backend(disk.open())).expect("a new store opens");
+async fn all_writes_fail_after_disk_failure() {
+    let disk = SimulatedDisk::default();
+    let mut store = LogStore::open(StorageOptions::backend(disk.open())).expect("a new store opens");
     append(&mut store, vec![entry(1, 1, 10)]).await.await.expect("durable");
-    disk.cut(|| true);
+    disk.cut_power(|| true);
     append(&mut store, vec![entry(1, 2, 10)]).await.await.expect_err("the disk is gone");
     let vote = RaftLogStorage::<T>::save_vote(&mut store, &Vote::new(2, 1)).await;
-    vote.expect_err("a vote that is not on disk was not given");
+    vote.expect_err("an unpersisted vote must fail");
     assert_eq!(RaftLogReader::<T>::read_vote(&mut store).await.expect("readable"), None);
 }
 
 #[tokio::test]
-async fn what_a_power_cut_leaves_of_a_new_log_is_no_damaged_log() {
+async fn power_loss_during_log_creation_is_not_reported_as_corruption() {
     let mut refused = 0;
     for sync in 1..100 {
-        let disk = Disk::default();
+        let disk = SimulatedDisk::default();
         disk.cut_at_sync(sync);
-        let created = LogStore::open(Storage::backend(disk.open()).inline_commit()).is_ok();
-        disk.cut(|| false);
+        let created = LogStore::open(StorageOptions::backend(disk.open()).inline_commit()).is_ok();
+        disk.cut_power(|| false);
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("log.redb");
-        std::fs::write(beside(&path), disk.content()).expect("written");
-        refused += usize::from(LogStore::open(Storage::backend(disk.open())).is_err());
+        std::fs::write(temporary_path(&path), disk.content()).expect("written");
+        refused += usize::from(LogStore::open(StorageOptions::backend(disk.open())).is_err());
 
-        let mut store = LogStore::open(Storage::file(&path)).expect("a new store opens");
+        let mut store = LogStore::open(StorageOptions::file(&path)).expect("a new store opens");
         append(&mut store, vec![entry(1, 1, 10)]).await.await.expect("durable");
         store.close().await.expect("closed");
         let names = std::fs::read_dir(directory.path()).expect("a directory").map(|file| file.expect("a file").path());
         assert_eq!(names.collect::<Vec<_>>(), std::slice::from_ref(&path), "cut at sync {sync}");
-        let mut again = LogStore::open(Storage::file(&path)).expect("the store opens again");
-        assert_eq!(read(&mut again).await, vec![entry(1, 1, 10)], "cut at sync {sync}");
+        let mut reopened = LogStore::open(StorageOptions::file(&path)).expect("the store opens again");
+        assert_eq!(read(&mut reopened).await, vec![entry(1, 1, 10)], "cut at sync {sync}");
         if created {
-            assert!(refused > 0, "redb can open whatever is left, so no other name is needed");
+            assert!(refused > 0, "redb opened every partial file, so the temporary file name is unnecessary");
             return;
         }
     }
-    panic!("it is never created");
+    panic!("store creation never succeeded");
 }
 
-/// Before it is reported as complete, a beginning is useless and is written again.
+/// A recovery seed is the initial state that disaster recovery writes to a new log. An incomplete seed is never used;
+/// it is written again.
 #[tokio::test]
-async fn a_beginning_is_there_after_a_power_cut_as_soon_as_it_was_said_to_be_whole() {
+async fn log_written_by_disaster_recovery_survives_power_loss() {
     let state = state_at(7);
-    let (index, mut whole) = (1 << 40, 0);
+    let (index, mut completed) = (1 << 40, 0);
     for sync in 1..100 {
-        let disk = Disk::default();
+        let disk = SimulatedDisk::default();
         disk.cut_at_sync(sync);
-        let node = Node { name: "c3".to_owned(), address: "10.0.0.3:7400".to_owned() };
+        let node = RaftNode { name: "c3".to_owned(), address: "10.0.0.3:7400".to_owned() };
         let (cluster, left) = ("shop".to_owned(), vec!["0f".repeat(16)]);
-        let beginning = Beginning { cluster, node_id: 3, node, index, state: state.to_vec(), left };
-        let written = begin_anew(Storage::backend(disk.open()), beginning, None).await;
-        disk.cut(|| false);
+        let seed = RecoverySeed { cluster, node_id: 3, node, index, state: state.to_vec(), replaced_ids: left };
+        let written = write_recovery_log(StorageOptions::backend(disk.open()), seed, None).await;
+        disk.cut_power(|| false);
         if written.is_err() {
             continue;
         }
-        let mut store = LogStore::open(Storage::backend(disk.open())).expect("the store opens");
+        let mut store = LogStore::open(StorageOptions::backend(disk.open())).expect("the store opens");
         let found = RaftLogStorage::<T>::get_log_state(&mut store).await.expect("the state is readable");
         let last = Some(log_id(1, index));
         assert_eq!((found.last_purged_log_id, found.last_log_id), (last, last));
-        let snapshot = store.load_snapshot().expect("readable").expect("it begins with one");
+        let snapshot = store.load_snapshot().expect("readable").expect("the seed includes a snapshot");
         assert_eq!((snapshot.0.last_log_id, &snapshot.1), (last, &state));
-        assert!(store.lineage().is_some_and(RandomId::is_anew));
-        assert!(store.was_left(RandomId::from_wire(&[15; 16]).expect("sixteen bytes")));
-        whole += 1;
-        if whole == 2 {
+        assert!(store.lineage().is_some_and(DiskOrLineageId::is_recovery_lineage));
+        assert!(store.was_replaced(DiskOrLineageId::from_wire(&[15; 16]).expect("sixteen bytes")));
+        completed += 1;
+        if completed == 2 {
             assert!(sync > 5, "it was cut at {sync} syncs only");
             return;
         }
     }
-    panic!("it is never whole");
+    panic!("the recovery seed was never completed");
 }
 
-/// The most important test. A writer appends, overwrites, votes and takes snapshots while the power
-/// is cut in the middle of some fsync. Everything that was acknowledged is there afterwards,
-/// without a hole. Then the writer goes on, and the power is cut again.
+/// The central durability test. A writer appends, truncates, votes and takes snapshots until the power fails during an
+/// fsync. Everything acknowledged must survive, with no gaps. The writer then continues and the power fails again.
 #[tokio::test]
-async fn a_power_cut_loses_nothing_that_was_acknowledged() {
+async fn acknowledged_writes_survive_power_loss() {
     for seed in 0..10 {
         power_cuts(seed, false).await;
     }
 }
 
 #[tokio::test]
-async fn a_power_cut_loses_nothing_that_was_acknowledged_with_inline_commits() {
+async fn writes_committed_without_writer_thread_survive_power_loss() {
     for seed in 100..110 {
         power_cuts(seed, true).await;
     }
 }
 
-/// Runs with `tests/long`.
+/// This slow variant is run by `tests/long`.
 #[tokio::test]
-async fn many_power_cuts_lose_nothing_that_was_acknowledged() {
+async fn acknowledged_writes_survive_power_loss_with_many_seeds() {
     for seed in 10..100 {
         power_cuts(seed, false).await;
         power_cuts(seed + 100, true).await;
@@ -177,93 +179,93 @@ async fn many_power_cuts_lose_nothing_that_was_acknowledged() {
 }
 
 async fn power_cuts(seed: u64, inline: bool) {
-    let mut chance = Chance(seed);
-    let disk = Disk::default();
-    // What must be there: everything that was acknowledged, and not removed since.
-    let mut model = Model::default();
-    for life in 0..4 {
-        let storage = Storage::backend(disk.open()).tail_bytes_max(2_000);
+    let mut rng = SeededRng(seed);
+    let disk = SimulatedDisk::default();
+    // The expected contents: everything acknowledged and not removed since.
+    let mut model = ExpectedStoreState::default();
+    for restart in 0..4 {
+        let storage = StorageOptions::backend(disk.open()).tail_bytes_max(2_000);
         let storage = if inline { storage.inline_commit() } else { storage };
         let mut store = LogStore::open(storage).expect("the store opens after a power cut");
-        model.check(&mut store, seed, life).await;
-        disk.cut_at_sync(1 + chance.below(12));
-        // Bounded, because a store that never syncs would never be cut off.
+        model.check(&mut store, seed, restart).await;
+        disk.cut_at_sync(1 + rng.below(12));
+        // Limit the iterations, because the simulated power loss never triggers if the store never syncs.
         for _ in 0..100 {
-            if model.step(&mut store, &mut chance).await.is_err() {
+            if model.step(&mut store, &mut rng).await.is_err() {
                 break;
             }
         }
-        disk.cut(|| chance.below(2) == 0);
+        disk.cut_power(|| rng.below(2) == 0);
     }
 }
 
-/// What the store has acknowledged, and what it may have in addition.
+/// The writes that the store has acknowledged, and unacknowledged ones that may also be on disk.
 #[derive(Default)]
-struct Model {
+struct ExpectedStoreState {
     term: u64,
     vote: Option<Vote>,
-    vote_asked: Option<Vote>,
+    pending_vote: Option<Vote>,
     /// Acknowledged entries, from `first` on.
-    durable: Vec<Entry>,
+    durable: Vec<RaftLogEntry>,
     /// Entries that were appended without an acknowledgement.
-    asked: Vec<Entry>,
+    pending_entries: Vec<RaftLogEntry>,
     purged: u64,
-    purge_asked: u64,
-    truncate_asked: Option<u64>,
+    pending_purge: u64,
+    pending_truncate: Option<u64>,
     snapshot: Option<u64>,
-    snapshot_asked: Option<u64>,
+    pending_snapshot: Option<u64>,
 }
 
-impl Model {
+impl ExpectedStoreState {
     fn end(&self) -> u64 {
-        self.durable.last().map_or(self.purged, Entry::index) + 1
+        self.durable.last().map_or(self.purged, RaftLogEntry::index) + 1
     }
 
-    async fn step(&mut self, store: &mut LogStore, chance: &mut Chance) -> io::Result<()> {
-        match chance.below(10) {
+    async fn step(&mut self, store: &mut LogStore, rng: &mut SeededRng) -> io::Result<()> {
+        match rng.below(10) {
             0 => {
                 self.term += 1;
                 let vote = Vote::new(self.term, 1);
-                self.vote_asked = Some(vote);
+                self.pending_vote = Some(vote);
                 RaftLogStorage::<T>::save_vote(store, &vote).await?;
                 self.vote = Some(vote);
             }
             1 if self.durable.len() > 2 => {
-                let keep = self.durable.len() - 1 - chance.below(2) as usize;
+                let keep = self.durable.len() - 1 - rng.below(2) as usize;
                 let last = self.durable[keep - 1].log_id;
-                self.truncate_asked = Some(last.index());
+                self.pending_truncate = Some(last.index());
                 RaftLogStorage::<T>::truncate_after(store, Some(last)).await?;
                 self.durable.truncate(keep);
-                self.truncate_asked = None;
+                self.pending_truncate = None;
             }
             2 if self.durable.len() > 4 => {
                 let upto = self.durable[1].log_id;
                 let meta = SnapshotMeta { last_log_id: Some(upto), ..SnapshotMeta::default() };
-                self.snapshot_asked = Some(upto.index());
+                self.pending_snapshot = Some(upto.index());
                 store.save_snapshot(&meta, &state_at(upto.index())).await?;
                 self.snapshot = Some(upto.index());
-                self.purge_asked = upto.index();
+                self.pending_purge = upto.index();
                 RaftLogStorage::<T>::purge(store, upto).await?;
-                // A purge is not acknowledged. The next durable write shows that it happened.
+                // A purge has no acknowledgement. The next durable write confirms it.
             }
             _ => {
                 // Several appends at once, so that they share a commit.
                 let mut waiting = Vec::new();
                 let mut next = self.end();
-                for _ in 0..1 + chance.below(4) {
-                    let entries: Vec<Entry> =
-                        (0..1 + chance.below(3)).map(|i| entry(self.term, next + i, 64)).collect();
+                for _ in 0..1 + rng.below(4) {
+                    let entries: Vec<RaftLogEntry> =
+                        (0..1 + rng.below(3)).map(|i| entry(self.term, next + i, 64)).collect();
                     next += entries.len() as u64;
-                    self.asked.extend(entries.clone());
+                    self.pending_entries.extend(entries.clone());
                     waiting.push((entries.clone(), append(store, entries).await));
                 }
                 for (entries, acknowledged) in waiting {
-                    let answer = tokio::time::timeout(Duration::from_secs(10), acknowledged).await;
-                    answer.map_err(|_| io::Error::other("no answer")).flatten()?;
+                    let result = tokio::time::timeout(Duration::from_secs(10), acknowledged).await;
+                    result.map_err(|_| io::Error::other("no answer")).flatten()?;
                     self.durable.extend(entries);
                 }
-                self.asked.clear();
-                self.purged = self.purge_asked;
+                self.pending_entries.clear();
+                self.purged = self.pending_purge;
                 let purged = self.purged;
                 self.durable.retain(|e| e.index() > purged);
             }
@@ -271,56 +273,56 @@ impl Model {
         Ok(())
     }
 
-    async fn check(&mut self, store: &mut LogStore, seed: u64, life: u64) {
-        let at = format!("seed {seed}, life {life}");
+    async fn check(&mut self, store: &mut LogStore, seed: u64, restart: u64) {
+        let at = format!("seed {seed}, life {restart}");
         let state = RaftLogStorage::<T>::get_log_state(store).await.expect("readable");
         let purged = state.last_purged_log_id.map_or(0, |l| l.index());
-        assert!(purged >= self.purged && purged <= self.purge_asked.max(self.purged), "{at}: purged to {purged}");
+        assert!(purged >= self.purged && purged <= self.pending_purge.max(self.purged), "{at}: purged to {purged}");
         let found = read(store).await;
         for (i, entry) in found.iter().enumerate() {
-            assert_eq!(entry.index(), purged + 1 + i as u64, "{at}: a hole");
+            assert_eq!(entry.index(), purged + 1 + i as u64, "{at}: gap in the log");
         }
-        let kept_below = self.truncate_asked.unwrap_or(u64::MAX);
-        for promised in self.durable.iter().filter(|e| e.index() > purged && e.index() <= kept_below) {
-            assert!(found.contains(promised), "{at}: lost acknowledged {}", promised.log_id);
+        let kept_below = self.pending_truncate.unwrap_or(u64::MAX);
+        for acknowledged in self.durable.iter().filter(|e| e.index() > purged && e.index() <= kept_below) {
+            assert!(found.contains(acknowledged), "{at}: lost acknowledged {}", acknowledged.log_id);
         }
         for entry in &found {
-            let known = self.durable.contains(entry) || self.asked.contains(entry);
+            let known = self.durable.contains(entry) || self.pending_entries.contains(entry);
             assert!(known, "{at}: {} was never appended", entry.log_id);
         }
         let vote = RaftLogReader::<T>::read_vote(store).await.expect("readable");
-        assert!(vote == self.vote || vote == self.vote_asked, "{at}: voted {:?}, found {vote:?}", self.vote);
+        assert!(vote == self.vote || vote == self.pending_vote, "{at}: voted {:?}, found {vote:?}", self.vote);
         let snapshot = store.load_snapshot().expect("readable");
         let covered = snapshot.as_ref().map(|(meta, _)| meta.last_log_id.expect("a snapshot of something").index());
-        assert!(covered == self.snapshot || covered == self.snapshot_asked, "{at}: snapshot to {covered:?}");
+        assert!(covered == self.snapshot || covered == self.pending_snapshot, "{at}: snapshot to {covered:?}");
         assert!(covered.unwrap_or(0) >= purged, "{at}: purged to {purged} without a snapshot");
         if let Some((_, bytes)) = snapshot {
             assert_eq!(bytes, state_at(covered.unwrap_or(0)), "{at}: another snapshot's bytes");
         }
-        // What was found is the starting point for the next round.
+        // The recovered state is the baseline for the next round.
         *self = Self {
             term: self.term.max(found.last().map_or(0, |e| **e.log_id.committed_leader_id())),
             vote,
-            vote_asked: vote,
+            pending_vote: vote,
             durable: found,
             purged,
-            purge_asked: purged,
+            pending_purge: purged,
             snapshot: covered,
-            snapshot_asked: covered,
+            pending_snapshot: covered,
             ..Self::default()
         };
     }
 }
 
-/// A state that is larger than one part, and different at every index.
+/// Returns a state that spans several snapshot parts and differs for every index.
 fn state_at(index: u64) -> Bytes {
     Bytes::from(vec![(index % 251) as u8; 1024 * 1024 + 100 + index as usize])
 }
 
 #[tokio::test]
-async fn appends_that_wait_together_share_a_sync() {
-    let disk = Disk::default();
-    let mut store = LogStore::open(Storage::backend(disk.open())).expect("a new store opens");
+async fn concurrent_appends_share_one_fsync() {
+    let disk = SimulatedDisk::default();
+    let mut store = LogStore::open(StorageOptions::backend(disk.open())).expect("a new store opens");
     append(&mut store, vec![entry(1, 1, 10)]).await.await.expect("durable");
     let before = disk.syncs();
     let mut waiting = Vec::new();

@@ -1,7 +1,7 @@
-//! Bytes on the disk and on the wire: postcard, which is compact and knows every type of openraft.
+//! Disk and wire encoding. Uses postcard, which is compact and supports all openraft types.
 //!
-//! Postcard does not describe what it encodes, so the reader must know the type. Every format has a
-//! number where it begins, and bytes that are left over are an error.
+//! Postcard is not self-describing, so the reader must know the type. Every format starts with a version number, and
+//! trailing bytes are an error.
 
 use std::io;
 
@@ -16,7 +16,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     let (value, rest) = postcard::take_from_bytes(bytes).map_err(invalid)?;
     match rest.len() {
         0 => Ok(value),
-        n => Err(invalid(format!("{n} bytes too many"))),
+        n => Err(invalid(format!("{n} trailing bytes after the decoded value"))),
     }
 }
 

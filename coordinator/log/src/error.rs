@@ -1,92 +1,92 @@
-//! The errors of the log, with a variant for each thing that a caller does differently.
+//! Errors of the Raft log, with one variant per case that callers handle differently.
 //!
-//! openraft's own errors end here, so that nothing outside of this crate depends on them.
+//! openraft's errors are converted here, so that no other crate depends on them.
 
 use openraft::AsyncRuntime;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
 
-use crate::raft::{Node, Types};
+use crate::raft::{RaftNode, RaftTypes};
 
-/// A node could not be opened, or could not carry out a command.
+/// Failure to open a node or execute a command.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+pub enum RaftLogError {
     /// The options contradict each other.
-    #[error("the log's options are wrong: {0}")]
+    #[error("invalid Raft log options: {0}")]
     Options(String),
     /// The file could not be opened, read or written.
-    #[error("the log's storage: {0}")]
+    #[error("Raft log storage error: {0}")]
     Storage(String),
-    /// The file is not as it was written, so nothing in it can be trusted.
-    #[error("the log's storage is damaged: {0}")]
-    Damaged(String),
-    /// The application does not know an entry or a snapshot. The text is its own.
+    /// The file is corrupt, so none of its contents can be trusted.
+    #[error("the Raft log storage is corrupt: {0}")]
+    Corrupt(String),
+    /// The application cannot interpret an entry or snapshot. Holds the application's message.
     #[error("{0}")]
     NotUnderstood(String),
-    /// [`crate::Log::initialize`] on a node that already has a log. Harmless when repeated.
+    /// [`crate::RaftLog::initialize`] was called on a node that already has a log. Harmless on a retry.
     #[error("this node already belongs to a cluster")]
     AlreadyInitialized,
     /// Membership can only be changed by the leader.
     #[error("not the leader{}", hint(.leader))]
     NotLeader {
-        /// Who is, when known.
-        leader: Option<Node>,
+        /// The current leader, if known.
+        leader: Option<RaftNode>,
     },
-    /// The change was refused; the text says why.
+    /// The membership change was rejected, with the reason.
     #[error("the membership change was refused: {0}")]
     Refused(String),
-    /// The node that is to lead cannot do so now. Nothing was changed.
+    /// The target node cannot take over leadership now. Nothing was changed.
     #[error("{0}")]
-    Unfit(String),
-    /// It did not happen within the deadline, but still may.
-    #[error("{0} did not happen in time")]
+    IneligibleLeader(String),
+    /// The deadline passed. The operation may still complete.
+    #[error("{0} timed out")]
     Timeout(&'static str),
     /// The node stopped, on request or because its storage failed.
-    #[error("the log has stopped: {0}")]
+    #[error("the Raft node has stopped: {0}")]
     Stopped(String),
 }
 
-/// Why a node stopped without being asked to.
+/// The reason a node stopped unexpectedly.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Failure {
+pub enum RaftNodeFailure {
     /// Its storage failed, or the application panicked.
     Broken(String),
     /// openraft's core task panicked.
     Panicked,
-    /// The application does not know an entry or a snapshot. The text is its own.
+    /// The application cannot interpret an entry or snapshot. Holds the application's message.
     NotUnderstood(String),
 }
 
-/// Why a proposal or a read was not answered.
+/// Failure of a proposal or a linearizable read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Nothing happened here. Ask the leader, which is `None` during an election.
+    /// The request had no effect. Retry on the leader, which is `None` during an election.
     #[error("not the leader{}", hint(.leader))]
     NotLeader {
-        /// Who is, when known.
-        leader: Option<Node>,
+        /// The current leader, if known.
+        leader: Option<RaftNode>,
     },
-    /// This node leads but has lost its majority. Nothing happened.
-    #[error("no majority of coordinators answers")]
+    /// This node is the leader but has lost quorum. The request had no effect.
+    #[error("no quorum: a majority of the coordinators is unreachable")]
     NoQuorum,
     /// **The outcome is unknown**: the entry may be, or may still become, committed. Deduplicate before repeating.
-    #[error("no answer in time; the outcome is unknown")]
+    #[error("the Raft proposal timed out; the outcome is unknown")]
     Timeout,
-    /// **The outcome is unknown**: leadership changed while the entry was on its way.
+    /// **The outcome is unknown**: leadership changed while the entry was being replicated.
     #[error("leadership changed before the entry was committed; the outcome is unknown")]
     LeadershipLost {
-        /// Who leads now, when known.
-        leader: Option<Node>,
+        /// The current leader, if known.
+        leader: Option<RaftNode>,
     },
-    /// Nothing happened.
-    #[error("an entry of {bytes} bytes is larger than the limit of {limit}")]
+    /// The entry exceeds the size limit and was not appended.
+    #[error("the Raft log entry is {bytes} bytes, but the limit is {limit}")]
     TooLarge {
-        /// Its size.
+        /// The entry's size in bytes.
         bytes: usize,
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
     /// The node stopped, on request or because its storage failed. The outcome is unknown.
-    #[error("the log has stopped: {0}")]
+    #[error("the Raft node has stopped: {0}")]
     Stopped(String),
 }
 
@@ -99,15 +99,16 @@ impl ProposeError {
         }
     }
 
-    fn forward<R: AsyncRuntime>(forward: ForwardToLeader<Types<R>>) -> Self {
+    fn forward<R: AsyncRuntime>(forward: ForwardToLeader<RaftTypes<R>>) -> Self {
         match forward.reason {
             ForwardReason::LeaseExpired => Self::NoQuorum,
-            // After a transfer this names the target. It does not lead yet, but will at once or never.
+            // After a leadership transfer, the reported leader is the transfer's target, which either becomes leader
+            // immediately or not at all.
             ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => Self::NotLeader { leader: leader(forward) },
         }
     }
 
-    pub(crate) fn from_write<R: AsyncRuntime>(error: RaftError<Types<R>, ClientWriteError<Types<R>>>) -> Self {
+    pub(crate) fn from_write<R: AsyncRuntime>(error: RaftError<RaftTypes<R>, ClientWriteError<RaftTypes<R>>>) -> Self {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(f)) => Self::forward(f),
             RaftError::APIError(ClientWriteError::LogEntryDiscarded(f)) => Self::LeadershipLost { leader: leader(f) },
@@ -116,7 +117,9 @@ impl ProposeError {
         }
     }
 
-    pub(crate) fn from_read<R: AsyncRuntime>(error: RaftError<Types<R>, LinearizableReadError<Types<R>>>) -> Self {
+    pub(crate) fn from_read<R: AsyncRuntime>(
+        error: RaftError<RaftTypes<R>, LinearizableReadError<RaftTypes<R>>>,
+    ) -> Self {
         match error {
             RaftError::APIError(LinearizableReadError::ForwardToLeader(f)) => Self::forward(f),
             RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Self::NoQuorum,
@@ -125,8 +128,8 @@ impl ProposeError {
     }
 }
 
-impl Error {
-    pub(crate) fn from_change<R: AsyncRuntime>(error: RaftError<Types<R>, ClientWriteError<Types<R>>>) -> Self {
+impl RaftLogError {
+    pub(crate) fn from_change<R: AsyncRuntime>(error: RaftError<RaftTypes<R>, ClientWriteError<RaftTypes<R>>>) -> Self {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(f) | ClientWriteError::LogEntryDiscarded(f)) => {
                 Self::NotLeader { leader: leader(f) }
@@ -136,18 +139,18 @@ impl Error {
         }
     }
 
-    pub(crate) fn from_fatal<R: AsyncRuntime>(fatal: Fatal<Types<R>>) -> Self {
+    pub(crate) fn from_fatal<R: AsyncRuntime>(fatal: Fatal<RaftTypes<R>>) -> Self {
         Self::Stopped(fatal.to_string())
     }
 }
 
-fn leader<R: AsyncRuntime>(forward: ForwardToLeader<Types<R>>) -> Option<Node> {
+fn leader<R: AsyncRuntime>(forward: ForwardToLeader<RaftTypes<R>>) -> Option<RaftNode> {
     forward.leader_node
 }
 
-fn hint(leader: &Option<Node>) -> String {
+fn hint(leader: &Option<RaftNode>) -> String {
     match leader {
-        Some(node) => format!("; it is {node}"),
-        None => "; nobody is at the moment".to_owned(),
+        Some(node) => format!("; the current leader is {node}"),
+        None => "; there is currently no leader".to_owned(),
     }
 }

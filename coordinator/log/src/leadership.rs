@@ -1,49 +1,49 @@
-//! Who leads, as this node sees it, and whether this node may act as leader.
+//! Tracks the current leader, and whether this node may act as leader.
 //!
-//! Everything that only a leader does (dispatching, clocks, health) starts and stops with this. A
-//! leader is `ready` once the first entry of its own term is applied: before that its state may
-//! lack what earlier leaders committed.
+//! All leader-only tasks (dispatching, clocks, health) start and stop based on this. A leader is `ready` once the first
+//! entry of its own term is applied. Before that, its state may lack entries committed by earlier leaders.
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{AsyncRuntime, Raft, ServerState};
 use tokio::sync::watch;
 
-use crate::application::Application;
-use crate::machine::Machine;
-use crate::raft::{Node, Types};
+use crate::application::RaftApplication;
+use crate::machine::StateMachine;
+use crate::raft::{RaftNode, RaftTypes};
 
-/// Who leads.
+/// This node's view of the current leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Leadership {
-    /// The term this node is in. Two leaderships of one node never share a term, not even across a restart.
+pub struct LeadershipState {
+    /// The current term. A node never leads twice in the same term, even across a restart.
     pub term: u64,
     /// The leader's id; `None` during an election, and when this node has stopped.
     pub leader_id: Option<u64>,
     /// The leader.
-    pub leader: Option<Node>,
-    /// Whether this node leads.
+    pub leader: Option<RaftNode>,
+    /// Whether this node is the leader.
     pub is_self: bool,
-    /// Whether this node leads and its state shows everything committed before it did.
+    /// Whether this node is the leader and has applied all entries from earlier terms.
     pub ready: bool,
 }
 
-/// Keeps `sender` current until the node stops.
-pub(crate) async fn watch<A: Application, R: AsyncRuntime>(
-    raft: Raft<Types<R>, Machine<A>>,
+/// Publishes leadership changes to `sender` until the node stops.
+pub(crate) async fn watch<A: RaftApplication, R: AsyncRuntime>(
+    raft: Raft<RaftTypes<R>, StateMachine<A>>,
     mut applied_term: watch::Receiver<u64>,
-    sender: watch::Sender<Leadership>,
+    sender: watch::Sender<LeadershipState>,
 ) {
     let mut metrics = raft.server_metrics();
     drop(raft);
     loop {
         let leadership = {
-            // The borrow blocks openraft's core: copy and let go.
-            let seen = metrics.borrow_and_update().clone();
-            let term = seen.vote.leader_id.term;
-            let is_self = seen.state == ServerState::Leader;
-            let leader = seen.current_leader.and_then(|id| seen.membership_config.get_node(&id).cloned());
+            // Holding the borrow blocks openraft's core, so clone and release it.
+            let current_metrics = metrics.borrow_and_update().clone();
+            let term = current_metrics.vote.leader_id.term;
+            let is_self = current_metrics.state == ServerState::Leader;
+            let leader =
+                current_metrics.current_leader.and_then(|id| current_metrics.membership_config.get_node(&id).cloned());
             let ready = is_self && *applied_term.borrow_and_update() == term;
-            Leadership { term, leader_id: seen.current_leader, leader, is_self, ready }
+            LeadershipState { term, leader_id: current_metrics.current_leader, leader, is_self, ready }
         };
         sender.send_if_modified(|current| {
             let modified = *current != leadership;
@@ -52,7 +52,7 @@ pub(crate) async fn watch<A: Application, R: AsyncRuntime>(
                     term = leadership.term,
                     leader = leadership.leader.as_ref().map(|n| n.name.as_str()),
                     ready = leadership.ready,
-                    "leadership"
+                    "leadership changed"
                 );
                 *current = leadership;
             }
@@ -65,5 +65,5 @@ pub(crate) async fn watch<A: Application, R: AsyncRuntime>(
     }
     // openraft has stopped, on request or because its storage failed, so this node must no longer
     // act as leader.
-    sender.send_modify(|current| *current = Leadership { term: current.term, ..Leadership::default() });
+    sender.send_modify(|current| *current = LeadershipState { term: current.term, ..LeadershipState::default() });
 }

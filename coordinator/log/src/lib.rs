@@ -1,23 +1,21 @@
-//! The replicated log: all of openraft, and the redb file below it, behind one handle.
+//! The replicated log: openraft and its redb storage behind a single handle.
 //!
-//! openraft is used inside this crate only, so that its releases and their differences end here. The crate
-//! knows nothing of groups, runs or agents: it replicates bytes, and an [`Application`] interprets them.
+//! Only this crate uses openraft, which isolates the rest from its API changes. The crate knows nothing about groups,
+//! runs or agents: it replicates bytes, and an [`RaftApplication`] interprets them.
 //!
 //! ```text
-//! Log::propose ─▶ openraft ─▶ LogStore (one writer, one fsync a batch) ─▶ redb
-//!                    │  ▲
-//!     Peers (gRPC) ◀─┘  └─ Receiver (gRPC)
-//!                    │
-//!                    └─▶ Machine ─▶ Application ─▶ Log::with
+//! Log::propose ─▶ openraft ─▶ LogStore (one writer, one fsync per batch) ─▶ redb
+//! openraft ─▶ RaftClient (gRPC) ─▶ RaftPeerService (gRPC) ─▶ openraft of a peer
+//! openraft ─▶ StateMachine ─▶ ReplicatedState ─▶ Log::with
 //! ```
 //!
 //! Invariants:
-//! - An entry is reported as durable only after the fsync that covers it; votes likewise.
-//! - One leader per term, and one term per leadership: the term alone fences.
-//! - The log below a snapshot is thrown away only after the snapshot is durable.
-//! - A node id belongs to one log file, and is never used again.
-//! - Nothing here reads the wall clock. Connectors, storage and the runtime (time, randomness) are
-//!   injected. The time that the disk takes is measured, but decides nothing.
+//! - Entries and votes are reported as durable only after their fsync.
+//! - One leader per term, and one term per leadership: the term alone is a fencing token.
+//! - Entries covered by a snapshot are purged only after the snapshot is durable.
+//! - A node id belongs to one log file and is never reused.
+//! - Nothing reads the wall clock. Connectors, storage and the runtime (time, randomness) are injected.
+//! - Disk latency is measured but never affects behaviour.
 
 #![warn(missing_docs)]
 
@@ -37,7 +35,7 @@ mod error;
 mod leadership;
 mod log;
 mod machine;
-mod majority;
+mod quorum_freshness;
 mod members;
 pub mod node_id;
 mod options;
@@ -48,19 +46,19 @@ mod reads;
 mod receiver;
 mod status;
 mod store;
-mod ways;
+mod routes;
 
 pub use openraft::AsyncRuntime;
 pub use redb::StorageBackend;
 
-pub use crate::application::{Application, AppliedEntry, Frozen};
-pub use crate::error::{Error, Failure, ProposeError};
-pub use crate::leadership::Leadership;
-pub use crate::log::{Log, Proposed};
-pub use crate::options::{Options, Storage};
-pub use crate::peer_guard::Estranged;
-pub use crate::raft::{Node, Tokio};
-pub use crate::receiver::{Authorize, RaftServer, Receiver};
-pub use crate::status::{Member, MembershipVersion, Role, Status};
-pub use crate::store::{Archive, ArchivedProposal, Beginning, SyncTimes, begin_anew, read_archive};
-pub use crate::ways::PeerConnector;
+pub use crate::application::{AppliedEntry, DeferredSnapshot, RaftApplication};
+pub use crate::error::{ProposeError, RaftLogError, RaftNodeFailure};
+pub use crate::leadership::LeadershipState;
+pub use crate::log::{CommittedProposal, RaftLog};
+pub use crate::options::{RaftOptions, StorageOptions};
+pub use crate::peer_guard::PeerQuarantineReason;
+pub use crate::raft::{RaftNode, RaftRuntime};
+pub use crate::receiver::{AuthorizePeerFn, RaftPeerService, RaftServer};
+pub use crate::routes::PeerConnector;
+pub use crate::status::{MembershipVersion, RaftMember, RaftRole, RaftStatus};
+pub use crate::store::{ArchivedProposal, FsyncTimes, LogArchive, RecoverySeed, read_archive, write_recovery_log};

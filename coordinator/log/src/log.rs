@@ -1,8 +1,7 @@
-//! The handle to the replicated log: propose, read, watch, stop. Changes of the members are in `members`.
+//! The handle to the replicated log: propose, read, watch and shut down. Membership changes are in `members`.
 //!
-//! It only translates: the rules of consensus are openraft's, and those of the state the
-//! application's. A timeout is reported as an unknown outcome and not as a failure. A read is
-//! answered only if no newer leader can contradict it.
+//! This is a thin adapter: openraft implements consensus, and the application the state. A timeout is reported as an
+//! unknown outcome, not as a failure. Reads are linearizable.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,105 +14,114 @@ use openraft::errors::{Fatal, InitializeError, RaftError};
 use openraft::{AsyncRuntime, Instant, LinearizerOption, Raft, RaftNetworkFactory};
 use tokio::sync::watch;
 
-use crate::application::Application;
-use crate::error::{Error, Failure, ProposeError};
-use crate::leadership::{self, Leadership};
-use crate::machine::Machine;
-use crate::majority::{self, Majority};
-use crate::options::{Options, Storage};
-use crate::peer_guard::{Estranged, PeerGuard};
-use crate::peers::Peers;
-use crate::raft::{Node, Payload, Tokio, Types};
-use crate::reads::Reads;
-use crate::receiver::{Authorize, RaftServer, Receiver};
-use crate::status::Status;
-use crate::store::{LogStore, RandomId, SyncTimes};
-use crate::ways::PeerConnector;
+use crate::application::RaftApplication;
+use crate::error::{ProposeError, RaftLogError, RaftNodeFailure};
+use crate::leadership::{self, LeadershipState};
+use crate::machine::StateMachine;
+use crate::options::{RaftOptions, StorageOptions};
+use crate::peer_guard::{PeerQuarantineReason, RaftPeerFilter};
+use crate::peers::RaftClientFactory;
+use crate::quorum_freshness::{self, QuorumConfirmationTracker};
+use crate::raft::{ProposalBytes, RaftNode, RaftRuntime, RaftTypes};
+use crate::reads::ReadBatcher;
+use crate::receiver::{AuthorizePeerFn, RaftPeerService, RaftServer};
+use crate::routes::PeerConnector;
+use crate::status::RaftStatus;
+use crate::store::{DiskOrLineageId, FsyncTimes, LogStore};
 
 /// A committed and applied proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proposed {
-    /// Its place in the log.
+pub struct CommittedProposal {
+    /// The entry's log index.
     pub index: u64,
     /// The term it was written in.
     pub term: u64,
-    /// What the application answered.
+    /// The application's response.
     pub response: Vec<u8>,
 }
 
-/// A node of the log. A cheap handle; the node lives until [`Log::shutdown`], or until its runtime ends.
-pub struct Log<A: Application, R: AsyncRuntime = Tokio> {
-    pub(crate) inner: Arc<Inner<A, R>>,
+/// A handle to a Raft node. Clones share the node, which runs until [`RaftLog::shutdown`] or until its runtime exits.
+pub struct RaftLog<A: RaftApplication, R: AsyncRuntime = RaftRuntime> {
+    pub(crate) inner: Arc<RaftLogInner<A, R>>,
 }
 
-pub(crate) struct Inner<A: Application, R: AsyncRuntime> {
-    options: Options,
-    pub(crate) raft: Raft<Types<R>, Machine<A>>,
-    machine: Machine<A>,
+pub(crate) struct RaftLogInner<A: RaftApplication, R: AsyncRuntime> {
+    options: RaftOptions,
+    pub(crate) raft: Raft<RaftTypes<R>, StateMachine<A>>,
+    machine: StateMachine<A>,
     store: LogStore,
-    guard: PeerGuard,
-    peers: Peers<R::Instant>,
-    leadership: watch::Receiver<Leadership>,
-    majority: Arc<Majority<R::Instant>>,
-    reads: Reads<Result<(), ProposeError>>,
+    guard: RaftPeerFilter,
+    peers: RaftClientFactory<R::Instant>,
+    leadership: watch::Receiver<LeadershipState>,
+    majority: Arc<QuorumConfirmationTracker<R::Instant>>,
+    reads: ReadBatcher<Result<(), ProposeError>>,
 }
 
-impl<A: Application, R: AsyncRuntime> Clone for Log<A, R> {
+impl<A: RaftApplication, R: AsyncRuntime> Clone for RaftLog<A, R> {
     fn clone(&self) -> Self {
         Self { inner: self.inner.clone() }
     }
 }
 
-impl<A: Application> Log<A> {
-    /// Starts a node on tokio: opens its log, restores its last snapshot into `application`, and applies again what was
-    /// committed after it. A node of a cluster then waits for its peers; a new one waits to be initialized or added.
+impl<A: RaftApplication> RaftLog<A> {
+    /// Starts a node on tokio: opens the log, restores the latest snapshot into `application`, and replays the entries
+    /// committed after it. An existing member then waits for its peers. A new node waits to be initialized or added.
     pub async fn open(
-        options: Options,
-        storage: Storage,
+        options: RaftOptions,
+        storage: StorageOptions,
         application: A,
         peers: impl PeerConnector,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, RaftLogError> {
         Self::open_on(options, storage, application, peers).await
     }
 }
 
-impl<A: Application, R: AsyncRuntime> Log<A, R> {
-    /// [`Log::open`] on a runtime of the caller's, for example openraft's deterministic one. Randomness (election
-    /// timeouts) and time come from it.
+impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
+    /// Like [`RaftLog::open`], on a caller-supplied runtime such as openraft's deterministic one. The runtime provides time
+    /// and randomness (election timeouts).
     pub async fn open_on(
-        mut options: Options,
-        storage: Storage,
+        mut options: RaftOptions,
+        storage: StorageOptions,
         application: A,
         peers: impl PeerConnector,
-    ) -> Result<Self, Error> {
+    ) -> Result<Self, RaftLogError> {
         let config = Arc::new(options.raft_config()?);
         let store = LogStore::open(storage)?;
-        options.node_id = store.claim(&options.cluster, options.node_id, RandomId::new::<R>())?;
-        let machine = Machine::new(application, store.clone());
+        options.node_id = store.claim(&options.cluster, options.node_id, DiskOrLineageId::new::<R>())?;
+        let machine = StateMachine::new(application, store.clone());
         let state = machine.clone();
-        let guard = PeerGuard::new(store.clone(), options.node_id, move || state.with(A::is_provisional));
+        let guard = RaftPeerFilter::new(store.clone(), options.node_id, move || state.with(A::is_provisional));
         let applied_term = machine.applied_term();
-        let majority = Arc::new(Majority::new(machine.applied()));
-        let peers = Peers::new(Arc::new(peers), &options, guard.clone(), majority.clone());
-        // The application's own reason comes before openraft's error.
-        let explained = |error: Error| machine.refusal().map_or(error, |why| Error::NotUnderstood(why.to_owned()));
+        let majority = Arc::new(QuorumConfirmationTracker::new(machine.applied()));
+        let peers = RaftClientFactory::new(Arc::new(peers), &options, guard.clone(), majority.clone());
+        // Prefer the application's error message to openraft's.
+        let with_cause = |error: RaftLogError| {
+            machine.refusal().map_or(error, |reason| RaftLogError::NotUnderstood(reason.to_owned()))
+        };
         let raft = Raft::new(options.node_id, config, peers.clone(), store.clone(), machine.clone())
             .await
-            .map_err(|e| explained(Error::Storage(e.to_string())))?;
-        // This answer comes from openraft's core. It ensures that the handle shows the node's
-        // state, and not that of an empty one.
-        raft.is_initialized().await.map_err(|e| explained(Error::from_fatal(e)))?;
-        let (sender, leadership) = watch::channel(Leadership::default());
-        let every = Duration::from_millis(options.heartbeat_ms);
-        drop(R::spawn(majority::watch(raft.clone(), applied_term.clone(), Arc::downgrade(&majority), every)));
+            .map_err(|e| with_cause(RaftLogError::Storage(e.to_string())))?;
+        // A round trip through openraft's core ensures that the handle reflects the node's loaded state rather than an
+        // empty one.
+        raft.is_initialized().await.map_err(|e| with_cause(RaftLogError::from_fatal(e)))?;
+        let (sender, leadership) = watch::channel(LeadershipState::default());
+        let interval = Duration::from_millis(options.heartbeat_ms);
+        drop(R::spawn(quorum_freshness::watch(
+            raft.clone(),
+            applied_term.clone(),
+            Arc::downgrade(&majority),
+            interval,
+        )));
         drop(R::spawn(leadership::watch(raft.clone(), applied_term, sender)));
-        let reads = Reads::new();
-        Ok(Self { inner: Arc::new(Inner { options, raft, machine, store, guard, peers, leadership, majority, reads }) })
+        let reads = ReadBatcher::new();
+        Ok(Self {
+            inner: Arc::new(RaftLogInner { options, raft, machine, store, guard, peers, leadership, majority, reads }),
+        })
     }
 
-    /// Whether this node belongs to a cluster: it was initialized, or has heard from a leader.
-    pub async fn is_initialized(&self) -> Result<bool, Error> {
-        self.inner.raft.is_initialized().await.map_err(Error::from_fatal)
+    /// Whether this node belongs to a cluster: it was initialized, or a leader has contacted it.
+    pub async fn is_initialized(&self) -> Result<bool, RaftLogError> {
+        self.inner.raft.is_initialized().await.map_err(RaftLogError::from_fatal)
     }
 
     /// This node's id.
@@ -121,42 +129,42 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
         self.inner.options.node_id
     }
 
-    /// The term and the index that this node's own log ends with.
-    pub fn end(&self) -> (u64, u64) {
-        self.inner.store.end()
+    /// The term and index of the last entry in this node's log.
+    pub fn last_log_position(&self) -> (u64, u64) {
+        self.inner.store.last_position()
     }
 
-    /// The other members that answer now, by node id.
-    /// Each comes with the term and the index at the end of its log.
-    pub async fn ends(&self) -> BTreeMap<u64, (u64, u64)> {
+    /// The last term and index of each reachable peer's log, by node id.
+    pub async fn peer_log_positions(&self) -> BTreeMap<u64, (u64, u64)> {
         let members = self.status().members;
         let others = members.iter().filter(|(id, _)| **id != self.inner.options.node_id);
-        let asked = others.map(|(id, member)| async move { Some((*id, self.end_of(*id, &member.node).await?)) });
-        join_all(asked).await.into_iter().flatten().collect()
+        let requests =
+            others.map(|(id, member)| async move { Some((*id, self.peer_log_position(*id, &member.node).await?)) });
+        join_all(requests).await.into_iter().flatten().collect()
     }
 
-    /// The end of another member's log, if that member answers.
-    async fn end_of(&self, id: u64, node: &Node) -> Option<(u64, u64)> {
+    /// The last term and index of a peer's log, or `None` if the peer is unreachable.
+    async fn peer_log_position(&self, id: u64, node: &RaftNode) -> Option<(u64, u64)> {
         let mut peers = self.inner.peers.clone();
-        let mut peer = RaftNetworkFactory::<Types<R>>::new_client(&mut peers, id, node).await;
-        let end = peer.end(self.inner.options.read_deadline()).await.ok()?;
+        let mut peer = RaftNetworkFactory::<RaftTypes<R>>::new_client(&mut peers, id, node).await;
+        let end = peer.fetch_last_log_id(self.inner.options.read_deadline()).await.ok()?;
         Some(end.map_or((0, 0), |last| (**last.committed_leader_id(), last.index)))
     }
 
-    /// Makes a cluster of these members, which must all be empty. Call it on exactly one of them.
-    pub async fn initialize(&self, members: BTreeMap<u64, Node>) -> Result<(), Error> {
+    /// Bootstraps a cluster from these members, whose logs must all be empty. Call this on exactly one of them.
+    pub async fn initialize(&self, members: BTreeMap<u64, RaftNode>) -> Result<(), RaftLogError> {
         if self.is_initialized().await? {
-            return Err(Error::AlreadyInitialized);
+            return Err(RaftLogError::AlreadyInitialized);
         }
-        let named = self.inner.store.set_lineage(RandomId::new::<R>()).await;
-        named.map_err(|error| Error::Storage(error.to_string()))?;
+        let saved = self.inner.store.set_lineage(DiskOrLineageId::new::<R>()).await;
+        saved.map_err(|error| RaftLogError::Storage(error.to_string()))?;
         self.inner.raft.initialize(members).await.map_err(|e| match e {
-            RaftError::APIError(InitializeError::NotAllowed(_)) => Error::AlreadyInitialized,
-            RaftError::APIError(InitializeError::NotInMembers(e)) => Error::Refused(e.to_string()),
-            RaftError::Fatal(fatal) => Error::from_fatal(fatal),
+            RaftError::APIError(InitializeError::NotAllowed(_)) => RaftLogError::AlreadyInitialized,
+            RaftError::APIError(InitializeError::NotInMembers(e)) => RaftLogError::Refused(e.to_string()),
+            RaftError::Fatal(fatal) => RaftLogError::from_fatal(fatal),
         })?;
-        // openraft answers a moment before its metrics have the members, and [`Log::status`] must
-        // not say that there is no cluster.
+        // openraft returns shortly before its metrics include the members. Wait, so that [`RaftLog::status`] does not
+        // report an uninitialized cluster.
         let mut metrics = self.inner.raft.metrics();
         loop {
             let has_members = metrics.borrow_watched().membership_config.membership().nodes().next().is_some();
@@ -168,16 +176,16 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
 
     /// Appends `payload` and waits until it is committed and applied here. When the deadline passes, the outcome
     /// is unknown: the entry may still be committed.
-    pub async fn propose(&self, payload: Vec<u8>, deadline: Duration) -> Result<Proposed, ProposeError> {
+    pub async fn propose(&self, payload: Vec<u8>, deadline: Duration) -> Result<CommittedProposal, ProposeError> {
         let limit = self.inner.options.payload_bytes_max;
         if payload.len() > limit {
             return Err(ProposeError::TooLarge { bytes: payload.len(), limit });
         }
-        let write = self.inner.raft.client_write(Payload(Bytes::from(payload)));
+        let write = self.inner.raft.client_write(ProposalBytes(Bytes::from(payload)));
         match tokio::time::timeout(deadline, write).await {
             Err(_) => Err(ProposeError::Timeout),
             Ok(Err(e)) => Err(ProposeError::from_write(e)),
-            Ok(Ok(written)) => Ok(Proposed {
+            Ok(Ok(written)) => Ok(CommittedProposal {
                 index: written.log_id.index(),
                 term: **written.log_id.committed_leader_id(),
                 response: written.data,
@@ -185,87 +193,86 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
         }
     }
 
-    /// When this returns, [`Log::with`] shows everything that was committed before the call. A
-    /// majority confirms that this node still leads, so a deposed leader cannot answer.
+    /// Read barrier: on return, [`RaftLog::with`] reflects everything committed before the call. A quorum confirms this
+    /// node's leadership, so a deposed leader cannot serve the read.
     pub async fn read_index(&self) -> Result<(), ProposeError> {
         let deadline = self.inner.options.read_deadline();
-        // The age is zero because the majority's confirmation must be newer than the question.
+        // Maximum age zero: the quorum confirmation must be newer than the read request.
         let confirmed = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(deadline);
-        let ask = || async {
+        let confirm = || async {
             let read = self.inner.raft.ensure_linearizable(confirmed).await;
             read.map(|_| ()).map_err(ProposeError::from_read)
         };
-        tokio::time::timeout(deadline, self.inner.reads.confirmed(ask)).await.unwrap_or(Err(ProposeError::NoQuorum))
+        tokio::time::timeout(deadline, self.inner.reads.confirmed(confirm)).await.unwrap_or(Err(ProposeError::NoQuorum))
     }
 
-    /// Looks at the state. `f` must be short, because entries wait meanwhile. Panics if the
-    /// application has panicked, because its state cannot be trusted then.
+    /// Calls `f` with the current state. `f` must be fast, because it blocks applying entries. Panics if the
+    /// application has panicked, since the state is then unreliable.
     pub fn with<T>(&self, f: impl FnOnce(&A) -> T) -> T {
         self.inner.machine.with(f)
     }
 
-    /// Who leads, now and whenever it changes.
-    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+    /// Subscribes to leadership changes.
+    pub fn leadership(&self) -> watch::Receiver<LeadershipState> {
         self.inner.leadership.clone()
     }
 
-    /// How long ago a majority last confirmed what [`Log::with`] shows, or `None` since this node
-    /// was started. Only this shows that a node was cut off, because it still has its old state. It
-    /// costs nothing and makes nothing wait.
-    pub fn majority_ago(&self) -> Option<Duration> {
+    /// Time since a quorum last confirmed the state that [`RaftLog::with`] sees, or `None` if none has since startup. This
+    /// is the only way to detect a partitioned node, which keeps its stale state. Cheap and non-blocking.
+    pub fn quorum_confirmation_age(&self) -> Option<Duration> {
         self.inner.majority.ago()
     }
 
-    /// The coordinators, by node id, with which this one exchanges nothing, and why. This one is
-    /// included if the others refuse it.
-    pub fn estranged(&self) -> watch::Receiver<BTreeMap<u64, Estranged>> {
-        self.inner.guard.estranged()
+    /// The quarantined coordinators by node id, with the reason. Includes this node if its peers reject it.
+    pub fn quarantined(&self) -> watch::Receiver<BTreeMap<u64, PeerQuarantineReason>> {
+        self.inner.guard.quarantined()
     }
 
-    /// The name of the cluster, as each of its nodes is configured.
+    /// The cluster name, which is configured identically on every node.
     pub fn cluster(&self) -> &str {
         &self.inner.options.cluster
     }
 
-    /// The id of this node's disk: sixteen random bytes, which stay the same as long as its file exists.
+    /// This node's disk id: 16 random bytes that are stable for the lifetime of the log file.
     pub fn disk(&self) -> Bytes {
         self.inner.guard.disk()
     }
 
-    /// The lineages of this cluster and of those that it has replaced. A cluster
-    /// that begins anew from this one's state needs them as [`crate::Beginning::left`].
+    /// Returns the lineages (random history ids) of this cluster and of the clusters that it replaced. Disaster
+    /// recovery from this state needs them as [`crate::RecoverySeed::replaced_ids`].
     pub fn ids(&self) -> Vec<String> {
         self.inner.store.ids().iter().map(ToString::to_string).collect()
     }
 
-    /// The random id of this cluster's history. `None` if the cluster predates lineages, or this node is in none.
+    /// Returns the lineage: the random id of this cluster's history. `None` if the cluster was created before lineages
+    /// existed, or this node has not joined a cluster.
     pub fn lineage(&self) -> Option<String> {
         self.inner.store.lineage().map(|lineage| lineage.to_string())
     }
 
-    /// Whether a coordinator of the cluster that this one replaces has called within this time.
+    /// Whether a coordinator of the replaced cluster has contacted this node within `window`.
     pub fn former_member_called_within(&self, window: Duration) -> bool {
         self.inner.guard.former_member_called_within(window)
     }
 
-    /// Whether nothing is in the log: this node belongs to no cluster, or has lost its disk.
+    /// Whether the log is empty: this node has not joined a cluster, or has lost its disk.
     pub fn is_empty(&self) -> bool {
         self.inner.store.is_empty()
     }
 
-    /// The address at which this node calls a member.
-    pub fn place(&self, id: u64, member: &Node) -> Node {
-        self.inner.peers.place(id, member)
+    /// The address that this node uses to reach a member.
+    pub fn effective_address(&self, id: u64, member: &RaftNode) -> RaftNode {
+        self.inner.peers.current_address(id, member)
     }
 
-    /// The index of the last applied entry. It changes after the state does.
+    /// Subscribes to the index of the last applied entry. The index is published after the state has been updated.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.machine.applied()
     }
 
-    /// Resolves when this node has stopped without being asked to. It does not recover by itself:
-    /// its process should end and be started again.
-    pub async fn failed(&self) -> Failure {
+    /// Resolves when this node stops unexpectedly. It does not recover automatically: the process should exit and be
+    /// restarted.
+    pub async fn failed(&self) -> RaftNodeFailure {
         let mut metrics = self.inner.raft.metrics();
         let fatal = loop {
             let running_state = metrics.borrow_watched().running_state.clone();
@@ -273,38 +280,39 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
                 break fatal;
             }
             if metrics.changed().await.is_err() {
-                // A core that panics publishes no final metrics. Any call to it returns the reason.
+                // If openraft's core task panics, it publishes no final metrics. Any call to it returns the reason
+                // instead.
                 break self.inner.raft.is_initialized().await.err().unwrap_or(Fatal::Panicked);
             }
         };
         match (fatal, self.inner.machine.refusal()) {
-            // The node was asked to stop, or its whole runtime has ended.
+            // A requested shutdown or an exited runtime is not a failure, so never resolve.
             (Fatal::Stopped, _) => std::future::pending().await,
-            (_, Some(why)) => Failure::NotUnderstood(why.to_owned()),
-            (Fatal::Panicked, None) => Failure::Panicked,
-            (fatal, None) => Failure::Broken(fatal.to_string()),
+            (_, Some(reason)) => RaftNodeFailure::NotUnderstood(reason.to_owned()),
+            (Fatal::Panicked, None) => RaftNodeFailure::Panicked,
+            (fatal, None) => RaftNodeFailure::Broken(fatal.to_string()),
         }
     }
 
-    /// The present state of this node.
-    pub fn status(&self) -> Status {
-        // Cloned at once: a borrow would block openraft's core.
+    /// The current Raft status of this node.
+    pub fn status(&self) -> RaftStatus {
+        // Clone the metrics immediately, because holding the borrow would block openraft's core task.
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
-        Status::from_metrics(&metrics)
+        RaftStatus::from_metrics(&metrics)
     }
 
-    /// How long the disk has taken to make writes durable since this node was started.
-    pub fn sync_times(&self) -> SyncTimes {
+    /// The fsync latencies since this node started.
+    pub fn sync_times(&self) -> FsyncTimes {
         self.inner.store.sync_times()
     }
 
-    /// Hands the leadership to `to`, which must have a vote and answer, or else to the voter with
-    /// most of the log. Waits until another node leads.
-    pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<Leadership, Error> {
+    /// Transfers leadership to `to`, which must be a reachable voter, or by default to the most up-to-date voter. Waits
+    /// until another node is the leader.
+    pub async fn transfer_leadership(&self, to: Option<u64>) -> Result<LeadershipState, RaftLogError> {
         let mut leadership = self.leadership();
         let before = leadership.borrow_and_update().clone();
         if !before.is_self {
-            return Err(Error::NotLeader { leader: before.leader });
+            return Err(RaftLogError::NotLeader { leader: before.leader });
         }
         let target = match to {
             Some(id) if id == self.inner.options.node_id => return Ok(before),
@@ -312,68 +320,71 @@ impl<A: Application, R: AsyncRuntime> Log<A, R> {
                 self.check_successor(id).await?;
                 id
             }
-            None => self.furthest_voter().ok_or_else(|| Error::Refused("no other voter answers".to_owned()))?,
+            None => {
+                self.furthest_voter().ok_or_else(|| RaftLogError::Refused("no other voter is reachable".to_owned()))?
+            }
         };
-        self.inner.raft.trigger().transfer_leader(target).await.map_err(Error::from_fatal)?;
+        self.inner.raft.trigger().transfer_leader(target).await.map_err(RaftLogError::from_fatal)?;
         let moved = leadership.wait_for(|l| l.term > before.term && l.leader_id.is_some());
         match tokio::time::timeout(self.inner.options.read_deadline(), moved).await {
-            Err(_) => Err(Error::Timeout("the transfer of leadership")),
-            Ok(Err(_)) => Err(Error::Stopped("while handing over".to_owned())),
+            Err(_) => Err(RaftLogError::Timeout("the leadership transfer")),
+            Ok(Err(_)) => Err(RaftLogError::Stopped("during the leadership transfer".to_owned())),
             Ok(Ok(now)) if to.is_some() && now.leader_id != to => {
-                let name = now.leader.as_ref().map_or_else(String::new, Node::to_string);
-                Err(Error::Refused(format!("{name} was elected instead")))
+                let name = now.leader.as_ref().map_or_else(String::new, RaftNode::to_string);
+                Err(RaftLogError::Refused(format!("{name} was elected instead")))
             }
             Ok(Ok(now)) => Ok(now.clone()),
         }
     }
 
-    /// Checks that this node can lead at once. openraft gives up the leadership before it asks, so
-    /// nobody would lead until the next election.
-    async fn check_successor(&self, id: u64) -> Result<(), Error> {
+    /// Checks that the target can take over immediately. openraft steps down before contacting it, so a failed transfer
+    /// leaves the cluster leaderless until the next election.
+    async fn check_successor(&self, id: u64) -> Result<(), RaftLogError> {
         let status = self.status();
         let Some(member) = status.members.get(&id).filter(|member| member.voter) else {
-            // openraft would make it the leader anyway, and would then count one vote too many.
-            return Err(Error::Refused(format!("node {id} has no vote")));
+            // Reject a non-voter, because openraft would make it the leader anyway and then count one vote too many.
+            return Err(RaftLogError::Refused(format!("cannot transfer leadership: node {id} is not a voter")));
         };
-        match self.end_of(id, &member.node).await {
-            None => Err(Error::Unfit(format!("{} does not answer", member.node))),
-            Some((_, index)) if index < status.purged_index => {
-                Err(Error::Unfit(format!("{} has to get a snapshot first", member.node)))
-            }
+        match self.peer_log_position(id, &member.node).await {
+            None => Err(RaftLogError::IneligibleLeader(format!("{} is unreachable", member.node))),
+            Some((_, index)) if index < status.purged_index => Err(RaftLogError::IneligibleLeader(format!(
+                "{} is too far behind and needs a snapshot first",
+                member.node
+            ))),
             Some(_) => Ok(()),
         }
     }
 
-    /// The voter with most of the log, among those that have just answered a heartbeat. A dead one could not
-    /// take over, and the last nodes of a cluster must be able to stop without waiting for nodes that are gone.
+    /// Returns the most up-to-date voter among those that recently answered a heartbeat. Unresponsive voters are
+    /// excluded, because they cannot take over and a shutdown must not wait for them.
     fn furthest_voter(&self) -> Option<u64> {
         let alive = Duration::from_millis(2 * self.inner.options.election_max_ms);
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let heartbeats = metrics.heartbeat?;
-        let answers = |id: &u64| heartbeats.get(id).copied().flatten().is_some_and(|at| at.elapsed() < alive);
+        let is_responsive = |id: &u64| heartbeats.get(id).copied().flatten().is_some_and(|at| at.elapsed() < alive);
         let replication = metrics.replication?;
-        let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id && answers(id));
+        let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id && is_responsive(id));
         others.max_by_key(|id| replication.get(id).copied().flatten())
     }
 
-    /// Stops this node. It hands over the leadership if it has it, writes what is queued, and
-    /// closes the file. The outcome of proposals that are on their way is unknown.
+    /// Shuts the node down: transfers leadership if it is the leader, flushes queued writes and closes the file. The
+    /// outcome of in-flight proposals is unknown.
     pub async fn shutdown(&self) {
         if self.leadership().borrow().is_self
             && let Err(error) = self.transfer_leadership(None).await
         {
-            tracing::info!(%error, "stopping without handing over the leadership");
+            tracing::info!(%error, "leadership transfer failed; shutting down anyway");
         }
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(%error, "raft did not stop cleanly");
         }
-        // A second shutdown finds the store closed, which is the result that it wants.
+        // Ignore the error: on a repeated shutdown the store is already closed.
         let _ = self.inner.store.close().await;
     }
 
     /// The gRPC service that the other coordinators call. `authorize` must accept coordinators only.
-    pub fn raft_service(&self, authorize: Authorize) -> RaftServer<A, R> {
-        let Inner { options, raft, store, guard, majority, .. } = &*self.inner;
-        Receiver::server(raft.clone(), authorize, options, majority.clone(), store.clone(), guard.clone())
+    pub fn raft_service(&self, authorize: AuthorizePeerFn) -> RaftServer<A, R> {
+        let RaftLogInner { options, raft, store, guard, majority, .. } = &*self.inner;
+        RaftPeerService::server(raft.clone(), authorize, options, majority.clone(), store.clone(), guard.clone())
     }
 }

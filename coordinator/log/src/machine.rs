@@ -1,8 +1,8 @@
-//! The state machine: an [`Application`] in memory, and the last entry that it has applied.
+//! The Raft state machine: an in-memory [`RaftApplication`] and its last applied entry.
 //!
-//! Only snapshots of it are on disk. The log is the truth: after a restart openraft restores the
-//! last snapshot and applies the rest again. A proposer gets its answer only when the state shows
-//! the entry. The lock is never held across an await.
+//! Only snapshots are persisted. The log is the source of truth: after a restart, openraft restores the latest snapshot
+//! and replays the remaining entries. A proposer gets its response only once the entry is visible in the state. The
+//! lock is never held across an await.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,32 +14,32 @@ use openraft::AsyncRuntime;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::watch;
 
-use crate::application::{Application, AppliedEntry};
-use crate::raft::{EntryPayload, LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
+use crate::application::{AppliedEntry, RaftApplication};
+use crate::raft::{EntryPayload, LogId, RaftTypes, Snapshot, SnapshotMeta, StoredMembership};
 use crate::store::LogStore;
 
-/// Entries that are applied under one lock. Bounded so that readers get their turn.
+/// Maximum number of entries applied per lock acquisition, so that readers are not starved.
 const APPLY_CHUNK: usize = 256;
 
-/// The state and where it stands.
-struct State<A> {
+/// The application state with its last applied log id and membership.
+struct StateMachineData<A> {
     application: A,
     applied: Option<LogId>,
     membership: StoredMembership,
 }
 
-/// A handle to the state; openraft applies through one, readers look through others.
-pub(crate) struct Machine<A> {
-    state: Arc<RwLock<State<A>>>,
+/// A shared handle to the state machine, used both by openraft and by readers.
+pub(crate) struct StateMachine<A> {
+    state: Arc<RwLock<StateMachineData<A>>>,
     store: LogStore,
     applied: Arc<watch::Sender<u64>>,
-    /// Changes only when the first entry of a term is applied: what a new leader waits for.
+    /// The term of the last applied entry. A new leader waits until it reaches the leader's own term.
     applied_term: Arc<watch::Sender<u64>>,
-    /// Why the application could not go on. The first reason stays.
+    /// The first error with which the application rejected an entry or snapshot.
     refusal: Arc<OnceLock<String>>,
 }
 
-impl<A> Clone for Machine<A> {
+impl<A> Clone for StateMachine<A> {
     fn clone(&self) -> Self {
         Self {
             state: self.state.clone(),
@@ -51,9 +51,9 @@ impl<A> Clone for Machine<A> {
     }
 }
 
-impl<A: Application> Machine<A> {
+impl<A: RaftApplication> StateMachine<A> {
     pub(crate) fn new(application: A, store: LogStore) -> Self {
-        let state = State { application, applied: None, membership: StoredMembership::default() };
+        let state = StateMachineData { application, applied: None, membership: StoredMembership::default() };
         Self {
             state: Arc::new(RwLock::new(state)),
             store,
@@ -63,7 +63,7 @@ impl<A: Application> Machine<A> {
         }
     }
 
-    /// Looks at the state. Writers wait meanwhile.
+    /// Calls `f` with the state, under the read lock.
     pub(crate) fn with<T>(&self, f: impl FnOnce(&A) -> T) -> T {
         f(&self.read().application)
     }
@@ -76,27 +76,27 @@ impl<A: Application> Machine<A> {
         self.applied_term.subscribe()
     }
 
-    /// Why the application could not go on, if that has stopped this node.
+    /// The application error that stopped this node, if any.
     pub(crate) fn refusal(&self) -> Option<&str> {
         self.refusal.get().map(String::as_str)
     }
 
-    fn refuse(&self, why: String) -> io::Error {
-        let _ = self.refusal.set(why.clone());
-        io::Error::new(io::ErrorKind::InvalidData, why)
+    fn refuse(&self, reason: String) -> io::Error {
+        let _ = self.refusal.set(reason.clone());
+        io::Error::new(io::ErrorKind::InvalidData, reason)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, State<A>> {
+    fn read(&self) -> RwLockReadGuard<'_, StateMachineData<A>> {
         // Only `apply` and `restore` hold the lock for writing. If one of them has panicked, the
         // state is undefined and must not be used.
         self.state.read().expect("the application did not panic while it changed its state")
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, State<A>> {
+    fn write(&self) -> RwLockWriteGuard<'_, StateMachineData<A>> {
         self.state.write().expect("the application did not panic while it changed its state")
     }
 
-    fn announce(&self, applied: Option<LogId>) {
+    fn publish_applied(&self, applied: Option<LogId>) {
         let Some(applied) = applied else { return };
         self.applied.send_replace(applied.index);
         let term = *applied.committed_leader_id();
@@ -104,19 +104,22 @@ impl<A: Application> Machine<A> {
     }
 }
 
-/// The result of applying some entries.
-struct Applied<R: AsyncRuntime> {
-    /// The last entry that is applied.
+/// The result of applying a chunk of entries.
+struct AppliedEntryBatch<R: AsyncRuntime> {
+    /// The last applied entry.
     last: Option<LogId>,
-    /// The proposers to answer, each with its answer.
-    answers: Vec<(ApplyResponder<Types<R>>, Vec<u8>)>,
-    /// The error that ended it early.
+    /// The responses to send, each with its proposer's responder.
+    responses: Vec<(ApplyResponder<RaftTypes<R>>, Vec<u8>)>,
+    /// The error that stopped the chunk early.
     failure: Option<io::Error>,
 }
 
-impl<A: Application> Machine<A> {
-    /// Applies the entries under one lock. The proposers are answered afterwards, when the state can be seen.
-    fn apply_chunk<R: AsyncRuntime>(&self, chunk: Vec<io::Result<EntryResponder<Types<R>>>>) -> Applied<R> {
+impl<A: RaftApplication> StateMachine<A> {
+    /// Applies the entries under one lock. Responses are sent afterwards, once the new state is visible.
+    fn apply_chunk<R: AsyncRuntime>(
+        &self,
+        chunk: Vec<io::Result<EntryResponder<RaftTypes<R>>>>,
+    ) -> AppliedEntryBatch<R> {
         let mut answers = Vec::with_capacity(chunk.len());
         let mut failure = None;
         let mut state = self.write();
@@ -129,24 +132,25 @@ impl<A: Application> Machine<A> {
                 }
             };
             match state.apply(entry.log_id, entry.payload) {
-                Ok(answer) => answers.extend(responder.map(|r| (r, answer))),
-                Err(why) => {
-                    failure = Some(self.refuse(why));
+                Ok(response) => answers.extend(responder.map(|r| (r, response))),
+                Err(reason) => {
+                    failure = Some(self.refuse(reason));
                     break;
                 }
             }
         }
-        Applied { last: state.applied, answers, failure }
+        AppliedEntryBatch { last: state.applied, responses: answers, failure }
     }
 }
 
-/// openraft would not notice that the state machine has panicked, and would go on leading without
-/// one. An error stops the node. The lock stays poisoned, so that nothing reads the broken state.
-fn unwinding<T>(what: &str, f: impl FnOnce() -> T) -> io::Result<T> {
-    catch_unwind(AssertUnwindSafe(f)).map_err(|_| io::Error::other(format!("the application panicked in {what}")))
+/// Converts a panic into an error, which stops the node. Otherwise openraft would not notice and would keep leading
+/// without a state machine. The lock stays poisoned, so the broken state cannot be read.
+fn catch_panic<T>(operation: &str, f: impl FnOnce() -> T) -> io::Result<T> {
+    catch_unwind(AssertUnwindSafe(f))
+        .map_err(|_| io::Error::other(format!("the Raft state machine panicked in {operation}")))
 }
 
-impl<A: Application, R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<A> {
+impl<A: RaftApplication, R: AsyncRuntime> RaftStateMachine<RaftTypes<R>> for StateMachine<A> {
     type SnapshotData = Bytes;
     type SnapshotBuilder = Self;
 
@@ -157,14 +161,15 @@ impl<A: Application, R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<A> 
 
     async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        S: Stream<Item = io::Result<EntryResponder<Types<R>>>> + Unpin + Send,
+        S: Stream<Item = io::Result<EntryResponder<RaftTypes<R>>>> + Unpin + Send,
     {
         let mut chunks = entries.ready_chunks(APPLY_CHUNK);
         while let Some(chunk) = chunks.next().await {
-            let Applied { last, answers, failure } = unwinding("apply", || self.apply_chunk(chunk))?;
-            self.announce(last);
-            for (responder, answer) in answers {
-                responder.send(answer);
+            let AppliedEntryBatch { last, responses: answers, failure } =
+                catch_panic("apply", || self.apply_chunk(chunk))?;
+            self.publish_applied(last);
+            for (responder, response) in answers {
+                responder.send(response);
             }
             if let Some(failure) = failure {
                 return Err(failure);
@@ -178,16 +183,16 @@ impl<A: Application, R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<A> 
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
-        // Durable first: once the state shows it, openraft may purge the log below it.
+        // Persist the snapshot first: once it is applied, openraft may purge the entries it covers.
         self.store.save_snapshot(meta, &snapshot).await?;
-        unwinding("restore", || {
+        catch_panic("restore", || {
             let mut state = self.write();
-            state.application.restore(&snapshot).map_err(|why| self.refuse(why))?;
+            state.application.restore(&snapshot).map_err(|reason| self.refuse(reason))?;
             state.applied = meta.last_log_id;
             state.membership = meta.last_membership.clone();
             io::Result::Ok(())
         })??;
-        self.announce(meta.last_log_id);
+        self.publish_applied(meta.last_log_id);
         Ok(())
     }
 
@@ -197,9 +202,9 @@ impl<A: Application, R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<A> 
     }
 }
 
-impl<A: Application> State<A> {
+impl<A: RaftApplication> StateMachineData<A> {
     fn apply(&mut self, log_id: LogId, payload: EntryPayload) -> Result<Vec<u8>, String> {
-        let answer = match payload {
+        let response = match payload {
             EntryPayload::Blank => Vec::new(),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(log_id), membership);
@@ -211,21 +216,21 @@ impl<A: Application> State<A> {
             }
         };
         self.applied = Some(log_id);
-        Ok(answer)
+        Ok(response)
     }
 }
 
-impl<A: Application, R: AsyncRuntime> RaftSnapshotBuilder<Types<R>> for Machine<A> {
+impl<A: RaftApplication, R: AsyncRuntime> RaftSnapshotBuilder<RaftTypes<R>> for StateMachine<A> {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let (meta, frozen) = unwinding("snapshot", || {
+        let (meta, frozen) = catch_panic("snapshot", || {
             let state = self.read();
             let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
             (meta, state.application.freeze())
         })?;
-        // The state is encoded outside of the lock, so entries go on.
-        let snapshot = Bytes::from(unwinding("snapshot", frozen)?);
+        // Serialize outside the lock, so that entries can still be applied.
+        let snapshot = Bytes::from(catch_panic("snapshot", frozen)?);
         self.store.save_snapshot(&meta, &snapshot).await?;
         Ok(Snapshot { meta, snapshot })
     }

@@ -1,8 +1,8 @@
-//! Changes of the cluster's members: who belongs to it, who votes, and at which address each one is.
+//! Cluster membership changes: members, voters and their addresses.
 //!
-//! Each change is an entry of the log, and may be half done when its leader dies. Another set of
-//! voters takes two entries, and between them a majority of both sets is needed. openraft does not
-//! finish such a change by itself.
+//! Each change is a log entry, and may be incomplete when the leader dies. Changing the voters takes two entries, and
+//! in between (joint consensus) a majority of both sets is required. openraft does not finish an interrupted change
+//! automatically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,67 +10,69 @@ use std::time::Duration;
 use openraft::raft::Precondition;
 use openraft::{AsyncRuntime, ChangeMembers};
 
-use crate::application::Application;
-use crate::error::Error;
-use crate::log::Log;
-use crate::raft::Node;
+use crate::application::RaftApplication;
+use crate::error::RaftLogError;
+use crate::log::RaftLog;
+use crate::raft::RaftNode;
 use crate::status::MembershipVersion;
 
-impl<A: Application, R: AsyncRuntime> Log<A, R> {
-    /// Adds a node without a vote, which is the first step of adding a coordinator. The node gets
-    /// the log from then on, and [`crate::Member::matched`] says how far it is.
-    pub async fn add_learner(&self, id: u64, node: Node, deadline: Duration) -> Result<(), Error> {
+impl<A: RaftApplication, R: AsyncRuntime> RaftLog<A, R> {
+    /// Adds a non-voting node, the first step of adding a coordinator. The node then receives the log, and
+    /// [`crate::Member::matched`] shows its progress.
+    pub async fn add_learner(&self, id: u64, node: RaftNode, deadline: Duration) -> Result<(), RaftLogError> {
         self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, node)])), deadline).await
     }
 
-    /// Takes a node without a vote out of the cluster.
-    pub async fn remove_learner(&self, id: u64, deadline: Duration) -> Result<(), Error> {
+    /// Removes a non-voting node from the cluster.
+    pub async fn remove_learner(&self, id: u64, deadline: Duration) -> Result<(), RaftLogError> {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), deadline).await
     }
 
-    /// Makes exactly these nodes the voters. They must be members already, and a voter that is not
-    /// among them leaves the cluster.
-    pub async fn change_members(&self, voters: BTreeSet<u64>, deadline: Duration) -> Result<(), Error> {
+    /// Replaces the set of voters. The new voters must already be members. Voters not in the set are removed from the
+    /// cluster.
+    pub async fn change_members(&self, voters: BTreeSet<u64>, deadline: Duration) -> Result<(), RaftLogError> {
         self.change(ChangeMembers::ReplaceAllVoters(voters), deadline).await
     }
 
-    /// The same, but refused if the members have changed since `based_on`, because it would undo that change.
+    /// Like [`Self::change_members`], but fails if the membership has changed since `based_on`, to avoid undoing that
+    /// change.
     pub async fn change_members_if(
         &self,
         based_on: MembershipVersion,
         voters: BTreeSet<u64>,
         deadline: Duration,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RaftLogError> {
         self.change_if(Some(based_on), ChangeMembers::ReplaceAllVoters(voters), deadline).await
     }
 
-    /// Records the present address of a member. The caller must have seen the member answer there:
-    /// with another node's address, the log would go to the wrong one.
-    pub async fn set_node(&self, id: u64, node: Node, deadline: Duration) -> Result<(), Error> {
+    /// Updates a member's address. The caller must have verified that the member responds there, or the log could be
+    /// replicated to the wrong node.
+    pub async fn set_node(&self, id: u64, node: RaftNode, deadline: Duration) -> Result<(), RaftLogError> {
         self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, node)])), deadline).await
     }
 
-    /// Finishes a change of the voters that was left half done ([`crate::Status::is_joint`]). The
-    /// new voters are those that were wanted.
-    pub async fn settle_members(&self, deadline: Duration) -> Result<(), Error> {
+    /// Completes an interrupted joint consensus change ([`crate::RaftStatus::is_joint`]), using the originally requested
+    /// voters.
+    pub async fn finish_joint_change(&self, deadline: Duration) -> Result<(), RaftLogError> {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), deadline).await
     }
 
-    async fn change(&self, change: ChangeMembers<u64, Node>, deadline: Duration) -> Result<(), Error> {
+    async fn change(&self, change: ChangeMembers<u64, RaftNode>, deadline: Duration) -> Result<(), RaftLogError> {
         self.change_if(None, change, deadline).await
     }
 
-    /// If the deadline passes, the change may still happen: look at the members.
+    /// Applies a conditional membership change. After a timeout the change may still take effect, so the membership
+    /// must be checked.
     async fn change_if(
         &self,
         based_on: Option<MembershipVersion>,
-        change: ChangeMembers<u64, Node>,
+        change: ChangeMembers<u64, RaftNode>,
         deadline: Duration,
-    ) -> Result<(), Error> {
+    ) -> Result<(), RaftLogError> {
         let unchanged = based_on.map(|version| Precondition::LastMembershipLogId { last_membership_log_id: version.0 });
         match tokio::time::timeout(deadline, self.inner.raft.change_membership_if(change, false, unchanged)).await {
-            Err(_) => Err(Error::Timeout("the membership change")),
-            Ok(Err(error)) => Err(Error::from_change(error)),
+            Err(_) => Err(RaftLogError::Timeout("the membership change")),
+            Ok(Err(error)) => Err(RaftLogError::from_change(error)),
             Ok(Ok(_)) => Ok(()),
         }
     }

@@ -8,16 +8,17 @@
 use openraft::AsyncRuntime as _;
 use rand::Rng as _;
 
-use crate::raft::Tokio;
+use crate::raft::RaftRuntime;
 
-/// Marks a generated id. Numbers in a TOML file are signed, so none has this bit.
+/// The bit that marks a generated node id. No member number from the configuration has this bit, because TOML integers
+/// are signed.
 const GENERATED: u64 = 1 << 63;
 const NUMBER_MASK: u64 = (1 << 31) - 1;
 const RANDOM_BITS: u32 = 32;
 
 /// Generates the id for a new log of the member with this number.
 pub fn generate(number: u64) -> u64 {
-    let random = Tokio::thread_rng().next_u32();
+    let random = RaftRuntime::thread_rng().next_u32();
     GENERATED | (number & NUMBER_MASK) << RANDOM_BITS | u64::from(random)
 }
 
@@ -26,7 +27,7 @@ pub fn member_number(id: u64) -> u64 {
     (if is_generated(id) { id >> RANDOM_BITS } else { id }) & NUMBER_MASK
 }
 
-/// False for the id of a log that an older version created.
+/// Returns whether the node id was generated. Logs created by older versions use the bare member number instead.
 pub fn is_generated(id: u64) -> bool {
     id & GENERATED != 0
 }
@@ -36,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn generated_ids_differ_and_keep_the_member_number() {
+    fn generated_node_ids_are_unique_and_contain_member_number() {
         let (first, second) = (generate(2), generate(2));
         assert_ne!(first, second);
         assert_eq!([first, second, 2].map(member_number), [2; 3]);

@@ -1,35 +1,36 @@
-//! The options of a node of the log, with the reason for each number, and the place of its data.
+//! Raft node options, with the rationale for each default, and the storage location.
 //!
-//! Operators see some of them in the coordinator's configuration file. Nothing is read from the
-//! environment, and no option depends on another process.
+//! Some are exposed in the coordinator's configuration file. None is read from the environment or depends on another
+//! process.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use openraft::SnapshotPolicy;
 
-use crate::error::Error;
+use crate::error::RaftLogError;
 
-/// Everything that can be chosen about a node of the log.
+/// The configuration of a Raft node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Options {
+pub struct RaftOptions {
     /// The id for this node if its log is new, from [`crate::node_id::generate`]. An existing log keeps its own.
     pub node_id: u64,
     /// The name in this node's certificate.
     pub name: String,
-    /// Which installation this is; peers of another one are refused.
+    /// The cluster name. Peers with a different name are rejected.
     pub cluster: String,
     /// How often a leader sends a heartbeat. Default 100 ms.
     pub heartbeat_ms: u64,
     /// Shortest wait before an election. Default 300 ms: three heartbeats.
     pub election_min_ms: u64,
-    /// Longest wait before an election, and the lease. Default 500 ms: a leader's death is noticed after this plus
-    /// a random wait up to it, so about 0.8 s in the median on a local network. Raise all three between distant sites.
+    /// Maximum election timeout, which is also the leader lease. Default 500 ms.
+    ///
+    /// A leader failure is detected after this time plus a random delay of up to the same length, about 0.8 s on a LAN.
+    /// For distant sites, increase this together with `heartbeat_ms` and `election_min_ms`.
     pub election_max_ms: u64,
     /// Entries between two snapshots. Default 10,000.
     pub snapshot_every: u64,
-    /// Entries kept although a snapshot has them, so that a follower that was away for a moment
-    /// needs no snapshot. Default 5,000.
+    /// Entries retained after a snapshot, so that a briefly disconnected follower needs no snapshot. Default 5,000.
     pub keep_entries: u64,
     /// Largest payload of one entry. Default 4 MiB; bounded because every node holds it in memory several times.
     pub payload_bytes_max: usize,
@@ -37,14 +38,14 @@ pub struct Options {
     pub snapshot_bytes_max: u64,
     /// Deadline of an append that carries entries. Default 2 s: a slow fsync must not look like a dead peer.
     pub append_deadline_ms: u64,
-    /// Deadline of sending a snapshot, beside the time that its bytes take on a slow line. Default 60 s.
+    /// Timeout for sending a snapshot, in addition to the transfer time on a slow link. Default 60 s.
     pub snapshot_deadline_ms: u64,
-    /// Deadline of [`crate::Log::read_index`] and of a leadership transfer. Default 2 s.
+    /// Deadline of [`crate::RaftLog::read_index`] and of a leadership transfer. Default 2 s.
     pub read_deadline_ms: u64,
 }
 
-impl Options {
-    /// The defaults, for this node.
+impl RaftOptions {
+    /// Returns the default options for a node.
     pub fn new(node_id: u64, name: impl Into<String>) -> Self {
         Self {
             node_id,
@@ -67,7 +68,7 @@ impl Options {
         Duration::from_millis(self.read_deadline_ms)
     }
 
-    pub(crate) fn raft_config(&self) -> Result<openraft::Config, Error> {
+    pub(crate) fn raft_config(&self) -> Result<openraft::Config, RaftLogError> {
         let config = openraft::Config {
             cluster_name: self.cluster.clone(),
             heartbeat_interval: self.heartbeat_ms,
@@ -79,56 +80,57 @@ impl Options {
             replication_lag_threshold: self.snapshot_every + self.keep_entries,
             install_snapshot_timeout: self.snapshot_deadline_ms,
             enable_pre_vote: Some(true),
-            // A leader without a quorum pauses its heartbeats for this long. Otherwise the followers that it still
-            // reaches would never vote for another node. The pause covers a follower's leader lease and its election
-            // timeout, and leaves as much again for the election itself.
+            // A leader that has lost quorum pauses its heartbeats for this long, so that the followers it can still
+            // reach are free to elect another node. The pause covers a follower's leader lease, its election timeout,
+            // and the election itself.
             quorum_loss_probe_interval: Some(self.election_max_ms.saturating_mul(3)),
-            // A restarted leader stands for election again instead of resuming its term. Otherwise one term could
-            // stand for two processes, and what the first one still had on its way would carry a valid fence.
+            // A restarted leader must win a new election instead of resuming its term. Otherwise two processes could
+            // share a term, and agents would still accept in-flight task orders from the first process.
             enable_leader_restore: Some(false),
-            // A peer that is back is found within half a second, as fast as an election would be.
+            // Reconnect to a recovered peer within half a second, about as fast as an election.
             backoff: "50ms 100ms 200ms ...500ms".to_owned(),
             ..openraft::Config::default()
         };
-        config.validate().map_err(|e| Error::Options(e.to_string()))
+        config.validate().map_err(|e| RaftLogError::Options(e.to_string()))
     }
 }
 
-/// Where the log is kept.
-pub struct Storage {
-    pub(crate) medium: Medium,
+/// The storage configuration of the Raft log.
+pub struct StorageOptions {
+    pub(crate) backend: StorageBackend,
     pub(crate) inline_commit: bool,
     pub(crate) tail_bytes_max: usize,
 }
 
-pub(crate) enum Medium {
+pub(crate) enum StorageBackend {
     File(PathBuf),
-    Backend(CreateDatabase),
+    Backend(CreateDatabaseFn),
 }
 
-/// Boxed, because redb takes backends by value and by type.
-pub(crate) type CreateDatabase = Box<dyn FnOnce(&redb::Builder) -> Result<redb::Database, redb::DatabaseError> + Send>;
+/// A function that creates the redb database. It is boxed because redb takes each backend type by value.
+pub(crate) type CreateDatabaseFn =
+    Box<dyn FnOnce(&redb::Builder) -> Result<redb::Database, redb::DatabaseError> + Send>;
 
-impl Storage {
-    /// 64 MiB: what the log keeps in memory of entries that are already on disk.
+impl StorageOptions {
+    /// Default size of the in-memory cache of persisted entries: 64 MiB.
     const TAIL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-    /// A file, created if it is not there.
+    /// Stores the log in a file, which is created if missing.
     pub fn file(path: impl Into<PathBuf>) -> Self {
-        Self { medium: Medium::File(path.into()), inline_commit: false, tail_bytes_max: Self::TAIL_BYTES_MAX }
+        Self { backend: StorageBackend::File(path.into()), inline_commit: false, tail_bytes_max: Self::TAIL_BYTES_MAX }
     }
 
-    /// The caller's own backend, such as memory or a disk that loses what was not synced.
+    /// Uses a custom backend, such as memory or a simulated disk that loses unsynced writes.
     pub fn backend(backend: impl redb::StorageBackend) -> Self {
         Self {
-            medium: Medium::Backend(Box::new(move |builder| builder.create_with_backend(backend))),
+            backend: StorageBackend::Backend(Box::new(move |builder| builder.create_with_backend(backend))),
             inline_commit: false,
             tail_bytes_max: Self::TAIL_BYTES_MAX,
         }
     }
 
-    /// Commits in the caller's task instead of in a writer thread, for a simulation, where a thread would be
-    /// outside the simulated time.
+    /// Commits on the caller's task instead of a writer thread. For simulations, where a thread would run outside
+    /// simulated time.
     pub fn inline_commit(mut self) -> Self {
         self.inline_commit = true;
         self

@@ -1,9 +1,9 @@
-//! Refuses Raft traffic that openraft must not see: calls for a disk that was lost, calls from another cluster, and
-//! all traffic of a disk that was rolled back.
+//! Filters Raft traffic that openraft must not see: RPCs addressed to a lost disk, RPCs from another cluster, and all
+//! traffic of a rolled-back disk.
 //!
-//! A disk that was rolled back, for example to a snapshot of its virtual machine, keeps its node id. The leader
-//! detects it when it lacks entries that it acknowledged in this term, and tells it. The node records that, and takes
-//! no part in the cluster until its data folder is emptied.
+//! A disk that was rolled back, for example to a VM snapshot, keeps its node id. The leader detects this when the node
+//! lacks entries that it acknowledged in the current term, and notifies it. The node records this and stays out of the
+//! cluster until its data directory is emptied.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,96 +16,99 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-use crate::store::{LogStore, RandomId};
+use crate::store::{DiskOrLineageId, LogStore};
 
-/// Why a coordinator and this one refuse each other's calls.
+/// The reason a coordinator is quarantined, so that no Raft RPCs are exchanged with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Estranged {
-    /// It came back with another disk, and has forgotten what it acknowledged.
-    #[error("it has another disk than before")]
-    Disk,
-    /// Its disk was rolled back, and lacks entries that it acknowledged.
+pub enum PeerQuarantineReason {
+    /// The node restarted with a different disk and has lost the entries it acknowledged.
+    #[error("its disk was replaced")]
+    DiskReplaced,
+    /// The node's disk was rolled back and lacks entries that it acknowledged.
     #[error("its disk was rolled back to an earlier state")]
-    PutBack,
-    /// It was removed from the cluster with the disk that it has.
+    RolledBack,
+    /// The node was removed from the cluster and still has its old disk.
     #[error("it was removed from the cluster")]
     Removed,
-    /// Its log is of another cluster with the same name.
-    #[error("its log is of another cluster")]
-    Lineage,
-    /// The cluster was recovered without it.
+    /// The node's log belongs to a different cluster with the same name.
+    #[error("its Raft log belongs to a different cluster")]
+    ForeignLineage,
+    /// A disaster recovery excluded this node.
     #[error("the cluster was recovered without it")]
     LeftBehind,
 }
 
-/// The coordinator that a refusal is about: the one that called, or the one that was called.
+/// Which side of an RPC a rejection refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RefusedParty {
+enum RejectedRpcParty {
     Caller,
     Called,
 }
 
-/// The metadata key that carries the reason for a refusal. Older callers only read the text.
+/// The metadata key for the rejection reason. Older callers read only the message.
 const KEY: &str = "baton-estranged";
-const REASONS: [(&str, RefusedParty, Estranged); 6] = [
-    ("called-disk", RefusedParty::Called, Estranged::Disk),
-    ("called-rolled-back", RefusedParty::Called, Estranged::PutBack),
-    ("caller-disk", RefusedParty::Caller, Estranged::Disk),
-    ("caller-removed", RefusedParty::Caller, Estranged::Removed),
-    ("lineage", RefusedParty::Caller, Estranged::Lineage),
-    ("caller-left-behind", RefusedParty::Caller, Estranged::LeftBehind),
+const REASONS: [(&str, RejectedRpcParty, PeerQuarantineReason); 6] = [
+    ("called-disk", RejectedRpcParty::Called, PeerQuarantineReason::DiskReplaced),
+    ("called-rolled-back", RejectedRpcParty::Called, PeerQuarantineReason::RolledBack),
+    ("caller-disk", RejectedRpcParty::Caller, PeerQuarantineReason::DiskReplaced),
+    ("caller-removed", RejectedRpcParty::Caller, PeerQuarantineReason::Removed),
+    ("lineage", RejectedRpcParty::Caller, PeerQuarantineReason::ForeignLineage),
+    ("caller-left-behind", RejectedRpcParty::Caller, PeerQuarantineReason::LeftBehind),
 ];
 
 /// The Raft role in which a peer calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Caller {
+pub(crate) enum RaftCallerRole {
     Leader,
     Other,
 }
 
 #[derive(Default)]
-struct Observations {
+struct RaftPeerObservations {
     /// For each follower: this node's term as leader, and the highest index that the follower acknowledged in it.
     acknowledged: BTreeMap<u64, (u64, u64)>,
     /// The last call from a coordinator of the cluster that this one replaces.
     former_member_called: Option<Instant>,
 }
 
-/// A cheap handle.
+/// Tracks quarantined peers and filters Raft RPCs. Clones share state.
 #[derive(Clone)]
-pub(crate) struct PeerGuard {
+pub(crate) struct RaftPeerFilter {
     store: LogStore,
     node_id: u64,
-    /// See [`crate::Application::is_provisional`].
+    /// See [`crate::RaftApplication::is_provisional`].
     is_provisional: Arc<dyn Fn() -> bool + Send + Sync>,
-    /// By node id. This node is included if the others refuse it.
-    estranged: Arc<watch::Sender<BTreeMap<u64, Estranged>>>,
-    observations: Arc<Mutex<Observations>>,
+    /// The quarantine reason of each quarantined node, by node id. This node is included if its peers reject it.
+    quarantined: Arc<watch::Sender<BTreeMap<u64, PeerQuarantineReason>>>,
+    observations: Arc<Mutex<RaftPeerObservations>>,
 }
 
-impl PeerGuard {
+impl RaftPeerFilter {
     pub(crate) fn new(
         store: LogStore,
         node_id: u64,
         is_provisional: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
-        let itself = store.is_rolled_back().then_some((node_id, Estranged::PutBack));
-        let estranged = Arc::new(watch::Sender::new(itself.into_iter().collect()));
-        Self { store, node_id, is_provisional: Arc::new(is_provisional), estranged, observations: Arc::default() }
+        let own_entry = store.is_rolled_back().then_some((node_id, PeerQuarantineReason::RolledBack));
+        let quarantined = Arc::new(watch::Sender::new(own_entry.into_iter().collect()));
+        Self { store, node_id, is_provisional: Arc::new(is_provisional), quarantined, observations: Arc::default() }
     }
 
-    pub(crate) fn estranged(&self) -> watch::Receiver<BTreeMap<u64, Estranged>> {
-        self.estranged.subscribe()
+    pub(crate) fn quarantined(&self) -> watch::Receiver<BTreeMap<u64, PeerQuarantineReason>> {
+        self.quarantined.subscribe()
     }
 
     pub(crate) fn former_member_called_within(&self, window: Duration) -> bool {
         self.lock().former_member_called.is_some_and(|at| at.elapsed() < window)
     }
 
-    /// The route for a call of this node. A node that was rolled back makes no calls.
+    /// Builds the routing header for an outgoing RPC. Fails if this node's disk was rolled back.
     pub(crate) fn route(&self, format: u32, cluster: String, to: u64) -> Result<RaftRoute, Status> {
         if self.store.is_rolled_back() {
-            return Err(Status::failed_precondition(format!("this node: {}", Estranged::PutBack)));
+            return Err(Status::failed_precondition(format!(
+                "this node is quarantined: {}",
+                PeerQuarantineReason::RolledBack
+            )));
         }
         Ok(RaftRoute {
             format,
@@ -121,80 +124,90 @@ impl PeerGuard {
 
     /// The id of this node's disk, which older versions check in calls and replies.
     pub(crate) fn disk(&self) -> Bytes {
-        to_wire(self.store.disk())
+        to_wire(self.store.disk_id())
     }
 
-    /// Accepts or refuses a call for this member's number. Whatever the node learns from it is durable on return.
-    pub(crate) async fn admit(&self, route: &RaftRoute, caller: Caller) -> Result<(), Status> {
-        let (theirs, own) = (RandomId::from_wire(&route.lineage), self.store.lineage());
-        // A log with nothing to lose takes the lineage of its first leader. So does a log that predates lineages.
-        let is_foreign =
-            theirs != own && !self.store.is_young() && own.is_some_and(|own| theirs.is_some() || own.is_anew());
+    /// Accepts or rejects an RPC addressed to this member number. Any resulting state change is durable on return.
+    pub(crate) async fn admit(&self, route: &RaftRoute, caller: RaftCallerRole) -> Result<(), Status> {
+        let (theirs, own) = (DiskOrLineageId::from_wire(&route.lineage), self.store.lineage());
+        // A log adopts the lineage (cluster history id) of its first leader if the log has no data to lose or was
+        // created before lineages existed.
+        let is_foreign = theirs != own
+            && !self.store.is_at_most_bootstrapped()
+            && own.is_some_and(|own| theirs.is_some() || own.is_recovery_lineage());
         if is_foreign {
             return Err(self.refuse_foreign(route, theirs));
         }
         if route.to != self.node_id {
-            // A member that has rejoined may still be called by its former id, by a peer that lags behind.
+            // A lagging peer may still address a rejoined member by its former id.
             if self.store.is_empty() {
-                self.estrange(self.node_id, Estranged::Disk);
+                self.quarantine(self.node_id, PeerQuarantineReason::DiskReplaced);
             }
-            return Err(refusal(RefusedParty::Called, Estranged::Disk));
+            return Err(refusal(RejectedRpcParty::Called, PeerQuarantineReason::DiskReplaced));
         }
         if route.to_rolled_back && !self.store.is_rolled_back() {
-            self.store.mark_rolled_back().await.map_err(unwritten)?;
-            self.estrange(self.node_id, Estranged::PutBack);
+            self.store.mark_rolled_back().await.map_err(storage_error)?;
+            self.quarantine(self.node_id, PeerQuarantineReason::RolledBack);
         }
         if self.store.is_rolled_back() {
-            return Err(refusal(RefusedParty::Called, Estranged::PutBack));
+            return Err(refusal(RejectedRpcParty::Called, PeerQuarantineReason::RolledBack));
         }
-        if caller == Caller::Leader {
+        if caller == RaftCallerRole::Leader {
             if let Some(lineage) = theirs.filter(|_| theirs != own) {
-                self.store.set_lineage(lineage).await.map_err(unwritten)?;
+                self.store.set_lineage(lineage).await.map_err(storage_error)?;
             }
-            // What this node observed as leader no longer holds. A peer that is still unfit refuses the next call.
+            // Observations from this node's time as leader are now stale. A peer that is still quarantined will reject
+            // the next RPC.
             self.lock().acknowledged.clear();
-            self.retain(|id, why| id != self.node_id && id != route.from && why != Estranged::PutBack);
+            self.retain(|id, reason| {
+                id != self.node_id && id != route.from && reason != PeerQuarantineReason::RolledBack
+            });
         }
         Ok(())
     }
 
-    fn refuse_foreign(&self, route: &RaftRoute, lineage: Option<RandomId>) -> Status {
-        let ids = [RandomId::from_wire(&route.from_disk), Some(lineage.unwrap_or(RandomId::NO_LINEAGE))];
-        let is_former_member = ids.into_iter().flatten().any(|id| self.store.was_left(id));
+    fn refuse_foreign(&self, route: &RaftRoute, lineage: Option<DiskOrLineageId>) -> Status {
+        let ids = [DiskOrLineageId::from_wire(&route.from_disk), Some(lineage.unwrap_or(DiskOrLineageId::NO_LINEAGE))];
+        let is_former_member = ids.into_iter().flatten().any(|id| self.store.was_replaced(id));
         if is_former_member {
             self.lock().former_member_called = Some(Instant::now());
-            // The former cluster may be healthy. To it, this node is a member that has lost its disk.
+            // While this restored cluster is provisional, the former cluster may still be healthy and see this node as
+            // a member that lost its disk.
             if (self.is_provisional)() {
-                return refusal(RefusedParty::Called, Estranged::Disk);
+                return refusal(RejectedRpcParty::Called, PeerQuarantineReason::DiskReplaced);
             }
         }
-        let why = if is_former_member { Estranged::LeftBehind } else { Estranged::Lineage };
-        self.estrange(route.from, why);
-        refusal(RefusedParty::Caller, why)
+        let reason =
+            if is_former_member { PeerQuarantineReason::LeftBehind } else { PeerQuarantineReason::ForeignLineage };
+        self.quarantine(route.from, reason);
+        refusal(RejectedRpcParty::Caller, reason)
     }
 
     /// The refusal for a candidate that is no longer a member.
     pub(crate) fn refuse_removed() -> Status {
-        refusal(RefusedParty::Caller, Estranged::Removed)
+        refusal(RejectedRpcParty::Caller, PeerQuarantineReason::Removed)
     }
 
-    /// A call of this node was answered. If this returns an error, the answer must not be used.
-    pub(crate) fn answered(&self, id: u64) -> Result<(), Status> {
-        // An older version answers although it was told that it was rolled back.
+    /// Handles a response to an outgoing RPC. If this returns an error, the response must be discarded.
+    pub(crate) fn on_response(&self, id: u64) -> Result<(), Status> {
+        // An older version responds even after being notified that its disk was rolled back.
         if self.is_rolled_back(id) {
-            return Err(refusal(RefusedParty::Called, Estranged::PutBack));
+            return Err(refusal(RejectedRpcParty::Called, PeerQuarantineReason::RolledBack));
         }
         self.retain(|other, _| other != id);
         Ok(())
     }
 
-    /// A call of this node was refused.
-    pub(crate) fn refused(&self, id: u64, status: &Status) {
+    /// Handles the rejection of an outgoing RPC.
+    pub(crate) fn on_rejection(&self, id: u64, status: &Status) {
         let Some(reason) = status.metadata().get(KEY) else { return };
-        match REASONS.iter().find(|(word, ..)| reason.as_bytes() == word.as_bytes()) {
-            // Different lineages do not say which of the two nodes is in the wrong cluster.
-            Some((_, RefusedParty::Called, why) | (_, _, why @ Estranged::Lineage)) => self.estrange(id, *why),
-            Some((_, RefusedParty::Caller, why)) => self.estrange(self.node_id, *why),
+        match REASONS.iter().find(|(key, ..)| reason.as_bytes() == key.as_bytes()) {
+            // A mismatch of lineages (cluster history ids) does not show which of the two nodes is in the wrong
+            // cluster.
+            Some((_, RejectedRpcParty::Called, cause) | (_, _, cause @ PeerQuarantineReason::ForeignLineage)) => {
+                self.quarantine(id, *cause)
+            }
+            Some((_, RejectedRpcParty::Caller, cause)) => self.quarantine(self.node_id, *cause),
             None => {}
         }
     }
@@ -204,69 +217,72 @@ impl PeerGuard {
         self.lock().acknowledged.get(&id).filter(|(known, _)| *known == term).map(|(_, index)| *index)
     }
 
-    /// The follower has written the entry with this index to its disk.
+    /// Records that the follower has persisted the entry at `index`.
     pub(crate) fn acknowledge(&self, id: u64, term: u64, index: u64) {
         let mut observations = self.lock();
         let known = observations.acknowledged.entry(id).or_default();
         *known = (*known).max((term, index));
     }
 
-    /// The follower lacks the entry with this index. `acknowledged` is from before the request was sent. If this
-    /// returns an error, openraft must not see the answer, because it relies on acknowledgements.
-    pub(crate) fn lacks(&self, id: u64, index: u64, acknowledged: Option<u64>) -> Result<(), Status> {
+    /// Handles a follower that lacks the entry at `index`. `acknowledged` is the highest index that the follower had
+    /// acknowledged before the request was sent.
+    ///
+    /// If this returns an error, the response must be hidden from openraft, which assumes that acknowledged entries are
+    /// never lost.
+    pub(crate) fn on_missing_entry(&self, id: u64, index: u64, acknowledged: Option<u64>) -> Result<(), Status> {
         if acknowledged.is_none_or(|acknowledged| index > acknowledged) {
             return Ok(());
         }
-        self.estrange(id, Estranged::PutBack);
-        Err(refusal(RefusedParty::Called, Estranged::PutBack))
+        self.quarantine(id, PeerQuarantineReason::RolledBack);
+        Err(refusal(RejectedRpcParty::Called, PeerQuarantineReason::RolledBack))
     }
 
     fn is_rolled_back(&self, id: u64) -> bool {
-        self.estranged.borrow().get(&id) == Some(&Estranged::PutBack)
+        self.quarantined.borrow().get(&id) == Some(&PeerQuarantineReason::RolledBack)
     }
 
-    fn estrange(&self, id: u64, why: Estranged) {
-        self.estranged.send_if_modified(|known| {
+    fn quarantine(&self, id: u64, reason: PeerQuarantineReason) {
+        self.quarantined.send_if_modified(|known| {
             let is_final = known.get(&id).is_some_and(|before| self.is_final(id, *before));
-            !is_final && known.insert(id, why) != Some(why)
+            !is_final && known.insert(id, reason) != Some(reason)
         });
     }
 
-    /// Clears the refusals of all nodes for which `keep` is false.
-    fn retain(&self, keep: impl Fn(u64, Estranged) -> bool) {
-        self.estranged.send_if_modified(|known| {
+    /// Lifts the quarantine of all nodes for which `keep` is false.
+    fn retain(&self, keep: impl Fn(u64, PeerQuarantineReason) -> bool) {
+        self.quarantined.send_if_modified(|known| {
             let before = known.len();
-            known.retain(|id, why| keep(*id, *why) || self.is_final(*id, *why));
+            known.retain(|id, reason| keep(*id, *reason) || self.is_final(*id, *reason));
             known.len() != before
         });
     }
 
-    /// No later call takes these back.
-    fn is_final(&self, id: u64, why: Estranged) -> bool {
-        id == self.node_id && matches!(why, Estranged::LeftBehind | Estranged::PutBack)
+    /// Whether the quarantine is permanent, so that no later RPC can lift it.
+    fn is_final(&self, id: u64, reason: PeerQuarantineReason) -> bool {
+        id == self.node_id && matches!(reason, PeerQuarantineReason::LeftBehind | PeerQuarantineReason::RolledBack)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Observations> {
+    fn lock(&self) -> MutexGuard<'_, RaftPeerObservations> {
         self.observations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn refusal(about: RefusedParty, why: Estranged) -> Status {
-    let whose = match about {
-        RefusedParty::Caller => "the caller",
-        RefusedParty::Called => "the called node",
+fn refusal(about: RejectedRpcParty, reason: PeerQuarantineReason) -> Status {
+    let party = match about {
+        RejectedRpcParty::Caller => "the caller",
+        RejectedRpcParty::Called => "the called node",
     };
-    let mut status = Status::failed_precondition(format!("{whose}: {why}"));
-    if let Some(&(word, ..)) = REASONS.iter().find(|(_, of, known)| (*of, *known) == (about, why)) {
-        status.metadata_mut().insert(KEY, MetadataValue::from_static(word));
+    let mut status = Status::failed_precondition(format!("{party}: {reason}"));
+    if let Some(&(key, ..)) = REASONS.iter().find(|(_, of, known)| (*of, *known) == (about, reason)) {
+        status.metadata_mut().insert(KEY, MetadataValue::from_static(key));
     }
     status
 }
 
-fn to_wire(id: Option<RandomId>) -> Bytes {
-    id.map(RandomId::to_wire).unwrap_or_default()
+fn to_wire(id: Option<DiskOrLineageId>) -> Bytes {
+    id.map(DiskOrLineageId::to_wire).unwrap_or_default()
 }
 
-fn unwritten(error: std::io::Error) -> Status {
-    Status::unavailable(format!("the log's storage: {error}"))
+fn storage_error(error: std::io::Error) -> Status {
+    Status::unavailable(format!("Raft log storage error: {error}"))
 }

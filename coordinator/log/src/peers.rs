@@ -1,8 +1,8 @@
-//! The sending side: this node's calls to the other coordinators.
+//! The Raft client: this node's calls to the other coordinators.
 //!
-//! An injected connector makes the channels: with mutual TLS in production, plain TCP in tests, and a simulated
-//! network in simulations. It connects when a channel is first used. Every call has a deadline, because a peer
-//! that accepts and never answers must not block an election. Nothing is repeated here: openraft decides that.
+//! An injected connector creates the channels: mutual TLS in production, plain TCP in tests, and a simulated network in
+//! simulations. Channels connect lazily. Every call has a deadline, because a peer that accepts a connection and never
+//! responds must not block an election. Retries are left to openraft.
 
 use std::future::Future;
 use std::marker::PhantomData;
@@ -26,194 +26,198 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::encoding::{decode, encode};
-use crate::majority::{Majority, NEVER_MS};
-use crate::options::Options;
-use crate::peer_guard::PeerGuard;
-use crate::raft::{LogId, Node, Snapshot, Types, Vote};
-use crate::ways::{PeerConnector, Ways};
+use crate::options::RaftOptions;
+use crate::peer_guard::RaftPeerFilter;
+use crate::quorum_freshness::{NEVER_MS, QuorumConfirmationTracker};
+use crate::raft::{LogId, RaftNode, RaftTypes, Snapshot, Vote};
+use crate::routes::{PeerAddressSelector, PeerConnector};
 
-/// The version of the payloads. Peers of another one are refused.
+/// Wire format version. Peers with a different version are refused.
 pub(crate) const FORMAT: u32 = 1;
 
 /// Largest message between coordinators: one append, which is bounded by bytes unless it is a single large entry.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A snapshot goes in parts of this size.
+/// Chunk size for sending a snapshot.
 const SNAPSHOT_PART_BYTES: usize = 1024 * 1024;
 
-/// Bytes of a snapshot that go over the slowest line in a millisecond: one megabit a second.
+/// Assumed minimum link speed for snapshots, in bytes per millisecond (1 Mbit/s).
 const SNAPSHOT_BYTES_PER_MS_MIN: u64 = 128;
 
-/// All peers. A cheap handle.
+/// Creates the Raft clients for all peers. Clones share state.
 #[derive(Clone)]
-pub(crate) struct Peers<I> {
-    ways: Ways,
+pub(crate) struct RaftClientFactory<I> {
+    routes: PeerAddressSelector,
     cluster: String,
     node_id: u64,
     append_deadline: Duration,
-    guard: PeerGuard,
-    /// Sent with every append, so that followers know it too.
-    majority: Arc<Majority<I>>,
+    guard: RaftPeerFilter,
+    /// Tracks when a quorum last confirmed this node's state. The age of that confirmation is sent to followers with
+    /// every append.
+    quorum: Arc<QuorumConfirmationTracker<I>>,
 }
 
-impl<I: Instant> Peers<I> {
+impl<I: Instant> RaftClientFactory<I> {
     pub(crate) fn new(
         connector: Arc<dyn PeerConnector>,
-        options: &Options,
-        guard: PeerGuard,
-        majority: Arc<Majority<I>>,
+        options: &RaftOptions,
+        guard: RaftPeerFilter,
+        quorum: Arc<QuorumConfirmationTracker<I>>,
     ) -> Self {
         Self {
-            ways: Ways::new(connector),
+            routes: PeerAddressSelector::new(connector),
             cluster: options.cluster.clone(),
             node_id: options.node_id,
             append_deadline: Duration::from_millis(options.append_deadline_ms),
             guard,
-            majority,
+            quorum,
         }
     }
 
-    pub(crate) fn place(&self, id: u64, node: &Node) -> Node {
-        self.ways.place(id, node)
+    pub(crate) fn current_address(&self, id: u64, node: &RaftNode) -> RaftNode {
+        self.routes.current_address(id, node)
     }
 }
 
-impl<R: AsyncRuntime> RaftNetworkFactory<Types<R>> for Peers<R::Instant> {
-    type Network = Peer<R>;
+impl<R: AsyncRuntime> RaftNetworkFactory<RaftTypes<R>> for RaftClientFactory<R::Instant> {
+    type Network = RaftClient<R>;
 
-    async fn new_client(&mut self, target: u64, node: &Node) -> Peer<R> {
-        if let Err(error) = self.ways.to(target, node) {
-            tracing::warn!(peer = %node, %error, "no channel to a coordinator");
+    async fn new_client(&mut self, target: u64, node: &RaftNode) -> RaftClient<R> {
+        if let Err(error) = self.routes.channel_to(target, node) {
+            tracing::warn!(peer = %node, %error, "cannot create a channel to a coordinator");
         }
-        Peer { node: node.clone(), peers: self.clone(), target, answered_ms: 0, runtime: PhantomData }
+        RaftClient { node: node.clone(), peers: self.clone(), target, answered_ms: 0, runtime: PhantomData }
     }
 
-    /// Snapshots have a connection of their own. On a slow line, heartbeats would wait behind them,
-    /// and a peer ends a connection on which too many calls were given up.
-    async fn new_snapshot_client(&mut self, target: u64, node: &Node) -> Peer<R> {
-        let mut apart = Self { ways: self.ways.apart(), ..self.clone() };
-        RaftNetworkFactory::<Types<R>>::new_client(&mut apart, target, node).await
+    /// Snapshots use a separate connection. On a slow link heartbeats would queue behind them, and a peer closes a
+    /// connection with too many cancelled calls.
+    async fn new_snapshot_client(&mut self, target: u64, node: &RaftNode) -> RaftClient<R> {
+        let mut separate = Self { routes: self.routes.with_separate_connections(), ..self.clone() };
+        RaftNetworkFactory::<RaftTypes<R>>::new_client(&mut separate, target, node).await
     }
 }
 
-/// One peer.
-pub(crate) struct Peer<R: AsyncRuntime> {
-    peers: Peers<R::Instant>,
+/// Raft client for one peer.
+pub(crate) struct RaftClient<R: AsyncRuntime> {
+    peers: RaftClientFactory<R::Instant>,
     target: u64,
-    /// The node as the log had it when openraft first asked for it.
-    node: Node,
-    /// What the peer's last reply said. The peer finds out from it how long the next request was on
-    /// its way at most.
+    /// The peer's name and address in the membership when openraft created this client.
+    node: RaftNode,
+    /// The timestamp from the peer's last reply. It is echoed back so that the peer can bound the transit time of the
+    /// next request.
     answered_ms: u64,
     runtime: PhantomData<fn() -> R>,
 }
 
-impl<R: AsyncRuntime> Peer<R> {
+impl<R: AsyncRuntime> RaftClient<R> {
     fn route(&self) -> Result<RaftRoute, Status> {
         self.peers.guard.route(FORMAT, self.peers.cluster.clone(), self.target)
     }
 
-    /// The peer's present address, and a client for it.
-    fn client(&self) -> Result<(Node, RaftPeerClient<Channel>), Status> {
-        let (place, channel) = self.peers.ways.to(self.target, &self.node).map_err(Status::unavailable)?;
+    /// The peer's current address, and a client for it.
+    fn client(&self) -> Result<(RaftNode, RaftPeerClient<Channel>), Status> {
+        let (address, channel) = self.peers.routes.channel_to(self.target, &self.node).map_err(Status::unavailable)?;
         let client = RaftPeerClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        Ok((place, client))
+        Ok((address, client))
     }
 
-    /// Nobody answered at this address, or another node did.
-    fn missed(&self, place: &Node) {
-        self.peers.ways.missed(self.target, &self.node, place);
+    /// Records that this address did not respond, or that a different node responded.
+    fn record_failure(&self, address: &RaftNode) {
+        self.peers.routes.record_failure(self.target, &self.node, address);
     }
 
-    /// One request, one reply, one deadline.
+    /// Sends one request and waits for the reply until the deadline.
     async fn call<Q, A, F>(
         &mut self,
         action: RPCTypes,
         request: &Q,
         deadline: Duration,
         send: impl FnOnce(RaftPeerClient<Channel>, Request<RaftRequest>) -> F,
-    ) -> Result<A, RPCError<Types<R>>>
+    ) -> Result<A, RPCError<RaftTypes<R>>>
     where
         Q: Serialize,
         A: DeserializeOwned,
         F: Future<Output = Result<Response<RaftReply>, Status>>,
     {
-        let (place, client) = self.client().map_err(|e| unreachable(&e))?;
+        let (address, client) = self.client().map_err(|e| unreachable(&e))?;
         let payload = encode(request).into();
         let answered_ms = self.answered_ms;
-        // With the first request, the peer could not tell how old this is.
-        let majority_ago_ms = if answered_ms == 0 { NEVER_MS } else { self.peers.majority.ago_ms() };
+        // Send no quorum confirmation with the first request, because the peer cannot yet tell how long the request was
+        // in transit.
+        let majority_ago_ms = if answered_ms == 0 { NEVER_MS } else { self.peers.quorum.ago_ms() };
         let route = Some(self.route().map_err(|e| unreachable(&e))?);
         let message = RaftRequest { route, payload, majority_ago_ms, answered_ms, disks: Bytes::new() };
         let mut request = Request::new(message);
-        // The receiver gets the deadline too, so that it stops working on a request for which nobody waits.
+        // Propagate the deadline, so that the peer abandons a request that has timed out.
         request.set_timeout(deadline);
         let reply = match tokio::time::timeout(deadline, send(client, request)).await {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) if matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) => {
-                self.missed(&place);
+                self.record_failure(&address);
                 return Err(self.timeout(action, deadline).into());
             }
             Ok(Err(status)) => {
-                self.missed(&place);
-                self.peers.guard.refused(self.target, &status);
+                self.record_failure(&address);
+                self.peers.guard.on_rejection(self.target, &status);
                 return Err(unreachable(&status).into());
             }
             Err(_) => {
-                self.missed(&place);
+                self.record_failure(&address);
                 return Err(self.timeout(action, deadline).into());
             }
         };
-        self.peers.guard.answered(self.target).map_err(|e| unreachable(&e))?;
+        self.peers.guard.on_response(self.target).map_err(|e| unreachable(&e))?;
         self.answered_ms = reply.answered_ms;
         decode(&reply.payload).map_err(|e| unreachable(&e).into())
     }
 
-    /// The end of the peer's log, if it answers. A pre-vote returns it in every version, and
-    /// changes nothing there.
-    pub(crate) async fn end(&mut self, deadline: Duration) -> Result<Option<LogId>, RPCError<Types<R>>> {
-        let asks = VoteRequest::<Types<R>>::new(Vote::new(0, self.peers.node_id), None);
-        let answer: Result<VoteResponse<Types<R>>, _> =
-            self.call(RPCTypes::Vote, &asks, deadline, |mut c, r| async move { c.pre_vote(r).await }).await;
-        answer.map(|answer| answer.last_log_id)
+    /// Fetches the peer's last log id. Uses a pre-vote, which returns it in every version and has no side effects.
+    pub(crate) async fn fetch_last_log_id(
+        &mut self,
+        deadline: Duration,
+    ) -> Result<Option<LogId>, RPCError<RaftTypes<R>>> {
+        let request = VoteRequest::<RaftTypes<R>>::new(Vote::new(0, self.peers.node_id), None);
+        let response: Result<VoteResponse<RaftTypes<R>>, _> =
+            self.call(RPCTypes::Vote, &request, deadline, |mut c, r| async move { c.pre_vote(r).await }).await;
+        response.map(|response| response.last_log_id)
     }
 
-    fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<Types<R>> {
+    fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<RaftTypes<R>> {
         Timeout { action, id: self.peers.node_id, target: self.target, timeout }
     }
 }
 
-/// Any error but a timeout makes openraft wait before it tries again. A refused connection fails at
-/// once, and repeating it without a pause would occupy a processor.
-fn unreachable<R: AsyncRuntime>(error: &(impl std::error::Error + 'static)) -> Unreachable<Types<R>> {
+/// Reports a peer as unreachable, so that openraft backs off. This is used for every error except a timeout, because
+/// retrying a refused connection without a pause would spin the CPU.
+fn unreachable<R: AsyncRuntime>(error: &(impl std::error::Error + 'static)) -> Unreachable<RaftTypes<R>> {
     Unreachable::new(error)
 }
 
-impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Peer<R> {
+impl<R: AsyncRuntime> RaftNetworkV2<RaftTypes<R>> for RaftClient<R> {
     type SnapshotData = Bytes;
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types<R>>,
+        request: AppendEntriesRequest<RaftTypes<R>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
-        // A heartbeat must be quick to be useful. Entries wait for the follower's fsync.
+    ) -> Result<AppendEntriesResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
+        // Use a short deadline for heartbeats, and a longer one for entries, which must wait for the follower's fsync.
         let deadline = match request.entries.is_empty() {
             true => option.soft_ttl(),
             false => option.soft_ttl().max(self.peers.append_deadline),
         };
         let term = request.vote.leader_id.term;
         let before = self.peers.guard.acknowledged(self.target, term);
-        let response: AppendEntriesResponse<Types<R>> =
+        let response: AppendEntriesResponse<RaftTypes<R>> =
             self.call(RPCTypes::AppendEntries, &request, deadline, |mut c, r| async move { c.append(r).await }).await?;
         match (&response, request.entries.last(), &request.prev_log_id) {
             (AppendEntriesResponse::Success, Some(last), _) => {
                 self.peers.guard.acknowledge(self.target, term, last.log_id.index);
             }
-            (AppendEntriesResponse::Conflict, _, Some(lacks)) => {
-                self.peers.guard.lacks(self.target, lacks.index, before).map_err(|e| unreachable(&e))?;
+            (AppendEntriesResponse::Conflict, _, Some(missing)) => {
+                self.peers.guard.on_missing_entry(self.target, missing.index, before).map_err(|e| unreachable(&e))?;
             }
             _ => {}
         }
@@ -222,27 +226,27 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Peer<R> {
 
     async fn vote(
         &mut self,
-        request: VoteRequest<Types<R>>,
+        request: VoteRequest<RaftTypes<R>>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
+    ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         let deadline = option.soft_ttl();
         self.call(RPCTypes::Vote, &request, deadline, |mut c, r| async move { c.vote(r).await }).await
     }
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<Types<R>>,
+        request: VoteRequest<RaftTypes<R>>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
+    ) -> Result<VoteResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         let deadline = option.soft_ttl();
         self.call(RPCTypes::Vote, &request, deadline, |mut c, r| async move { c.pre_vote(r).await }).await
     }
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<Types<R>>,
+        request: TransferLeaderRequest<RaftTypes<R>>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
+    ) -> Result<TransferLeaderResponse<RaftTypes<R>>, RPCError<RaftTypes<R>>> {
         let deadline = option.soft_ttl();
         self.call(RPCTypes::TransferLeader, &request, deadline, |mut c, r| async move { c.transfer_leader(r).await })
             .await
@@ -254,9 +258,9 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Peer<R> {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
-    ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
-        let deadline = option.soft_ttl() + time_on_a_slow_line(snapshot.snapshot.len());
-        let (place, mut client) = self.client().map_err(|e| unreachable(&e))?;
+    ) -> Result<SnapshotResponse<RaftTypes<R>>, StreamingError<RaftTypes<R>>> {
+        let deadline = option.soft_ttl() + slow_link_transfer_time(snapshot.snapshot.len());
+        let (address, mut client) = self.client().map_err(|e| unreachable(&e))?;
         let begin = RaftSnapshotBegin {
             route: Some(self.route().map_err(|e| unreachable(&e))?),
             vote: encode(&vote).into(),
@@ -274,22 +278,22 @@ impl<R: AsyncRuntime> RaftNetworkV2<Types<R>> for Peer<R> {
         match reply {
             Err(_) => Err(self.timeout(RPCTypes::InstallSnapshot, deadline).into()),
             Ok(Err(status)) => {
-                self.missed(&place);
-                self.peers.guard.refused(self.target, &status);
+                self.record_failure(&address);
+                self.peers.guard.on_rejection(self.target, &status);
                 Err(unreachable(&status).into())
             }
             Ok(Ok(reply)) => {
                 let reply = reply.into_inner();
-                self.peers.guard.answered(self.target).map_err(|e| unreachable(&e))?;
+                self.peers.guard.on_response(self.target).map_err(|e| unreachable(&e))?;
                 decode(&reply.payload).map_err(|e| unreachable(&e).into())
             }
         }
     }
 }
 
-/// A snapshot that is not sent in time begins anew. So a large one needs more time, or a follower
-/// on a slow line would never get it. A dead connection ends earlier, by its keepalive.
-fn time_on_a_slow_line(bytes: usize) -> Duration {
+/// A snapshot transfer that times out restarts from the beginning, so the timeout must grow with the size, or a
+/// follower on a slow link would never receive it. Keepalives detect a dead connection earlier.
+fn slow_link_transfer_time(bytes: usize) -> Duration {
     Duration::from_millis(bytes as u64 / SNAPSHOT_BYTES_PER_MS_MIN)
 }
 

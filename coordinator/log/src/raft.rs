@@ -1,8 +1,8 @@
-//! The types with which openraft is used.
+//! Type definitions for openraft.
 //!
-//! Everything that is stored or sent between coordinators consists of these types, encoded with postcard, so a
-//! change here changes the format. None of them depends on the asynchronous runtime. Only [`Types`] has it, as
-//! a parameter, so that a simulation can use a deterministic one without a cargo feature in production builds.
+//! All data stored or sent between coordinators consists of these types, encoded with postcard, so a change here
+//! changes the format. Only [`RaftTypes`] depends on the async runtime, as a type parameter, so that a simulation can use a
+//! deterministic one without a cargo feature in production builds.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -14,24 +14,25 @@ use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The runtime of production builds.
-pub type Tokio = openraft_runtime::Tokio;
+pub type RaftRuntime = openraft_runtime::Tokio;
 
 mod openraft_runtime {
-    // The re-export is marked deprecated in favour of a sister crate that would be one more version to pin.
+    // openraft deprecates this re-export in favor of a separate crate. It is used anyway, to avoid pinning another
+    // dependency.
     #[allow(deprecated)]
     pub type Tokio = openraft::TokioRuntime;
 }
 
-/// A coordinator as its peers know it.
+/// A coordinator's name and address in the Raft membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Node {
+pub struct RaftNode {
     /// The name in its certificate.
     pub name: String,
     /// Where peers and clients reach it: `host:port`.
     pub address: String,
 }
 
-impl fmt::Display for Node {
+impl fmt::Display for RaftNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.name, self.address)
     }
@@ -39,81 +40,81 @@ impl fmt::Display for Node {
 
 /// The payload of an entry. Cheap to clone: the log, the network and the state machine share one buffer.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Payload(pub Bytes);
+pub struct ProposalBytes(pub Bytes);
 
-impl fmt::Debug for Payload {
+impl fmt::Debug for ProposalBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Payload({} bytes)", self.0.len())
     }
 }
 
-impl fmt::Display for Payload {
+impl fmt::Display for ProposalBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
 }
 
-impl Serialize for Payload {
+impl Serialize for ProposalBytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.0)
     }
 }
 
-impl<'de> Deserialize<'de> for Payload {
+impl<'de> Deserialize<'de> for ProposalBytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Visitor;
-        impl serde::de::Visitor<'_> for Visitor {
-            type Value = Payload;
+        struct ProposalBytesSerdeVisitor;
+        impl serde::de::Visitor<'_> for ProposalBytesSerdeVisitor {
+            type Value = ProposalBytes;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("bytes")
             }
 
-            fn visit_bytes<E>(self, v: &[u8]) -> Result<Payload, E> {
-                Ok(Payload(Bytes::copy_from_slice(v)))
+            fn visit_bytes<E>(self, v: &[u8]) -> Result<ProposalBytes, E> {
+                Ok(ProposalBytes(Bytes::copy_from_slice(v)))
             }
 
-            fn visit_byte_buf<E>(self, v: Vec<u8>) -> Result<Payload, E> {
-                Ok(Payload(Bytes::from(v)))
+            fn visit_byte_buf<E>(self, v: Vec<u8>) -> Result<ProposalBytes, E> {
+                Ok(ProposalBytes(Bytes::from(v)))
             }
         }
-        deserializer.deserialize_bytes(Visitor)
+        deserializer.deserialize_bytes(ProposalBytesSerdeVisitor)
     }
 }
 
-/// At most one leader per term, as in the Raft paper, so that the term alone is a fence.
-/// (openraft's own default allows several, ordered by node id.)
+/// The standard Raft leader id, which allows at most one leader per term, so that the term alone is a fencing token.
+/// openraft's default allows several leaders per term.
 pub type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
-/// What a log id keeps of the leader: the term.
+/// The part of the leader id that a log id stores: the term.
 pub type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
-/// Term and index.
+/// Identifies a log entry by its term and index.
 pub type LogId = openraft::LogId<CommittedLeaderId>;
-/// Whom this node voted for, and whether a majority did.
+/// The candidate that this node voted for, and whether a majority granted the vote.
 pub type Vote = openraft::impls::Vote<LeaderId>;
-/// What an entry holds: nothing, a [`Payload`], or a membership.
-pub type EntryPayload = openraft::EntryPayload<Payload, u64, Node>;
+/// The contents of an entry: blank, a [`Payload`], or a membership.
+pub type EntryPayload = openraft::EntryPayload<ProposalBytes, u64, RaftNode>;
 /// A log entry.
-pub type Entry = openraft::Entry<CommittedLeaderId, EntryPayload>;
+pub type RaftLogEntry = openraft::Entry<CommittedLeaderId, EntryPayload>;
 /// A membership and the entry that set it.
-pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, Node>;
-/// What a snapshot covers.
-pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, Node>;
+pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, RaftNode>;
+/// The last log id and the membership that a snapshot covers.
+pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, RaftNode>;
 /// A snapshot with its bytes.
-pub type Snapshot = openraft::Snapshot<CommittedLeaderId, u64, Node, Bytes>;
+pub type Snapshot = openraft::Snapshot<CommittedLeaderId, u64, RaftNode, Bytes>;
 
 /// openraft's type configuration over runtime `R`.
-pub struct Types<R>(PhantomData<fn() -> R>);
+pub struct RaftTypes<R>(PhantomData<fn() -> R>);
 
-impl<R: AsyncRuntime> openraft::RaftTypeConfig for Types<R> {
-    type D = Payload;
+impl<R: AsyncRuntime> openraft::RaftTypeConfig for RaftTypes<R> {
+    type D = ProposalBytes;
     type R = Vec<u8>;
     type NodeId = u64;
-    type Node = Node;
+    type Node = RaftNode;
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
     type Payload = EntryPayload;
-    type Entry = Entry;
+    type Entry = RaftLogEntry;
     type AsyncRuntime = R;
     type Responder<T>
         = openraft::impls::OneshotResponder<Self, T>
@@ -126,35 +127,35 @@ impl<R: AsyncRuntime> openraft::RaftTypeConfig for Types<R> {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-// openraft demands these traits of a type that has no value. Derived, they would also be demanded of `R`.
-impl<R> Clone for Types<R> {
+// openraft requires these traits on the marker type. Deriving them would also require them of `R`.
+impl<R> Clone for RaftTypes<R> {
     fn clone(&self) -> Self {
         *self
     }
 }
-impl<R> Copy for Types<R> {}
-impl<R> fmt::Debug for Types<R> {
+impl<R> Copy for RaftTypes<R> {}
+impl<R> fmt::Debug for RaftTypes<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Types")
     }
 }
-impl<R> Default for Types<R> {
+impl<R> Default for RaftTypes<R> {
     fn default() -> Self {
-        Types(PhantomData)
+        RaftTypes(PhantomData)
     }
 }
-impl<R> PartialEq for Types<R> {
+impl<R> PartialEq for RaftTypes<R> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
-impl<R> Eq for Types<R> {}
-impl<R> PartialOrd for Types<R> {
+impl<R> Eq for RaftTypes<R> {}
+impl<R> PartialOrd for RaftTypes<R> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
-impl<R> Ord for Types<R> {
+impl<R> Ord for RaftTypes<R> {
     fn cmp(&self, _: &Self) -> Ordering {
         Ordering::Equal
     }

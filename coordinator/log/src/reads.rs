@@ -1,47 +1,47 @@
-//! Linearizable reads that arrive together share one confirmation of the leadership.
+//! Batches concurrent linearizable reads so that they share one leadership confirmation.
 //!
-//! A read may only join a confirmation that has not begun. A majority may have answered an earlier
-//! one before something was committed that the read must see.
+//! A read may only join a confirmation that has not started. A quorum may have acknowledged an earlier one before a
+//! commit that the read must see.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{OnceCell, Semaphore};
 
-/// How many confirmations run at the same time. If there are fewer reads, none waits for another.
-const AT_ONCE: usize = 4;
+/// Maximum number of leadership confirmations in flight. Up to this many linearizable reads never wait for each other.
+const CONCURRENT_CONFIRMATIONS_MAX: usize = 4;
 
-type Round<T> = Arc<OnceCell<T>>;
+type ConfirmationRound<T> = Arc<OnceCell<T>>;
 
-/// `T` is the result of a confirmation.
-pub(crate) struct Reads<T> {
-    turns: Semaphore,
-    /// The confirmation that has not begun.
-    next: Mutex<Option<Round<T>>>,
+/// Lets concurrent linearizable reads share one leadership confirmation. `T` is the confirmation's result.
+pub(crate) struct ReadBatcher<T> {
+    permits: Semaphore,
+    /// The next leadership confirmation, which has not started yet and which new reads can still join.
+    next: Mutex<Option<ConfirmationRound<T>>>,
 }
 
-impl<T: Clone> Reads<T> {
+impl<T: Clone> ReadBatcher<T> {
     pub(crate) fn new() -> Self {
-        Self { turns: Semaphore::new(AT_ONCE), next: Mutex::new(None) }
+        Self { permits: Semaphore::new(CONCURRENT_CONFIRMATIONS_MAX), next: Mutex::new(None) }
     }
 
-    /// The result of `ask`, or that of another read's `ask` if it began after this call.
-    pub(crate) async fn confirmed<F: Future<Output = T>>(&self, ask: impl FnOnce() -> F) -> T {
+    /// Returns the result of `confirm`, or that of another read's confirmation that started after this call.
+    pub(crate) async fn confirmed<F: Future<Output = T>>(&self, confirm: impl FnOnce() -> F) -> T {
         let round = self.next().get_or_insert_default().clone();
-        let asked = async {
-            let _turn = self.turns.acquire().await.expect("nobody closes the turns");
+        let confirmation = async {
+            let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
             self.begin(&round);
-            ask().await
+            confirm().await
         };
-        // If the read that asks is cancelled, the next one in the round asks again.
-        round.get_or_init(|| asked).await.clone()
+        // If the read that runs the confirmation is cancelled, the next read in the round runs it again.
+        round.get_or_init(|| confirmation).await.clone()
     }
 
-    /// No other read joins this round from now on.
-    fn begin(&self, round: &Round<T>) {
+    /// Marks a leadership confirmation as started, so that no further reads can join it.
+    fn begin(&self, round: &ConfirmationRound<T>) {
         drop(self.next().take_if(|next| Arc::ptr_eq(next, round)));
     }
 
-    fn next(&self) -> MutexGuard<'_, Option<Round<T>>> {
+    fn next(&self) -> MutexGuard<'_, Option<ConfirmationRound<T>>> {
         self.next.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -55,38 +55,38 @@ mod tests {
 
     use super::*;
 
-    /// Numbered confirmations, which are answered when the gate opens.
-    struct Cluster {
-        reads: Arc<Reads<usize>>,
-        begun: Arc<AtomicUsize>,
+    /// Simulates numbered confirmations, which complete when the gate opens.
+    struct FakeQuorum {
+        reads: Arc<ReadBatcher<usize>>,
+        started: Arc<AtomicUsize>,
         gate: watch::Sender<bool>,
     }
 
-    impl Cluster {
+    impl FakeQuorum {
         fn new() -> Self {
-            Self { reads: Arc::new(Reads::new()), begun: Arc::default(), gate: watch::Sender::new(false) }
+            Self { reads: Arc::new(ReadBatcher::new()), started: Arc::default(), gate: watch::Sender::new(false) }
         }
 
         fn read(&self) -> JoinHandle<usize> {
-            let (reads, begun, mut gate) = (self.reads.clone(), self.begun.clone(), self.gate.subscribe());
+            let (reads, started, mut gate) = (self.reads.clone(), self.started.clone(), self.gate.subscribe());
             tokio::spawn(async move {
-                let ask = || async move {
-                    let number = begun.fetch_add(1, Ordering::Relaxed);
+                let confirm = || async move {
+                    let number = started.fetch_add(1, Ordering::Relaxed);
                     gate.wait_for(|open| *open).await.expect("the cluster is there");
                     number
                 };
-                reads.confirmed(ask).await
+                reads.confirmed(confirm).await
             })
         }
 
-        async fn has_begun(&self, confirmations: usize) {
-            while self.begun.load(Ordering::Relaxed) < confirmations {
+        async fn wait_started(&self, confirmations: usize) {
+            while self.started.load(Ordering::Relaxed) < confirmations {
                 yield_now().await;
             }
         }
 
-        /// Waits until so many reads have joined the confirmation that has not begun.
-        async fn are_waiting(&self, reads: usize) {
+        /// Waits until this many reads have joined the next confirmation.
+        async fn wait_queued(&self, reads: usize) {
             while self.reads.next().as_ref().map_or(0, |next| Arc::strong_count(next) - 1) < reads {
                 yield_now().await;
             }
@@ -94,38 +94,46 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reads_share_a_confirmation_that_begins_after_them() {
-        let cluster = Cluster::new();
-        let alone: Vec<_> = (0..AT_ONCE).map(|_| cluster.read()).collect();
-        cluster.has_begun(AT_ONCE).await;
-        let together: Vec<_> = (0..10).map(|_| cluster.read()).collect();
-        cluster.are_waiting(10).await;
-        assert_eq!(cluster.begun.load(Ordering::Relaxed), AT_ONCE, "none of them joined one that was on its way");
+    async fn concurrent_reads_share_next_leadership_confirmation() {
+        let cluster = FakeQuorum::new();
+        let unbatched: Vec<_> = (0..CONCURRENT_CONFIRMATIONS_MAX).map(|_| cluster.read()).collect();
+        cluster.wait_started(CONCURRENT_CONFIRMATIONS_MAX).await;
+        let batched: Vec<_> = (0..10).map(|_| cluster.read()).collect();
+        cluster.wait_queued(10).await;
+        assert_eq!(
+            cluster.started.load(Ordering::Relaxed),
+            CONCURRENT_CONFIRMATIONS_MAX,
+            "no read joined a running confirmation"
+        );
         cluster.gate.send_replace(true);
-        for read in alone {
-            assert!(read.await.expect("it ends") < AT_ONCE);
+        for read in unbatched {
+            assert!(read.await.expect("it ends") < CONCURRENT_CONFIRMATIONS_MAX);
         }
-        for read in together {
-            assert_eq!(read.await.expect("it ends"), AT_ONCE);
+        for read in batched {
+            assert_eq!(read.await.expect("it ends"), CONCURRENT_CONFIRMATIONS_MAX);
         }
-        assert_eq!(cluster.read().await.expect("it ends"), AT_ONCE + 1, "a later read does not take an old answer");
+        assert_eq!(
+            cluster.read().await.expect("it ends"),
+            CONCURRENT_CONFIRMATIONS_MAX + 1,
+            "a later read does not reuse an old confirmation"
+        );
     }
 
     #[tokio::test]
-    async fn a_read_that_gives_up_leaves_the_others_their_answer() {
-        let cluster = Cluster::new();
-        let busy: Vec<_> = (0..AT_ONCE).map(|_| cluster.read()).collect();
-        cluster.has_begun(AT_ONCE).await;
+    async fn cancelled_read_does_not_fail_others_in_batch() {
+        let cluster = FakeQuorum::new();
+        let busy: Vec<_> = (0..CONCURRENT_CONFIRMATIONS_MAX).map(|_| cluster.read()).collect();
+        cluster.wait_started(CONCURRENT_CONFIRMATIONS_MAX).await;
         let first = cluster.read();
-        cluster.are_waiting(1).await;
+        cluster.wait_queued(1).await;
         let second = cluster.read();
-        cluster.are_waiting(2).await;
-        // This makes room for the first of the two, which then asks.
+        cluster.wait_queued(2).await;
+        // Frees a permit for the first of the two reads, which then starts the confirmation.
         busy[0].abort();
-        cluster.has_begun(AT_ONCE + 1).await;
+        cluster.wait_started(CONCURRENT_CONFIRMATIONS_MAX + 1).await;
         first.abort();
-        cluster.has_begun(AT_ONCE + 2).await;
+        cluster.wait_started(CONCURRENT_CONFIRMATIONS_MAX + 2).await;
         cluster.gate.send_replace(true);
-        assert_eq!(second.await.expect("it ends"), AT_ONCE + 1);
+        assert_eq!(second.await.expect("it ends"), CONCURRENT_CONFIRMATIONS_MAX + 1);
     }
 }

@@ -1,8 +1,7 @@
-//! The receiving side: the other coordinators' calls to this node.
+//! The Raft gRPC service: handles calls from the other coordinators.
 //!
-//! It checks who calls, whether this node is meant, and whether both use the same format. Then it
-//! hands the call to openraft. A caller that the injected hook refuses gets no further, because
-//! whoever can append can rewrite everything.
+//! It checks the caller, the target node and the format version, then passes the call to openraft. A caller that the
+//! injected hook refuses gets no further, because the ability to append allows rewriting all state.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,44 +18,44 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::application::Application;
+use crate::application::RaftApplication;
 use crate::encoding::encode;
-use crate::machine::Machine;
-use crate::majority::Majority;
+use crate::machine::StateMachine;
 use crate::node_id::member_number;
-use crate::options::Options;
-use crate::peer_guard::{Caller, PeerGuard};
+use crate::options::RaftOptions;
+use crate::peer_guard::{RaftCallerRole, RaftPeerFilter};
 use crate::peers::{FORMAT, MESSAGE_BYTES_MAX};
-use crate::raft::{Snapshot, Types};
+use crate::quorum_freshness::QuorumConfirmationTracker;
+use crate::raft::{RaftTypes, Snapshot};
 use crate::store::LogStore;
 
-/// Checks that the caller is a coordinator of this installation. It looks at the certificate
-/// ([`Request::peer_certs`]), never at the message.
-pub type Authorize = Arc<dyn Fn(&Request<()>) -> Result<(), Status> + Send + Sync>;
+/// Checks that the caller is a coordinator of this cluster, using only the certificate ([`Request::peer_certs`]), never
+/// the message.
+pub type AuthorizePeerFn = Arc<dyn Fn(&Request<()>) -> Result<(), Status> + Send + Sync>;
 
 /// The server of `baton.v1.RaftPeer`, to be mounted where the other coordinators connect.
-pub type RaftServer<A, R> = RaftPeerServer<Receiver<A, R>>;
+pub type RaftServer<A, R> = RaftPeerServer<RaftPeerService<A, R>>;
 
 /// Implements `baton.v1.RaftPeer`.
-pub struct Receiver<A: Application, R: AsyncRuntime> {
-    raft: Raft<Types<R>, Machine<A>>,
-    authorize: Authorize,
+pub struct RaftPeerService<A: RaftApplication, R: AsyncRuntime> {
+    raft: Raft<RaftTypes<R>, StateMachine<A>>,
+    authorize: AuthorizePeerFn,
     cluster: String,
     node_id: u64,
     snapshot_bytes_max: u64,
-    majority: Arc<Majority<R::Instant>>,
+    quorum: Arc<QuorumConfirmationTracker<R::Instant>>,
     store: LogStore,
-    guard: PeerGuard,
+    guard: RaftPeerFilter,
 }
 
-impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
+impl<A: RaftApplication, R: AsyncRuntime> RaftPeerService<A, R> {
     pub(crate) fn server(
-        raft: Raft<Types<R>, Machine<A>>,
-        authorize: Authorize,
-        options: &Options,
-        majority: Arc<Majority<R::Instant>>,
+        raft: Raft<RaftTypes<R>, StateMachine<A>>,
+        authorize: AuthorizePeerFn,
+        options: &RaftOptions,
+        quorum: Arc<QuorumConfirmationTracker<R::Instant>>,
         store: LogStore,
-        guard: PeerGuard,
+        guard: RaftPeerFilter,
     ) -> RaftServer<A, R> {
         RaftPeerServer::new(Self {
             raft,
@@ -64,7 +63,7 @@ impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
             cluster: options.cluster.clone(),
             node_id: options.node_id,
             snapshot_bytes_max: options.snapshot_bytes_max,
-            majority,
+            quorum,
             store,
             guard,
         })
@@ -73,26 +72,30 @@ impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
     }
 
     /// Checks the caller and the route, and decodes the message.
-    async fn accept<Q: DeserializeOwned>(&self, request: Request<RaftRequest>, caller: Caller) -> Result<Q, Status> {
+    async fn accept<Q: DeserializeOwned>(
+        &self,
+        request: Request<RaftRequest>,
+        caller: RaftCallerRole,
+    ) -> Result<Q, Status> {
         let message = self.authorized(request)?;
-        self.meant_for_us(message.route.as_ref(), caller).await?;
+        self.check_route(message.route.as_ref(), caller).await?;
         decode(&message.payload)
     }
 
-    /// Accepts a candidate's question. A node without a log only votes for a cluster that is being
-    /// made. It may have had a log before, and may have acknowledged entries that the candidate lacks.
-    async fn accept_vote(&self, request: Request<RaftRequest>) -> Result<VoteRequest<Types<R>>, Status> {
-        let asked: VoteRequest<Types<R>> = self.accept(request, Caller::Other).await?;
-        // Such a candidate would not get the vote anyway. The refusal tells it why no leader calls it any more.
+    /// Validates a vote request. A node with an empty log votes only during bootstrap: it may have lost a log with
+    /// acknowledged entries that the candidate lacks.
+    async fn accept_vote(&self, request: Request<RaftRequest>) -> Result<VoteRequest<RaftTypes<R>>, Status> {
+        let vote_request: VoteRequest<RaftTypes<R>> = self.accept(request, RaftCallerRole::Other).await?;
+        // A removed candidate would not get the vote anyway. The refusal informs it of its removal.
         let members = self.raft.metrics().borrow_watched().membership_config.clone();
-        let missed_the_change = asked.last_log_id.is_some() && asked.last_log_id < *members.log_id();
-        if missed_the_change && members.get_node(&asked.vote.leader_id.voted_for).is_none() {
-            return Err(PeerGuard::refuse_removed());
+        let missed_the_change = vote_request.last_log_id.is_some() && vote_request.last_log_id < *members.log_id();
+        if missed_the_change && members.get_node(&vote_request.vote.leader_id.voted_for).is_none() {
+            return Err(RaftPeerFilter::refuse_removed());
         }
-        if self.store.is_empty() && asked.last_log_id.is_some_and(|last| last.index() > 0) {
-            return Err(Status::failed_precondition("a node without a log has no vote in a cluster that has one"));
+        if self.store.is_empty() && vote_request.last_log_id.is_some_and(|last| last.index() > 0) {
+            return Err(Status::failed_precondition("a node with an empty log cannot vote in an existing cluster"));
         }
-        Ok(asked)
+        Ok(vote_request)
     }
 
     fn authorized<T>(&self, request: Request<T>) -> Result<T, Status> {
@@ -101,15 +104,15 @@ impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
         Ok(message)
     }
 
-    async fn meant_for_us(&self, route: Option<&RaftRoute>, caller: Caller) -> Result<(), Status> {
-        let route = route.ok_or_else(|| Status::invalid_argument("no route"))?;
+    async fn check_route(&self, route: Option<&RaftRoute>, caller: RaftCallerRole) -> Result<(), Status> {
+        let route = route.ok_or_else(|| Status::invalid_argument("the Raft request has no route"))?;
         if route.format != FORMAT {
-            let text = format!("raft format {}, this node speaks {FORMAT}", route.format);
+            let text = format!("unsupported Raft format {}: this node uses format {FORMAT}", route.format);
             return Err(Status::failed_precondition(text));
         }
         if route.cluster != self.cluster || member_number(route.to) != member_number(self.node_id) {
             let text = format!(
-                "meant for node {} of {:?}, this is node {} of {:?}",
+                "the request is for node {} of {:?}, but this is node {} of {:?}",
                 member_number(route.to),
                 route.cluster,
                 member_number(self.node_id),
@@ -122,53 +125,53 @@ impl<A: Application, R: AsyncRuntime> Receiver<A, R> {
 
     fn reply<T: Serialize>(&self, response: &T) -> Result<Response<RaftReply>, Status> {
         let payload = encode(response).into();
-        Ok(Response::new(RaftReply { payload, answered_ms: self.majority.now_ms(), disk: self.guard.disk() }))
+        Ok(Response::new(RaftReply { payload, answered_ms: self.quorum.now_ms(), disk: self.guard.disk() }))
     }
 }
 
 #[tonic::async_trait]
-impl<A: Application, R: AsyncRuntime> RaftPeer for Receiver<A, R> {
+impl<A: RaftApplication, R: AsyncRuntime> RaftPeer for RaftPeerService<A, R> {
     async fn append(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let RaftRequest { majority_ago_ms, answered_ms, .. } = *request.get_ref();
-        let request: AppendEntriesRequest<Types<R>> = self.accept(request, Caller::Leader).await?;
+        let request: AppendEntriesRequest<RaftTypes<R>> = self.accept(request, RaftCallerRole::Leader).await?;
         let committed = request.leader_commit.map_or(0, |last| last.index());
-        let response = self.raft.append_entries(request).await.map_err(gone)?;
-        // A sender that is refused was deposed, and its knowledge of a majority is outdated.
+        let response = self.raft.append_entries(request).await.map_err(unavailable)?;
+        // A rejected sender is a deposed leader, so its quorum confirmation is stale.
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            self.majority.heard(committed, majority_ago_ms, answered_ms);
+            self.quorum.record_from_leader(committed, majority_ago_ms, answered_ms);
         }
         self.reply(&response)
     }
 
     async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let request = self.accept_vote(request).await?;
-        self.reply(&self.raft.vote(request).await.map_err(gone)?)
+        self.reply(&self.raft.vote(request).await.map_err(unavailable)?)
     }
 
     async fn pre_vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let request = self.accept_vote(request).await?;
-        self.reply(&self.raft.pre_vote(request).await.map_err(gone)?)
+        self.reply(&self.raft.pre_vote(request).await.map_err(unavailable)?)
     }
 
     async fn transfer_leader(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
-        let request = self.accept(request, Caller::Other).await?;
-        self.reply(&self.raft.handle_transfer_leader(request).await.map_err(gone)?)
+        let request = self.accept(request, RaftCallerRole::Other).await?;
+        self.reply(&self.raft.handle_transfer_leader(request).await.map_err(unavailable)?)
     }
 
     async fn snapshot(&self, request: Request<Streaming<RaftSnapshotPart>>) -> Result<Response<RaftReply>, Status> {
         let mut parts = self.authorized(request)?;
         let Some(RaftSnapshotPart { part: Some(Part::Begin(begin)) }) = parts.next().await.transpose()? else {
-            return Err(Status::invalid_argument("a snapshot without a beginning"));
+            return Err(Status::invalid_argument("the snapshot stream does not start with a header"));
         };
-        self.meant_for_us(begin.route.as_ref(), Caller::Leader).await?;
+        self.check_route(begin.route.as_ref(), RaftCallerRole::Leader).await?;
         if begin.bytes > self.snapshot_bytes_max {
-            let text = format!("a snapshot of {} bytes; the limit is {}", begin.bytes, self.snapshot_bytes_max);
+            let text = format!("snapshot of {} bytes exceeds the limit of {}", begin.bytes, self.snapshot_bytes_max);
             return Err(Status::resource_exhausted(text));
         }
         let vote = decode(&begin.vote)?;
         let meta = decode(&begin.meta)?;
         let snapshot = receive(begin.bytes, parts).await?;
-        self.reply(&self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(gone)?)
+        self.reply(&self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await.map_err(unavailable)?)
     }
 }
 
@@ -178,24 +181,24 @@ async fn receive(length: u64, parts: impl Stream<Item = Result<RaftSnapshotPart,
     let mut parts = pin!(parts);
     while let Some(part) = parts.next().await {
         let Some(Part::Data(data)) = part?.part else {
-            return Err(Status::invalid_argument("a second beginning of a snapshot"));
+            return Err(Status::invalid_argument("the snapshot stream has a second header"));
         };
         snapshot.extend_from_slice(&data);
         if snapshot.len() as u64 > length {
-            return Err(Status::invalid_argument("a snapshot longer than it said"));
+            return Err(Status::invalid_argument("the snapshot is longer than its declared size"));
         }
     }
     if (snapshot.len() as u64) < length {
-        return Err(Status::invalid_argument("a snapshot shorter than it said"));
+        return Err(Status::invalid_argument("the snapshot is shorter than its declared size"));
     }
     Ok(Bytes::from(snapshot))
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
-    crate::encoding::decode(bytes).map_err(|e| Status::invalid_argument(format!("raft payload: {e}")))
+    crate::encoding::decode(bytes).map_err(|e| Status::invalid_argument(format!("invalid Raft payload: {e}")))
 }
 
-/// openraft has stopped. The peer tries again later.
-fn gone(error: impl std::fmt::Display) -> Status {
+/// Returns the gRPC status for a node whose openraft instance has stopped. The peer retries later.
+fn unavailable(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }

@@ -6,72 +6,72 @@ use std::collections::BTreeMap;
 
 use openraft::{AsyncRuntime, RaftMetrics, ServerState};
 
-use crate::raft::{LogId, Node, Types};
+use crate::raft::{LogId, RaftNode, RaftTypes};
 
-/// What a node is at the moment.
+/// A node's current Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    /// Follows, but has no vote.
+pub enum RaftRole {
+    /// Replicates the log, but does not vote.
     Learner,
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks for votes.
+    /// Is requesting votes in an election.
     Candidate,
-    /// Leads.
+    /// Is the Raft leader.
     Leader,
     /// Has stopped, on request or because its storage failed.
     Stopped,
 }
 
-/// A member of the cluster as this node knows it.
+/// A cluster member as seen by this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
+pub struct RaftMember {
     /// Name and address.
-    pub node: Node,
-    /// Whether it counts for majorities.
+    pub node: RaftNode,
+    /// Whether the member counts towards the quorum.
     pub voter: bool,
-    /// The last entry the leader knows it to have. Known to the leader alone.
+    /// The last log index replicated to the member. Available only on the leader.
     pub matched: Option<u64>,
 }
 
-/// Identifies one configuration of the members.
+/// Identifies one version of the Raft membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MembershipVersion(pub(crate) Option<LogId>);
 
-/// The state of a node.
+/// The Raft status of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Status {
-    /// This node.
+pub struct RaftStatus {
+    /// This node's id.
     pub node_id: u64,
-    /// What it is at the moment.
-    pub role: Role,
-    /// Why it stopped.
+    /// The current Raft role.
+    pub role: RaftRole,
+    /// The error that stopped the node, if any.
     pub failure: Option<String>,
-    /// Its term.
+    /// The current term.
     pub term: u64,
-    /// Who leads.
+    /// The current leader's id, if known.
     pub leader_id: Option<u64>,
-    /// The last entry in its log; 0 when there is none.
+    /// Index of the last log entry; 0 if the log is empty.
     pub last_index: u64,
-    /// The last entry it knows to be committed.
+    /// Index of the last entry known to be committed.
     pub committed_index: u64,
-    /// The last entry its state shows.
+    /// Index of the last applied entry.
     pub applied_index: u64,
-    /// The last entry its snapshot covers.
+    /// Index of the last entry that the snapshot covers.
     pub snapshot_index: u64,
-    /// The last entry it has thrown away.
+    /// Index of the last purged entry.
     pub purged_index: u64,
-    /// Everybody, by id.
-    pub members: BTreeMap<u64, Member>,
-    /// The voters are being changed. Until that is done, a majority of the old ones and one of the
-    /// new ones is needed.
+    /// All voters and learners, by node id.
+    pub members: BTreeMap<u64, RaftMember>,
+    /// Whether the cluster is in joint consensus: until the change of voters completes, it needs a majority of both the
+    /// old and the new set.
     pub is_joint: bool,
-    /// The configuration that `members` shows.
+    /// The version of the membership in `members`.
     pub membership_version: MembershipVersion,
 }
 
-impl Status {
-    pub(crate) fn from_metrics<R: AsyncRuntime>(metrics: &RaftMetrics<Types<R>>) -> Self {
+impl RaftStatus {
+    pub(crate) fn from_metrics<R: AsyncRuntime>(metrics: &RaftMetrics<RaftTypes<R>>) -> Self {
         let membership = metrics.membership_config.membership();
         let matched = |id: &u64| {
             if *id == metrics.id {
@@ -83,16 +83,16 @@ impl Status {
         let voters: Vec<u64> = membership.voter_ids().collect();
         let members = membership.nodes().map(|(id, node)| {
             let matched = if metrics.state == ServerState::Leader { matched(id) } else { None };
-            (*id, Member { node: node.clone(), voter: voters.contains(id), matched })
+            (*id, RaftMember { node: node.clone(), voter: voters.contains(id), matched })
         });
         let failure = metrics.running_state.as_ref().err().map(ToString::to_string);
         let role = match metrics.state {
-            _ if failure.is_some() => Role::Stopped,
-            ServerState::Learner => Role::Learner,
-            ServerState::Follower => Role::Follower,
-            ServerState::Candidate => Role::Candidate,
-            ServerState::Leader => Role::Leader,
-            ServerState::Shutdown => Role::Stopped,
+            _ if failure.is_some() => RaftRole::Stopped,
+            ServerState::Learner => RaftRole::Learner,
+            ServerState::Follower => RaftRole::Follower,
+            ServerState::Candidate => RaftRole::Candidate,
+            ServerState::Leader => RaftRole::Leader,
+            ServerState::Shutdown => RaftRole::Stopped,
         };
         Self {
             node_id: metrics.id,

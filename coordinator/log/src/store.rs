@@ -1,10 +1,10 @@
 //! The durable log: votes, entries and snapshots in one redb file.
 //!
-//! Entries can be read as soon as they are appended, from a tail in memory. They are durable when
-//! their callback is called: the one writer has then committed a batch of them with a single fsync.
+//! Entries are readable as soon as they are appended, from an in-memory tail. They are durable when their callback
+//! runs: the single writer has then committed their batch with one fsync.
 //!
-//! All writes, including votes and snapshots, go through one queue and keep their order. Nothing is
-//! reported as durable too early, and there is no hole between two entries.
+//! All writes, including votes and snapshots, go through one queue and keep their order. No write is reported as
+//! durable before its fsync, and the log has no gaps.
 
 mod archive;
 mod committer;
@@ -24,24 +24,24 @@ use openraft::{AsyncRuntime, LogIdOptionExt};
 use redb::{Database, ReadableDatabase, ReadableTable};
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::archive::{Archive, ArchivedProposal, Beginning, begin_anew, read_archive};
-use self::committer::{Change, Committer, Done, Job};
+pub use self::archive::{ArchivedProposal, LogArchive, RecoverySeed, read_archive, write_recovery_log};
+use self::committer::{LogStoreChange, LogWriteJob, LogWriter, WriteCallback};
 #[cfg(test)]
-pub(crate) use self::creation::beside;
-use self::identity::Identity;
-pub(crate) use self::identity::RandomId;
+pub(crate) use self::creation::temporary_path;
+pub(crate) use self::identity::DiskOrLineageId;
+use self::identity::LogIdentity;
 pub(crate) use self::snapshot::SnapshotRecord;
-pub use self::syncs::SyncTimes;
-use self::syncs::Syncs;
-use self::tail::Tail;
+use self::syncs::FsyncHistogram;
+pub use self::syncs::FsyncTimes;
+use self::tail::RecentLogEntryCache;
 use crate::encoding::{decode, encode};
-use crate::error::Error;
+use crate::error::RaftLogError;
 use crate::node_id::{is_generated, member_number};
-use crate::options::{Medium as Place, Storage};
-use crate::raft::{Entry, LogId, Types, Vote};
+use crate::options::{StorageBackend as Place, StorageOptions};
+use crate::raft::{LogId, RaftLogEntry, RaftTypes, Vote};
 
 const ENTRIES: redb::TableDefinition<'static, u64, &'static [u8]> = redb::TableDefinition::new("entries");
-const FACTS: redb::TableDefinition<'static, &'static str, &'static [u8]> = redb::TableDefinition::new("facts");
+const METADATA: redb::TableDefinition<'static, &'static str, &'static [u8]> = redb::TableDefinition::new("facts");
 const SNAPSHOT_PARTS: redb::TableDefinition<'static, (u64, u32), &'static [u8]> =
     redb::TableDefinition::new("snapshot_parts");
 
@@ -54,185 +54,188 @@ const OWNER: &str = "owner";
 const DISK: &str = "disk";
 const LINEAGE: &str = "lineage";
 const ROLLED_BACK: &str = "rolled_back";
-const LEFT: &str = "left";
-/// Written if the file was damaged and redb fell back to an older state of it. Such a file is
-/// refused from then on.
+const REPLACED_IDS: &str = "left";
+/// Set if the file was corrupt and redb rolled back to an older commit. Such a file is refused from then on.
 const DAMAGED: &str = "damaged";
 
-/// The version of everything in the file.
+/// Version of the file format.
 const FORMAT_VERSION: u32 = 1;
 
-/// redb's page cache. Small, because entries that are read again are in the tail.
+/// The size of redb's page cache. It is small because recently written entries are read from the in-memory log cache
+/// instead.
 const CACHE_BYTES: usize = 16 * 1024 * 1024;
 
-/// Writes that may wait for the writer. A full queue makes openraft wait, not the executor.
+/// Capacity of the write queue. A full queue makes openraft wait, without blocking the async runtime.
 const QUEUE_JOBS: usize = 1024;
 
-/// The store. A cheap handle.
+/// Handle to the redb log store. Clones share state.
 #[derive(Clone)]
 pub struct LogStore {
-    medium: Arc<Medium>,
-    queue: Queue,
+    shared: Arc<SharedLogStoreState>,
+    queue: WriteQueue,
 }
 
-/// What the writer and the readers share.
-struct Medium {
-    /// `None` once closed.
+/// State shared by the writer and the readers.
+struct SharedLogStoreState {
+    /// The redb database, or `None` once the store is closed.
     database: RwLock<Option<Database>>,
-    memory: Mutex<Memory>,
-    syncs: Syncs,
+    cache: Mutex<LogCache>,
+    syncs: FsyncHistogram,
 }
 
-/// The log as it is known without reading the disk.
-struct Memory {
+/// In-memory copy of the log's metadata and latest entries.
+struct LogCache {
     vote: Option<Vote>,
     purged: Option<LogId>,
     last: Option<LogId>,
     committed: Option<LogId>,
-    /// `committed` has changed since the writer last got it.
-    committed_is_news: bool,
+    /// `committed` has changed since it was last passed to the writer.
+    committed_is_dirty: bool,
     snapshot: Option<SnapshotRecord>,
     next_generation: u64,
-    tail: Tail,
-    identity: Identity,
+    tail: RecentLogEntryCache,
+    identity: LogIdentity,
 }
 
 #[derive(Clone)]
-enum Queue {
-    /// To the writer thread, which ends when the last store is dropped.
-    Thread(mpsc::Sender<Job>),
-    /// Commits here and now.
-    Inline(Arc<Mutex<Committer>>),
+enum WriteQueue {
+    /// Sends to the writer thread, which exits when the last store is dropped.
+    Thread(mpsc::Sender<LogWriteJob>),
+    /// Commits synchronously in the caller's task.
+    Inline(Arc<Mutex<LogWriter>>),
 }
 
 impl LogStore {
     /// Opens the log, creating it if there is none.
-    pub fn open(storage: Storage) -> Result<Self, Error> {
+    pub fn open(storage: StorageOptions) -> Result<Self, RaftLogError> {
         let mut builder = redb::Builder::new();
         builder.set_cache_size(CACHE_BYTES);
-        let mut database = match storage.medium {
+        let mut database = match storage.backend {
             Place::File(path) => create_file(&builder, &path)?,
-            Place::Backend(create) => create(&builder).map_err(failed)?,
+            Place::Backend(create) => create(&builder).map_err(storage_error)?,
         };
-        check(&mut database)?;
-        let memory = load(&database, storage.tail_bytes_max)?;
-        let (database, memory) = (RwLock::new(Some(database)), Mutex::new(memory));
-        let medium = Arc::new(Medium { database, memory, syncs: Syncs::default() });
-        let committer = Committer::new(medium.clone());
+        check_integrity(&mut database)?;
+        let cache = load(&database, storage.tail_bytes_max)?;
+        let (database, cache) = (RwLock::new(Some(database)), Mutex::new(cache));
+        let shared = Arc::new(SharedLogStoreState { database, cache, syncs: FsyncHistogram::default() });
+        let committer = LogWriter::new(shared.clone());
         let queue = if storage.inline_commit {
-            Queue::Inline(Arc::new(Mutex::new(committer)))
+            WriteQueue::Inline(Arc::new(Mutex::new(committer)))
         } else {
             let (sender, receiver) = mpsc::channel(QUEUE_JOBS);
             std::thread::Builder::new()
                 .name("baton-log".to_owned())
                 .spawn(move || committer.run(receiver))
-                .map_err(|e| Error::Storage(format!("start the writer: {e}")))?;
-            Queue::Thread(sender)
+                .map_err(|e| RaftLogError::Storage(format!("cannot start the writer thread: {e}")))?;
+            WriteQueue::Thread(sender)
         };
-        Ok(Self { medium, queue })
+        Ok(Self { shared, queue })
     }
 
-    /// Returns the node id of this log. A new log gets `proposed`, and `disk` as the id of its file. The log of another
-    /// member or cluster is an error: a node must not take over votes and acknowledgements that it has not given.
-    pub(crate) fn claim(&self, cluster: &str, proposed: u64, disk: RandomId) -> Result<u64, Error> {
-        let is_unused = self.is_empty() && self.memory().vote.is_none();
-        let guard = self.medium.database.read().unwrap_or_else(PoisonError::into_inner);
-        let database = guard.as_ref().ok_or_else(|| failed(stopped()))?;
-        let transaction = database.begin_write().map_err(failed)?;
+    /// Returns the node id of this log. A new log takes `proposed` as its node id and `disk` as its file id.
+    ///
+    /// Fails if the log belongs to another member or cluster, because a node must not inherit another node's votes and
+    /// acknowledgements.
+    pub(crate) fn claim(&self, cluster: &str, proposed: u64, disk: DiskOrLineageId) -> Result<u64, RaftLogError> {
+        let is_unused = self.is_empty() && self.cache().vote.is_none();
+        let guard = self.shared.database.read().unwrap_or_else(PoisonError::into_inner);
+        let database = guard.as_ref().ok_or_else(|| storage_error(closed_error()))?;
+        let transaction = database.begin_write().map_err(storage_error)?;
         let node_id;
         let disk = {
-            let mut facts = transaction.open_table(FACTS).map_err(failed)?;
+            let mut metadata = transaction.open_table(METADATA).map_err(storage_error)?;
             let number = member_number(proposed);
             let is_own = |(name, id): &(String, u64)| name == cluster && member_number(*id) == number;
-            node_id = match fact::<(String, u64)>(&facts, OWNER)? {
-                // An older version gave a new log the bare number, which an earlier disk may have had too.
+            node_id = match read_metadata::<(String, u64)>(&metadata, OWNER)? {
+                // Older versions used the bare member number as the node id. An unused log with such an id gets a new
+                // one, because an earlier disk may have had the same id.
                 Some(owner) if is_own(&owner) && (is_generated(owner.1) || !is_unused) => owner.1,
                 Some((name, id)) if !is_unused => {
-                    return Err(Error::Storage(format!(
-                        "it belongs to node {} of {name:?}, and this is node {number} of {cluster:?}; \
-                         give each node the data folder that it has always had",
+                    return Err(RaftLogError::Storage(format!(
+                        "the log belongs to node {} of {name:?}, but this is node {number} of {cluster:?}; \
+                         start each node with its original data directory",
                         member_number(id)
                     )));
                 }
                 _ => {
-                    facts.insert(OWNER, encode(&(cluster, proposed)).as_slice()).map_err(failed)?;
+                    metadata.insert(OWNER, encode(&(cluster, proposed)).as_slice()).map_err(storage_error)?;
                     proposed
                 }
             };
-            match fact::<RandomId>(&facts, DISK)? {
+            match read_metadata::<DiskOrLineageId>(&metadata, DISK)? {
                 Some(known) => known,
                 None => {
-                    facts.insert(DISK, encode(&disk).as_slice()).map_err(failed)?;
+                    metadata.insert(DISK, encode(&disk).as_slice()).map_err(storage_error)?;
                     disk
                 }
             }
         };
-        transaction.commit().map_err(failed)?;
-        self.memory().identity.disk = Some(disk);
+        transaction.commit().map_err(storage_error)?;
+        self.cache().identity.disk = Some(disk);
         Ok(node_id)
     }
 
     /// Writes what is queued and closes the file. Every later call fails.
     pub(crate) async fn close(&self) -> io::Result<()> {
-        self.write(Change::Close).await
+        self.write(LogStoreChange::Close).await
     }
 
-    pub(crate) fn sync_times(&self) -> SyncTimes {
-        self.medium.syncs.told()
+    pub(crate) fn sync_times(&self) -> FsyncTimes {
+        self.shared.syncs.snapshot()
     }
 
     /// Queues a write and waits until it is durable.
-    async fn write(&self, change: Change) -> io::Result<()> {
+    async fn write(&self, change: LogStoreChange) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
         let done = Box::new(move |result| {
-            // The caller was cancelled, so nobody waits. The write was done anyway.
+            // The caller may have been cancelled. The write has happened regardless.
             let _ = sender.send(result);
         });
         self.enqueue(change, Some(done)).await?;
-        receiver.await.map_err(|_| stopped())?
+        receiver.await.map_err(|_| closed_error())?
     }
 
-    async fn enqueue(&self, change: Change, done: Option<Done>) -> io::Result<()> {
-        let job = Job { change, committed: self.memory().news_of_committed(), done };
+    async fn enqueue(&self, change: LogStoreChange, done: Option<WriteCallback>) -> io::Result<()> {
+        let job = LogWriteJob { change, committed: self.cache().take_committed_update(), done };
         match &self.queue {
-            Queue::Thread(sender) => sender.send(job).await.map_err(|_| stopped()),
-            Queue::Inline(committer) => {
+            WriteQueue::Thread(sender) => sender.send(job).await.map_err(|_| closed_error()),
+            WriteQueue::Inline(committer) => {
                 committer.lock().unwrap_or_else(PoisonError::into_inner).commit(vec![job]);
                 Ok(())
             }
         }
     }
 
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.medium.memory()
+    fn cache(&self) -> MutexGuard<'_, LogCache> {
+        self.shared.cache()
     }
 }
 
-impl Memory {
-    /// The committed index for the writer, if it is new. Each change is returned once.
-    fn news_of_committed(&mut self) -> Option<Option<LogId>> {
-        std::mem::take(&mut self.committed_is_news).then_some(self.committed)
+impl LogCache {
+    /// The committed index, if it has changed since the last call.
+    fn take_committed_update(&mut self) -> Option<Option<LogId>> {
+        std::mem::take(&mut self.committed_is_dirty).then_some(self.committed)
     }
 }
 
-impl Medium {
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().expect("no code panics while it holds the log's memory")
+impl SharedLogStoreState {
+    fn cache(&self) -> MutexGuard<'_, LogCache> {
+        self.cache.lock().expect("the log cache lock is not poisoned")
     }
 
     fn with_database<T>(&self, f: impl FnOnce(&Database) -> Result<T, redb::Error>) -> io::Result<T> {
         let guard = self.database.read().unwrap_or_else(PoisonError::into_inner);
-        let database = guard.as_ref().ok_or_else(stopped)?;
+        let database = guard.as_ref().ok_or_else(closed_error)?;
         f(database).map_err(io::Error::other)
     }
 }
 
-impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogStore {
+impl<R: AsyncRuntime> RaftLogStorage<RaftTypes<R>> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Types<R>>> {
-        let memory = self.memory();
-        Ok(LogState { last_purged_log_id: memory.purged, last_log_id: memory.last })
+    async fn get_log_state(&mut self) -> io::Result<LogState<RaftTypes<R>>> {
+        let cache = self.cache();
+        Ok(LogState { last_purged_log_id: cache.purged, last_log_id: cache.last })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -240,187 +243,192 @@ impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.write(Change::Vote(*vote)).await?;
-        self.memory().vote = Some(*vote);
+        self.write(LogStoreChange::Vote(*vote)).await?;
+        self.cache().vote = Some(*vote);
         Ok(())
     }
 
-    /// This is not worth an fsync, nor waking the writer: it is written with the next change. After a crash the
-    /// state machine starts a little earlier, and the leader brings it up to date before any linearizable read.
+    /// Records the committed log id in memory; it is written with the next change to avoid an extra fsync. After a
+    /// crash the state machine starts slightly behind, and the leader catches it up before any linearizable read.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        let mut memory = self.memory();
-        memory.committed = committed;
-        memory.committed_is_news = true;
+        let mut cache = self.cache();
+        cache.committed = committed;
+        cache.committed_is_dirty = true;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.memory().committed)
+        Ok(self.cache().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types<R>>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<RaftTypes<R>>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + Send,
+        I: IntoIterator<Item = RaftLogEntry> + Send,
         I::IntoIter: Send,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
+        let entries: Vec<RaftLogEntry> = entries.into_iter().collect();
         {
-            let mut memory = self.memory();
+            let mut cache = self.cache();
             if let Some(last) = entries.last() {
-                memory.last = Some(last.log_id);
+                cache.last = Some(last.log_id);
             }
-            memory.tail.push(&entries);
+            cache.tail.push(&entries);
         }
         let done = Box::new(move |result| callback.io_completed(result));
-        self.enqueue(Change::Append(entries), Some(done)).await
+        self.enqueue(LogStoreChange::Append(entries), Some(done)).await
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let after = {
-            let mut memory = self.memory();
-            // The entries to keep may reach beyond the end. Then there is nothing to remove, and
-            // the end must stay.
-            if last_log_id.next_index() >= memory.last.next_index() {
+            let mut cache = self.cache();
+            // The truncation point may be beyond the end of the log. Then there is nothing to remove, and the end must
+            // not move.
+            if last_log_id.next_index() >= cache.last.next_index() {
                 return Ok(());
             }
-            memory.last = last_log_id.max(memory.purged);
-            let after = memory.last.next_index();
-            memory.tail.truncate(after);
+            cache.last = last_log_id.max(cache.purged);
+            let after = cache.last.next_index();
+            cache.tail.truncate(after);
             after
         };
-        // This waits, so that old entries which the writer still has are not taken for the new ones.
-        self.write(Change::Truncate(after)).await
+        // Wait for the write, so that old entries still queued in the writer are not mistaken for the new ones.
+        self.write(LogStoreChange::Truncate(after)).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         {
-            let mut memory = self.memory();
-            if memory.purged >= Some(log_id) {
+            let mut cache = self.cache();
+            if cache.purged >= Some(log_id) {
                 return Ok(());
             }
-            memory.purged = Some(log_id);
-            memory.last = memory.last.max(Some(log_id));
-            memory.tail.purge(log_id.index);
+            cache.purged = Some(log_id);
+            cache.last = cache.last.max(Some(log_id));
+            cache.tail.purge(log_id.index);
         }
-        self.enqueue(Change::Purge(log_id), None).await
+        self.enqueue(LogStoreChange::Purge(log_id), None).await
     }
 }
 
-/// Compares every page with its checksum. redb itself does so only after a crash, and a flipped bit
-/// in an entry would silently make this node differ from the others. What a power cut has left is
-/// repaired before this, when the file is opened.
-fn check(database: &mut Database) -> Result<(), Error> {
+/// Verifies the checksum of every page. redb does so only after a crash, and a flipped bit in an entry would silently
+/// make this node diverge. Recovery from a power cut happens earlier, when the file is opened.
+fn check_integrity(database: &mut Database) -> Result<(), RaftLogError> {
     match database.check_integrity() {
         Ok(true) => {}
         Ok(false) => {
-            // redb went back to an earlier commit, which lacks entries that were acknowledged. The
-            // next start must refuse the file.
-            let transaction = database.begin_write().map_err(failed)?;
-            transaction.open_table(FACTS).map_err(failed)?.insert(DAMAGED, [1_u8].as_slice()).map_err(failed)?;
-            transaction.commit().map_err(failed)?;
+            // redb rolled back to an earlier commit, which lacks acknowledged entries. The next start must also refuse
+            // the file.
+            let transaction = database.begin_write().map_err(storage_error)?;
+            transaction
+                .open_table(METADATA)
+                .map_err(storage_error)?
+                .insert(DAMAGED, [1_u8].as_slice())
+                .map_err(storage_error)?;
+            transaction.commit().map_err(storage_error)?;
         }
-        Err(error) => return Err(opened(error)),
+        Err(error) => return Err(open_error(error)),
     }
-    let transaction = database.begin_read().map_err(failed)?;
-    let marked = match transaction.open_table(FACTS) {
-        Ok(facts) => facts.get(DAMAGED).map_err(failed)?.is_some(),
+    let transaction = database.begin_read().map_err(storage_error)?;
+    let marked = match transaction.open_table(METADATA) {
+        Ok(metadata) => metadata.get(DAMAGED).map_err(storage_error)?.is_some(),
         Err(redb::TableError::TableDoesNotExist(_)) => false,
-        Err(error) => return Err(failed(error)),
+        Err(error) => return Err(storage_error(error)),
     };
-    if marked { Err(Error::Damaged("its last commits do not have their checksums".to_owned())) } else { Ok(()) }
+    if marked { Err(RaftLogError::Corrupt("checksum mismatch in the latest commits".to_owned())) } else { Ok(()) }
 }
 
-/// Why the file cannot be opened: because it is damaged, or for an outside reason.
-fn opened(error: redb::DatabaseError) -> Error {
+/// Classifies an error from opening the file as corruption or an external failure.
+fn open_error(error: redb::DatabaseError) -> RaftLogError {
     use redb::{DatabaseError, StorageError};
     match &error {
-        DatabaseError::Storage(StorageError::Corrupted(what)) => Error::Damaged(what.clone()),
-        DatabaseError::Storage(StorageError::Io(io)) if is_of_the_file(io) => Error::Damaged(io.to_string()),
-        _ => failed(error),
+        DatabaseError::Storage(StorageError::Corrupted(detail)) => RaftLogError::Corrupt(detail.clone()),
+        DatabaseError::Storage(StorageError::Io(io)) if is_corruption(io) => RaftLogError::Corrupt(io.to_string()),
+        _ => storage_error(error),
     }
 }
 
-/// Whether this error comes from a file that is no database, or is cut short.
-fn is_of_the_file(error: &io::Error) -> bool {
+/// Whether the error means that the file is not a database, or is truncated.
+fn is_corruption(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
 }
 
-fn create_file(builder: &redb::Builder, path: &Path) -> Result<Database, Error> {
-    creation::create(builder, path).map_err(opened)?;
-    let database = builder.create(path).map_err(opened)?;
-    // The file's name must survive a power loss too, not only its content. An old file is no exception: the process
-    // that created it may have been killed before it came to this.
+fn create_file(builder: &redb::Builder, path: &Path) -> Result<Database, RaftLogError> {
+    creation::create(builder, path).map_err(open_error)?;
+    let database = builder.create(path).map_err(open_error)?;
+    // Sync the directory so that the file's name survives a power loss. Do so for an existing file too: its creator may
+    // have been killed before this point.
     let directory = path.parent().filter(|d| !d.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let sync = std::fs::File::open(directory).and_then(|d| d.sync_all());
-    sync.map_err(|e| Error::Storage(format!("sync {}: {e}", directory.display())))?;
+    sync.map_err(|e| RaftLogError::Storage(format!("cannot sync {}: {e}", directory.display())))?;
     Ok(database)
 }
 
-fn load(database: &Database, tail_bytes_max: usize) -> Result<Memory, Error> {
-    let transaction = database.begin_write().map_err(failed)?;
-    let mut memory = {
-        let mut facts = transaction.open_table(FACTS).map_err(failed)?;
-        let entries = transaction.open_table(ENTRIES).map_err(failed)?;
-        let format: Option<u32> = fact(&facts, FORMAT)?;
+fn load(database: &Database, tail_bytes_max: usize) -> Result<LogCache, RaftLogError> {
+    let transaction = database.begin_write().map_err(storage_error)?;
+    let mut cache = {
+        let mut metadata = transaction.open_table(METADATA).map_err(storage_error)?;
+        let entries = transaction.open_table(ENTRIES).map_err(storage_error)?;
+        let format: Option<u32> = read_metadata(&metadata, FORMAT)?;
         match format {
             Some(FORMAT_VERSION) => {}
             None => {
-                facts.insert(FORMAT, encode(&FORMAT_VERSION).as_slice()).map_err(failed)?;
+                metadata.insert(FORMAT, encode(&FORMAT_VERSION).as_slice()).map_err(storage_error)?;
             }
             Some(other) => {
-                return Err(Error::Storage(format!("the log has format {other}, this program knows {FORMAT_VERSION}")));
+                return Err(RaftLogError::Storage(format!(
+                    "the log has format version {other}, but this binary supports {FORMAT_VERSION}"
+                )));
             }
         }
-        let purged: Option<LogId> = fact(&facts, PURGED)?;
-        let last: Option<LogId> = match entries.last().map_err(failed)? {
+        let purged: Option<LogId> = read_metadata(&metadata, PURGED)?;
+        let last: Option<LogId> = match entries.last().map_err(storage_error)? {
             Some((index, value)) => {
-                let entry = decode::<Entry>(value.value());
-                Some(entry.map_err(|e| Error::Damaged(format!("entry {}: {e}", index.value())))?.log_id)
+                let entry = decode::<RaftLogEntry>(value.value());
+                Some(entry.map_err(|e| RaftLogError::Corrupt(format!("entry {}: {e}", index.value())))?.log_id)
             }
             None => None,
         };
         let last = last.max(purged);
-        Memory {
-            vote: fact(&facts, VOTE)?,
+        LogCache {
+            vote: read_metadata(&metadata, VOTE)?,
             purged,
             last,
-            committed: fact::<Option<LogId>>(&facts, COMMITTED)?.flatten(),
-            committed_is_news: false,
-            snapshot: fact(&facts, SNAPSHOT)?,
+            committed: read_metadata::<Option<LogId>>(&metadata, COMMITTED)?.flatten(),
+            committed_is_dirty: false,
+            snapshot: read_metadata(&metadata, SNAPSHOT)?,
             next_generation: 0,
-            tail: Tail::new(last.next_index(), tail_bytes_max),
-            identity: Identity {
-                disk: fact(&facts, DISK)?,
-                lineage: fact(&facts, LINEAGE)?,
-                is_rolled_back: fact(&facts, ROLLED_BACK)?.unwrap_or_default(),
-                left: fact(&facts, LEFT)?.unwrap_or_default(),
+            tail: RecentLogEntryCache::new(last.next_index(), tail_bytes_max),
+            identity: LogIdentity {
+                disk: read_metadata(&metadata, DISK)?,
+                lineage: read_metadata(&metadata, LINEAGE)?,
+                is_rolled_back: read_metadata(&metadata, ROLLED_BACK)?.unwrap_or_default(),
+                replaced_ids: read_metadata(&metadata, REPLACED_IDS)?.unwrap_or_default(),
             },
         }
     };
-    let mut parts = transaction.open_table(SNAPSHOT_PARTS).map_err(failed)?;
-    let current = memory.snapshot.as_ref().map(|s| s.generation);
+    let mut parts = transaction.open_table(SNAPSHOT_PARTS).map_err(storage_error)?;
+    let current = cache.snapshot.as_ref().map(|s| s.generation);
     // Removes the parts of an interrupted snapshot.
-    parts.retain(|(generation, _), _| Some(generation) == current).map_err(failed)?;
+    parts.retain(|(generation, _), _| Some(generation) == current).map_err(storage_error)?;
     drop(parts);
-    transaction.commit().map_err(failed)?;
-    memory.next_generation = current.map_or(0, |g| g + 1);
-    Ok(memory)
+    transaction.commit().map_err(storage_error)?;
+    cache.next_generation = current.map_or(0, |g| g + 1);
+    Ok(cache)
 }
 
-fn fact<T: serde::de::DeserializeOwned>(
-    facts: &impl ReadableTable<&'static str, &'static [u8]>,
+fn read_metadata<T: serde::de::DeserializeOwned>(
+    metadata: &impl ReadableTable<&'static str, &'static [u8]>,
     name: &str,
-) -> Result<Option<T>, Error> {
-    match facts.get(name).map_err(failed)? {
+) -> Result<Option<T>, RaftLogError> {
+    match metadata.get(name).map_err(storage_error)? {
         None => Ok(None),
-        Some(value) => decode(value.value()).map(Some).map_err(|e| Error::Damaged(format!("{name}: {e}"))),
+        Some(value) => decode(value.value()).map(Some).map_err(|e| RaftLogError::Corrupt(format!("{name}: {e}"))),
     }
 }
 
-fn failed(error: impl std::fmt::Display) -> Error {
-    Error::Storage(error.to_string())
+fn storage_error(error: impl std::fmt::Display) -> RaftLogError {
+    RaftLogError::Storage(error.to_string())
 }
 
-fn stopped() -> io::Error {
-    io::Error::other("the log's storage is closed")
+fn closed_error() -> io::Error {
+    io::Error::other("the Raft log storage is closed")
 }

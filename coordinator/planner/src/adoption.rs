@@ -1,56 +1,57 @@
-//! `adopt`, the runbook that every group has without a file. If somebody has moved the role or
-//! brought a standby back without Baton, it corrects the record.
+//! The built-in `adopt` runbook. It updates Baton's record after the primary role was moved, or a standby was rejoined,
+//! outside Baton.
 //!
-//! It gives no orders to hosts. If a group's applications have to follow too, the group defines its
-//! own runbook with this name.
+//! It sends no orders to hosts. If a group's applications must move too, the group defines its own runbook with this
+//! name.
 
 use std::collections::BTreeSet;
 
 use baton_model::{
     ids::MemberName,
     parse::parse_runbook,
-    plan::Plan,
+    plan::ExecutionPlan,
     runbook::{ADOPT, Runbook},
 };
 
-use crate::drift::{Drift, Rival};
+use crate::drift::{RecordedPrimaryReport, RoleDrift};
 
-const REJOINED: &str = "  - name: ${new.name} is in step, since it serves
+const REJOIN_STEP: &str = "  - name: Record that ${new.name} has rejoined
     role.rejoined: { member: \"${new.name}\" }
 ";
-const UNREACHED: &str = "\n      detach_old: true
-      because: ${old.name} did not answer when ${new.name} was found to be primary";
+const DETACH_OLD_PRIMARY: &str = "\n      detach_old: true
+      because: ${old.name} was unreachable when ${new.name} was found to be primary";
 
-/// `is_detached`: the new primary is recorded as detached.
-pub fn runbook(drift: &Drift, is_detached: bool) -> Runbook {
-    let rejoined = if is_detached { REJOINED } else { "" };
-    let transfer = match drift.rival {
-        // The state of the old primary is not known.
-        Rival::Silent | Rival::Fallen => UNREACHED,
-        Rival::Yields | Rival::Insists => " {}",
+/// Builds the `adopt` runbook, which records a change of primary made outside Baton. `is_detached` is whether the new
+/// primary is currently recorded as detached.
+pub fn runbook(drift: &RoleDrift, is_detached: bool) -> Runbook {
+    let rejoined = if is_detached { REJOIN_STEP } else { "" };
+    let transfer = match drift.recorded_report {
+        // The old primary is unreachable and its state is unknown, so the runbook detaches it.
+        RecordedPrimaryReport::Unreachable | RecordedPrimaryReport::UnreachableAfterSplitBrain => DETACH_OLD_PRIMARY,
+        RecordedPrimaryReport::NotPrimary | RecordedPrimaryReport::SplitBrain => " {}",
     };
-    written(&format!(
-        "runbook: {ADOPT}\ndescription: Follow whoever has moved the role\nsteps:\n{rejoined}  \
+    parse_builtin(&format!(
+        "runbook: {ADOPT}\ndescription: Record a role change made outside Baton\nsteps:\n{rejoined}  \
          - name: Record that ${{new.name}} is primary\n    role.transfer:{transfer}\n"
     ))
 }
 
-/// A runbook that records members which were brought back without Baton.
-pub fn rejoined(back: &BTreeSet<MemberName>) -> Runbook {
+/// Builds a runbook that records members rejoined outside Baton.
+pub fn rejoin_runbook(members: &BTreeSet<MemberName>) -> Runbook {
     let step = |member: &MemberName| {
-        format!(
-            "  - name: {member} follows again, by what its hosts say\n    role.rejoined: {{ member: \"{member}\" }}\n"
-        )
+        format!("  - name: Record that {member} is replicating again\n    role.rejoined: {{ member: \"{member}\" }}\n")
     };
-    let steps: String = back.iter().map(step).collect();
-    written(&format!("runbook: {ADOPT}\ndescription: Follow whoever has brought a standby back\nsteps:\n{steps}"))
+    let steps: String = members.iter().map(step).collect();
+    parse_builtin(&format!(
+        "runbook: {ADOPT}\ndescription: Record a standby that was rejoined outside Baton\nsteps:\n{steps}"
+    ))
 }
 
-fn written(text: &str) -> Runbook {
-    parse_runbook("adopt.yaml", text).expect("a runbook that is written here is a sound one")
+fn parse_builtin(text: &str) -> Runbook {
+    parse_runbook("adopt.yaml", text).expect("the built-in runbook is valid")
 }
 
-/// Whether the plan orders nothing, because the role has moved already and is only recorded.
-pub(crate) fn only_records(plan: &Plan) -> bool {
+/// Returns whether the plan only records a role change that has already happened, and sends no tasks to agents.
+pub(crate) fn is_record_only(plan: &ExecutionPlan) -> bool {
     plan.runbook.as_str() == ADOPT && plan.tasks().next().is_none()
 }

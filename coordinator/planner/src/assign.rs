@@ -1,49 +1,55 @@
-//! The assignments of a group's hosts: the part of each host, what its agent watches, and how it
-//! stops what must not run there. Pure, as all plans are.
+//! Builds the assignment of each host in a group: its role, the components that its agent monitors, and how the agent
+//! stops components that must not run there. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     action::Action,
-    assignment::{Assignment, Part, Stop, Watched},
-    expression::{Expression, Scope},
-    group::{Component, ComponentProbe, Group},
+    assignment::{AssignedComponent, HostRole, RoleAssignment, StopAction},
+    expression::{Expression, ExpressionScope},
+    group::{ComponentProbe, Group, MonitoredComponent},
     ids::{ComponentName, HostName, MemberName},
     outcome::Fault,
 };
 
 use crate::{
-    Situation,
-    sample::{Unresolved, resolve},
+    GroupPlanningState,
+    sample::{HostValueResolveError, resolve},
     scope,
 };
 
-/// One assignment for each host of the group. `part` gives the part of a member's hosts. The sender
-/// fills in `index`.
+/// Returns one role assignment per host. A callback supplies the role of each member's hosts, and the sender fills in
+/// `index` later.
 pub fn assignments(
     group: &Group,
-    situation: &Situation,
-    part: impl Fn(Option<&MemberName>) -> Part,
-) -> BTreeMap<HostName, Assignment> {
-    // One scope for all hosts. It names every host, so a copy for each would grow with the square
-    // of their number.
-    let mut scope = scope::of_group(group, situation, group.vars.clone().into_iter().collect());
-    let places: Vec<BTreeSet<&HostName>> =
-        group.components.values().map(|one| group.hosts_with_role(&one.on).into_iter().collect()).collect();
+    situation: &GroupPlanningState,
+    part: impl Fn(Option<&MemberName>) -> HostRole,
+) -> BTreeMap<HostName, RoleAssignment> {
+    // Share one expression scope between all hosts. The scope lists every host, so copying it per host would take
+    // quadratic time.
+    let mut scope = scope::group_scope(group, situation, group.vars.clone().into_iter().collect());
+    let component_hosts: Vec<BTreeSet<&HostName>> = group
+        .components
+        .values()
+        .map(|definition| group.hosts_with_role(&definition.on).into_iter().collect())
+        .collect();
     group
         .all_hosts()
         .map(|host| {
             let member = group.member_of(host);
             scope.insert("host".to_owned(), scope::host(group, host));
-            let here = group.components.iter().zip(&places).filter(|(_, hosts)| hosts.contains(host));
-            let assignment = Assignment {
+            let local_components =
+                group.components.iter().zip(&component_hosts).filter(|(_, hosts)| hosts.contains(host));
+            let assignment = RoleAssignment {
                 group: group.name.clone(),
                 epoch: situation.epoch,
                 index: 0,
                 member: member.cloned(),
                 part: part(member),
                 lease: group.lease,
-                components: here.map(|((name, component), _)| watched(group, name, component, &scope)).collect(),
+                components: local_components
+                    .map(|((name, component), _)| monitored_component(group, name, component, &scope))
+                    .collect(),
                 forced: false,
             };
             (host.clone(), assignment)
@@ -51,13 +57,19 @@ pub fn assignments(
         .collect()
 }
 
-fn watched(group: &Group, name: &ComponentName, component: &Component, scope: &Scope) -> Watched {
-    let probe = probe(group, component, scope).map_err(|why| {
-        let message = format!("component {name} of group {} cannot be probed here: {why}.", group.name);
-        Fault::new("BTN-0175", message, "Mend the group file and apply it again.")
+fn monitored_component(
+    group: &Group,
+    name: &ComponentName,
+    component: &MonitoredComponent,
+    scope: &ExpressionScope,
+) -> AssignedComponent {
+    let probe = resolve_probe(group, component, scope).map_err(|reason| {
+        let message =
+            format!("cannot build the probe for component {name} of group {} on this host: {reason}.", group.name);
+        Fault::new("BTN-0175", message, "Fix the group file and apply it again.")
     });
-    let stop = stop(group, component, scope).and_then(Result::ok);
-    Watched {
+    let stop = resolve_stop(group, component, scope).and_then(Result::ok);
+    AssignedComponent {
         component: name.clone(),
         probe,
         every: component.every,
@@ -68,109 +80,138 @@ fn watched(group: &Group, name: &ComponentName, component: &Component, scope: &S
     }
 }
 
-/// The components whose `alert_when` is false. One that cannot be evaluated stays an alert.
-pub fn components_without_alert<'g>(group: &'g Group, situation: &Situation) -> BTreeSet<&'g ComponentName> {
-    let conditions = group.components.iter().filter_map(|(name, one)| Some((name, one.alert_when.as_deref()?)));
+/// Returns the components whose `alert_when` is false. A condition that cannot be evaluated keeps the alert enabled.
+pub fn components_without_alert<'g>(group: &'g Group, situation: &GroupPlanningState) -> BTreeSet<&'g ComponentName> {
+    let conditions =
+        group.components.iter().filter_map(|(name, component)| Some((name, component.alert_when.as_deref()?)));
     let is_false = |(_, text): &(&ComponentName, &str)| {
-        let scope = scope::of_group(group, situation, group.vars.clone().into_iter().collect());
+        let scope = scope::group_scope(group, situation, group.vars.clone().into_iter().collect());
         Expression::parse(text).and_then(|condition| condition.holds(&scope)) == Ok(false)
     };
     conditions.filter(is_false).map(|(name, _)| name).collect()
 }
 
-/// The probe of a component, for the host in `scope`.
-pub(crate) fn probe(group: &Group, component: &Component, scope: &Scope) -> Result<ComponentProbe, Unresolved> {
+/// Resolves a component's probe for the host in `scope`.
+pub(crate) fn resolve_probe(
+    group: &Group,
+    component: &MonitoredComponent,
+    scope: &ExpressionScope,
+) -> Result<ComponentProbe, HostValueResolveError> {
     let probe = resolve(group, &component.probe, scope)?;
-    ComponentProbe::read(probe).map_err(|what| Unresolved::of(what, "probe"))
+    ComponentProbe::parse(probe).map_err(|message| HostValueResolveError::new(message, "probe"))
 }
 
-/// The action with which the agent on that host stops an exclusive component.
-pub(crate) fn stop(group: &Group, component: &Component, scope: &Scope) -> Option<Result<Stop, Unresolved>> {
+/// Resolves the action that the agent uses to stop an exclusive component on the host in `scope`.
+pub(crate) fn resolve_stop(
+    group: &Group,
+    component: &MonitoredComponent,
+    scope: &ExpressionScope,
+) -> Option<Result<StopAction, HostValueResolveError>> {
     let (action, params) = component.stop_action().filter(|_| component.exclusive)?;
-    let settled = resolve(group, &params, scope)
-        .and_then(|params| Action::settle(&action, params).map_err(|error| Unresolved::of(error.to_string(), &action)));
-    Some(settled.map(|params| Stop { action, params }))
+    let validated = resolve(group, &params, scope).and_then(|params| {
+        Action::normalize_params(&action, params)
+            .map_err(|error| HostValueResolveError::new(error.to_string(), &action))
+    });
+    Some(validated.map(|params| StopAction { action, params }))
 }
 
-/// Exclusive components that an agent could not reliably stop: the reason and the remedy.
-pub fn unstoppable(group: &Group, situation: &Situation) -> BTreeSet<(String, &'static str)> {
-    let all = assignments(group, situation, |_| Part::Shared);
+/// Finds exclusive components that an agent could not reliably stop. Returns the reason and remedy for each.
+pub fn unstoppable_components(group: &Group, situation: &GroupPlanningState) -> BTreeSet<(String, &'static str)> {
+    let all = assignments(group, situation, |_| HostRole::Shared);
     let mut found = BTreeSet::new();
     for (host, assignment) in &all {
         for watched in assignment.components.iter().filter(|watched| watched.exclusive) {
             let component = &watched.component;
-            let why = match &watched.stop {
+            let reason = match &watched.stop {
                 None => (
-                    format!("what stops {component} on {host} has no value there"),
-                    "give the host the variable that the component's stop (or probe) reads",
+                    format!("the stop action of component {component} cannot be resolved on host {host}"),
+                    "define the variable that the component's stop action or probe reads for this host",
                 ),
-                // The role leaves a host with a lease only after all of its exclusive components
-                // are known to be stopped.
-                Some(stop) if group.lease.is_some() && is_blind(stop) && !tells(&watched.probe) => (
-                    format!(
-                        "nobody could tell that {component} is stopped on {host}, and the role would never leave it"
-                    ),
-                    match &watched.probe {
-                        Ok(ComponentProbe::Tcp(_) | ComponentProbe::Http(_) | ComponentProbe::Sql(_)) => CONDITION,
-                        _ => "add unless or creates to the exec.run, or repeatable: true where twice does no harm",
-                    },
-                ),
+                // With a lease, the role moves only after all exclusive components on the host are confirmed stopped.
+                Some(stop)
+                    if group.lease.is_some() && is_unchecked_stop(stop) && !probe_proves_stopped(&watched.probe) =>
+                {
+                    (
+                        format!(
+                            "Baton could not verify that component {component} is stopped on {host}, so the \
+                         primary role could never move off that host"
+                        ),
+                        match &watched.probe {
+                            Ok(ComponentProbe::Tcp(_) | ComponentProbe::Http(_) | ComponentProbe::Sql(_)) => {
+                                ADD_CONDITION_REMEDY
+                            }
+                            _ => {
+                                "add unless or creates to the exec.run, or set repeatable: true if it is safe to run twice"
+                            }
+                        },
+                    )
+                }
                 Some(_) => continue,
             };
-            found.insert(why);
+            found.insert(reason);
         }
     }
     found
 }
 
 /// Whether the probe itself proves that the component is stopped.
-fn tells(probe: &Result<ComponentProbe, Fault>) -> bool {
+fn probe_proves_stopped(probe: &Result<ComponentProbe, Fault>) -> bool {
     matches!(probe, Ok(ComponentProbe::Command(command)) if command.stopped.is_some())
 }
 
-/// The remedy for a component whose probe only sees a port.
-const CONDITION: &str = "add unless or creates to the exec.run: a condition that holds once its processes have ended";
+/// The remedy for a component whose probe only checks a port.
+const ADD_CONDITION_REMEDY: &str =
+    "add unless or creates to the exec.run, with a condition that is true once the component's processes have exited";
 
-/// Exclusive components in a group with a lease that would count as stopped while they are still at
-/// work. Their stop ends before they do and has no condition, and a closed port does not prove that
-/// a process has ended. `before` is the stored group: components that were so already are accepted.
-pub fn unproven(group: &Group, before: Option<&Group>) -> Vec<(String, &'static str)> {
+/// Finds exclusive components of a leased group that could count as stopped while still running.
+///
+/// That can happen if the stop action may return early and has no condition, and the probe only checks a port.
+/// Components that are unchanged from the stored group `before` are not reported.
+pub fn unverifiable_stops(group: &Group, before: Option<&Group>) -> Vec<(String, &'static str)> {
     if group.lease.is_none() {
         return Vec::new();
     }
-    // Whatever else has changed, the component is stopped and probed as before.
-    let is_same = |one: &Component, other: &Component| {
-        (one.exclusive, &one.probe, &one.stop) == (other.exclusive, &other.probe, &other.stop)
+    // Only the stop and probe settings are compared.
+    let is_same = |left: &MonitoredComponent, other: &MonitoredComponent| {
+        (left.exclusive, &left.probe, &left.stop) == (other.exclusive, &other.probe, &other.stop)
     };
-    let is_stored = |name: &ComponentName, component: &Component| {
+    let is_stored = |name: &ComponentName, component: &MonitoredComponent| {
         let before = before.filter(|before| before.lease.is_some()).and_then(|before| before.components.get(name));
         before.is_some_and(|before| is_same(before, component))
     };
-    let found = group.components.iter().filter(|(name, one)| is_unproven(one) && !is_stored(name, one));
+    let found = group.components.iter().filter(|(name, left)| has_unverifiable_stop(left) && !is_stored(name, left));
     found
-        .map(|(name, _)| (format!("{name} would count as stopped once its port is closed, and may run on"), CONDITION))
+        .map(|(name, _)| {
+            (
+                format!(
+                    "component {name} would count as stopped once its port is closed, although it may still be running"
+                ),
+                ADD_CONDITION_REMEDY,
+            )
+        })
         .collect()
 }
 
-fn is_unproven(component: &Component) -> bool {
+fn has_unverifiable_stop(component: &MonitoredComponent) -> bool {
     let Some((action, params)) = component.stop_action().filter(|_| component.exclusive) else { return false };
     let is_given = |key: &str| params.get(key).is_some_and(|value| !value.is_null());
     let mut probes = component.probe.as_object().into_iter().flat_map(|probe| probe.keys());
-    let sees_a_port = probes.any(|kind| ["tcp", "http", "sql"].contains(&kind.as_str()));
+    let probes_port = probes.any(|kind| ["tcp", "http", "sql"].contains(&kind.as_str()));
     let is_repeatable = params.get("repeatable").and_then(|value| value.as_bool()).unwrap_or(false);
-    action == "exec.run" && is_repeatable && sees_a_port && !is_given("unless") && !is_given("creates")
+    action == "exec.run" && is_repeatable && probes_port && !is_given("unless") && !is_given("creates")
 }
 
-/// Whether the stop has no condition, and may not be run again to make sure.
-fn is_blind(stop: &Stop) -> bool {
+/// Whether the stop action has no condition and cannot safely be repeated.
+fn is_unchecked_stop(stop: &StopAction) -> bool {
     let action = Action::parse(&stop.action, &stop.params);
     matches!(action, Ok(Action::ExecRun(run)) if run.unless.is_none() && run.creates.is_none() && !run.repeatable)
 }
 
-/// For each member, the hosts with exclusive components. Their leases must have ended before the
-/// role leaves the member.
-pub fn holders(group: &Group) -> BTreeMap<MemberName, BTreeSet<HostName>> {
-    let exclusive: Vec<&Component> = group.components.values().filter(|component| component.exclusive).collect();
+/// Returns each member's hosts with exclusive components. Their leases must expire or be released before the role
+/// leaves the member.
+pub fn lease_holders(group: &Group) -> BTreeMap<MemberName, BTreeSet<HostName>> {
+    let exclusive: Vec<&MonitoredComponent> =
+        group.components.values().filter(|component| component.exclusive).collect();
     group
         .members
         .keys()

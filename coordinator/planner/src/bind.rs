@@ -1,5 +1,4 @@
-//! Turns the steps of a runbook into steps of a plan: hosts are named, values filled in, and each
-//! turn of a `for` written out.
+//! Binds runbook steps to plan steps: resolves hosts, evaluates expressions and expands `for` loops.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,103 +7,109 @@ use std::{
 
 use baton_model::{
     action,
-    expression::{Expression, Scope},
+    expression::{Expression, ExpressionScope},
     group::Group,
     ids::{ComponentName, HostName, MemberName, StepId},
     outcome::Fault,
-    plan::{Condition, Kind, Overwrite, Refusal, Stage, Step, StepWindow, Work},
-    runbook::{ActionDefinition, Block, Runbook, StepDefinition, WorkDefinition},
-    time::{Moment, Span},
+    plan::{
+        BlockingPrecheck, DataOverwriteDeclaration, PlanStage, PlanStep, RunbookKind, StepCondition,
+        StepMaintenanceWindow, StepOperation,
+    },
+    runbook::{ActionDefinition, Runbook, RunbookStepGroup, StepDefinition, StepOperationDefinition},
+    time::{Moment, TimeSpan},
 };
 use serde_json::Value;
 
-use crate::request::{Request, Situation, named_window};
+use crate::request::{GroupPlanningState, PlanRequest, named_window};
 
 mod hosts;
 mod tasks;
 mod value;
-mod wrong;
+mod error;
 
-pub(crate) use hosts::HOSTS_TRIED;
-pub(crate) use value::with_expectation;
-pub(crate) use wrong::Wrong;
+pub(crate) use error::StepBindingError;
+pub(crate) use hosts::VALIDATE_ALL_HOSTS_MAX;
+pub(crate) use value::render_expectations;
 
-/// Tasks of one plan, at most: replicated state stays small.
+/// Maximum number of tasks in a plan. Keeps the replicated state small.
 pub const TASKS_MAX: usize = 20_000;
-/// Endpoints that one step can have the coordinators try, at most: the log keeps what each of them saw.
+/// Maximum number of endpoints in a `coordinators.unreachable` step. It is limited because the Raft log stores one
+/// result per coordinator and endpoint.
 pub const ENDPOINTS_MAX: usize = 64;
 
-/// Timeouts of the actions, for steps that give none. Computed once, because the catalogue's
-/// schemas are costly.
-static TIMEOUTS: LazyLock<BTreeMap<&'static str, Span>> =
+/// Default timeout of each action. Cached because building the action catalog's schemas is expensive.
+static TIMEOUTS: LazyLock<BTreeMap<&'static str, TimeSpan>> =
     LazyLock::new(|| action::catalogue().into_iter().map(|entry| (entry.name, entry.timeout)).collect());
 
-/// What is the same for all steps, and what the steps so far have added.
-pub(crate) struct Binding<'a> {
+/// Turns runbook steps into plan steps. Holds the inputs shared by all steps, and the state accumulated from earlier
+/// steps.
+pub(crate) struct StepBinder<'a> {
     group: &'a Group,
     runbook: &'a Runbook,
-    situation: &'a Situation,
+    situation: &'a GroupPlanningState,
     new: Option<&'a MemberName>,
-    /// One scope for all steps. `item` and `host` are in it while a turn and a task are bound. A
-    /// scope for each would copy the whole group and every item.
-    scope: Scope,
-    /// The request's time. Windows are listed from here on.
+    /// The variables that expressions can read. All steps share one scope, because a scope per step would copy the
+    /// whole group. `item` and `host` are set only while a loop iteration or task is bound.
+    scope: ExpressionScope,
+    /// The time of the request. Maintenance window openings are listed from this time.
     now: Moment,
-    /// The names that steps register, with the hosts of the step. No hosts if several steps
-    /// register the same name.
-    found: BTreeMap<String, Vec<HostName>>,
-    /// Names without a value yet: those in `found`, which have one only during the run, and what a
-    /// trial leaves open.
+    /// Maps each variable that a step sets with `register` to the hosts of that step. The host list is empty if several
+    /// steps register the same variable.
+    registered: BTreeMap<String, Vec<HostName>>,
+    /// Names of the variables that have no value yet. They are either registered by a step during the run, or left
+    /// unknown during validation.
     deferred: BTreeSet<String>,
-    /// In a trial, the kind of each host: one host of each kind is enough.
-    kinds: Option<&'a BTreeMap<HostName, String>>,
-    turns: usize,
+    /// Maps each host to its class of identically structured hosts, so that validation checks only one host per class.
+    /// `None` outside validation.
+    host_classes: Option<&'a BTreeMap<HostName, String>>,
+    iterations: usize,
     tasks: usize,
-    /// Number of tasks whose values were filled in.
-    pub(crate) looks: usize,
+    /// Number of tasks whose parameters were evaluated.
+    pub(crate) evaluated_tasks: usize,
 }
 
-pub(crate) fn stages(mut binding: Binding<'_>) -> Result<Vec<Stage>, Fault> {
+pub(crate) fn bind_stages(mut binding: StepBinder<'_>) -> Result<Vec<PlanStage>, Fault> {
     let runbook = binding.runbook;
     let mut stages = Vec::new();
     for (id, precheck, block) in blocks(runbook) {
-        binding.block(block, &id, precheck, &mut stages).map_err(|wrong| wrong.told(runbook))?;
+        binding.bind_block(block, &id, precheck, &mut stages).map_err(|error| error.build_fault(runbook))?;
     }
     Ok(stages)
 }
 
-/// Every block in its order, with the id of its step and whether it is a precheck.
-pub(crate) fn blocks(runbook: &Runbook) -> impl Iterator<Item = (String, bool, &Block)> {
+/// Returns all blocks in order, each with its step id and whether it is a precheck.
+pub(crate) fn blocks(runbook: &Runbook) -> impl Iterator<Item = (String, bool, &RunbookStepGroup)> {
     let prechecks =
         runbook.prechecks.iter().enumerate().map(|(number, block)| (format!("p{}", number + 1), true, block));
     prechecks.chain(runbook.steps.iter().enumerate().map(|(number, block)| ((number + 1).to_string(), false, block)))
 }
 
-/// An action that can lose data is only planned in a forced runbook. This holds even if the parser
-/// has let the runbook through.
-pub(crate) fn forced_only(runbook: &Runbook) -> Result<(), Fault> {
-    let losing = |action: &ActionDefinition| runbook.kind != Kind::Forced && action::loses_data(&action.name);
-    match runbook.all_actions().find(|(_, action)| losing(action)) {
+/// Rejects actions that can lose data unless the runbook is forced, even if the parser accepted the runbook.
+pub(crate) fn check_data_loss_is_forced(runbook: &Runbook) -> Result<(), Fault> {
+    let is_forbidden =
+        |action: &ActionDefinition| runbook.kind != RunbookKind::Forced && action::loses_data(&action.name);
+    match runbook.all_actions().find(|(_, action)| is_forbidden(action)) {
         None => Ok(()),
         Some((step, action)) => Err(Fault::new(
             "BTN-0152",
             format!(
-                "runbook {}, line {}, step \"{}\": {} can lose data, and the runbook is not forced.",
+                "runbook {}, line {}, step \"{}\": {} can lose data and is only allowed in a forced runbook.",
                 runbook.name, step.line, step.name, action.name
             ),
-            "Write kind: forced into the runbook, apply it and start it with \"baton failover GROUP\"; or fail over without loss.",
+            "Set kind: forced in the runbook, apply it and start it with \"baton failover GROUP\"; or use a \
+             failover without data loss.",
         )),
     }
 }
 
-impl<'a> Binding<'a> {
+impl<'a> StepBinder<'a> {
     pub(crate) fn new(
         group: &'a Group,
         runbook: &'a Runbook,
-        situation: &'a Situation,
+        situation: &'a GroupPlanningState,
         new: Option<&'a MemberName>,
-        scope: &Scope,
-        request: &Request,
+        scope: &ExpressionScope,
+        request: &PlanRequest,
     ) -> Self {
         Self {
             group,
@@ -113,151 +118,172 @@ impl<'a> Binding<'a> {
             new,
             scope: scope.clone(),
             now: request.now,
-            found: BTreeMap::new(),
+            registered: BTreeMap::new(),
             deferred: BTreeSet::new(),
-            kinds: None,
-            turns: 0,
+            host_classes: None,
+            iterations: 0,
             tasks: 0,
-            looks: 0,
+            evaluated_tasks: 0,
         }
     }
 
-    /// Prepares a trial: values that nobody has given yet stay open, and few hosts of each kind are looked at.
-    pub(crate) fn on_trial(mut self, open: BTreeSet<String>, kinds: &'a BTreeMap<HostName, String>) -> Self {
-        self.deferred = open;
-        self.kinds = Some(kinds);
+    /// Switches the binder to validation mode. In this mode, inputs that are not supplied stay unknown, and only a few
+    /// representative hosts are checked.
+    pub(crate) fn for_validation(
+        mut self,
+        unknown: BTreeSet<String>,
+        host_classes: &'a BTreeMap<HostName, String>,
+    ) -> Self {
+        self.deferred = unknown;
+        self.host_classes = Some(host_classes);
         self
     }
 
-    fn block(&mut self, block: &Block, id: &str, precheck: bool, stages: &mut Vec<Stage>) -> Result<(), Wrong> {
+    fn bind_block(
+        &mut self,
+        block: &RunbookStepGroup,
+        id: &str,
+        precheck: bool,
+        stages: &mut Vec<PlanStage>,
+    ) -> Result<(), StepBindingError> {
         match block {
-            // Turns of a `for` come one after the other.
-            Block::One(step) => {
-                for turn in self.turns(step, id)? {
-                    let steps = vec![self.step(step, turn)?];
-                    stages.push(Stage { precheck, steps });
+            // Loop iterations run sequentially.
+            RunbookStepGroup::One(step) => {
+                for iteration in self.iterations(step, id)? {
+                    let steps = vec![self.bind_step(step, iteration)?];
+                    stages.push(PlanStage { precheck, steps });
                 }
             }
-            Block::Together(together) => {
+            RunbookStepGroup::Together(together) => {
                 let mut steps = Vec::new();
                 for (number, step) in together.iter().enumerate() {
-                    for turn in self.turns(step, &format!("{id}.{}", number + 1))? {
-                        steps.push(self.step(step, turn)?);
+                    for iteration in self.iterations(step, &format!("{id}.{}", number + 1))? {
+                        steps.push(self.bind_step(step, iteration)?);
                     }
                 }
-                stages.push(Stage { precheck, steps });
+                stages.push(PlanStage { precheck, steps });
             }
         }
         self.end_block(block);
         Ok(())
     }
 
-    /// Also a step without any turn registers its name, and expressions that read it see null.
-    pub(crate) fn end_block(&mut self, block: &Block) {
+    /// Declares the variables that the block's steps register. This also happens for a loop with no iterations, so that
+    /// later expressions read those variables as null.
+    pub(crate) fn end_block(&mut self, block: &RunbookStepGroup) {
         for name in block.steps().iter().filter_map(|step| step.register.as_ref()) {
-            self.found.entry(name.clone()).or_default();
+            self.registered.entry(name.clone()).or_default();
             self.deferred.insert(name.clone());
         }
     }
 
-    /// The turns of a `for`, counted before any step is made of them. Without `for`, the only turn.
-    pub(crate) fn turns(&mut self, step: &StepDefinition, id: &str) -> Result<Vec<Turn>, Wrong> {
-        self.leave();
-        let only = |is_open| Turn { id: StepId(id.to_owned()), item: None, label: None, is_open };
-        let Some(each) = &step.for_each else { return Ok(vec![only(false)]) };
-        let items = match self.known(step, each, "for")? {
+    /// Expands a `for` loop, checking the task limit before any step is bound. A step without `for` has one iteration.
+    pub(crate) fn iterations(
+        &mut self,
+        step: &StepDefinition,
+        id: &str,
+    ) -> Result<Vec<LoopIteration>, StepBindingError> {
+        self.clear_item_and_host();
+        let only = |is_open| LoopIteration { id: StepId(id.to_owned()), item: None, label: None, is_unknown: is_open };
+        let Some(for_each) = &step.for_each else { return Ok(vec![only(false)]) };
+        let items = match self.evaluate_now(step, for_each, "for")? {
             Some(Value::Array(items)) => items,
             Some(other) => {
-                return Err(Wrong::of(
+                return Err(StepBindingError::in_step(
                     step,
-                    format!("for: {other} is not a list known before the run"),
-                    &written(each),
+                    format!("for: expected a list that is known before the run starts, found {other}"),
+                    &source_text(for_each),
                 ));
             }
             None => return Ok(vec![only(true)]),
         };
-        self.turns += items.len();
-        self.bounded()?;
+        self.iterations += items.len();
+        self.check_task_limit()?;
         let labels = labels(&items);
-        let turn = |(item, label): (Value, String)| Turn {
+        let iteration = |(item, label): (Value, String)| LoopIteration {
             id: StepId(format!("{id}[{label}]")),
             item: Some(item),
             label: Some(label),
-            is_open: false,
+            is_unknown: false,
         };
-        Ok(items.into_iter().zip(labels).map(turn).collect())
+        Ok(items.into_iter().zip(labels).map(iteration).collect())
     }
 
-    /// Leaves the current turn and host.
-    fn leave(&mut self) {
+    /// Removes the current `item` and `host` from the scope.
+    fn clear_item_and_host(&mut self) {
         for name in ["item", "host"] {
             self.scope.remove(name);
             self.deferred.remove(name);
         }
     }
 
-    fn bounded(&self) -> Result<(), Wrong> {
-        if self.turns.max(self.tasks) <= TASKS_MAX {
+    fn check_task_limit(&self) -> Result<(), StepBindingError> {
+        if self.iterations.max(self.tasks) <= TASKS_MAX {
             return Ok(());
         }
         let message =
-            format!("runbook {} makes more than {TASKS_MAX} tasks, which is all that a run holds.", self.runbook.name);
-        Err(Wrong::Whole(Fault::new("BTN-0136", message, "Split it.")))
+            format!("runbook {} expands to more than {TASKS_MAX} tasks, the limit for one run.", self.runbook.name);
+        Err(StepBindingError::Runbook(Fault::new("BTN-0136", message, "Split it into smaller runbooks.")))
     }
 
-    pub(crate) fn step(&mut self, step: &StepDefinition, turn: Turn) -> Result<Step, Wrong> {
-        self.leave();
-        if turn.is_open {
+    pub(crate) fn bind_step(
+        &mut self,
+        step: &StepDefinition,
+        iteration: LoopIteration,
+    ) -> Result<PlanStep, StepBindingError> {
+        self.clear_item_and_host();
+        if iteration.is_unknown {
             self.deferred.insert("item".to_owned());
         }
-        self.scope.extend(turn.item.iter().map(|item| ("item".to_owned(), item.clone())));
+        self.scope.extend(iteration.item.iter().map(|item| ("item".to_owned(), item.clone())));
         let condition = self.condition(step)?;
-        // A step that will not run needs no values, and what its expressions refer to may not exist.
-        let left_out = matches!(condition, Condition::Never(_));
-        let all = if left_out { Vec::new() } else { self.hosts(step)? };
-        let found = step.register.as_ref().map(|name| (name, all.clone()));
-        self.tasks += if matches!(step.work, WorkDefinition::Action(_)) { all.len() } else { 0 };
-        self.bounded()?;
-        let hosts = self.few(all);
-        let work = match self.work(step, &hosts, left_out) {
-            Err(_) if left_out => Work::Act { tasks: Vec::new() },
+        // A skipped step needs no values, and the variables that it references may not exist.
+        let skipped = matches!(condition, StepCondition::Never(_));
+        let all_hosts = if skipped { Vec::new() } else { self.resolve_hosts(step)? };
+        let registered = step.register.as_ref().map(|name| (name, all_hosts.clone()));
+        self.tasks += if matches!(step.work, StepOperationDefinition::Action(_)) { all_hosts.len() } else { 0 };
+        self.check_task_limit()?;
+        let hosts = self.representative_hosts(all_hosts);
+        let work = match self.bind_work(step, &hosts, skipped) {
+            Err(_) if skipped => StepOperation::Act { tasks: Vec::new() },
             work => work?,
         };
-        // The undo actions of a step may read what the step has found.
-        if let Some((name, hosts)) = found {
-            self.learn(name, hosts);
+        // A step's undo actions may read the result that it registers.
+        if let Some((name, hosts)) = registered {
+            self.register_variable(name, hosts);
         }
         let mut undo = Vec::new();
-        for action in step.undo.iter().filter(|_| !left_out) {
-            undo.extend(self.tasks(step, action, &hosts)?);
+        for action in step.undo.iter().filter(|_| !skipped) {
+            undo.extend(self.bind_tasks(step, action, &hosts)?);
         }
         self.scope.remove("host");
-        let named = step.window.as_ref().filter(|_| !left_out);
+        let named = step.window.as_ref().filter(|_| !skipped);
         let window = named.map(|name| {
-            named_window(self.group, self.runbook, name).map(|window| StepWindow::new(name, window, self.now))
+            named_window(self.group, self.runbook, name)
+                .map(|window| StepMaintenanceWindow::new(name, window, self.now))
         });
-        let window = window.transpose().map_err(Wrong::Whole)?;
+        let window = window.transpose().map_err(StepBindingError::Runbook)?;
         let timeout = step.timeout.unwrap_or_else(|| match &step.work {
-            WorkDefinition::Action(action) => {
-                TIMEOUTS.get(action.name.as_str()).copied().unwrap_or(Span::from_secs(60))
+            StepOperationDefinition::Action(action) => {
+                TIMEOUTS.get(action.name.as_str()).copied().unwrap_or(TimeSpan::from_secs(60))
             }
-            // For each connection.
-            WorkDefinition::Unreachable { .. } => Span::from_secs(5),
-            _ => Span::from_secs(0),
+            // This timeout applies to each connection attempt, not to the whole step.
+            StepOperationDefinition::Unreachable { .. } => TimeSpan::from_secs(5),
+            _ => TimeSpan::from_secs(0),
         });
-        let refusal = if left_out { None } else { self.refusal(step)? };
-        let overwrite = if left_out { None } else { self.overwrite(step)? };
+        let refusal = if skipped { None } else { self.refusal(step)? };
+        let overwrite = if skipped { None } else { self.overwrite(step)? };
         let name = match self.template(step, &step.name) {
-            // The step will not run, so its name may stay as it is written.
-            Err(_) if left_out => step.name.clone(),
+            // The step is skipped, so its name can stay unevaluated.
+            Err(_) if skipped => step.name.clone(),
             name => name?,
         };
-        let name = match &turn.label {
+        let name = match &iteration.label {
             Some(label) if !name.contains(label.as_str()) => format!("{name} ({label})"),
             _ => name,
         };
-        Ok(Step {
-            id: turn.id,
+        Ok(PlanStep {
+            id: iteration.id,
             name,
             work,
             condition,
@@ -268,7 +294,7 @@ impl<'a> Binding<'a> {
             parallel: step.parallel,
             register: step.register.clone(),
             keep: step.keep.clone(),
-            item: turn.item,
+            item: iteration.item,
             window,
             refusal,
             undo,
@@ -277,92 +303,110 @@ impl<'a> Binding<'a> {
         })
     }
 
-    /// A condition that depends on earlier steps counts as true, because consent is needed before the run starts.
-    fn overwrite(&self, step: &StepDefinition) -> Result<Option<Overwrite>, Wrong> {
+    /// Returns the data that the step overwrites, if any. A condition that depends on earlier steps counts as true,
+    /// because the operator must consent before the run starts.
+    fn overwrite(&self, step: &StepDefinition) -> Result<Option<DataOverwriteDeclaration>, StepBindingError> {
         let Some(text) = &step.overwrites_data else { return Ok(None) };
-        if matches!(self.evaluate(step, "overwrites_data", text)?, Condition::Never(_)) {
+        if matches!(self.evaluate(step, "overwrites_data", text)?, StepCondition::Never(_)) {
             return Ok(None);
         }
-        let saved_to = step.saved_to.as_ref().map(|place| self.sentence(step, place)).transpose()?;
+        let saved_to = step.saved_to.as_ref().map(|location| self.render_text(step, location)).transpose()?;
         // An unset variable or `saved_to: false` means that nothing is saved.
         let is_a_place =
-            |place: &String| !["", "false", "no", "null", "~"].contains(&place.trim().to_lowercase().as_str());
-        Ok(Some(Overwrite { saved_to: saved_to.map(|place| place.text).filter(is_a_place) }))
+            |location: &String| !["", "false", "no", "null", "~"].contains(&location.trim().to_lowercase().as_str());
+        Ok(Some(DataOverwriteDeclaration { saved_to: saved_to.map(|location| location.text).filter(is_a_place) }))
     }
 
-    fn work(&mut self, step: &StepDefinition, hosts: &[HostName], left_out: bool) -> Result<Work, Wrong> {
+    fn bind_work(
+        &mut self,
+        step: &StepDefinition,
+        hosts: &[HostName],
+        skipped: bool,
+    ) -> Result<StepOperation, StepBindingError> {
         Ok(match &step.work {
-            WorkDefinition::Action(_) if left_out => Work::Act { tasks: Vec::new() },
-            WorkDefinition::Action(action) => Work::Act { tasks: self.tasks(step, action, hosts)? },
-            WorkDefinition::Transfer { detach_old, because } => {
-                let detach_old = detach_old.unwrap_or(self.runbook.kind == Kind::Forced);
+            StepOperationDefinition::Action(_) if skipped => StepOperation::Act { tasks: Vec::new() },
+            StepOperationDefinition::Action(action) => {
+                StepOperation::Act { tasks: self.bind_tasks(step, action, hosts)? }
+            }
+            StepOperationDefinition::Transfer { detach_old, because } => {
+                let detach_old = detach_old.unwrap_or(self.runbook.kind == RunbookKind::Forced);
                 let because = because.as_ref().filter(|_| detach_old);
-                let because = because.map(|text| self.sentence(step, text)).transpose()?;
-                Work::Transfer { detach_old, because }
+                let because = because.map(|text| self.render_text(step, text)).transpose()?;
+                StepOperation::Transfer { detach_old, because }
             }
-            WorkDefinition::Detached { member, because } => {
-                Work::Detach { member: self.member(step, member)?, because: self.sentence(step, because)? }
+            StepOperationDefinition::Detached { member, because } => StepOperation::Detach {
+                member: self.resolve_member(step, member)?,
+                because: self.render_text(step, because)?,
+            },
+            StepOperationDefinition::Rejoined { member } => {
+                StepOperation::Rejoin { member: self.resolve_member(step, member)? }
             }
-            WorkDefinition::Rejoined { member } => Work::Rejoin { member: self.member(step, member)? },
-            WorkDefinition::Rearm => Work::Rearm,
-            WorkDefinition::Unreachable { .. } if left_out => {
-                Work::ProveUnreachable { endpoints: Vec::new(), from: 1, guard: step.guard.clone() }
+            StepOperationDefinition::Rearm => StepOperation::Rearm,
+            StepOperationDefinition::Unreachable { .. } if skipped => {
+                StepOperation::ProveUnreachable { endpoints: Vec::new(), from: 1, guard: step.guard.clone() }
             }
-            WorkDefinition::Unreachable { params } => self.unreachable(step, params, hosts)?,
-            WorkDefinition::Confirm(text) => Work::Confirm { text: self.template(step, text)? },
-            WorkDefinition::Approval(text) => Work::Approval { text: self.template(step, text)? },
+            StepOperationDefinition::Unreachable { params } => self.bind_unreachable(step, params, hosts)?,
+            StepOperationDefinition::Confirm(text) => StepOperation::Confirm { text: self.template(step, text)? },
+            StepOperationDefinition::Approval(text) => StepOperation::Approval { text: self.template(step, text)? },
         })
     }
 
-    /// If several steps register one name, nobody can tell whose hosts found the value.
-    fn learn(&mut self, name: &str, hosts: Vec<HostName>) {
-        let known = self.found.entry(name.to_owned()).or_insert_with(|| hosts.clone());
+    /// Records a registered variable. If several steps register the same name, its hosts are unknown.
+    fn register_variable(&mut self, name: &str, hosts: Vec<HostName>) {
+        let known = self.registered.entry(name.to_owned()).or_insert_with(|| hosts.clone());
         if *known != hosts {
             known.clear();
         }
         self.deferred.insert(name.to_owned());
     }
 
-    /// A refusal is decided before there is a run, so it cannot depend on what the run finds.
-    fn refusal(&self, step: &StepDefinition) -> Result<Option<Refusal>, Wrong> {
+    /// Builds the blocking precheck from the step's `refuse` key. The key is evaluated before the run exists, so it
+    /// cannot use the results of earlier steps.
+    fn refusal(&self, step: &StepDefinition) -> Result<Option<BlockingPrecheck>, StepBindingError> {
         let Some(text) = &step.refuse else { return Ok(None) };
         let params = match &step.work {
-            WorkDefinition::Action(action) => action.params.clone(),
+            StepOperationDefinition::Action(action) => action.params.clone(),
             _ => Value::Null,
         };
         let when = step.when.as_ref().map(|when| format!("${{{when}}}"));
-        if let Some(name) = self.found_in(&Value::from_iter([params, text.as_str().into(), when.into()])) {
-            let what = "it has refuse, and what is looked at before the run cannot depend on what earlier steps find";
-            return Err(Wrong::of(step, what.to_owned(), name));
+        if let Some(name) = self.registered_reference(&Value::from_iter([params, text.as_str().into(), when.into()])) {
+            let message =
+                "a step with refuse is checked before the run starts, so it cannot use results of earlier steps";
+            return Err(StepBindingError::in_step(step, message.to_owned(), name));
         }
-        Ok(Some(Refusal { remedy: self.sentence(step, text)?.text, guard: step.guard.clone() }))
+        Ok(Some(BlockingPrecheck { remedy: self.render_text(step, text)?.text, guard: step.guard.clone() }))
     }
 
-    fn condition(&self, step: &StepDefinition) -> Result<Condition, Wrong> {
-        step.when.as_ref().map_or(Ok(Condition::Always), |text| self.evaluate(step, "when", text))
+    fn condition(&self, step: &StepDefinition) -> Result<StepCondition, StepBindingError> {
+        step.when.as_ref().map_or(Ok(StepCondition::Always), |text| self.evaluate(step, "when", text))
     }
 
-    fn evaluate(&self, step: &StepDefinition, key: &str, text: &str) -> Result<Condition, Wrong> {
-        let expression = Expression::parse(text).map_err(|error| Wrong::of(step, format!("{key}: {error}"), text))?;
+    fn evaluate(&self, step: &StepDefinition, key: &str, text: &str) -> Result<StepCondition, StepBindingError> {
+        let expression = Expression::parse(text)
+            .map_err(|error| StepBindingError::in_step(step, format!("{key}: {error}"), text))?;
         if expression.reads(&self.deferred) {
-            return Ok(Condition::Deferred(text.to_owned()));
+            return Ok(StepCondition::Deferred(text.to_owned()));
         }
-        match expression.evaluate(&self.scope).map_err(|error| Wrong::unresolved(step, &error))? {
-            Value::Bool(true) => Ok(Condition::Always),
-            Value::Bool(false) => Ok(Condition::Never(text.to_owned())),
-            other => Err(Wrong::of(step, format!("{key}: {text} is {other}, not true or false"), text)),
+        match expression.evaluate(&self.scope).map_err(|error| StepBindingError::unresolved(step, &error))? {
+            Value::Bool(true) => Ok(StepCondition::Always),
+            Value::Bool(false) => Ok(StepCondition::Never(text.to_owned())),
+            other => Err(StepBindingError::in_step(
+                step,
+                format!("{key}: {text} must be true or false, but evaluates to {other}"),
+                text,
+            )),
         }
     }
 }
 
-/// The text of a value as it is written in the file, without `${` and `}`.
-fn written(value: &Value) -> String {
+/// Returns a value's source text without `${` and `}`.
+fn source_text(value: &Value) -> String {
     let text = value.as_str().unwrap_or_default();
     text.trim_start_matches("${").trim_end_matches('}').to_owned()
 }
 
-/// Names the turns by their items if these are distinct plain names, else by number, because a
-/// step's id is unique in its plan.
+/// Returns a unique label for each loop iteration, for use in step ids. The labels are the items themselves if they are
+/// distinct plain names, and numbers otherwise.
 fn labels(items: &[Value]) -> Vec<String> {
     let names: BTreeSet<&str> =
         items.iter().filter_map(Value::as_str).filter(|item| ComponentName::new(*item).is_ok()).collect();
@@ -372,11 +416,11 @@ fn labels(items: &[Value]) -> Vec<String> {
     (1..=items.len()).map(|number| number.to_string()).collect()
 }
 
-/// One turn of a `for`, or the only one.
-pub(crate) struct Turn {
+/// One iteration of a `for` loop, or the single pass of a step without `for`.
+pub(crate) struct LoopIteration {
     id: StepId,
     item: Option<Value>,
     label: Option<String>,
-    /// In a trial: the items are not known yet.
-    is_open: bool,
+    /// Set during validation if the loop's items are not known yet.
+    is_unknown: bool,
 }

@@ -1,7 +1,6 @@
-//! Finds out whether the role has moved without Baton, by comparing what hosts report with the record.
+//! Detects role changes made outside Baton by comparing host reports with the recorded primary.
 //!
-//! A host must report it twice in a row: products give strange answers while the role is on its way
-//! from one host to another.
+//! A host must report the role twice in a row, because databases return inconsistent results during a role change.
 
 use std::collections::BTreeSet;
 
@@ -9,179 +8,199 @@ use baton_model::{
     group::Group,
     ids::{HostName, MemberName},
     time::Moment,
-    view::DriftView,
+    view::RoleDriftView,
 };
 
-/// What one host has answered to one question: whether it is primary, or whether it follows the primary.
+/// The history of one host's answers to one role check: either "is it primary?" or "does it replicate from the
+/// primary?".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Heard {
-    word: Option<Word>,
-    /// The host did not answer its last question.
-    silent: bool,
+pub struct HostRoleHistory {
+    streak: Option<ConsecutiveRoleReports>,
+    /// The host did not respond to the last query.
+    unreachable: bool,
 }
 
-/// What each answer since a moment has said.
+/// A series of consecutive identical reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Word {
-    is_so: bool,
+struct ConsecutiveRoleReports {
+    value: bool,
     since: Moment,
-    /// The last answer but one.
-    before: Option<Moment>,
+    /// Time of the second-to-last report.
+    previous: Option<Moment>,
     last: Moment,
 }
 
-impl Heard {
-    pub fn answer(&mut self, seen: Moment, is_so: bool) {
-        // An answer that comes late says nothing new.
-        if self.word.is_some_and(|word| seen <= word.last) {
+impl HostRoleHistory {
+    pub fn record(&mut self, observed_at: Moment, value: bool) {
+        // Ignore out-of-order reports.
+        if self.streak.is_some_and(|streak| observed_at <= streak.last) {
             return;
         }
-        let word = match self.word.filter(|word| word.is_so == is_so) {
-            Some(word) => Word { before: Some(word.last), last: seen, ..word },
-            None => Word { is_so, since: seen, before: None, last: seen },
+        let streak = match self.streak.filter(|streak| streak.value == value) {
+            Some(streak) => ConsecutiveRoleReports { previous: Some(streak.last), last: observed_at, ..streak },
+            None => ConsecutiveRoleReports { value, since: observed_at, previous: None, last: observed_at },
         };
-        *self = Self { word: Some(word), silent: false };
+        *self = Self { streak: Some(streak), unreachable: false };
     }
 
-    pub fn silence(&mut self) {
-        self.silent = true;
+    pub fn record_unreachable(&mut self) {
+        self.unreachable = true;
     }
 
     pub fn is_empty(&self) -> bool {
-        self.word.is_none()
+        self.streak.is_none()
     }
 
-    /// The host has said yes twice in a row, both times after `touched`.
-    fn claim(&self, touched: Moment) -> Option<Claim> {
-        let Word { is_so, since, before, last } = self.word?;
-        let before = before.filter(|before| is_so && *before > touched)?;
-        Some(Claim { since, before, last })
+    /// Returns the times of the host's reports if it reported the role twice in a row, both times after `last_change`.
+    fn claim(&self, last_change: Moment) -> Option<RepeatedRoleClaim> {
+        let ConsecutiveRoleReports { value, since, previous: before, last } = self.streak?;
+        let before = before.filter(|before| value && *before > last_change)?;
+        Some(RepeatedRoleClaim { since, previous: before, last })
     }
 }
 
-struct Claim {
+struct RepeatedRoleClaim {
     since: Moment,
-    before: Moment,
+    previous: Moment,
     last: Moment,
 }
 
-/// Another member than the recorded one is primary, according to its host.
+/// A member other than the recorded primary reports that it is primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Drift {
+pub struct RoleDrift {
     pub member: MemberName,
     pub host: HostName,
-    /// When the host first said so.
+    /// When the host first reported that it is primary.
     pub since: Moment,
-    /// Whether the host answered its last question.
-    pub answers: bool,
+    /// Whether the host responded to the last query.
+    pub is_reachable: bool,
     pub recorded: MemberName,
-    pub rival: Rival,
-    /// Baton has moved the role away from this member, or it was declared lost, and it has not
-    /// rejoined since. It may not know of the new primary.
-    pub was_left: bool,
+    pub recorded_report: RecordedPrimaryReport,
+    /// The member is recorded as detached or lost and has not rejoined. It may be unaware of the new primary.
+    pub was_detached: bool,
 }
 
-/// What the recorded primary reports meanwhile.
+/// The state that the recorded primary reports while another member claims the role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rival {
-    /// It says that it is not primary.
-    Yields,
-    /// It no longer answers.
-    Silent,
-    /// It no longer answers, and before that both said at the same time that they are primary.
-    Fallen,
-    /// It says that it is primary as well, so there are two.
-    Insists,
+pub enum RecordedPrimaryReport {
+    /// The recorded primary reports that it is not primary.
+    NotPrimary,
+    /// The recorded primary is unreachable.
+    Unreachable,
+    /// The recorded primary became unreachable after both members had reported being primary.
+    UnreachableAfterSplitBrain,
+    /// The recorded primary also reports being primary: split brain.
+    SplitBrain,
 }
 
-impl Drift {
-    /// Whether nobody can tell whose data is newer, so that no decision follows from the answers.
-    pub fn is_open(&self) -> bool {
-        match self.rival {
-            Rival::Insists | Rival::Fallen => true,
-            // A new leader has never heard the recorded primary.
-            Rival::Silent => self.was_left,
-            Rival::Yields => false,
+impl RoleDrift {
+    /// Whether the reports leave it unclear which member has the newer data.
+    pub fn is_ambiguous(&self) -> bool {
+        match self.recorded_report {
+            RecordedPrimaryReport::SplitBrain | RecordedPrimaryReport::UnreachableAfterSplitBrain => true,
+            // If the recorded primary is unreachable, only a claim from a detached member is ambiguous. A newly elected
+            // leader has no earlier reports from the recorded primary to compare with.
+            RecordedPrimaryReport::Unreachable => self.was_detached,
+            RecordedPrimaryReport::NotPrimary => false,
         }
     }
 
-    /// What both sides report, without a full stop.
-    pub fn says(&self) -> String {
+    /// Describes what both members report, without a final period.
+    pub fn describe(&self) -> String {
         let Self { member, host, recorded, .. } = self;
-        match self.rival {
-            Rival::Yields => format!("{member} is primary by what {host} says, and {recorded} says that it is not"),
-            Rival::Silent => format!("{member} is primary by what {host} says, and {recorded} does not answer"),
-            Rival::Fallen => {
-                format!("{recorded} and {member} both said that they are primary, until {recorded} fell silent")
+        match self.recorded_report {
+            RecordedPrimaryReport::NotPrimary => {
+                format!("{host} reports that {member} is primary, and {recorded} reports that it is not primary")
             }
-            Rival::Insists => format!("{recorded} and {member} both say that they are primary"),
+            RecordedPrimaryReport::Unreachable => {
+                format!("{host} reports that {member} is primary, and {recorded} is unreachable")
+            }
+            RecordedPrimaryReport::UnreachableAfterSplitBrain => {
+                format!("{recorded} and {member} both reported being primary until {recorded} became unreachable")
+            }
+            RecordedPrimaryReport::SplitBrain => format!("{recorded} and {member} both report being primary"),
         }
     }
 
-    pub fn view(&self) -> DriftView {
-        DriftView { member: self.member.clone(), since: self.since, both: self.is_open(), says: self.says() }
+    pub fn view(&self) -> RoleDriftView {
+        RoleDriftView {
+            member: self.member.clone(),
+            since: self.since,
+            both: self.is_ambiguous(),
+            says: self.describe(),
+        }
     }
 }
 
-/// Compares what hosts report with the record. `touched` is when a run last ended or the role was
-/// last recorded, and earlier answers do not count. `was_left` tells whether a member is recorded
-/// as detached or lost. `None` if the record is right, or if it is too early to say.
-pub fn drift(
+/// Detects whether a member other than the recorded primary reports being primary. Returns `None` if the record is
+/// correct or there are too few reports.
+///
+/// Reports from before the last finished run or the last recorded role change are ignored.
+pub fn detect_drift(
     group: &Group,
     recorded: &MemberName,
-    touched: Moment,
-    was_left: impl Fn(&MemberName) -> bool,
-    heard: &[(HostName, Heard)],
-) -> Option<Drift> {
-    let of_members = heard.iter().filter_map(|(host, heard)| Some((group.member_of(host)?, host, heard)));
-    let (own, others): (Vec<_>, Vec<_>) = of_members.partition(|(member, _, _)| *member == recorded);
-    let claims = others.into_iter().filter_map(|(member, host, heard)| {
-        let claim = heard.claim(touched)?;
-        Some((member, host, !heard.silent, claim))
+    last_change: Moment,
+    was_detached: impl Fn(&MemberName) -> bool,
+    reports: &[(HostName, HostRoleHistory)],
+) -> Option<RoleDrift> {
+    let of_members = reports.iter().filter_map(|(host, reports)| Some((group.member_of(host)?, host, reports)));
+    let (own_reports, others): (Vec<_>, Vec<_>) = of_members.partition(|(member, _, _)| *member == recorded);
+    let claims = others.into_iter().filter_map(|(member, host, reports)| {
+        let claim = reports.claim(last_change)?;
+        Some((member, host, !reports.unreachable, claim))
     });
-    let (member, host, answers, claim) = claims.max_by_key(|(_, _, _, claim)| claim.last)?;
-    let own: Vec<&Heard> = own.into_iter().map(|(_, _, heard)| heard).collect();
-    Some(Drift {
+    let (member, host, is_reachable, claim) = claims.max_by_key(|(_, _, _, claim)| claim.last)?;
+    let own_reports: Vec<&HostRoleHistory> = own_reports.into_iter().map(|(_, _, reports)| reports).collect();
+    Some(RoleDrift {
         member: member.clone(),
         host: host.clone(),
         since: claim.since,
-        answers,
+        is_reachable,
         recorded: recorded.clone(),
-        rival: rival(&own, &claim, answers, touched)?,
-        was_left: was_left(member),
+        recorded_report: classify_recorded_primary(&own_reports, &claim, is_reachable, last_change)?,
+        was_detached: was_detached(member),
     })
 }
 
-/// The detached members that somebody has brought back without Baton: each of their hosts that is asked
-/// says that it follows the primary. `detached` has the members, each with the moment since when.
-pub fn back<'m>(
+/// Returns the detached members that were rejoined outside Baton: every queried host of the member reports that it
+/// replicates from the primary. `detached` lists each member with the time it was detached.
+pub fn rejoined_members<'m>(
     group: &Group,
     detached: impl IntoIterator<Item = (&'m MemberName, Moment)>,
-    heard: &[(HostName, Heard)],
+    reports: &[(HostName, HostRoleHistory)],
 ) -> BTreeSet<MemberName> {
-    let is_back = |member: &MemberName, since: Moment| {
-        let mut own = heard.iter().filter(|(host, _)| group.member_of(host) == Some(member)).peekable();
-        own.peek().is_some() && own.all(|(_, heard)| !heard.silent && heard.claim(since).is_some())
+    let has_rejoined = |member: &MemberName, since: Moment| {
+        let mut own_reports = reports.iter().filter(|(host, _)| group.member_of(host) == Some(member)).peekable();
+        own_reports.peek().is_some()
+            && own_reports.all(|(_, reports)| !reports.unreachable && reports.claim(since).is_some())
     };
-    let back = detached.into_iter().filter(|&(member, since)| is_back(member, since));
-    back.map(|(member, _)| member.clone()).collect()
+    let rejoined = detached.into_iter().filter(|&(member, since)| has_rejoined(member, since));
+    rejoined.map(|(member, _)| member.clone()).collect()
 }
 
-/// `own`: the answers of the recorded primary's hosts. `claim`: that of the other member. `None` if
-/// it is too early to say.
-fn rival(own: &[&Heard], claim: &Claim, answers: bool, touched: Moment) -> Option<Rival> {
-    let words = || own.iter().filter_map(|heard| Some((heard.silent, heard.word?)));
-    let insists = words().filter(|(_, word)| word.is_so).max_by_key(|(silent, word)| (!silent, word.last));
-    match insists {
-        // Its last answer is older than the change of role.
-        Some((true, word)) if word.last < claim.since => Some(Rival::Silent),
-        Some((true, word)) => (word.last < claim.last).then_some(Rival::Fallen),
-        // Both have said so twice, in overlapping times.
-        Some((false, word)) => {
-            let at_once = word.before.is_some_and(|before| before < claim.last) && claim.before < word.last;
-            (at_once && answers).then_some(Rival::Insists)
+/// Classifies the state of the recorded primary from its hosts' reports, given that another member claims to be
+/// primary. Returns `None` if there are too few reports.
+fn classify_recorded_primary(
+    own_reports: &[&HostRoleHistory],
+    claim: &RepeatedRoleClaim,
+    is_reachable: bool,
+    last_change: Moment,
+) -> Option<RecordedPrimaryReport> {
+    let streaks = || own_reports.iter().filter_map(|reports| Some((reports.unreachable, reports.streak?)));
+    let primary_streak =
+        streaks().filter(|(_, streak)| streak.value).max_by_key(|(unreachable, streak)| (!unreachable, streak.last));
+    match primary_streak {
+        // The recorded primary last reported before the other member first claimed to be primary.
+        Some((true, streak)) if streak.last < claim.since => Some(RecordedPrimaryReport::Unreachable),
+        Some((true, streak)) => (streak.last < claim.last).then_some(RecordedPrimaryReport::UnreachableAfterSplitBrain),
+        // The recorded primary is reachable. This is split brain if both members reported being primary twice, in
+        // overlapping periods.
+        Some((false, streak)) => {
+            let overlaps = streak.previous.is_some_and(|before| before < claim.last) && claim.previous < streak.last;
+            (overlaps && is_reachable).then_some(RecordedPrimaryReport::SplitBrain)
         }
-        None if words().any(|(_, word)| word.last > touched) => Some(Rival::Yields),
-        None => (!own.is_empty() && own.iter().all(|heard| heard.silent)).then_some(Rival::Silent),
+        None if streaks().any(|(_, streak)| streak.last > last_change) => Some(RecordedPrimaryReport::NotPrimary),
+        None => (!own_reports.is_empty() && own_reports.iter().all(|reports| reports.unreachable))
+            .then_some(RecordedPrimaryReport::Unreachable),
     }
 }

@@ -1,7 +1,7 @@
-//! The planner: (group, runbook, inputs) → plan. Pure.
+//! The planner: a pure function from group, runbook and inputs to a plan.
 //!
-//! It decides everything that can be decided before the run. Every refusal names the check, the value that
-//! was seen and the remedy. The planner asks no host, reads no clock, and leaves no choice to the agents.
+//! It makes every decision that can be made before the run. Each error names the check, the observed value and the
+//! remedy. The planner contacts no host, reads no clock, and leaves no decisions to the agents.
 
 pub mod request;
 pub mod rule;
@@ -9,46 +9,51 @@ pub mod target;
 pub mod scope;
 pub mod assign;
 pub mod bind;
-pub mod consequence;
-pub mod meeting;
+pub mod summary;
+pub mod window_overlap;
 pub mod sample;
 pub mod drift;
 pub mod adoption;
 pub mod catch_up;
 pub mod prediction;
-pub mod trial;
+pub mod validate;
 
-use baton_model::{action::loses_data, group::Group, outcome::Fault, plan::Plan, runbook::Runbook};
+use baton_model::{action::loses_data, group::Group, outcome::Fault, plan::ExecutionPlan, runbook::Runbook};
 use serde_json::Value;
 
-pub use request::{Request, Situation};
+pub use request::{GroupPlanningState, MemberUnavailability, PlanRequest};
 
-/// Binds a runbook to a group as it is now.
-pub fn plan(group: &Group, runbook: &Runbook, situation: &Situation, request: &Request) -> Result<Plan, Fault> {
-    let inputs = request::inputs(group, runbook, &request.inputs)?;
-    request::overrides(runbook, request)?;
-    bind::forced_only(runbook)?;
-    request::window(group, runbook, request)?;
-    let new = target::choose(group, runbook, situation, request, &inputs)?;
-    let mut scope = scope::scope(group, runbook, situation, new.as_ref(), &inputs);
+/// Builds a plan from a runbook and the group's current state.
+pub fn plan(
+    group: &Group,
+    runbook: &Runbook,
+    group_state: &GroupPlanningState,
+    request: &PlanRequest,
+) -> Result<ExecutionPlan, Fault> {
+    let inputs = request::parse_inputs(group, runbook, &request.inputs)?;
+    request::check_overrides(runbook, request)?;
+    bind::check_data_loss_is_forced(runbook)?;
+    request::check_window(group, runbook, request)?;
+    let new = target::choose_target(group, runbook, group_state, request, &inputs)?;
+    let mut scope = scope::runbook_scope(group, runbook, group_state, new.as_ref(), &inputs);
     scope.insert("accepted_data_loss".to_owned(), request.accepted_data_loss.into());
-    rule::required(runbook, request, &scope)?;
-    let binding = bind::Binding::new(group, runbook, situation, new.as_ref(), &scope, request);
-    let stages = bind::stages(binding)?;
-    // A step that never runs registers nothing, and expressions that read its name see null.
+    rule::check_requirements(runbook, request, &scope)?;
+    let binding = bind::StepBinder::new(group, runbook, group_state, new.as_ref(), &scope, request);
+    let stages = bind::bind_stages(binding)?;
+    // A skipped step registers nothing, so expressions that reference its variable read null.
     for name in runbook.all_steps().filter_map(|step| step.register.as_ref()) {
         scope.entry(name.clone()).or_insert(Value::Null);
     }
-    let mut plan = Plan {
+    let mut plan = ExecutionPlan {
         group: group.name.clone(),
         runbook: request.runbook.clone(),
         kind: runbook.kind,
         description: runbook.description.clone(),
         reason: request.reason.clone(),
-        old: situation.primary.clone(),
+        old: group_state.primary.clone(),
         new,
-        epoch: situation.epoch,
-        group_revision: situation.revision,
+        epoch: group_state.epoch,
+        group_revision: group_state.revision,
         runbook_digest: runbook.digest.clone(),
         inputs,
         overrides: request.overrides.clone(),
@@ -58,6 +63,6 @@ pub fn plan(group: &Group, runbook: &Runbook, situation: &Situation, request: &R
     };
     let loses = plan.tasks().any(|task| loses_data(&task.action));
     plan.loses_data = loses;
-    rule::no_return_of_the_primary(&plan)?;
+    rule::check_primary_not_rejoined(&plan)?;
     Ok(plan)
 }

@@ -1,22 +1,23 @@
-//! Predicts from a dry run which steps would fail after the role transfer, when nothing can be undone any more.
+//! Uses a dry run to predict which steps would fail after the role transfer, when rollback is no longer possible.
 //!
-//! Every failed dry run counts, unless an earlier step may provide what is missing.
+//! Every dry-run failure counts, unless an earlier step may create the missing resource.
 
 use baton_model::{
-    action::only_looks,
+    action::is_read_only,
     outcome::Fault,
-    plan::{Condition, Plan, Step, Task, Unreachable},
-    runbook::strings,
-    view::ObservedTask,
+    plan::{ExecutionPlan, PlanStep, PlannedTask, StepCondition, UnreachableHostPolicy},
+    runbook::collect_strings,
+    view::TaskDryRunResult,
 };
 
-/// Action families that talk to a server, whose answer changes as the run stops, starts and promotes servers.
+/// Name prefixes of the actions that query a database server. A dry run cannot predict their results, because the run
+/// stops, starts and promotes servers.
 const SERVER_FAMILIES: [&str; 5] = ["mssql", "pg", "slony", "sql", "wait"];
 /// Parameters that name the file, program or service which an action needs.
 const RESOURCE_POINTERS: [&str; 6] = ["/path", "/from", "/name", "/argv/0", "/directory", "/shell"];
 
-/// One line for each task after the transfer that would halt the run at present.
-pub fn failures_after_transfer(plan: &Plan, observations: &[ObservedTask]) -> Vec<String> {
+/// Returns one line for each task after the role transfer that would currently halt the run.
+pub fn failures_after_transfer(plan: &ExecutionPlan, observations: &[TaskDryRunResult]) -> Vec<String> {
     let failures = plan.halting_after_transfer().flat_map(|step| {
         observations.iter().filter(move |observed| observed.step == step.id).filter_map(move |observed| {
             let fault = observed.fault.as_ref()?;
@@ -28,43 +29,44 @@ pub fn failures_after_transfer(plan: &Plan, observations: &[ObservedTask]) -> Ve
     failures.collect()
 }
 
-/// Whether the fault will still be there when the run reaches the step.
-fn persists(plan: &Plan, step: &Step, task: &Task, fault: &Fault) -> bool {
-    if fault.is_out_of_reach() {
-        return step.unreachable == Unreachable::Fail;
+/// Whether the error will still occur when the run reaches the step.
+fn persists(plan: &ExecutionPlan, step: &PlanStep, task: &PlannedTask, fault: &Fault) -> bool {
+    if fault.is_unreachable() {
+        return step.unreachable == UnreachableHostPolicy::Fail;
     }
-    if fault.is_lasting_refusal() || fault.is_unsupported() {
+    if fault.is_permanent_refusal() || fault.is_unsupported() {
         return true;
     }
-    if task.deferred || fault.is_silence() || fault.is_busy() || step.depends_on_earlier_steps {
+    if task.deferred || fault.is_no_response() || fault.is_busy() || step.depends_on_earlier_steps {
         return false;
     }
     let earlier = plan.stages.iter().take_while(|stage| stage.steps.iter().all(|other| other.id != step.id));
-    let earlier = earlier.flat_map(|stage| &stage.steps).filter(|step| !matches!(step.condition, Condition::Never(_)));
-    !earlier.flat_map(Step::tasks).any(|earlier| may_provide(earlier, task, fault))
+    let earlier =
+        earlier.flat_map(|stage| &stage.steps).filter(|step| !matches!(step.condition, StepCondition::Never(_)));
+    !earlier.flat_map(PlanStep::tasks).any(|earlier| may_provide(earlier, task, fault))
 }
 
-fn family(task: &Task) -> &str {
+fn family(task: &PlannedTask) -> &str {
     task.action.split('.').next().unwrap_or_default()
 }
 
-fn may_provide(earlier: &Task, task: &Task, fault: &Fault) -> bool {
-    if only_looks(&earlier.action) {
+fn may_provide(earlier: &PlannedTask, task: &PlannedTask, fault: &Fault) -> bool {
+    if is_read_only(&earlier.action) {
         return false;
     }
     let lacks_program = fault.is_unstartable_program() && task.params.pointer("/argv/0").is_some();
     if SERVER_FAMILIES.contains(&family(task)) && !lacks_program {
         return family(earlier) == family(task) || (earlier.host == task.host && family(earlier) != "file");
     }
-    // Stopping or starting a service does not install it.
+    // Ignore earlier `service` actions, because stopping or starting a service cannot install a missing one.
     earlier.host == task.host && family(earlier) != "service" && mentions_resource(earlier, task)
 }
 
 /// Whether the earlier task names the resource, or a directory that contains it.
-fn mentions_resource(earlier: &Task, task: &Task) -> bool {
+fn mentions_resource(earlier: &PlannedTask, task: &PlannedTask) -> bool {
     let mut texts = Vec::new();
-    strings(&earlier.params, &mut texts);
-    // Running a program does not create it.
+    collect_strings(&earlier.params, &mut texts);
+    // Ignore the program that the earlier task runs, because running a program does not create it.
     let program = earlier.params.pointer("/argv/0").and_then(|program| program.as_str());
     texts.retain(|text| Some(*text) != program);
     let mut resources = RESOURCE_POINTERS.iter().filter_map(|pointer| task.params.pointer(pointer)?.as_str());

@@ -1,79 +1,78 @@
-//! What an operator asks for, and the guards that need nothing but the request: inputs and the maintenance window.
+//! Plan requests, and the checks that depend only on the request: inputs, overrides and the maintenance window.
 
 use std::collections::BTreeMap;
 
 use baton_model::{
-    group::{Group, Window},
+    group::{Group, MaintenanceWindow},
     ids::{Epoch, MemberName, RunbookName},
     outcome::Fault,
-    runbook::{GUARDS, Input, InputType, MOVED, Runbook, STANDBY},
+    runbook::{BUILT_IN_GUARDS, MOVED_GUARD, Runbook, RunbookInput, RunbookInputType, STANDBY_GUARD},
     time::Moment,
 };
 use serde_json::Value;
 
-/// Bytes of all inputs of a run together. The plan keeps them, and the result of an expression is
-/// no longer either.
+/// Maximum total size of a run's inputs, which are stored in the plan. Expression results have the same limit.
 pub const INPUTS_BYTES_MAX: usize = 64 * 1024;
 
-/// A request for a plan, before it is checked.
+/// An unvalidated request for a plan.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Request {
+pub struct PlanRequest {
     /// The runbook's name in the group.
     pub runbook: RunbookName,
     pub to: Option<MemberName>,
-    /// As the operator typed them. Each is read by the input's declared type.
+    /// The inputs as typed by the operator. Each is parsed according to its declared type.
     pub inputs: BTreeMap<String, String>,
     pub reason: String,
-    /// Guard → reason.
+    /// Overridden safety checks, each with the operator's reason.
     pub overrides: BTreeMap<String, String>,
-    /// An operator accepts that data may be lost in this run. Steps see it as `accepted_data_loss`.
+    /// Whether the operator accepts data loss in this run. Available to steps as `accepted_data_loss`.
     pub accepted_data_loss: bool,
-    /// The proposer's stamp: decides whether a window is open.
+    /// The proposer's timestamp, used to check maintenance windows.
     pub now: Moment,
 }
 
-/// The group's replicated state, as far as plans depend on it.
+/// The part of a group's replicated state that planning depends on.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Situation {
+pub struct GroupPlanningState {
     pub primary: MemberName,
     pub epoch: Epoch,
     pub revision: u64,
     pub facts: BTreeMap<String, Value>,
-    /// Members that are not good standbys, with the reason: `detached` or `lost`.
-    pub standings: BTreeMap<MemberName, String>,
+    /// Members that are not usable standbys, with their status: `detached` or `lost`.
+    pub member_statuses: BTreeMap<MemberName, MemberUnavailability>,
 }
 
-/// Reads the inputs by their types. All errors at once.
-pub(crate) fn inputs(
+/// Parses the inputs according to their declared types. Reports all errors at once.
+pub(crate) fn parse_inputs(
     group: &Group,
     runbook: &Runbook,
     given: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, Value>, Fault> {
     let bytes: usize = given.iter().map(|(name, text)| name.len() + text.len()).sum();
     if bytes > INPUTS_BYTES_MAX {
-        let message = format!("the inputs of runbook {} are {} KiB together.", runbook.name, bytes.div_ceil(1024));
-        let remedy =
-            format!("Give {} KiB at most; what is longer belongs into a file on the host.", INPUTS_BYTES_MAX / 1024);
+        let message =
+            format!("the inputs of runbook {} are too large: {} KiB in total.", runbook.name, bytes.div_ceil(1024));
+        let remedy = format!("Pass at most {} KiB. Put larger values in a file on the host.", INPUTS_BYTES_MAX / 1024);
         return Err(Fault::new("BTN-0190", message, remedy));
     }
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     let mut values = BTreeMap::new();
     for (name, text) in given {
         match runbook.inputs.get(name) {
             None => {
                 let known: Vec<&str> = runbook.inputs.keys().map(String::as_str).collect();
                 let known = if known.is_empty() {
-                    "it takes none".to_owned()
+                    "the runbook has no inputs".to_owned()
                 } else {
-                    format!("it takes {}", known.join(", "))
+                    format!("valid inputs: {}", known.join(", "))
                 };
-                wrong.push(format!("there is no input {name:?} ({known})"));
+                errors.push(format!("unknown input {name:?} ({known})"));
             }
-            Some(input) => match input.read(text) {
+            Some(input) => match input.parse_value(text) {
                 Ok(value) => {
                     values.insert(name.clone(), value);
                 }
-                Err(why) => wrong.push(format!("input {name}{}: {why}", meant(input))),
+                Err(error) => errors.push(format!("input {name}{}: {error}", description_suffix(input))),
             },
         }
     }
@@ -86,59 +85,66 @@ pub(crate) fn inputs(
                 values.insert(name.clone(), default.clone());
             }
             None if input.required => {
-                wrong.push(format!("input {name}{} is missing: {}", meant(input), input.expected()));
+                errors.push(format!("input {name}{} is missing: {}", description_suffix(input), input.expected()));
             }
             None => {
                 values.insert(name.clone(), Value::Null);
             }
         }
     }
-    let of_member = |name: &String| runbook.inputs.get(name).is_some_and(|input| input.kind == InputType::Member);
+    let of_member =
+        |name: &String| runbook.inputs.get(name).is_some_and(|input| input.kind == RunbookInputType::Member);
     for (name, value) in values.iter().filter(|(name, _)| of_member(name)) {
         let Some(member) = value.as_str().filter(|member| !group.members.contains_key(*member)) else { continue };
         let known: Vec<&str> = group.members.keys().map(MemberName::as_str).collect();
         let (members, group) = (known.join(", "), &group.name);
-        let meant = runbook.inputs.get(name).map(meant).unwrap_or_default();
-        wrong.push(format!("input {name}{meant}: {member:?} is no member of {group}, whose members are {members}"));
+        let description = runbook.inputs.get(name).map(description_suffix).unwrap_or_default();
+        errors.push(format!("input {name}{description}: {member:?} is not a member of {group} (members: {members})"));
     }
-    if wrong.is_empty() {
+    if errors.is_empty() {
         return Ok(values);
     }
     Err(Fault::new(
         "BTN-0130",
-        format!("runbook {} cannot start: {}.", runbook.name, wrong.join("; ")),
-        "Give inputs as -i name=value.",
+        format!("runbook {} cannot start: {}.", runbook.name, errors.join("; ")),
+        "Pass inputs as -i name=value.",
     ))
 }
 
-/// The runbook's description of an input, for the operator who has to give it.
-fn meant(input: &Input) -> String {
+/// Formats an input's description for use in an error message.
+fn description_suffix(input: &RunbookInput) -> String {
     let description = input.description.trim();
     if description.is_empty() { String::new() } else { format!(" ({description})") }
 }
 
-/// Refuses an override that is misspelt or has no reason, because it would have no effect.
-pub(crate) fn overrides(runbook: &Runbook, request: &Request) -> Result<(), Fault> {
+/// Rejects an override that is misspelled or has no reason, because it would have no effect.
+pub(crate) fn check_overrides(runbook: &Runbook, request: &PlanRequest) -> Result<(), Fault> {
     for (guard, reason) in &request.overrides {
-        let known: Vec<&str> = GUARDS.into_iter().chain([MOVED, STANDBY]).chain(runbook.guards()).collect();
-        let wrong = if !known.contains(&guard.as_str()) {
-            format!("there is no guard {guard:?} to override (there are {})", known.join(", "))
+        let known: Vec<&str> =
+            BUILT_IN_GUARDS.into_iter().chain([MOVED_GUARD, STANDBY_GUARD]).chain(runbook.guards()).collect();
+        let message = if !known.contains(&guard.as_str()) {
+            format!("cannot override unknown safety check {guard:?} (valid checks: {})", known.join(", "))
         } else if reason.trim().is_empty() {
-            format!("overriding {guard} needs a reason")
+            format!("overriding {guard} requires a reason")
         } else {
             continue;
         };
-        return Err(Fault::new("BTN-0138", format!("{wrong}."), "Override with --override GUARD=REASON."));
+        return Err(Fault::new(
+            "BTN-0138",
+            format!("{message}."),
+            "Override a safety check with --override GUARD=REASON.",
+        ));
     }
     Ok(())
 }
 
-/// A runbook with a window is refused outside it, with the next opening.
-pub(crate) fn window(group: &Group, runbook: &Runbook, request: &Request) -> Result<(), Fault> {
+/// Rejects a request outside the runbook's maintenance window. The error gives the next opening.
+pub(crate) fn check_window(group: &Group, runbook: &Runbook, request: &PlanRequest) -> Result<(), Fault> {
     if request.overrides.contains_key("window") {
         return Ok(());
     }
-    // A step's own window does not refuse the plan: the run waits for it.
+    // Only the runbook's own maintenance window is checked here. If a single step has a maintenance window, the run
+    // waits for it to open.
     let Some(name) = &runbook.window else { return Ok(()) };
     let window = named_window(group, runbook, name)?;
     if window.is_open(request.now) {
@@ -146,25 +152,53 @@ pub(crate) fn window(group: &Group, runbook: &Runbook, request: &Request) -> Res
     }
     let next = window
         .next_opening(request.now)
-        .map_or("it never opens".to_owned(), |at| format!("it opens next at {}", window.told(at)));
+        .map_or("it never opens".to_owned(), |at| format!("it opens next at {}", window.format_time(at)));
     Err(Fault::new(
         "BTN-0105",
-        format!("window {name} of group {} is closed; {next}.", group.name),
-        "Wait for it, or override with --override window=REASON.",
+        format!("maintenance window {name} of group {} is closed; {next}.", group.name),
+        "Wait for the window, or override with --override window=REASON.",
     ))
 }
 
-/// The group's window of that name.
-pub(crate) fn named_window<'a>(group: &'a Group, runbook: &Runbook, name: &str) -> Result<&'a Window, Fault> {
+/// Looks up one of the group's maintenance windows by name.
+pub(crate) fn named_window<'a>(
+    group: &'a Group,
+    runbook: &Runbook,
+    name: &str,
+) -> Result<&'a MaintenanceWindow, Fault> {
     group.windows.get(name).ok_or_else(|| {
         let known: Vec<&str> = group.windows.keys().map(String::as_str).collect();
         Fault::new(
             "BTN-0131",
-            format!("runbook {} runs in window {name:?}, which group {} does not define.", runbook.name, group.name),
             format!(
-                "Define it under \"windows\" (now there: {}).",
+                "runbook {} uses maintenance window {name:?}, which group {} does not define.",
+                runbook.name, group.name
+            ),
+            format!(
+                "Define it under \"windows\" (currently defined: {}).",
                 if known.is_empty() { "none".to_owned() } else { known.join(", ") }
             ),
         )
     })
+}
+
+/// Why a member cannot become primary. Each variant holds the description that a plan shows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberUnavailability {
+    /// The member can rejoin.
+    Detached(String),
+    Lost(String),
+}
+
+impl MemberUnavailability {
+    pub fn can_rejoin(&self) -> bool {
+        matches!(self, Self::Detached(_))
+    }
+}
+
+impl std::fmt::Display for MemberUnavailability {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Self::Detached(description) | Self::Lost(description)) = self;
+        f.write_str(description)
+    }
 }

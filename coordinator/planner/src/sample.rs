@@ -1,191 +1,209 @@
-//! The questions of a group's samples and comparisons, with the hosts that they are put to, and the
-//! two sides of a data-loss bill. Pure, as all plans are.
+//! Builds the per-host queries for a group's samples and configuration drift checks, and selects the hosts for a
+//! data-loss estimate. No I/O.
 
 use std::{collections::BTreeMap, fmt};
 
 use baton_model::{
     action::Action,
-    bill::Parties,
-    expression::{Expression, ExpressionError, Scope, render},
-    group::{Group, Sample},
+    data_loss::FailoverHosts,
+    expression::{Expression, ExpressionError, ExpressionScope, render},
+    group::{Group, HostSampleDefinition},
     ids::{HostName, MemberName, SampleName},
     outcome::Fault,
-    plan::Plan,
-    replication::{ReplicationRole, ReplicationSource, output_scope},
-    time::Span,
+    plan::ExecutionPlan,
+    replication::{ReplicationRole, ReplicationStatusSource, output_scope},
+    time::TimeSpan,
 };
 use serde_json::Value;
 
-use crate::{Situation, bind::with_expectation, scope};
+use crate::{GroupPlanningState, bind::render_expectations, scope};
 
-/// The actions from whose answers a bill is made.
-const BILLED: [&str; 2] = ["mssql.ag.sample", OF_POSTGRESQL];
-const OF_POSTGRESQL: &str = "pg.state";
+/// The actions whose results feed the data-loss estimate.
+const DATA_LOSS_ACTIONS: [&str; 2] = ["mssql.ag.sample", POSTGRESQL_STATE_ACTION];
+const POSTGRESQL_STATE_ACTION: &str = "pg.state";
 
-/// One question to one host. Every value is filled in, except for secrets.
+/// A query for one host. All values except secrets are resolved.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Question {
+pub struct HostQuery {
     pub sample: SampleName,
     pub host: HostName,
-    pub every: Span,
-    pub asked: Result<Asked, Fault>,
-    /// Tells from an answer whether the host has the primary role. `None` if the answers do not say.
+    pub every: TimeSpan,
+    pub action: Result<ResolvedSampleAction, Fault>,
+    /// Evaluates to whether the host is primary, given the query result. `None` if the sample does not report this.
     pub role: Option<Expression>,
-    /// Tells from an answer whether the host follows the primary. `None` if the answers do not say.
+    /// Evaluates to whether the host replicates from the primary, given the query result. `None` if the sample does not
+    /// report this.
     pub follows: Option<Expression>,
-    /// Set for a replication sample on a member's host.
-    pub replication: Option<ReplicationQuestion>,
+    /// Present only if this query samples the replication status of a member's host.
+    pub replication: Option<ReplicationQuery>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct ReplicationQuestion {
-    pub source: ReplicationSource,
-    pub max_lag: Option<Span>,
+pub struct ReplicationQuery {
+    pub source: ReplicationStatusSource,
+    pub max_lag: Option<TimeSpan>,
     pub member: MemberName,
     /// The member is the group's recorded primary.
     pub of_primary: bool,
 }
 
-impl Question {
-    /// Whether the host says that it is primary. `None` if this sample does not tell.
-    pub fn is_primary(&self, answer: &Value) -> Option<Result<bool, ExpressionError>> {
+impl HostQuery {
+    /// Whether the host reports that it is primary. `None` if this sample does not report the role.
+    pub fn is_primary(&self, result: &Value) -> Option<Result<bool, ExpressionError>> {
         if let Some(role) = &self.role {
-            return Some(holds(role, answer));
+            return Some(holds(role, result));
         }
         self.replication.as_ref().filter(|replication| replication.source.identifies_primary())?;
-        self.reports_primary_role(answer).map(Ok)
+        self.reports_primary_role(result).map(Ok)
     }
 
-    /// Whether the replication status in this answer has the primary role. `None` without a status.
-    pub fn reports_primary_role(&self, answer: &Value) -> Option<bool> {
+    /// Whether the replication status in the result shows the primary role. `None` if there is no status.
+    pub fn reports_primary_role(&self, result: &Value) -> Option<bool> {
         let replication = self.replication.as_ref()?;
-        let role = replication.source.read(&self.host, answer, None)?.role;
+        let role = replication.source.read(&self.host, result, None)?.role;
         Some(role == ReplicationRole::Primary || (role == ReplicationRole::Standalone && replication.of_primary))
     }
 
-    /// Whether answers show which host is primary.
+    /// Whether this query's results identify the primary.
     pub fn identifies_primary(&self) -> bool {
         self.role.is_some()
             || self.replication.as_ref().is_some_and(|replication| replication.source.identifies_primary())
     }
 
-    /// Whether the host says that it follows the primary. A host that cannot tell is no good standby.
-    pub fn is_following(&self, answer: &Value) -> Option<bool> {
-        Some(holds(self.follows.as_ref()?, answer).unwrap_or(false))
+    /// Whether the host reports that it replicates from the primary. An evaluation error counts as false.
+    pub fn is_following(&self, result: &Value) -> Option<bool> {
+        Some(holds(self.follows.as_ref()?, result).unwrap_or(false))
     }
 }
 
-fn holds(expression: &Expression, answer: &Value) -> Result<bool, ExpressionError> {
-    expression.holds(&output_scope(answer))
+fn holds(expression: &Expression, result: &Value) -> Result<bool, ExpressionError> {
+    expression.holds(&output_scope(result))
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Asked {
+pub struct ResolvedSampleAction {
     pub action: String,
     pub params: Value,
 }
 
-/// Every question of a group's samples. One that cannot be put is included, with the reason.
-pub fn questions(group: &Group, situation: &Situation) -> Vec<Question> {
-    of_hosts(group, situation, "sample", &group.samples)
+/// Returns the queries for all of a group's samples. A query that cannot be built is included with its error.
+pub fn sample_queries(group: &Group, situation: &GroupPlanningState) -> Vec<HostQuery> {
+    build_queries(group, situation, "sample", &group.samples)
 }
 
-/// The questions by which a group's hosts are compared, in the same form.
-pub fn comparisons(group: &Group, situation: &Situation) -> Vec<Question> {
-    let alike = group.alike.iter().map(|(name, likeness)| (name.clone(), likeness.sample())).collect();
-    of_hosts(group, situation, "comparison", &alike)
+/// Returns the queries used to detect configuration drift between a group's hosts.
+pub fn comparison_queries(group: &Group, situation: &GroupPlanningState) -> Vec<HostQuery> {
+    let alike = group.alike.iter().map(|(name, comparison)| (name.clone(), comparison.sample())).collect();
+    build_queries(group, situation, "comparison", &alike)
 }
 
-fn of_hosts(group: &Group, situation: &Situation, word: &str, samples: &BTreeMap<SampleName, Sample>) -> Vec<Question> {
+fn build_queries(
+    group: &Group,
+    situation: &GroupPlanningState,
+    kind_label: &str,
+    samples: &BTreeMap<SampleName, HostSampleDefinition>,
+) -> Vec<HostQuery> {
     if samples.is_empty() {
         return Vec::new();
     }
-    // One scope for all hosts, as for assignments.
-    let mut scope = scope::of_group(group, situation, group.vars.clone().into_iter().collect());
-    let mut questions = Vec::new();
+    // Build one expression scope and reuse it for all hosts.
+    let mut scope = scope::group_scope(group, situation, group.vars.clone().into_iter().collect());
+    let mut queries = Vec::new();
     for (name, sample) in samples {
-        // A database may return numbers as text.
-        let read = |text: &str| Expression::parse(text).ok().map(Expression::reading_numbers);
-        let (role, follows) = (sample.role().and_then(read), sample.follows().and_then(read));
-        let source = ReplicationSource::of(sample);
+        // Enable numeric coercion, because a database may return numbers as text.
+        let read = |text: &str| Expression::parse(text).ok().map(Expression::with_numeric_coercion);
+        let (role, follows) =
+            (sample.primary_expression().and_then(read), sample.replicating_expression().and_then(read));
+        let source = ReplicationStatusSource::of(sample);
         for host in group.hosts_with_role(&sample.on) {
             scope.insert("host".to_owned(), scope::host(group, host));
-            let asked = ask(group, sample, &scope);
-            let asked = asked.map_err(|why| {
-                let message = format!("{word} {name} of group {} cannot be asked of {host}: {why}.", group.name);
-                Fault::new("BTN-0174", message, "Mend the group file and apply it again.")
+            let action = bind_sample(group, sample, &scope);
+            let action = action.map_err(|reason| {
+                let message = format!(
+                    "cannot build the query for {kind_label} {name} of group {} on {host}: {reason}.",
+                    group.name
+                );
+                Fault::new("BTN-0174", message, "Fix the group file and apply it again.")
             });
-            let replication = source.clone().zip(group.member_of(host)).map(|(source, member)| ReplicationQuestion {
+            let replication = source.clone().zip(group.member_of(host)).map(|(source, member)| ReplicationQuery {
                 source,
                 max_lag: sample.max_lag,
                 member: member.clone(),
                 of_primary: *member == situation.primary,
             });
             let (sample, host, every) = (name.clone(), host.clone(), sample.every);
-            questions.push(Question {
+            queries.push(HostQuery {
                 sample,
                 host,
                 every,
-                asked,
+                action,
                 role: role.clone(),
                 follows: follows.clone(),
                 replication,
             });
         }
     }
-    questions
+    queries
 }
 
-/// The question for the host in `scope`.
-pub(crate) fn ask(group: &Group, sample: &Sample, scope: &Scope) -> Result<Asked, Unresolved> {
-    let (action, params) = sample.question().ok_or_else(|| Unresolved::of("it has no action", "action"))?;
+/// Binds a sample's action for the host in `scope`.
+pub(crate) fn bind_sample(
+    group: &Group,
+    sample: &HostSampleDefinition,
+    scope: &ExpressionScope,
+) -> Result<ResolvedSampleAction, HostValueResolveError> {
+    let (action, params) =
+        sample.action_and_params().ok_or_else(|| HostValueResolveError::new("no action is defined", "action"))?;
     let params = resolve(group, params, scope)?;
-    let params = Action::settle(action, params).map_err(|error| Unresolved::of(error.to_string(), action))?;
-    Ok(Asked { action: action.to_owned(), params })
+    let params = Action::normalize_params(action, params)
+        .map_err(|error| HostValueResolveError::new(error.to_string(), action))?;
+    Ok(ResolvedSampleAction { action: action.to_owned(), params })
 }
 
-/// Why something in a group's file has no value on a host.
+/// A value in a group file cannot be resolved for a host.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Unresolved {
-    what: String,
-    /// The part as it is written, or one of its keys.
-    pub(crate) about: String,
+pub(crate) struct HostValueResolveError {
+    message: String,
+    /// The source text or key of the offending value.
+    pub(crate) subject: String,
 }
 
-impl Unresolved {
-    pub(crate) fn of(what: impl Into<String>, about: &str) -> Self {
-        Self { what: what.into(), about: about.to_owned() }
+impl HostValueResolveError {
+    pub(crate) fn new(message: impl Into<String>, subject: &str) -> Self {
+        Self { message: message.into(), subject: subject.to_owned() }
     }
 }
 
-impl fmt::Display for Unresolved {
+impl fmt::Display for HostValueResolveError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.what)
+        f.write_str(&self.message)
     }
 }
 
-impl From<ExpressionError> for Unresolved {
+impl From<ExpressionError> for HostValueResolveError {
     fn from(error: ExpressionError) -> Self {
-        Self::of(error.to_string(), error.expression())
+        Self::new(error.to_string(), error.expression())
     }
 }
 
-/// Fills in every value of the parameters for one host, except for secrets. A named connection is
-/// replaced by the group's definition.
-pub(crate) fn resolve(group: &Group, params: &Value, scope: &Scope) -> Result<Value, Unresolved> {
-    let fill = |value: &Value| Ok::<Value, Unresolved>(render(value, scope, &Default::default())?.value);
-    let mut params = fill(&with_expectation(params, scope, &Default::default())?)?;
-    // The definition of the connection is filled in for the same host.
+/// Resolves all parameters except secrets for one host. Named connections are replaced by the group's definitions.
+pub(crate) fn resolve(group: &Group, params: &Value, scope: &ExpressionScope) -> Result<Value, HostValueResolveError> {
+    let fill = |value: &Value| Ok::<Value, HostValueResolveError>(render(value, scope, &Default::default())?.value);
+    let mut params = fill(&render_expectations(params, scope, &Default::default())?)?;
+    // Replaces a connection name with its definition, evaluated for the same host as the other parameters.
     let look_up = |slot: &mut Value| {
         let Some(name) = slot.as_str() else { return Ok(()) };
         let connection = group.connections.get(name).ok_or_else(|| {
             let known: Vec<&str> = group.connections.keys().map(String::as_str).collect();
-            Unresolved::of(format!("there is no connection {name:?} (there is: {})", known.join(", ")), name)
+            HostValueResolveError::new(
+                format!("unknown connection {name:?} (defined connections: {})", known.join(", ")),
+                name,
+            )
         })?;
         *slot = fill(connection)?;
-        Ok::<(), Unresolved>(())
+        Ok::<(), HostValueResolveError>(())
     };
-    // A connection stands in the parameters of an action, or one level lower in the query of a probe.
+    // A connection is either an action parameter or nested in a probe's `sql` query.
     if let Some(slot) = params.get_mut("connection") {
         look_up(slot)?;
     }
@@ -198,32 +216,38 @@ pub(crate) fn resolve(group: &Group, params: &Value, scope: &Scope) -> Result<Va
     Ok(params)
 }
 
-/// The two sides of a plan that can lose data: who would lose it, and who takes over.
-pub fn parties(group: &Group, plan: &Plan) -> Parties {
-    let losing = plan.losing_hosts();
-    let mut parties = sides(group, &plan.old, plan.new.as_ref());
-    // PostgreSQL is forced on its own host. Elsewhere it only stands beside the database that loses.
-    let is_postgresql =
-        |name: &SampleName| group.samples[name].question().is_some_and(|(action, _)| action == OF_POSTGRESQL);
-    parties.asked.retain(|name, hosts| !is_postgresql(name) || hosts.iter().any(|host| losing.contains(host)));
-    // If a sample asks any of the hosts on which the action is forced, these are the target. The
-    // action may run on an agent for another machine.
-    let mut asked = group.samples.values().flat_map(|sample| group.hosts_with_role(&sample.on));
-    match asked.any(|host| losing.contains(host)) {
-        true => Parties { target: losing, ..parties },
+/// Returns the old and new primary hosts for the data-loss estimate of a plan.
+pub fn data_loss_hosts_for_plan(group: &Group, plan: &ExecutionPlan) -> FailoverHosts {
+    let forced_hosts = plan.losing_hosts();
+    let mut parties = data_loss_hosts(group, &plan.old, plan.new.as_ref());
+    // A forced PostgreSQL promotion runs on the database server's own host. PostgreSQL samples from other hosts
+    // describe unrelated databases, so they are excluded.
+    let is_postgresql = |name: &SampleName| {
+        group.samples[name].action_and_params().is_some_and(|(action, _)| action == POSTGRESQL_STATE_ACTION)
+    };
+    parties
+        .sampled_hosts
+        .retain(|name, hosts| !is_postgresql(name) || hosts.iter().any(|host| forced_hosts.contains(host)));
+    // The hosts that run the forced action count as the failover target only if they are sampled. Otherwise the action
+    // may be managing a database on another machine.
+    let mut sampled_hosts = group.samples.values().flat_map(|sample| group.hosts_with_role(&sample.on));
+    match sampled_hosts.any(|host| forced_hosts.contains(host)) {
+        true => FailoverHosts { target: forced_hosts, ..parties },
         false => parties,
     }
 }
 
-/// The two sides if `new` took over from `old` now.
-pub fn sides(group: &Group, old: &MemberName, new: Option<&MemberName>) -> Parties {
+/// Returns the hosts for a data-loss estimate if `new` took over from `old` now.
+pub fn data_loss_hosts(group: &Group, old: &MemberName, new: Option<&MemberName>) -> FailoverHosts {
     let hosts_of = |member| group.members.get(member).into_iter().flat_map(|member| member.hosts.values());
-    // Only samples of a database's log matter for the bill. A group may have others.
-    let told = |sample: &Sample| sample.question().is_some_and(|(action, _)| BILLED.contains(&action));
-    let asked = group.samples.iter().filter(|(_, sample)| told(sample));
-    let hosts = |sample: &Sample| group.hosts_with_role(&sample.on).into_iter().cloned().collect();
-    Parties {
-        asked: asked.map(|(name, sample)| (name.clone(), hosts(sample))).collect(),
+    // Only samples of the WAL or transaction log position count for the estimate. A group may have other samples.
+    let is_relevant = |sample: &HostSampleDefinition| {
+        sample.action_and_params().is_some_and(|(action, _)| DATA_LOSS_ACTIONS.contains(&action))
+    };
+    let samples = group.samples.iter().filter(|(_, sample)| is_relevant(sample));
+    let hosts = |sample: &HostSampleDefinition| group.hosts_with_role(&sample.on).into_iter().cloned().collect();
+    FailoverHosts {
+        sampled_hosts: samples.map(|(name, sample)| (name.clone(), hosts(sample))).collect(),
         old: hosts_of(old).flat_map(|hosts| hosts.0.clone()).collect(),
         target: new.into_iter().flat_map(hosts_of).flat_map(|hosts| hosts.0.clone()).collect(),
     }

@@ -1,43 +1,46 @@
-//! The values that expressions see. They are computed once and kept in the plan, so that
-//! expressions which wait for the run see the same facts.
+//! The variables available to expressions. They are computed once and stored in the plan, so that expressions deferred
+//! to run time see the same values.
 //!
-//! | name | what |
+//! | name | contents |
 //! | --- | --- |
 //! | `group` | `name`, `primary`, `epoch`, `members` (by name), `others` (every member but the primary) |
-//! | `old`, `new` | a member: `name`, `site`, `vars`, `hosts` (role → list), and each role's first host by the role's name |
+//! | `old`, `new` | a member: `name`, `site`, `vars`, `hosts` (role → list), and each role's first host by role name |
 //! | `host` | the task's host: `name`, `address`, `site`, `member`, `vars` |
-//! | `accepted_data_loss` | whether an operator accepted, for this run, that data may be lost |
-//! | `vars`, `input`, `facts` | the runbook's defaults under the group's variables; the inputs, members as `old`; what earlier runs kept |
+//! | `accepted_data_loss` | whether an operator accepted data loss for this run |
+//! | `vars` | the runbook's defaults, overridden by the group's variables |
+//! | `input` | the inputs; a member input has the same fields as `old` |
+//! | `facts` | values stored by earlier runs |
 
 use std::collections::BTreeMap;
 
 use baton_model::{
-    expression::Scope,
+    expression::ExpressionScope,
     group::Group,
     ids::{HostName, MemberName},
-    runbook::{InputType, Runbook},
+    runbook::{Runbook, RunbookInputType},
 };
 use serde_json::{Map, Value, json};
 
-use crate::request::Situation;
+use crate::request::GroupPlanningState;
 
-pub(crate) fn scope(
+pub(crate) fn runbook_scope(
     group: &Group,
     runbook: &Runbook,
-    situation: &Situation,
+    situation: &GroupPlanningState,
     new: Option<&MemberName>,
     inputs: &BTreeMap<String, Value>,
-) -> Scope {
+) -> ExpressionScope {
     let mut vars: Map<String, Value> = runbook.vars.clone().into_iter().collect();
     vars.extend(group.vars.clone());
-    let mut scope = of_group(group, situation, vars);
+    let mut scope = group_scope(group, situation, vars);
     scope.insert("old".to_owned(), member(group, &situation.primary));
     if let Some(new) = new {
         scope.insert("new".to_owned(), member(group, new));
     }
     let hosts: Map<String, Value> = group.hosts.keys().map(|name| (name.to_string(), host(group, name))).collect();
     scope.insert("hosts".to_owned(), Value::Object(hosts));
-    let of_member = |name: &String| runbook.inputs.get(name).is_some_and(|input| input.kind == InputType::Member);
+    let of_member =
+        |name: &String| runbook.inputs.get(name).is_some_and(|input| input.kind == RunbookInputType::Member);
     let input = inputs.iter().map(|(name, value)| match value.as_str().map(MemberName::new) {
         Some(Ok(named)) if of_member(name) => (name.clone(), member(group, &named)),
         _ => (name.clone(), value.clone()),
@@ -47,13 +50,13 @@ pub(crate) fn scope(
     scope
 }
 
-/// The values that do not depend on the target: `group` and `vars`.
-pub(crate) fn of_group(group: &Group, situation: &Situation, vars: Map<String, Value>) -> Scope {
+/// Builds the variables that do not depend on the target member: `group` and `vars`.
+pub(crate) fn group_scope(group: &Group, situation: &GroupPlanningState, vars: Map<String, Value>) -> ExpressionScope {
     let members: Map<String, Value> =
         group.members.keys().map(|name| (name.to_string(), member(group, name))).collect();
     let others: Vec<Value> =
         group.members.keys().filter(|name| **name != situation.primary).map(|name| member(group, name)).collect();
-    let mut scope = Scope::new();
+    let mut scope = ExpressionScope::new();
     scope.insert(
         "group".to_owned(),
         json!({
@@ -78,7 +81,7 @@ pub(crate) fn member(group: &Group, name: &MemberName) -> Value {
             value.insert(role.to_string(), host(group, first));
         }
     }
-    // These come after the roles, so that a role called "vars" does not hide them.
+    // Insert the built-in fields after the host roles, so that a role named "vars" cannot overwrite a built-in field.
     value.insert("name".to_owned(), json!(name));
     value.insert("site".to_owned(), json!(group.site_of(name)));
     value.insert("vars".to_owned(), Value::Object(member.vars.clone().into_iter().collect()));
@@ -90,7 +93,7 @@ pub(crate) fn host(group: &Group, name: &HostName) -> Value {
     let Some(host) = group.hosts.get(name) else { return Value::Null };
     let vars: Map<String, Value> = host.vars.clone().into_iter().collect();
     let member = group.member_of(name);
-    // The site is mostly written at the member, once for all of its hosts.
+    // A host without its own site inherits the site of its member.
     let site = host.site.as_ref().or_else(|| group.members.get(member?)?.site.as_ref());
     json!({ "name": name, "address": host.address, "site": site, "member": member, "vars": vars })
 }

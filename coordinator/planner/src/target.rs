@@ -1,94 +1,98 @@
-//! Chooses the member to which the role moves. A refusal lists every candidate, with the reason why it is out.
+//! Chooses the member that becomes primary. An error lists every candidate with the reason it is ineligible.
 
 use std::collections::BTreeMap;
 
-use baton_model::{expression::Scope, group::Group, ids::MemberName, outcome::Fault, runbook::Runbook};
+use baton_model::{expression::ExpressionScope, group::Group, ids::MemberName, outcome::Fault, runbook::Runbook};
 use serde_json::Value;
 
 use crate::{
-    request::{Request, Situation},
-    rule::{broken, overridden, override_words},
+    request::{GroupPlanningState, PlanRequest},
+    rule::{is_overridden, override_hint, violation},
     scope,
 };
 
-/// `None` where the runbook leaves the role where it is and no member was named.
-pub(crate) fn choose(
+/// Returns `None` if the runbook does not move the primary role and no member was requested.
+pub(crate) fn choose_target(
     group: &Group,
     runbook: &Runbook,
-    situation: &Situation,
-    request: &Request,
+    situation: &GroupPlanningState,
+    request: &PlanRequest,
     inputs: &BTreeMap<String, Value>,
 ) -> Result<Option<MemberName>, Fault> {
-    let candidates =
-        Candidates { group, runbook, situation, request, scope: scope::scope(group, runbook, situation, None, inputs) };
-    if let Some(wanted) = &request.to {
-        if !group.members.contains_key(wanted) {
+    let candidates = NewPrimaryCandidates {
+        group,
+        runbook,
+        situation,
+        request,
+        scope: scope::runbook_scope(group, runbook, situation, None, inputs),
+    };
+    if let Some(requested) = &request.to {
+        if !group.members.contains_key(requested) {
             return Err(Fault::new(
                 "BTN-0132",
-                format!("group {} has no member {wanted}; candidates: {}.", group.name, candidates.told()),
-                "Name one with --to.",
+                format!("group {} has no member {requested}; candidates: {}.", group.name, candidates.describe()),
+                "Choose a member with --to.",
             ));
         }
-        if let Some(why) = candidates.why_not(wanted) {
-            let what = if runbook.transfers() { "become primary" } else { "be the target" };
+        if let Some(reason) = candidates.ineligibility_reason(requested) {
+            let goal = if runbook.has_transfer() { "become primary" } else { "be the target" };
             return Err(Fault::new(
                 "BTN-0133",
-                format!("{wanted} cannot {what}: {why}; candidates: {}.", candidates.told()),
-                candidates.remedy("Choose another member with --to", Some(wanted)),
+                format!("{requested} cannot {goal}: {reason}; candidates: {}.", candidates.describe()),
+                candidates.remedy("Choose another member with --to", Some(requested)),
             ));
         }
-        return Ok(Some(wanted.clone()));
+        return Ok(Some(requested.clone()));
     }
-    if !runbook.transfers() {
+    if !runbook.has_transfer() {
         return Ok(None);
     }
-    let mut fit = group.members.keys().filter(|member| candidates.why_not(member).is_none());
-    match (fit.next(), fit.next()) {
+    let mut eligible = group.members.keys().filter(|member| candidates.ineligibility_reason(member).is_none());
+    match (eligible.next(), eligible.next()) {
         (Some(only), None) => Ok(Some(only.clone())),
         (None, _) => Err(Fault::new(
             "BTN-0134",
-            format!("no member of {} can become primary: {}.", group.name, candidates.told()),
-            candidates.remedy("Bring one back with its rejoin runbook, or name one with --to", None),
+            format!("no member of {} can become primary: {}.", group.name, candidates.describe()),
+            candidates.remedy("Bring a member back with its rejoin runbook, or choose one with --to", None),
         )),
         (Some(_), Some(_)) => Err(Fault::new(
             "BTN-0135",
-            format!("several members of {} can become primary: {}.", group.name, candidates.told()),
+            format!("several members of {} can become primary: {}.", group.name, candidates.describe()),
             format!("Choose one with --to. \"baton status {}\" shows the lag of each.", group.name),
         )),
     }
 }
 
-/// The members, as one request sees them.
-struct Candidates<'a> {
+/// Evaluates a group's members as targets for one request.
+struct NewPrimaryCandidates<'a> {
     group: &'a Group,
     runbook: &'a Runbook,
-    situation: &'a Situation,
-    request: &'a Request,
-    /// The values for expressions, without `new`.
-    scope: Scope,
+    situation: &'a GroupPlanningState,
+    request: &'a PlanRequest,
+    /// The variables for expressions, except `new`, which differs for each candidate.
+    scope: ExpressionScope,
 }
 
-impl Candidates<'_> {
-    /// Everything that speaks against a member, without the rules that the operator has overridden.
-    fn why_not(&self, member: &MemberName) -> Option<String> {
-        let mut against = Vec::new();
-        if self.runbook.transfers() {
+impl NewPrimaryCandidates<'_> {
+    /// Returns all reasons why a member is ineligible, except for rules that the operator has overridden.
+    fn ineligibility_reason(&self, member: &MemberName) -> Option<String> {
+        let mut reasons = Vec::new();
+        if self.runbook.has_transfer() {
             if *member == self.situation.primary {
-                // No other reason matters then.
-                return Some(format!("it is primary already (epoch {})", self.situation.epoch));
+                // The member is already primary, so no other reason needs to be listed.
+                return Some(format!("it is already primary (epoch {})", self.situation.epoch));
             }
-            let standing = self.situation.standings.get(member);
-            // A detached member may be the target of a runbook that rejoins it first. A lost one may not.
-            let standing =
-                standing.filter(|standing| !(self.runbook.rejoins_target() && standing.starts_with("detached")));
-            against.extend(standing.map(|standing| format!("it is {standing}")));
+            let status = self.situation.member_statuses.get(member);
+            // A detached member is eligible if the runbook rejoins it first. A lost member is not.
+            let status = status.filter(|status| !(self.runbook.rejoins_target() && status.can_rejoin()));
+            reasons.extend(status.map(|status| format!("it is {status}")));
         }
-        against.extend(self.broken(member).into_iter().map(|(_, why)| why));
-        (!against.is_empty()).then(|| against.join("; "))
+        reasons.extend(self.violations(member).into_iter().map(|(_, reason)| reason));
+        (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    /// The rules that the member does not satisfy, with the guard of each.
-    fn broken(&self, member: &MemberName) -> Vec<(Option<&str>, String)> {
+    /// Returns the rules that the member violates, each with the name of its override.
+    fn violations(&self, member: &MemberName) -> Vec<(Option<&str>, String)> {
         if self.runbook.target.is_empty() {
             return Vec::new();
         }
@@ -97,43 +101,44 @@ impl Candidates<'_> {
             scope.insert("members".to_owned(), members);
         }
         scope.insert("candidate".to_owned(), scope::member(self.group, member));
-        let rules = self.runbook.target.iter().filter(|rule| !overridden(rule, self.request));
-        rules.filter_map(|rule| Some((rule.guard.as_deref(), broken(rule, &scope)?))).collect()
+        let rules = self.runbook.target.iter().filter(|rule| !is_overridden(rule, self.request));
+        rules.filter_map(|rule| Some((rule.guard.as_deref(), violation(rule, &scope)?))).collect()
     }
 
-    fn told(&self) -> String {
-        let words: Vec<String> = self
+    fn describe(&self) -> String {
+        let entries: Vec<String> = self
             .group
             .members
             .keys()
-            .map(|member| match self.why_not(member) {
+            .map(|member| match self.ineligibility_reason(member) {
                 None => format!("{member} (eligible)"),
-                Some(why) => format!("{member} (out: {why})"),
+                Some(reason) => format!("{member} (ineligible: {reason})"),
             })
             .collect();
-        words.join(", ")
+        entries.join(", ")
     }
 
-    /// What the operator can do. If nothing but guards speaks against the member (or against any
-    /// member), it names them.
-    fn remedy(&self, otherwise: &str, of: Option<&MemberName>) -> String {
-        let sound = |member: &&MemberName| {
-            let standing = self.situation.standings.get(*member);
+    /// Builds the remedy text for the error. If only overridable rules exclude the requested member, the text lists the
+    /// required overrides. Without a requested member, all candidates are considered.
+    fn remedy(&self, default_remedy: &str, requested: Option<&MemberName>) -> String {
+        let is_usable = |member: &&MemberName| {
+            let status = self.situation.member_statuses.get(*member);
             let rejoins = self.runbook.rejoins_target();
-            let out = standing.is_some_and(|standing| !(rejoins && standing.starts_with("detached")));
-            !(self.runbook.transfers() && (out || **member == self.situation.primary))
+            let is_unusable = status.is_some_and(|status| !(rejoins && status.can_rejoin()));
+            !(self.runbook.has_transfer() && (is_unusable || **member == self.situation.primary))
         };
-        let members = self.group.members.keys().filter(|member| of.is_none_or(|only| only == *member)).filter(sound);
+        let members =
+            self.group.members.keys().filter(|member| requested.is_none_or(|only| only == *member)).filter(is_usable);
         let mut guards: Vec<&str> = Vec::new();
-        for broken in members.map(|member| self.broken(member)) {
+        for broken in members.map(|member| self.violations(member)) {
             if let Some(all) = broken.iter().map(|(guard, _)| *guard).collect::<Option<Vec<&str>>>() {
                 guards.extend(all);
             }
         }
         if guards.is_empty() {
-            format!("{otherwise}.")
+            format!("{default_remedy}.")
         } else {
-            format!("{otherwise}, or {}.", override_words(&guards))
+            format!("{default_remedy}, or {}.", override_hint(&guards))
         }
     }
 }

@@ -2,39 +2,41 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use baton_engine::{apply::is_in_vain, command::Command};
-use baton_log::{Log, ProposeError};
+use baton_engine::{apply::is_redundant, command::LogCommand};
+use baton_log::{ProposeError, RaftLog};
 use baton_model::{
-    assignment::Intervention,
-    author::Actor,
+    assignment::AgentIntervention,
+    author::ChangeActor,
+    error_code,
     ids::{HostName, TaskId},
-    outcome::{Fault, Outcome, Output, Report},
+    outcome::{Fault, TaskOutcome, TaskOutput, TaskReport},
     time::Moment,
 };
 use baton_platform::identity::require_agent;
 use baton_proto::v1::{self, FromAgent, ToAgent, agent_sessions_server::AgentSessions, from_agent, to_agent};
-use baton_wire::{agent as wire, assignment, fault, room};
+use baton_wire::{agent as wire, assignment, fault, host_resources};
 use futures::Stream;
 use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    api::{bounds, peer::certificate_end, permits::Permits},
-    leader::LeaseRenewal,
-    proposer::{ProposalError, Proposer},
-    replica::Replica,
-    sessions::{About, SessionId, Sessions},
+    agents::sessions::{AgentInfo, AgentSessionRegistry, SessionId},
+    api::{report_rate_limit::AgentReportConcurrencyLimiter, report_size},
+    leases::renewal::LeaseRenewalManager,
+    peers::reachability::certificate_expiry,
+    proposer::{ProposalError, RaftProposer},
+    state::replica::StateReplica,
 };
 
-/// An agent that is silent for this many heartbeats counts as gone. A cut network does not close
-/// the connection.
+/// An agent counts as disconnected after missing this many heartbeats. A network partition does not close the
+/// connection.
 const HEARTBEATS_MISSED_MAX: u32 = 5;
-/// Coordinators that an agent can name as connected. A cluster has fewer.
-const HEARD_MAX: usize = 64;
-/// If this process notices an agent's silence later than this, it was held up itself. Then it first
-/// reads for as long what has come meanwhile.
-const HELD_UP: Duration = Duration::from_millis(100);
+/// Maximum number of connected coordinators that an agent may report. No cluster has as many.
+const CONNECTED_COORDINATORS_MAX: usize = 64;
+/// If the heartbeat timeout fires this much too late, the coordinator process itself was stalled. It then spends this
+/// long reading pending messages before it disconnects the agent.
+const STALL_THRESHOLD: Duration = Duration::from_millis(100);
 /// How long an agent may take for its first message.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -43,15 +45,15 @@ pub struct AgentApi {
     /// The installation's name.
     cluster: String,
     heartbeat_ms: u64,
-    context: Arc<Context>,
+    context: Arc<AgentApiContext>,
 }
 
-struct Context {
-    log: Log<Replica>,
-    proposer: Proposer,
-    sessions: Sessions,
-    lease_renewal: LeaseRenewal,
-    permits: Permits,
+struct AgentApiContext {
+    log: RaftLog<StateReplica>,
+    proposer: RaftProposer,
+    sessions: AgentSessionRegistry,
+    lease_renewal: LeaseRenewalManager,
+    permits: AgentReportConcurrencyLimiter,
 }
 
 impl AgentApi {
@@ -59,17 +61,17 @@ impl AgentApi {
         name: String,
         cluster: String,
         heartbeat_ms: u64,
-        log: Log<Replica>,
-        proposer: Proposer,
-        sessions: Sessions,
-        lease_renewal: LeaseRenewal,
+        log: RaftLog<StateReplica>,
+        proposer: RaftProposer,
+        sessions: AgentSessionRegistry,
+        lease_renewal: LeaseRenewalManager,
     ) -> Self {
-        let permits = Permits::default();
+        let permits = AgentReportConcurrencyLimiter::default();
         Self {
             name,
             cluster,
             heartbeat_ms,
-            context: Arc::new(Context { log, proposer, sessions, lease_renewal, permits }),
+            context: Arc::new(AgentApiContext { log, proposer, sessions, lease_renewal, permits }),
         }
     }
 }
@@ -81,74 +83,76 @@ impl AgentSessions for AgentApi {
     async fn session(&self, request: Request<Streaming<FromAgent>>) -> Result<Response<Self::SessionStream>, Status> {
         let name = require_agent(&request)?;
         let host = HostName::new(name.as_str()).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let mut from = request.into_inner();
-        let hello = match tokio::time::timeout(HELLO_TIMEOUT, from.message()).await {
+        let mut incoming = request.into_inner();
+        let hello = match tokio::time::timeout(HELLO_TIMEOUT, incoming.message()).await {
             Ok(Ok(Some(FromAgent { message: Some(from_agent::Message::Hello(hello)) }))) => hello,
-            Ok(Err(status)) if is_garbage(&status) => return Err(not_begun(&host, malformed(status.message()))),
+            Ok(Err(status)) if is_protocol_error(&status) => {
+                return Err(reject_session(&host, malformed(status.message())));
+            }
             Ok(Err(status)) => return Err(status),
-            Ok(Ok(_)) => return Err(not_begun(&host, malformed("a session begins with Hello"))),
-            Err(_) => return Err(Status::deadline_exceeded("no Hello came")),
+            Ok(Ok(_)) => return Err(reject_session(&host, malformed("the first message of a session must be Hello"))),
+            Err(_) => return Err(Status::deadline_exceeded("timed out waiting for the agent's Hello message")),
         };
-        // The certificate is valid, and the host may depend on this coordinator. So the agent gets
-        // a warning instead of a refusal.
+        // A cluster name mismatch only causes a warning. The agent's certificate is valid, and its host may depend on
+        // this coordinator.
         if !hello.cluster.is_empty() && hello.cluster != self.cluster {
-            let (own, named) = (&self.cluster, &hello.cluster);
-            tracing::warn!(%host, "this coordinator is of cluster {own:?}, and agent.toml there says {named:?}: correct its cluster or its coordinators");
+            let (own, configured) = (&self.cluster, &hello.cluster);
+            tracing::warn!(%host, "cluster name mismatch: this coordinator belongs to {own:?}, but the host's agent.toml has \
+             {configured:?}; correct \"cluster\" or \"coordinators\" there");
         }
         let opened = self.context.sessions.open(&host, hello);
         let welcome = v1::Welcome { coordinator: self.name.clone(), heartbeat_ms: self.heartbeat_ms };
-        // Boxed for the same reason as the session's own queue.
+        // Box the messages, because the channel preallocates slots that would waste memory in idle sessions.
         let (sender, receiver) = mpsc::channel::<Box<Result<ToAgent, Status>>>(1);
         let context = self.context.clone();
         let (session, end) = (opened.id, opened.end.clone());
         let heartbeat_ms = self.heartbeat_ms.max(50);
-        tracing::info!(%host, session, "agent on the line");
+        tracing::info!(%host, session, "agent connected");
         tokio::spawn(async move {
-            let mut down = opened.messages;
+            let mut outgoing = opened.messages;
             let first = ToAgent { message: Some(to_agent::Message::Welcome(welcome)) };
             if sender.send(Box::new(Ok(first))).await.is_ok() {
-                // The agent counts as silent only after its first heartbeat.
-                let mut heard: Option<Instant> = None;
+                // The heartbeat timeout starts with the agent's first heartbeat.
+                let mut last_heard: Option<Instant> = None;
                 loop {
-                    let silence = context.lease_renewal.silence(&host, heartbeat_ms, HEARTBEATS_MISSED_MAX);
-                    let silent_at = heard.map(|heard| heard + silence);
+                    let silence = context.lease_renewal.heartbeat_timeout(&host, heartbeat_ms, HEARTBEATS_MISSED_MAX);
+                    let timeout_at = last_heard.map(|last_heard| last_heard + silence);
                     tokio::select! {
-                        () = fallen_silent(silent_at) => {
-                            tracing::warn!(%host, session, "no heartbeat for {silence:?}: the session is ended");
-                            let _ = sender.try_send(Box::new(Err(Status::deadline_exceeded("no heartbeat came"))));
+                        () = heartbeat_timeout(timeout_at) => {
+                            tracing::warn!(%host, session, "no heartbeat for {silence:?}: closing the agent session");
+                            let _ = sender.try_send(Box::new(Err(Status::deadline_exceeded("timed out waiting for the agent's heartbeat"))));
                             break;
                         }
                         () = end.cancelled() => {
-                            let _ = sender.send(Box::new(Err(Status::aborted("the session was ended by the coordinator")))).await;
+                            let _ = sender.send(Box::new(Err(Status::aborted("the coordinator closed the session")))).await;
                             break;
                         }
-                        message = down.recv() => match message {
-                            // This also watches `end`, because an agent that does not read must not
-                            // keep its session open.
+                        message = outgoing.recv() => match message {
+                            // Also stop sending when the session ends, so that an agent that never reads cannot keep
+                            // its session open.
                             Some(message) => tokio::select! {
                                 sent = sender.send(Box::new(Ok(*message))) => if sent.is_err() { break },
                                 () = end.cancelled() => break,
                             },
                             None => break,
                         },
-                        message = from.next() => match message {
+                        message = incoming.next() => match message {
                             Some(Ok(FromAgent { message: Some(message) })) => {
-                                if heard.is_some() || matches!(message, from_agent::Message::Heartbeat(_)) {
-                                    heard = Some(Instant::now());
+                                if last_heard.is_some() || matches!(message, from_agent::Message::Heartbeat(_)) {
+                                    last_heard = Some(Instant::now());
                                 }
-                                // Boxed, so that an idle session needs no memory for it.
-                                if let Err(status) = Box::pin(hear(&context, &host, session, message)).await {
-                                    tracing::warn!(%host, session, "the session is ended: {}", told(&status));
+                                // Box the future, so that an idle session does not reserve memory for it.
+                                if let Err(status) = Box::pin(handle_message(&context, &host, session, message)).await {
+                                    tracing::warn!(%host, session, "closing the agent session: {}", format_status(&status));
                                     let _ = sender.send(Box::new(Err(status))).await;
                                     break;
                                 }
                             }
                             Some(Ok(FromAgent { message: None })) => {}
-                            // A message that is too long or invalid does not mean that the
-                            // connection has broken.
-                            Some(Err(status)) if is_garbage(&status) => {
+                            // An oversized or invalid message is a protocol error, not a broken connection.
+                            Some(Err(status)) if is_protocol_error(&status) => {
                                 let status = malformed(status.message());
-                                tracing::warn!(%host, session, "the session is ended: {}", told(&status));
+                                tracing::warn!(%host, session, "closing the agent session: {}", format_status(&status));
                                 let _ = sender.send(Box::new(Err(status))).await;
                                 break;
                             }
@@ -158,72 +162,85 @@ impl AgentSessions for AgentApi {
                 }
             }
             context.sessions.close(&host, session);
-            tracing::info!(%host, session, "agent off the line");
+            tracing::info!(%host, session, "agent disconnected");
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver).map(|message| *message))))
     }
 }
 
-/// Resolves at that moment, or never without one. If this process was held up, heartbeats wait to
-/// be read, and its agents are not silent.
-async fn fallen_silent(at: Option<Instant>) {
+/// Completes at the heartbeat deadline, or never if `at` is `None`. If the coordinator process was stalled, it first
+/// allows time to read pending heartbeats.
+async fn heartbeat_timeout(at: Option<Instant>) {
     let Some(at) = at else { return std::future::pending().await };
     tokio::time::sleep_until(at).await;
-    if at.elapsed() > HELD_UP {
-        tokio::time::sleep(HELD_UP).await;
+    if at.elapsed() > STALL_THRESHOLD {
+        tokio::time::sleep(STALL_THRESHOLD).await;
     }
 }
 
-/// Takes one message. An error ends the session with that status.
-async fn hear(
-    context: &Arc<Context>,
+/// Handles one agent message. An error closes the session with that status.
+async fn handle_message(
+    context: &Arc<AgentApiContext>,
     host: &HostName,
     session: SessionId,
     message: from_agent::Message,
 ) -> Result<(), Status> {
     use from_agent::Message;
     match message {
-        Message::Hello(_) => return Err(malformed("a session has one Hello")),
-        Message::Heartbeat(beat) => {
-            let lease_reports = assignment::parse_lease_reports(&beat.tenures).map_err(malformed)?;
-            context.sessions.stands(host, session, lease_reports);
-            let certificate_ends = certificate_end(beat.certificate_ends_unix_s);
-            let room = room::parse(&beat);
-            // An agent can send any names, and they are kept.
-            let hears = beat.hears.into_iter().filter(|name| name.len() < 256).take(HEARD_MAX).collect();
-            let high_water_marks =
-                beat.high_water_marks.map(bounds::high_water_marks).transpose().map_err(malformed)?;
-            context.sessions.tells(host, session, About { certificate_ends, room, hears, high_water_marks });
-            context.lease_renewal.answer(host, session, beat.sequence, beat.sent_monotonic_ms);
+        Message::Hello(_) => return Err(malformed("duplicate Hello message")),
+        Message::Heartbeat(heartbeat) => {
+            let lease_reports = assignment::parse_lease_reports(&heartbeat.tenures).map_err(malformed)?;
+            context.sessions.record_lease_reports(host, session, lease_reports);
+            let certificate_ends = certificate_expiry(heartbeat.certificate_ends_unix_s);
+            let room = host_resources::parse(&heartbeat);
+            // Limit the reported coordinator names, because they are untrusted input that is kept in memory.
+            let hears =
+                heartbeat.hears.into_iter().filter(|name| name.len() < 256).take(CONNECTED_COORDINATORS_MAX).collect();
+            let high_water_marks = heartbeat
+                .high_water_marks
+                .map(report_size::validate_high_water_marks)
+                .transpose()
+                .map_err(malformed)?;
+            context.sessions.record_agent_info(
+                host,
+                session,
+                AgentInfo {
+                    certificate_expiry: certificate_ends,
+                    free_resources: room,
+                    connected_coordinators: hears,
+                    high_water_marks,
+                },
+            );
+            context.lease_renewal.handle_heartbeat(host, session, heartbeat.sequence, heartbeat.sent_monotonic_ms);
         }
         Message::Accepted(accepted) => {
-            let task = own(host, wire::parse_task_id("Accepted", accepted.task).map_err(malformed)?)?;
-            context.sessions.accepted(host, task);
+            let task = require_own_task(host, wire::parse_task_id("Accepted", accepted.task).map_err(malformed)?)?;
+            context.sessions.mark_accepted(host, task);
         }
         Message::Progress(progress) => {
-            let task = own(host, wire::parse_task_id("Progress", progress.task).map_err(malformed)?)?;
+            let task = require_own_task(host, wire::parse_task_id("Progress", progress.task).map_err(malformed)?)?;
             let note: String = progress.note.chars().take(300).collect();
-            context.sessions.progress(host, task, note, progress.percent, context.proposer.now());
+            context.sessions.record_progress(host, task, note, progress.percent, context.proposer.now());
         }
         Message::Finished(finished) => {
             let (task, _, report) = wire::parse_finished(finished).map_err(malformed)?;
-            spawn_report(context, host, session, own(host, task)?, report).await;
+            spawn_report(context, host, session, require_own_task(host, task)?, report).await;
         }
         Message::Declined(declined) => {
             let (task, fault, seen) = wire::parse_declined(declined).map_err(malformed)?;
-            let task = own(host, task)?;
-            let fault = bounds::fault(fault);
-            tracing::warn!(%task, %seen, %fault, "declined");
-            let Some(command) = entry_of_refusal(task, fault, context.proposer.now()) else { return Ok(()) };
-            let Ok(permit) = context.permits.wait(host).await else { return Ok(()) };
+            let task = require_own_task(host, task)?;
+            let fault = report_size::truncate_fault(fault);
+            tracing::warn!(%task, %seen, %fault, "agent declined an order");
+            let Some(command) = command_for_declined_order(task, fault, context.proposer.now()) else { return Ok(()) };
+            let Ok(permit) = context.permits.acquire(host).await else { return Ok(()) };
             let (context, host) = (context.clone(), host.clone());
             tokio::spawn(async move {
                 let _permit = permit;
-                // The agent sends this only once, and keeps nothing of an order that it refused.
+                // Retry until the rejection is recorded, because the agent reports a declined task order only once.
                 while let Err(error) = record(&context, &host, command.clone()).await {
-                    tracing::debug!(%error, "a declined order was not recorded");
-                    // A deposed leader cannot commit this. The next one sends the order again.
-                    if !is_worth_another(&error, &context) {
+                    tracing::debug!(%error, "cannot record a declined order");
+                    // Give up if this coordinator is no longer leader. The next leader sends the task order again.
+                    if !should_retry(&error, &context) {
                         return;
                     }
                 }
@@ -231,30 +248,30 @@ async fn hear(
         }
         Message::Acknowledged(acknowledged) => context.sessions.acknowledged(host, session, acknowledged),
         Message::Observed(observed) => {
-            let (request, answer) = wire::parse_observed(observed).map_err(malformed)?;
-            context.sessions.observed(host, request, answer);
+            let (request, response) = wire::parse_observed(observed).map_err(malformed)?;
+            context.sessions.complete_observation(host, request, response);
         }
         Message::Sampled(sampled) => {
-            let (request, answer) = wire::parse_sampled(sampled).map_err(malformed)?;
-            context.sessions.sampled(host, request, answer);
+            let (request, response) = wire::parse_sampled(sampled).map_err(malformed)?;
+            context.sessions.complete_sample(host, request, response);
         }
         Message::Assigned(assigned) => {
             let (_, leader_term, index) = assignment::parse_assigned(assigned);
-            tracing::debug!(%host, reign = %leader_term, index, "assigned");
+            tracing::debug!(%host, reign = %leader_term, index, "agent acknowledged its assignment");
         }
         Message::Probed(probed) => {
-            context.sessions.probed(host, session, assignment::parse_probed(&probed).map_err(malformed)?);
+            context.sessions.record_observations(host, session, assignment::parse_probed(&probed).map_err(malformed)?);
         }
-        Message::Deeds(deeds) => {
-            let deeds = assignment::parse_deeds(&deeds).map_err(malformed)?;
-            record_deeds(context, host, session, deeds).await;
+        Message::Deeds(interventions) => {
+            let interventions = assignment::parse_interventions(&interventions).map_err(malformed)?;
+            record_interventions(context, host, session, interventions).await;
         }
         Message::FilePart(part) => {
-            let answer = match wire::parse_file_fault(&part).map_err(malformed)? {
+            let response = match wire::parse_file_fault(&part).map_err(malformed)? {
                 None => Ok((part.content, part.last)),
                 Some(fault) => Err(fault),
             };
-            context.sessions.file_part(host, part.request, answer);
+            context.sessions.file_part(host, part.request, response);
         }
     }
     Ok(())
@@ -264,139 +281,154 @@ fn malformed(error: impl std::fmt::Display) -> Status {
     fault::to_status(&Fault::new(
         "BTN-0153",
         format!("the agent sent an invalid message: {error}"),
-        "Its session was ended, and it connects again. Install the same version on agents and coordinators.",
+        "The session was closed, and the agent will reconnect. Install the same version on agents and coordinators.",
     ))
 }
 
-/// Whether the stream has ended because of its contents.
-fn is_garbage(status: &Status) -> bool {
+/// Whether the stream failed because of an invalid or oversized message.
+fn is_protocol_error(status: &Status) -> bool {
     matches!(status.code(), Code::OutOfRange | Code::Internal | Code::InvalidArgument | Code::ResourceExhausted)
 }
 
-fn not_begun(host: &HostName, status: Status) -> Status {
-    tracing::warn!(%host, "no session is begun: {}", told(&status));
+fn reject_session(host: &HostName, status: Status) -> Status {
+    tracing::warn!(%host, "rejected an agent session: {}", format_status(&status));
     status
 }
 
-/// The text for the log.
-fn told(status: &Status) -> String {
+/// Formats a status for log output.
+fn format_status(status: &Status) -> String {
     fault::from_status(status).map_or_else(|| status.message().to_owned(), |fault| fault.to_string())
 }
 
 /// An agent may only report about its own host.
-fn own(host: &HostName, task: TaskId) -> Result<TaskId, Status> {
+fn require_own_task(host: &HostName, task: TaskId) -> Result<TaskId, Status> {
     if task.host == *host {
         return Ok(task);
     }
-    Err(Status::permission_denied(format!("BTN-0144 the agent of {host} reported a task of {}", task.host)))
+    Err(Status::permission_denied(format!(
+        "BTN-0144 the agent of {host} may not report a task that belongs to host {}",
+        task.host
+    )))
 }
 
-/// The entry for an order that an agent refused. `None` if the refusal says nothing about the task.
-fn entry_of_refusal(task: TaskId, fault: Fault, now: Moment) -> Option<Command> {
+/// Returns the Raft log command that records a task order which an agent declined. Returns `None` if the refusal says
+/// nothing about the task's outcome.
+fn command_for_declined_order(task: TaskId, fault: Fault, now: Moment) -> Option<LogCommand> {
     match fault.code.as_str() {
-        // The agent obeys a newer leader or has a newer order. The task may be at work under that
-        // order. If it is not, its deadline will show that.
-        "BTN-0431" | "BTN-0432" | "BTN-0435" => None,
-        // The host knows the end of a task for which this log still waits: the cluster has begun
-        // anew with an older state. An abort must undo what may have been done.
-        "BTN-0433" | "BTN-0434" => {
+        // Record nothing: the agent follows a newer leader or has a newer task order. The task may be running under
+        // that order, and otherwise it times out.
+        error_code::STALE_LEADER | error_code::UNANNOUNCED_LEADER | error_code::STALE_ORDER => None,
+        // The host has already finished this task, but the cluster was recovered from an older state that still waits
+        // for it. The outcome is unknown, so an abort must undo the task.
+        error_code::RUN_FINISHED | error_code::TASK_FINISHED => {
             let remedy = "Check on the host what the step did. Then retry or skip it.".to_owned();
-            let report = Report {
-                outcome: Outcome::Unknown,
-                summary: "the host had ended it before".to_owned(),
+            let report = TaskReport {
+                outcome: TaskOutcome::Unknown,
+                summary: "the host had already finished this task".to_owned(),
                 fault: Some(Fault { remedy, ..fault }),
-                output: Output::default(),
+                output: TaskOutput::default(),
                 data: serde_json::Value::Null,
                 attachments: Vec::new(),
                 started: now,
                 ended: now,
             };
-            Some(Command::ReportTask { task, report: Box::new(report) })
+            Some(LogCommand::ReportTask { task, report: Box::new(report) })
         }
-        _ => Some(Command::DeclineTask { task, fault }),
+        _ => Some(LogCommand::DeclineTask { task, fault }),
     }
 }
 
-/// Commits a report outside of the session, and lets the agent forget the task once the report is in the log.
+/// Commits a report in the background, then lets the agent forget the task.
 ///
-/// If too many reports are on their way, this waits, and the session with it. So a host that
-/// reports without end only delays itself.
-async fn spawn_report(context: &Arc<Context>, host: &HostName, session: SessionId, task: TaskId, report: Report) {
-    let Ok(permit) = context.permits.wait(host).await else { return };
+/// If too many reports are in flight, this blocks the session, so a host that floods reports only delays itself.
+async fn spawn_report(
+    context: &Arc<AgentApiContext>,
+    host: &HostName,
+    session: SessionId,
+    task: TaskId,
+    report: TaskReport,
+) {
+    let Ok(permit) = context.permits.acquire(host).await else { return };
     let context = context.clone();
     let host = host.clone();
     tokio::spawn(async move {
         let _permit = permit;
         if commit_report(&context, &host, &task, report).await {
-            context.sessions.forget(&host, &task);
+            context.sessions.forget_task(&host, &task);
             let forget = v1::Forget { task: Some(wire::task_id(&task)) };
             context.sessions.send(&host, session, to_agent::Message::Forget(forget));
         }
     });
 }
 
-/// Records what an agent did without an order, and lets the agent forget it. Until then the agent repeats it.
-async fn record_deeds(context: &Arc<Context>, host: &HostName, session: SessionId, deeds: Vec<Intervention>) {
-    let Some(number) = deeds.iter().map(|deed| deed.number).max() else { return };
+/// Records and acknowledges the actions that the agent took on its own, without a task order. The agent resends them
+/// until they are acknowledged.
+async fn record_interventions(
+    context: &Arc<AgentApiContext>,
+    host: &HostName,
+    session: SessionId,
+    interventions: Vec<AgentIntervention>,
+) {
+    let Some(number) = interventions.iter().map(|intervention| intervention.number).max() else { return };
     if !context.log.leadership().borrow().ready {
         return;
     }
-    let Ok(permit) = context.permits.wait(host).await else { return };
-    for deed in &deeds {
-        tracing::warn!(%host, group = %deed.group, failed = deed.failed, "{}", deed.what);
+    let Ok(permit) = context.permits.acquire(host).await else { return };
+    for intervention in &interventions {
+        tracing::warn!(%host, group = %intervention.group, failed = intervention.failed, "{}", intervention.what);
     }
     let (context, host) = (context.clone(), host.clone());
     tokio::spawn(async move {
         let _permit = permit;
-        let command = Command::RecordDeeds { host: host.clone(), deeds };
+        let command = LogCommand::RecordDeeds { host: host.clone(), deeds: interventions };
         match record(&context, &host, command).await {
             Ok(()) => {
-                let kept = v1::DeedsKept { number };
-                context.sessions.send(&host, session, to_agent::Message::DeedsKept(kept));
+                let ack = v1::DeedsKept { number };
+                context.sessions.send(&host, session, to_agent::Message::DeedsKept(ack));
             }
-            Err(error) => tracing::debug!(%host, %error, "deeds were not recorded here"),
+            Err(error) => tracing::debug!(%host, %error, "cannot record interventions on this coordinator"),
         }
     });
 }
 
-/// Commits a host's report if it changes anything. One that changes nothing must not take room on every disk.
-async fn record(context: &Context, host: &HostName, command: Command) -> Result<(), ProposalError> {
-    let in_vain = || context.log.with(|replica| is_in_vain(&replica.state, &command));
-    // The agent forgets what is answered. So a majority must first confirm that this state is the
-    // newest one, and not that of a deposed leader.
-    if in_vain() && context.log.read_index().await.is_ok() && in_vain() {
+/// Commits a host's report unless it is a no-op, which would waste space on every disk.
+async fn record(context: &AgentApiContext, host: &HostName, command: LogCommand) -> Result<(), ProposalError> {
+    let is_no_op = || context.log.with(|replica| is_redundant(&replica.state, &command));
+    // Before a report is dropped as a no-op, a quorum must confirm that the local state is current. The agent discards
+    // an acknowledged report, so a deposed leader's mistake would lose it.
+    if is_no_op() && context.log.read_index().await.is_ok() && is_no_op() {
         return Ok(());
     }
-    context.proposer.propose(Actor::Agent(host.clone()), "", None, command).await.map(drop)
+    context.proposer.propose(ChangeActor::Agent(host.clone()), "", None, command).await.map(drop)
 }
 
-/// Returns true if the outcome is in the log, or is not needed there. A report that this
-/// coordinator cannot commit comes again, because the agent keeps it until a leader sends `Forget`.
-async fn commit_report(context: &Context, host: &HostName, task: &TaskId, report: Report) -> bool {
-    let mut report = bounds::report(report);
+/// Commits a task report. Returns true if it is in the Raft log or does not need to be. If this returns false, the
+/// agent keeps the report and resends it.
+async fn commit_report(context: &AgentApiContext, host: &HostName, task: &TaskId, report: TaskReport) -> bool {
+    let mut report = report_size::truncate_report(report);
     loop {
-        let command = Command::ReportTask { task: task.clone(), report: Box::new(report.clone()) };
+        let command = LogCommand::ReportTask { task: task.clone(), report: Box::new(report.clone()) };
         match record(context, host, command).await {
             Ok(()) => return true,
-            Err(error) if is_worth_another(&error, context) => {
-                tracing::warn!(%task, "the report was not committed in time; again");
+            Err(error) if should_retry(&error, context) => {
+                tracing::warn!(%task, "timed out committing a task report; retrying");
             }
             Err(ProposalError::Refused(fault)) if !report.data.is_null() || !report.output.is_empty() => {
-                tracing::warn!(%task, %fault, "the report was refused; again without output and data");
-                report.output = Output::default();
+                tracing::warn!(%task, %fault, "task report rejected; retrying without output and data");
+                report.output = TaskOutput::default();
                 report.data = serde_json::Value::Null;
                 report.attachments.truncate(64);
             }
             Err(error) => {
-                tracing::debug!(%task, %error, "the report was not committed here");
+                tracing::debug!(%task, %error, "cannot commit a task report on this coordinator");
                 return false;
             }
         }
     }
 }
 
-/// Whether it is unknown if the entry is in the log, while this coordinator still leads.
-fn is_worth_another(error: &ProposalError, context: &Context) -> bool {
+/// Whether the proposal timed out while this coordinator is still the leader.
+fn should_retry(error: &ProposalError, context: &AgentApiContext) -> bool {
     matches!(error, ProposalError::Log(ProposeError::Timeout)) && context.log.leadership().borrow().is_self
 }
 
@@ -405,35 +437,35 @@ mod tests {
     use baton_model::ids::StepId;
 
     use super::*;
-    use crate::{api::documents::tests::api, definitions::tests::UNFENCED};
+    use crate::{api::views::tests::api, state::definitions::tests::UNFENCED};
 
-    /// A coordinator that stood still for some seconds would otherwise lose all its agents.
+    /// If pending heartbeats were ignored, a coordinator that stalls for a few seconds would disconnect all its agents.
     #[tokio::test]
-    async fn heartbeats_that_came_while_this_process_stood_still_are_read_first() {
+    async fn stalled_coordinator_reads_pending_heartbeats_before_timeout() {
         let at = Instant::now();
-        std::thread::sleep(HELD_UP * 2);
-        let heartbeat = async { tokio::time::sleep(HELD_UP / 4).await };
+        std::thread::sleep(STALL_THRESHOLD * 2);
+        let heartbeat = async { tokio::time::sleep(STALL_THRESHOLD / 4).await };
         tokio::select! {
-            // First, so that it also counts if the machine was too busy to look in between.
+            // Polled first, so that the heartbeat also wins if both are ready on a busy machine.
             biased;
             () = heartbeat => {}
-            () = fallen_silent(Some(at)) => panic!("its heartbeat was not read"),
+            () = heartbeat_timeout(Some(at)) => panic!("its heartbeat was not read"),
         }
     }
 
-    /// The log of a cluster that has begun anew may still wait for a task that was performed long
-    /// ago. An abort undoes nothing for a refused one.
+    /// After disaster recovery, the Raft log may still wait for a task that ran long ago. If it were recorded as
+    /// declined, an abort would not undo it.
     #[test]
-    fn what_a_host_had_ended_before_is_unknown_and_not_refused() {
+    fn task_declined_as_already_finished_gets_unknown_outcome() {
         let task = TaskId {
             run: "shop-9".parse().expect("a run"),
             step: StepId("1".to_owned()),
             host: HostName::new("db1").expect("a name"),
             attempt: 1,
         };
-        let entry = |code: &str| match entry_of_refusal(task.clone(), Fault::new(code, "no", ""), Moment(1)) {
-            Some(Command::ReportTask { report, .. }) => report.outcome.as_str(),
-            Some(Command::DeclineTask { .. }) => "declined",
+        let entry = |code: &str| match command_for_declined_order(task.clone(), Fault::new(code, "no", ""), Moment(1)) {
+            Some(LogCommand::ReportTask { report, .. }) => report.outcome.as_str(),
+            Some(LogCommand::DeclineTask { .. }) => "declined",
             Some(other) => panic!("{other:?}"),
             None => "nothing",
         };
@@ -442,9 +474,9 @@ mod tests {
         assert_eq!(codes.map(entry), entries);
     }
 
-    /// One agent could fill every coordinator's disk and delay all leases.
+    /// If such reports were logged, one agent could fill every coordinator's disk and delay all lease renewals.
     #[tokio::test]
-    async fn what_an_agent_says_of_a_run_that_is_not_there_is_no_entry() {
+    async fn report_for_unknown_run_writes_no_log_entry() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
         let log = api.log.clone();
@@ -455,14 +487,14 @@ mod tests {
         let task = TaskId { run, step: StepId("1".to_owned()), host: host.clone(), attempt: 1 };
         let before = log.status().applied_index;
         let fault = Fault::new("BTN-0430", "not admitted", "");
-        let command = Command::DeclineTask { task: task.clone(), fault: fault.clone() };
+        let command = LogCommand::DeclineTask { task: task.clone(), fault: fault.clone() };
         record(&agents.context, &host, command).await.expect("an answer");
         let now = agents.context.proposer.now();
-        let report = Report {
-            outcome: Outcome::Failed,
+        let report = TaskReport {
+            outcome: TaskOutcome::Failed,
             summary: String::new(),
             fault: Some(fault),
-            output: Output::default(),
+            output: TaskOutput::default(),
             data: serde_json::Value::Null,
             attachments: Vec::new(),
             started: now,

@@ -1,89 +1,94 @@
-//! The second half of `baton apply`, once the files are read. The engine tries all changes on a
-//! copy of the state, and they are written only if it accepts every one.
+//! The second half of `baton apply`, after the files are parsed. The engine tries all changes on a copy of the state,
+//! and they are written only if it accepts every one.
 //!
-//! So either all groups are changed or none. Otherwise one busy group could be refused after the
-//! others had been changed.
+//! So either all groups change or none. Otherwise one busy group could be refused after the others had changed.
 
 use baton_engine::{
-    apply::{Position, apply},
-    command::{Answer, AutomaticWord, Command, Proposal, Source},
-    state::State,
+    apply::{LogPosition, apply},
+    command::{AutomaticFailoverAction, DefinitionSource, LogCommand, Proposal, ProposalResult},
+    state::ReplicatedState,
 };
 use baton_model::{
-    access::Access,
-    author::{Actor, Author},
-    check::{FileKind, kind_of},
-    group::{Group, least},
+    access::AccessRules,
+    author::{ChangeActor, ChangeAuthor},
+    group::{Group, minimum_duration},
     ids::GroupName,
+    lint::{ConfigFileKind, detect_file_kind},
     outcome::Fault,
     parse::parse_access,
-    time::Span,
-    view::AppliedChange,
+    time::TimeSpan,
+    view::AppliedGroupChange,
 };
 use baton_wire::fault::to_status;
 use futures::{StreamExt as _, stream};
 use tonic::Status;
 
 use super::{
+    errors::{error_status, invalid_files, status_of},
     operator::OperatorApi,
-    refusal::{bad, faulty, status_of},
-    rights::{About, Call, refusal},
 };
-use crate::proposer::ProposalError;
+use crate::{
+    authorization::{AuthorizationTarget, OperatorApiCall, access_denial},
+    proposer::ProposalError,
+};
 
-/// Definitions that are proposed at the same time. Each waits for its own commit.
-const DEFINED_AT_ONCE: usize = 16;
+/// Maximum number of group definitions proposed concurrently. Each waits for its own commit.
+const CONCURRENT_DEFINITIONS_MAX: usize = 16;
 /// Why automatic failover is paused in a group whose newer file turns it on.
-const UNCONFIRMED: &str = "the cluster has begun anew, and nobody has confirmed the primary since";
+const UNCONFIRMED_PRIMARY_REASON: &str = "the primary has not been confirmed since disaster recovery";
 
-/// A group's definition, with the request's id, under which it is applied only once.
-pub(super) struct Wanted {
+/// A group definition to apply, with the request id that makes it idempotent.
+pub(super) struct GroupDefinitionUpdate {
     pub id: Option<String>,
-    pub command: Command,
+    pub command: LogCommand,
 }
 
-/// How the log would answer a definition: the kind of change, and the group's revision after it.
-pub(super) fn attempt(state: &mut State, proposal: &Proposal) -> Result<(&'static str, u64), Fault> {
+/// Tries a definition on `state`. Returns the kind of change and the group's resulting revision.
+pub(super) fn try_definition(state: &mut ReplicatedState, proposal: &Proposal) -> Result<(&'static str, u64), Fault> {
     let before = match &proposal.command {
-        Command::DefineGroup { group, .. } => state.groups.get(group).map(|group| group.revision),
+        LogCommand::DefineGroup { group, .. } => state.groups.get(group).map(|group| group.revision),
         _ => None,
     };
-    let next = Position { index: state.index + 1, term: 0 };
+    let next = LogPosition { index: state.index + 1, term: 0 };
     match apply(state, next, proposal) {
-        Answer::Refused { fault } => Err(fault),
-        // A repeated request with the same id gets the first answer.
-        Answer::Defined { revision } if before.is_none() || revision == 1 => Ok(("created", revision)),
-        Answer::Defined { revision } => Ok(("changed", revision)),
+        ProposalResult::Refused { fault } => Err(fault),
+        // Revision 1 counts as "created" even if the group exists, because a retried request must get the original
+        // response.
+        ProposalResult::Defined { revision } if before.is_none() || revision == 1 => Ok(("created", revision)),
+        ProposalResult::Defined { revision } => Ok(("changed", revision)),
         _ => Ok(("unchanged", before.unwrap_or(0))),
     }
 }
 
-/// Groups of which these files turn automatic failover on, and whose primary nobody has confirmed
-/// since the cluster began anew. In all others it was paused at that time.
-fn turned_on(state: &State, wanted: &[Wanted]) -> Vec<GroupName> {
-    let one = |wanted: &Wanted| {
-        let Command::DefineGroup { group, definition, .. } = &wanted.command else { return None };
+/// Returns the groups for which these files enable automatic failover although their primary has not been confirmed
+/// since disaster recovery.
+fn newly_automatic_unconfirmed_groups(state: &ReplicatedState, updates: &[GroupDefinitionUpdate]) -> Vec<GroupName> {
+    let newly_enabled = |updates: &GroupDefinitionUpdate| {
+        let LogCommand::DefineGroup { group, definition, .. } = &updates.command else { return None };
         let stored = state.groups.get(group).filter(|stored| stored.unsettled.is_some())?;
         let is_new = definition.automatic.is_some() && stored.definition.automatic.is_none();
         (is_new && stored.automatic.paused.is_none()).then(|| group.clone())
     };
-    wanted.iter().filter_map(one).collect()
+    updates.iter().filter_map(newly_enabled).collect()
 }
 
-/// Refuses a lease that would expire with every change of leader, because that would stop the
-/// service for nothing.
-pub(super) fn outlives_a_leader(group: &Group, election_max: Span) -> Result<(), Status> {
+/// Refuses a lease so short that it would expire at every leader change and stop the service needlessly.
+pub(super) fn check_lease_outlasts_election(group: &Group, election_max: TimeSpan) -> Result<(), Status> {
     let Some(lease) = group.lease else { return Ok(()) };
-    let (least, why) = least(election_max);
-    if lease.lasts >= least {
+    let (minimum, reason) = minimum_duration(election_max);
+    if lease.lasts >= minimum {
         return Ok(());
     }
-    let message = format!("group {}: a lease of {} is too short for this cluster: {why}.", group.name, lease.lasts);
-    Err(bad("BTN-0187", message, &format!("Write {least} or more, or make the coordinators' election_max_ms smaller.")))
+    let message = format!("group {}: a lease of {} is too short for this cluster: {reason}.", group.name, lease.lasts);
+    Err(error_status(
+        "BTN-0187",
+        message,
+        &format!("Set the lease to at least {minimum}, or reduce election_max_ms on the coordinators."),
+    ))
 }
 
-/// The refusal while nothing has been written yet.
-pub(super) fn refused(fault: Fault, groups: usize) -> Status {
+/// The error for a definition that was refused before anything was written.
+pub(super) fn rejected_before_write(fault: Fault, groups: usize) -> Status {
     if groups < 2 {
         return to_status(&fault);
     }
@@ -92,40 +97,47 @@ pub(super) fn refused(fault: Fault, groups: usize) -> Status {
 
 impl OperatorApi {
     /// The access file among these files, if there is one and the caller may apply it.
-    pub(super) fn new_access(&self, who: &Actor, files: &[Source]) -> Result<Option<Access>, Status> {
-        let file = files.iter().find(|file| matches!(kind_of(&file.path, &file.text), Ok(FileKind::Access)));
+    pub(super) fn new_access(
+        &self,
+        actor: &ChangeActor,
+        files: &[DefinitionSource],
+    ) -> Result<Option<AccessRules>, Status> {
+        let file =
+            files.iter().find(|file| matches!(detect_file_kind(&file.path, &file.text), Ok(ConfigFileKind::Access)));
         let Some(file) = file else { return Ok(None) };
-        let access = parse_access(&file.path, &file.text).map_err(|faults| faulty(&faults))?;
-        self.allow(who, Call::DefineAccess, About::default())?;
-        let name = who.to_string();
-        match refusal(&access, &name, Call::DefineAccess, About::default()) {
+        let access = parse_access(&file.path, &file.text).map_err(|faults| invalid_files(&faults))?;
+        self.authorize(actor, OperatorApiCall::DefineAccess, AuthorizationTarget::default())?;
+        let name = actor.to_string();
+        match access_denial(&access, &name, OperatorApiCall::DefineAccess, AuthorizationTarget::default()) {
             None => Ok(Some(access)),
-            Some(_) => Err(bad(
+            Some(_) => Err(error_status(
                 "BTN-0225",
-                format!("with {} {name} could not change the access file any more.", file.path),
-                &format!("Let it have \"{name}: {{ role: admin }}\", without groups; somebody else can take that out."),
+                format!("cannot apply {}: {name} would lose permission to change the access file.", file.path),
+                &format!(
+                    "Include \"{name}: {{ role: admin }}\" without groups. Another admin can remove that entry later."
+                ),
             )),
         }
     }
 
-    /// Applies the access file, once the groups are accepted. Returns how it changes the present one.
+    /// Applies the access file after the groups are accepted. Returns the kind of change.
     pub(super) async fn define_access(
         &self,
-        author: Author,
+        author: ChangeAuthor,
         request: &str,
-        access: Option<Access>,
-        is_tried: bool,
+        access: Option<AccessRules>,
+        is_dry_run: bool,
     ) -> Result<Option<String>, Status> {
         let Some(access) = access else { return Ok(None) };
         let change = match self.access() {
             Some(stored) if *stored == access => "unchanged",
-            None if access == Access::default() => "unchanged",
+            None if access == AccessRules::default() => "unchanged",
             Some(_) => "changed",
             None => "created",
         };
-        if !is_tried {
+        if !is_dry_run {
             let id = (!request.is_empty()).then(|| format!("{request}/access"));
-            let command = Command::DefineAccess { access };
+            let command = LogCommand::DefineAccess { access };
             self.proposer.propose(author.who, &author.why, id, command).await.map_err(status_of)?;
         }
         Ok(Some(change.to_owned()))
@@ -133,25 +145,25 @@ impl OperatorApi {
 
     pub(super) async fn define(
         &self,
-        who: &Actor,
-        why: &str,
-        wanted: Vec<Wanted>,
-        changes: &mut [AppliedChange],
+        actor: &ChangeActor,
+        reason: &str,
+        updates: Vec<GroupDefinitionUpdate>,
+        changes: &mut [AppliedGroupChange],
     ) -> Result<(), Status> {
-        for group in self.log.with(|replica| turned_on(&replica.state, &wanted)) {
-            let pause = Command::SetAutomatic { group, word: AutomaticWord::Pause };
-            self.proposer.propose(who.clone(), UNCONFIRMED, None, pause).await.map_err(status_of)?;
+        for group in self.log.with(|replica| newly_automatic_unconfirmed_groups(&replica.state, &updates)) {
+            let pause = LogCommand::SetAutomatic { group, word: AutomaticFailoverAction::Pause };
+            self.proposer.propose(actor.clone(), UNCONFIRMED_PRIMARY_REASON, None, pause).await.map_err(status_of)?;
         }
-        let answers: Vec<Result<Answer, ProposalError>> = stream::iter(wanted)
-            .map(|Wanted { id, command }| self.proposer.propose(who.clone(), why, id, command))
-            .buffered(DEFINED_AT_ONCE)
+        let results: Vec<Result<ProposalResult, ProposalError>> = stream::iter(updates)
+            .map(|GroupDefinitionUpdate { id, command }| self.proposer.propose(actor.clone(), reason, id, command))
+            .buffered(CONCURRENT_DEFINITIONS_MAX)
             .collect()
             .await;
         let mut error = None;
         let mut changed = Vec::new();
-        for (change, answer) in changes.iter_mut().zip(answers) {
+        for (change, answer) in changes.iter_mut().zip(results) {
             match answer {
-                Ok(Answer::Defined { revision }) => {
+                Ok(ProposalResult::Defined { revision }) => {
                     change.revision = revision;
                     if change.change == "unchanged" {
                         change.change = "changed".to_owned();
@@ -164,9 +176,10 @@ impl OperatorApi {
         }
         match error {
             None => Ok(()),
-            // This change would have been accepted a moment ago.
+            // The change passed the trial run but was refused when proposed, so report which groups were already
+            // changed.
             Some(ProposalError::Refused(fault)) if !changed.is_empty() => {
-                let message = format!("{} Changed all the same: {}.", fault.message, changed.join(", "));
+                let message = format!("{} These groups were still changed: {}.", fault.message, changed.join(", "));
                 Err(to_status(&Fault { message, ..fault }))
             }
             Some(error) => Err(status_of(error)),
@@ -176,13 +189,13 @@ impl OperatorApi {
 
 #[cfg(test)]
 mod tests {
-    use baton_model::{group::Automatic, time::Moment};
+    use baton_model::{group::AutomaticFailoverSetting, time::Moment};
 
     use super::*;
     use crate::{
-        automatic,
-        definitions::{
-            from_anywhere,
+        admission::automatic_plan,
+        state::definitions::{
+            reuse_stored_paths,
             tests::{UNFENCED, stored},
         },
     };
@@ -190,45 +203,60 @@ mod tests {
     const FAILOVER: &str =
         "runbook: failover\nsteps:\n  - { on: new.database, service.start: { name: db } }\n  - role.transfer: {}\n";
 
-    fn said(command: Command) -> Proposal {
-        let author = Author { who: Actor::Operator("ana".to_owned()), when: Moment(1), why: String::new() };
+    fn proposal_by_operator(command: LogCommand) -> Proposal {
+        let author = ChangeAuthor { who: ChangeActor::Operator("ana".to_owned()), when: Moment(1), why: String::new() };
         Proposal { author, request: None, command }
     }
 
     #[test]
-    fn a_definition_is_refused_before_anything_is_written_and_the_same_files_from_another_folder_are_no_change() {
+    fn apply_command_refuses_to_change_busy_group() {
         let (group, shop) = stored(UNFENCED, FAILOVER);
-        let mut state = State { index: 1, groups: [(group.name.clone(), shop.clone())].into(), ..State::default() };
-        let define = |state: &mut State, folder: &str, text: &str| {
+        let mut state = ReplicatedState {
+            index: 1,
+            groups: [(group.name.clone(), shop.clone())].into(),
+            ..ReplicatedState::default()
+        };
+        let define = |state: &mut ReplicatedState, directory: &str, text: &str| {
             let mut definition = (*shop.definition).clone();
-            definition.source.path = format!("{folder}/shop.yaml");
+            definition.source.path = format!("{directory}/shop.yaml");
             definition.source.text = text.to_owned();
-            let definition = from_anywhere(definition, state.groups.get(&group.name));
-            let proposal = said(Command::DefineGroup { group: group.name.clone(), definition, as_before: None });
-            attempt(state, &proposal).map_err(|fault| fault.code)
+            let definition = reuse_stored_paths(definition, state.groups.get(&group.name));
+            let proposal = proposal_by_operator(LogCommand::DefineGroup {
+                group: group.name.clone(),
+                definition,
+                as_before: None,
+            });
+            try_definition(state, &proposal).map_err(|fault| fault.code)
         };
         assert_eq!(define(&mut state, "ci-123", UNFENCED), Ok(("unchanged", 1)));
         let edited = UNFENCED.replace("10.0.0.2", "10.0.0.3");
         assert_eq!(define(&mut state.clone(), "ci-123", &edited), Ok(("changed", 2)));
-        let Some(Automatic::Policy(policy)) = &group.automatic else { panic!("it has a policy") };
-        let plan = automatic::plan(&shop, &group, policy, "", Moment(1)).expect("a plan");
+        let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else { panic!("it has a policy") };
+        let plan = automatic_plan::plan(&shop, &group, policy, "", Moment(1)).expect("a plan");
         let digest = plan.digest();
-        let start = said(Command::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None });
-        assert!(matches!(apply(&mut state, Position { index: 9, term: 1 }, &start), Answer::Started { .. }));
-        assert_eq!(define(&mut state, "ci-124", UNFENCED), Ok(("unchanged", 1)), "a nightly apply goes on");
+        let start =
+            proposal_by_operator(LogCommand::StartRun { plan: Box::new(plan), digest, acceptance: None, cause: None });
+        assert!(matches!(apply(&mut state, LogPosition { index: 9, term: 1 }, &start), ProposalResult::Started { .. }));
+        assert_eq!(
+            define(&mut state, "ci-124", UNFENCED),
+            Ok(("unchanged", 1)),
+            "an unchanged apply succeeds during a run"
+        );
         assert_eq!(define(&mut state, "ci-124", &edited), Err("BTN-0101".to_owned()));
     }
 
-    /// The file is newer than the backup with which the cluster has begun anew.
+    /// The applied group file enables automatic failover, and is newer than the backup from which the cluster was
+    /// recovered.
     #[test]
-    fn a_newer_file_turns_automatic_failover_on_and_it_is_paused_as_elsewhere() {
+    fn automatic_failover_enabled_after_recovery_starts_paused() {
         let (group, observes) = stored(&UNFENCED.replace("mode: on", "mode: observe"), FAILOVER);
         let definition = (*stored(UNFENCED, FAILOVER).1.definition).clone();
-        let command = Command::DefineGroup { group: group.name.clone(), definition, as_before: None };
-        let wanted = [Wanted { id: None, command }];
-        let mut state = State { groups: [(group.name.clone(), observes)].into(), ..State::default() };
-        assert!(turned_on(&state, &wanted).is_empty());
+        let command = LogCommand::DefineGroup { group: group.name.clone(), definition, as_before: None };
+        let updates = [GroupDefinitionUpdate { id: None, command }];
+        let mut state =
+            ReplicatedState { groups: [(group.name.clone(), observes)].into(), ..ReplicatedState::default() };
+        assert!(newly_automatic_unconfirmed_groups(&state, &updates).is_empty());
         state.groups.values_mut().for_each(|stored| stored.unsettled = Some(Moment(1)));
-        assert_eq!(turned_on(&state, &wanted), [group.name]);
+        assert_eq!(newly_automatic_unconfirmed_groups(&state, &updates), [group.name]);
     }
 }

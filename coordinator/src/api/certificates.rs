@@ -1,9 +1,9 @@
-//! Certificate requests that wait for the authority, and its answers for those who asked. Also which authorities
-//! everybody trusts, while one takes the place of another.
+//! Relays certificate requests to the CA, and its responses to the requesters. During a CA rotation, also tracks which
+//! CAs each identity trusts.
 //!
-//! A coordinator only keeps them. Each is signed by its author, so both sides would notice if a coordinator
-//! exchanged two of them. They are kept in memory only, because an asker without an answer asks again.
-//! The change of authority is also kept in the data directory, because `baton ca replace` announces its end only once.
+//! A coordinator only stores these messages. Each is signed by its author, so both sides would detect a swap. They are
+//! kept in memory only, because a requester retries until it gets a response. The CA rotation is also stored in the
+//! data directory, because `baton ca replace` announces its completion only once.
 
 use std::{
     collections::BTreeMap,
@@ -14,10 +14,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use baton_log::Log;
-use baton_model::author::Actor;
+use baton_log::RaftLog;
+use baton_model::author::ChangeActor;
 use baton_platform::{
-    atomic_file::{self, WriteOptions},
+    atomic_file::{self, AtomicWriteOptions},
     identity::{Identity, of_request, require_operator},
 };
 use baton_proto::v1::{
@@ -28,133 +28,143 @@ use bytes::Bytes;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    api::{
-        refusal::bad,
-        rights::{About, Call, allow},
-    },
-    aside,
-    replica::Replica,
+    api::{errors::error_status, permissions::authorize},
+    authorization::{AuthorizationTarget, OperatorApiCall},
+    blocking,
+    state::replica::StateReplica,
 };
 
-/// An asker that has not asked again for this long is gone. Those of older versions ask once an hour.
-const KEPT: Duration = Duration::from_secs(3 * 3_600);
-/// One for each identity, enough for all hosts of an installation.
-const ASKERS_MAX: usize = 8_192;
-/// Requests that can be fetched at once.
+/// A requester is dropped after this long without polling. Older versions poll once an hour.
+const REQUESTER_TTL: Duration = Duration::from_secs(3 * 3_600);
+/// Maximum number of requesters, one per identity. Enough for all hosts of an installation.
+const REQUESTERS_MAX: usize = 8_192;
+/// Maximum number of requests returned per fetch.
 const FETCHED_MAX: usize = 256;
-/// Bytes of a certificate, a request or a signature. Everything that is fetched at once fits into one message.
+/// Maximum size of a certificate, request or signature, so that a full fetch fits into one message.
 const PART_BYTES_MAX: usize = 4 * 1024;
-/// The authorities that are kept of an asker, each by a fingerprint of at most this length.
+/// Maximum number of trusted CA fingerprints stored per certificate requester.
 const AUTHORITIES_MAX: usize = 8;
 const FINGERPRINT_LENGTH: usize = 64;
-/// Two certificates with two signatures.
-const SUCCESSION_BYTES_MAX: usize = 32 * 1024;
-/// In the data directory.
-const SUCCESSION_FILE: &str = "succession.json";
+/// Maximum size of a CA rotation: two certificates and two signatures.
+const CA_ROTATION_BYTES_MAX: usize = 32 * 1024;
+/// File in the data directory that stores the CA rotation.
+const CA_ROTATION_FILE: &str = "succession.json";
 
-struct Asker {
-    asked: Instant,
+struct CertificateRequester {
+    last_polled: Instant,
     authorities: Vec<String>,
-    /// None if it needs no other certificate.
-    waiting: Option<Waiting>,
+    /// `None` if the requester needs no new certificate.
+    pending: Option<PendingCertificateRequest>,
 }
 
-struct Waiting {
+struct PendingCertificateRequest {
     request: CertificateRequest,
     answer: Option<CertificateAnswer>,
 }
 
 #[derive(Default)]
-struct Desk {
-    /// By the identity in the certificate of the connection. So nobody can replace another one's
-    /// request.
-    askers: BTreeMap<Identity, Asker>,
-    /// For everybody who asks. Whoever gets it checks who has signed it.
-    succession: Bytes,
+struct CertificateRequestQueue {
+    /// Keyed by the identity in the connection's certificate, so that a client cannot replace another's request.
+    requesters: BTreeMap<Identity, CertificateRequester>,
+    /// The signed CA rotation, sent to every requester. The recipient verifies the signature.
+    ca_rotation: Bytes,
 }
 
-impl Desk {
-    /// `None` if there is no room.
-    fn ask(&mut self, who: Identity, asked: AskRequest, now: Instant) -> Option<AskReply> {
-        self.askers.retain(|_, asker| now.duration_since(asker.asked) < KEPT);
-        let known = self.askers.remove(&who);
-        if known.is_none() && self.askers.len() >= ASKERS_MAX {
+impl CertificateRequestQueue {
+    /// Records a poll and returns the reply, or `None` if the queue is full.
+    fn handle_poll(&mut self, identity: Identity, poll: AskRequest, now: Instant) -> Option<AskReply> {
+        self.requesters.retain(|_, requester| now.duration_since(requester.last_polled) < REQUESTER_TTL);
+        let known = self.requesters.remove(&identity);
+        if known.is_none() && self.requesters.len() >= REQUESTERS_MAX {
             return None;
         }
-        let waiting = asked.request.map(|request| {
-            let before = known.and_then(|known| known.waiting).filter(|waiting| waiting.request == request);
-            before.unwrap_or(Waiting { request, answer: None })
+        let waiting = poll.request.map(|request| {
+            let before = known.and_then(|known| known.pending).filter(|waiting| waiting.request == request);
+            before.unwrap_or(PendingCertificateRequest { request, answer: None })
         });
         let answer = waiting.as_ref().and_then(|waiting| waiting.answer.clone()).unwrap_or_default();
-        self.askers.insert(who, Asker { asked: now, authorities: asked.authorities, waiting });
-        let succession = self.succession.clone();
+        self.requesters.insert(
+            identity,
+            CertificateRequester { last_polled: now, authorities: poll.authorities, pending: waiting },
+        );
+        let succession = self.ca_rotation.clone();
         Some(AskReply { certificate: answer.certificate, refusal: answer.refusal, succession })
     }
 
-    /// Takes the authority's answers, and returns the requests that still wait.
+    /// Stores the CA's responses, and returns the requests that are still pending.
     fn sign(&mut self, answers: Vec<CertificateAnswer>) -> Vec<CertificateRequest> {
         for answer in answers {
-            let mut waiting = self.askers.values_mut().filter_map(|asker| asker.waiting.as_mut());
+            let mut waiting = self.requesters.values_mut().filter_map(|requester| requester.pending.as_mut());
             if let Some(waiting) = waiting.find(|waiting| waiting.request.request == answer.request) {
                 waiting.answer = Some(answer);
             }
         }
-        let askers = &self.askers;
+        let requesters = &self.requesters;
         let open = |invited: bool| {
-            let of_kind = askers.iter().filter(move |(who, _)| matches!(who, Identity::Invited { .. }) == invited);
-            of_kind.filter_map(|(_, asker)| asker.waiting.as_ref()).filter(|waiting| waiting.answer.is_none())
+            let of_kind =
+                requesters.iter().filter(move |(identity, _)| matches!(identity, Identity::Invited { .. }) == invited);
+            of_kind.filter_map(|(_, requester)| requester.pending.as_ref()).filter(|waiting| waiting.answer.is_none())
         };
-        // Whoever is invited has no certificate yet. The others may all wait for a new authority.
+        // Requests from newly invited hosts come first, because those hosts have no certificate at all yet.
         let first = open(true).chain(open(false)).take(FETCHED_MAX);
         first.map(|waiting| waiting.request.clone()).collect()
     }
 
-    fn trust(&self) -> Vec<Trust> {
-        let one = |(who, asker): (&Identity, &Asker)| Trust {
-            identity: who.to_string(),
-            authorities: asker.authorities.clone(),
+    fn trusted_cas(&self) -> Vec<Trust> {
+        let to_trust = |(requester_id, requester): (&Identity, &CertificateRequester)| Trust {
+            identity: requester_id.to_string(),
+            authorities: requester.authorities.clone(),
         };
-        self.askers.iter().map(one).collect()
+        self.requesters.iter().map(to_trust).collect()
     }
 }
 
 pub struct CertificatesApi {
-    log: Log<Replica>,
-    desk: Mutex<Desk>,
+    log: RaftLog<StateReplica>,
+    queue: Mutex<CertificateRequestQueue>,
     /// `None` without a data directory.
-    succession_file: Option<PathBuf>,
+    ca_rotation_file: Option<PathBuf>,
 }
 
 impl CertificatesApi {
-    pub fn new(log: Log<Replica>, data: Option<&Path>) -> Self {
-        let succession_file = data.map(|data| data.join(SUCCESSION_FILE));
-        let succession = succession_file.as_deref().map(read_succession).unwrap_or_default();
-        Self { log, desk: Mutex::new(Desk { succession, ..Desk::default() }), succession_file }
+    pub fn new(log: RaftLog<StateReplica>, data: Option<&Path>) -> Self {
+        let succession_file = data.map(|data| data.join(CA_ROTATION_FILE));
+        let succession = succession_file.as_deref().map(read_ca_rotation).unwrap_or_default();
+        Self {
+            log,
+            queue: Mutex::new(CertificateRequestQueue {
+                ca_rotation: succession,
+                ..CertificateRequestQueue::default()
+            }),
+            ca_rotation_file: succession_file,
+        }
     }
 
-    /// Stores a change of authority. An empty one comes from a caller that knows of none.
-    fn store_succession(&self, succession: Bytes) -> Result<(), Status> {
-        let desk = || self.desk.lock().expect("nothing panics while it holds the requests");
-        if succession.is_empty() || desk().succession == succession {
+    /// Stores a CA rotation. Empty bytes mean that the caller knows of no CA rotation.
+    fn store_ca_rotation(&self, succession: Bytes) -> Result<(), Status> {
+        let queue = || self.queue.lock().expect("nothing panics while it holds the requests");
+        if succession.is_empty() || queue().ca_rotation == succession {
             return Ok(());
         }
-        if let Some(file) = &self.succession_file {
-            aside::now(|| atomic_file::write(file, &succession, &WriteOptions::default())).map_err(|error| {
-                let message = format!("the coordinator cannot store the change of authority: {error}.");
-                bad("BTN-0344", message, "Make its data directory writable, and repeat the command.")
-            })?;
+        if let Some(file) = &self.ca_rotation_file {
+            blocking::run_now(|| atomic_file::write(file, &succession, &AtomicWriteOptions::default())).map_err(
+                |error| {
+                    let message = format!("the coordinator cannot store the CA rotation: {error}.");
+                    error_status("BTN-0344", message, "Make its data directory writable, and repeat the command.")
+                },
+            )?;
         }
-        desk().succession = succession;
+        queue().ca_rotation = succession;
         Ok(())
     }
 }
 
-fn read_succession(file: &Path) -> Bytes {
+fn read_ca_rotation(file: &Path) -> Bytes {
     match fs::read(file) {
         Ok(succession) => succession.into(),
         Err(error) if error.kind() == ErrorKind::NotFound => Bytes::new(),
         Err(error) => {
-            tracing::warn!(file = %file.display(), %error, "cannot read the change of authority; run \"baton ca sign\"");
+            tracing::warn!(file = %file.display(), %error, "cannot read the stored CA rotation; run \"baton ca sign\"");
             Bytes::new()
         }
     }
@@ -163,43 +173,48 @@ fn read_succession(file: &Path) -> Bytes {
 #[tonic::async_trait]
 impl Certificates for CertificatesApi {
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<AskReply>, Status> {
-        let who = of_request(&request)?;
-        let mut asked = request.into_inner();
+        let identity = of_request(&request)?;
+        let mut poll = request.into_inner();
         let is_part = |part: &Bytes| !part.is_empty() && part.len() <= PART_BYTES_MAX;
         let is_request = |request: &CertificateRequest| {
             is_part(&request.certificate) && is_part(&request.request) && is_part(&request.signature)
         };
-        if !asked.request.iter().all(is_request) {
-            return Err(Status::invalid_argument("this is no certificate request"));
+        if !poll.request.iter().all(is_request) {
+            return Err(Status::invalid_argument("invalid certificate request: a part is empty or too large"));
         }
-        asked.authorities.retain(|authority| authority.len() <= FINGERPRINT_LENGTH);
-        asked.authorities.truncate(AUTHORITIES_MAX);
-        let mut desk = self.desk.lock().expect("nothing panics while it holds the requests");
-        let reply = desk.ask(who, asked, Instant::now());
-        reply.map(Response::new).ok_or_else(|| Status::resource_exhausted("too many certificate requests wait"))
+        poll.authorities.retain(|authority| authority.len() <= FINGERPRINT_LENGTH);
+        poll.authorities.truncate(AUTHORITIES_MAX);
+        let mut queue = self.queue.lock().expect("nothing panics while it holds the requests");
+        let reply = queue.handle_poll(identity, poll, Instant::now());
+        reply.map(Response::new).ok_or_else(|| Status::resource_exhausted("too many pending certificate requests"))
     }
 
     async fn sign(&self, request: Request<SignRequest>) -> Result<Response<SignReply>, Status> {
-        let (who, role) = require_operator(&request)?;
-        if role < Call::Sign.least() {
-            let message = format!("{who} is {role}, and this takes admin.");
-            return Err(bad(
+        let (identity, role) = require_operator(&request)?;
+        if role < OperatorApiCall::Sign.required_role() {
+            let message = format!("{identity} has the role {role}, but signing certificates requires admin.");
+            return Err(error_status(
                 "BTN-0305",
                 message,
                 "Use a certificate with that role: \"baton ca operator NAME --role admin\".",
             ));
         }
-        // The access file in this coordinator's own state decides, because every coordinator keeps
-        // its own requests and needs no leader for this.
-        allow(&self.log, &Actor::Operator(who.as_str().to_owned()), Call::Sign, About::default())?;
+        // Use the access rules in this coordinator's local state, because each coordinator keeps its own requests and
+        // needs no leader for this.
+        authorize(
+            &self.log,
+            &ChangeActor::Operator(identity.as_str().to_owned()),
+            OperatorApiCall::Sign,
+            AuthorizationTarget::default(),
+        )?;
         let SignRequest { answers, succession, survey } = request.into_inner();
-        if succession.len() > SUCCESSION_BYTES_MAX {
-            return Err(Status::invalid_argument("this is no succession of an authority"));
+        if succession.len() > CA_ROTATION_BYTES_MAX {
+            return Err(Status::invalid_argument("the CA rotation message is too large"));
         }
-        self.store_succession(succession)?;
-        let mut desk = self.desk.lock().expect("nothing panics while it holds the requests");
-        let trust = if survey { desk.trust() } else { Vec::new() };
-        Ok(Response::new(SignReply { waiting: desk.sign(answers), trust }))
+        self.store_ca_rotation(succession)?;
+        let mut queue = self.queue.lock().expect("nothing panics while it holds the requests");
+        let trust = if survey { queue.trusted_cas() } else { Vec::new() };
+        Ok(Response::new(SignReply { waiting: queue.sign(answers), trust }))
     }
 }
 
@@ -212,7 +227,7 @@ mod tests {
         CertificateRequest { certificate: part(), request: part(), signature: part() }
     }
 
-    fn asks(text: &'static str) -> AskRequest {
+    fn poll_request(text: &'static str) -> AskRequest {
         AskRequest { request: Some(request(text)), authorities: Vec::new() }
     }
 
@@ -225,45 +240,46 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_waits_for_the_one_whose_request_it_answers() {
-        let (mut desk, now) = (Desk::default(), Instant::now());
-        let [db1, db2] =
-            ["baton://agent/db1", "baton://invited/agent/db2"].map(|who| who.parse::<Identity>().expect("one"));
-        let ask = |desk: &mut Desk, who: &Identity, text| {
-            desk.ask(who.clone(), asks(text), now).expect("there is room").certificate
+    fn signed_certificate_is_returned_only_to_its_requester() {
+        let (mut queue, now) = (CertificateRequestQueue::default(), Instant::now());
+        let [db1, db2] = ["baton://agent/db1", "baton://invited/agent/db2"]
+            .map(|identity| identity.parse::<Identity>().expect("one"));
+        let ask = |queue: &mut CertificateRequestQueue, identity: &Identity, text| {
+            queue.handle_poll(identity.clone(), poll_request(text), now).expect("there is room").certificate
         };
-        assert_eq!([ask(&mut desk, &db1, "a"), ask(&mut desk, &db2, "b")], ["", ""]);
-        assert_eq!(desk.sign(Vec::new()), [request("b"), request("a")], "the invited host first");
-        assert_eq!(desk.sign(vec![answer("a"), answer("nobody's")]), [request("b")]);
-        assert_eq!([ask(&mut desk, &db1, "a"), ask(&mut desk, &db2, "b")], ["for a", ""]);
-        // The asker has started again with a new request.
-        assert_eq!(ask(&mut desk, &db1, "c"), "");
-        assert_eq!(desk.sign(Vec::new()), [request("b"), request("c")]);
+        assert_eq!([ask(&mut queue, &db1, "a"), ask(&mut queue, &db2, "b")], ["", ""]);
+        assert_eq!(queue.sign(Vec::new()), [request("b"), request("a")], "the invited host first");
+        assert_eq!(queue.sign(vec![answer("a"), answer("nobody's")]), [request("b")]);
+        assert_eq!([ask(&mut queue, &db1, "a"), ask(&mut queue, &db2, "b")], ["for a", ""]);
+        // The requester has restarted with a new request.
+        assert_eq!(ask(&mut queue, &db1, "c"), "");
+        assert_eq!(queue.sign(Vec::new()), [request("b"), request("c")]);
     }
 
     #[test]
-    fn who_does_not_ask_again_is_forgotten() {
-        let (mut desk, now) = (Desk::default(), Instant::now());
-        let [db1, db2] = ["baton://agent/db1", "baton://agent/db2"].map(|who| who.parse::<Identity>().expect("one"));
-        desk.ask(db1, asks("a"), now);
-        desk.ask(db2, asks("b"), now + KEPT);
-        assert_eq!(desk.sign(Vec::new()), [request("b")]);
+    fn certificate_request_expires_without_polling() {
+        let (mut queue, now) = (CertificateRequestQueue::default(), Instant::now());
+        let [db1, db2] =
+            ["baton://agent/db1", "baton://agent/db2"].map(|identity| identity.parse::<Identity>().expect("one"));
+        queue.handle_poll(db1, poll_request("a"), now);
+        queue.handle_poll(db2, poll_request("b"), now + REQUESTER_TTL);
+        assert_eq!(queue.sign(Vec::new()), [request("b")]);
     }
 
     #[test]
-    fn who_needs_no_certificate_hears_of_a_new_authority_and_says_which_ones_it_trusts() {
-        let (mut desk, now) = (Desk::default(), Instant::now());
+    fn certificate_poll_returns_ca_rotation_and_records_trusted_cas() {
+        let (mut queue, now) = (CertificateRequestQueue::default(), Instant::now());
         let db1: Identity = "baton://agent/db1".parse().expect("one");
         let asks = |authorities: &[&str]| AskRequest {
             request: None,
-            authorities: authorities.iter().map(|&one| one.to_owned()).collect(),
+            authorities: authorities.iter().map(|&to_trust| to_trust.to_owned()).collect(),
         };
-        assert_eq!(desk.ask(db1.clone(), asks(&["old"]), now), Some(AskReply::default()));
-        desk.succession = Bytes::from_static(b"signed");
-        let heard = desk.ask(db1, asks(&["new", "old"]), now).expect("there is room");
-        assert_eq!(heard.succession, &b"signed"[..]);
-        assert!(desk.sign(Vec::new()).is_empty());
+        assert_eq!(queue.handle_poll(db1.clone(), asks(&["old"]), now), Some(AskReply::default()));
+        queue.ca_rotation = Bytes::from_static(b"signed");
+        let reply = queue.handle_poll(db1, asks(&["new", "old"]), now).expect("there is room");
+        assert_eq!(reply.succession, &b"signed"[..]);
+        assert!(queue.sign(Vec::new()).is_empty());
         let trust = Trust { identity: "baton://agent/db1".to_owned(), authorities: asks(&["new", "old"]).authorities };
-        assert_eq!(desk.trust(), [trust]);
+        assert_eq!(queue.trusted_cas(), [trust]);
     }
 }

@@ -1,29 +1,29 @@
-//! Checks of requests that depend on who is primary according to the hosts. The sampler asks them,
-//! and [`crate::adoption`] decides.
+//! Request checks that depend on which member the hosts report as primary. The sampler queries them, and
+//! [`crate::admission::role_drift`] decides.
 
-use baton_engine::{level::Level, state};
+use baton_engine::{level::GatedClusterFeature, state};
 use baton_model::{
     ids::GroupName,
-    plan::{Kind, Plan},
+    plan::{ExecutionPlan, RunbookKind},
     runbook::ADOPT,
 };
 use baton_proto::v1::PlanRequest;
 use tonic::Status;
 
-use super::{operator::OperatorApi, refusal::status_of};
-use crate::adoption::{self, Truth};
+use super::{errors::status_of, operator::OperatorApi};
+use crate::admission::role_drift::{self, ObservedRoles};
 
-/// A host's answer only counts when it is given twice in a row.
-const ASKED_MAX: usize = 2;
+/// Number of sampling rounds for a role refresh. A host's role counts only after two consecutive identical samples.
+const SAMPLE_ROUNDS_MAX: usize = 2;
 
 impl OperatorApi {
-    /// Before an adoption is planned, asks both sides who is primary now.
-    pub(super) async fn ask_who_is_primary(&self, wish: &PlanRequest) {
-        let Ok(group) = GroupName::new(&*wish.group) else { return };
-        if wish.runbook != ADOPT {
+    /// Refreshes the members' roles before an adoption is planned.
+    pub(super) async fn refresh_roles_for_adoption(&self, request: &PlanRequest) {
+        let Ok(group) = GroupName::new(&*request.group) else { return };
+        if request.runbook != ADOPT {
             return;
         }
-        for _ in 0..ASKED_MAX {
+        for _ in 0..SAMPLE_ROUNDS_MAX {
             self.sampler.refresh(&group).await;
             if self.sampler.drift(&group).is_some() {
                 return;
@@ -31,90 +31,88 @@ impl OperatorApi {
         }
     }
 
-    pub(super) fn truth(&self, group: &GroupName) -> Truth {
-        Truth { drift: self.sampler.drift(group), back: self.sampler.back(group) }
+    pub(super) fn observed_roles(&self, group: &GroupName) -> ObservedRoles {
+        ObservedRoles { drift: self.sampler.drift(group), rejoined: self.sampler.reattached_members(group) }
     }
 
-    /// Coordinators of older versions do not know an adoption without a file, so it needs a level.
-    pub(super) async fn may_adopt(&self, wish: &PlanRequest) -> Result<(), Status> {
-        if wish.runbook != ADOPT {
+    /// Requires the feature level for built-in adoption, which older coordinators do not support.
+    pub(super) async fn require_adoption_level(&self, request: &PlanRequest) -> Result<(), Status> {
+        if request.runbook != ADOPT {
             return Ok(());
         }
         let has_none = |group: &state::Group| !group.definition.runbooks.keys().any(|name| name.as_str() == ADOPT);
-        let is_news = self.log.with(|replica| {
-            let group = GroupName::new(&*wish.group).ok()?;
+        let is_builtin = self.log.with(|replica| {
+            let group = GroupName::new(&*request.group).ok()?;
             replica.state.groups.get(&group).map(has_none)
         });
-        match is_news {
-            Some(true) => self.proposer.require(Level(4)).await.map_err(status_of),
+        match is_builtin {
+            Some(true) => self.proposer.require_level(GatedClusterFeature::Adopt.level()).await.map_err(status_of),
             _ => Ok(()),
         }
     }
 
-    /// A warning for forced runs and adoptions, which are not refused for this.
-    pub(super) fn moved_meanwhile(&self, plan: &Plan) -> Option<String> {
-        if plan.kind == Kind::Planned && plan.runbook.as_str() != ADOPT {
+    /// A role drift warning for forced runs and adoptions, which drift does not block.
+    pub(super) fn role_drift_warning(&self, plan: &ExecutionPlan) -> Option<String> {
+        if plan.kind == RunbookKind::Planned && plan.runbook.as_str() != ADOPT {
             return None;
         }
         let drift = self.sampler.drift(&plan.group)?;
         if plan.runbook.as_str() == ADOPT {
             return self.log.with(|replica| {
                 let stored = replica.state.groups.get(&plan.group)?;
-                adoption::instead(stored, &plan.group, &drift)
+                role_drift::suggest_alternative(stored, &plan.group, &drift)
             });
         }
-        Some(format!("{}; this is planned with {} as primary", drift.says(), plan.old))
+        Some(format!("{}; this plan assumes that {} is primary", drift.describe(), plan.old))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use baton_engine::command::Command;
-    use baton_model::{bill::Sampled, time::Span, view::StatusView};
+    use baton_engine::command::LogCommand;
+    use baton_model::{data_loss::TimestampedHostSample, time::TimeSpan, view::SystemStatusView};
     use serde_json::json;
 
     use super::*;
-    use crate::{
-        api::{documents::tests::api, rights::Sight},
-        definitions::tests::UNFENCED,
-    };
+    use crate::{api::views::tests::api, authorization::VisibleGroups, state::definitions::tests::UNFENCED};
 
     #[tokio::test]
-    async fn planned_runs_wait_until_the_record_follows_whoever_has_moved_the_role() {
+    async fn external_role_change_blocks_planned_runs_until_adopted() {
         let sample = "{ on: database, action: { service.running: { name: db } }, primary: is_primary }";
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), &format!("{UNFENCED}samples: {{ db: {sample} }}\n")).await;
         let shop: GroupName = "shop".parse().expect("a name");
-        let wish = |runbook: &str| PlanRequest {
+        let request = |runbook: &str| PlanRequest {
             group: shop.to_string(),
             runbook: runbook.to_owned(),
             ..PlanRequest::default()
         };
         let refused = |runbook: &str| {
-            let plan = api.make_plan(&wish(runbook)).expect("a plan");
-            api.admission().check_cached(&plan, crate::admission::Trigger::Operator).first_blocker()
+            let plan = api.make_plan(&request(runbook)).expect("a plan");
+            api.admission().check_cached(&plan, crate::admission::RunTrigger::Operator).first_blocker()
         };
         assert_eq!(refused("failover"), None);
         let now = api.proposer.now();
         for later in [1, 2] {
             for (host, is_primary) in [("db1", false), ("db2", true)] {
                 let data = json!({ "is_primary": is_primary });
-                api.sampler.hears(&shop, host, &Sampled::new(now.plus(Span(later)), data));
+                api.sampler.inject_response(&shop, host, &TimestampedHostSample::new(now.plus(TimeSpan(later)), data));
             }
         }
-        assert_eq!(refused("failover"), None, "no record could follow while a coordinator is older");
-        api.may_adopt(&wish("adopt")).await.expect("every coordinator knows it");
+        assert_eq!(refused("failover"), None, "drift is ignored below the required feature level");
+        api.require_adoption_level(&request("adopt")).await.expect("every coordinator knows it");
         assert_eq!(refused("failover").map(|fault| fault.code).as_deref(), Some("BTN-0178"));
-        let status: StatusView =
-            serde_json::from_slice(&api.status(&Sight::default()).await.expect("a status")).expect("a document");
+        let status: SystemStatusView =
+            serde_json::from_slice(&api.status(&VisibleGroups::default()).await.expect("a status"))
+                .expect("a document");
         assert!(status.matters.iter().any(|matter| matter.key == "shop/drift"), "{:#?}", status.matters);
 
         assert_eq!(refused("adopt"), None);
-        let plan = api.make_plan(&wish("adopt")).expect("a plan");
-        let told = api.moved_meanwhile(&plan).expect("the applications are still there");
-        assert!(told.contains("\"baton run shop failover --to b --override moved=REASON\""), "{told}");
-        let start = Command::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-        api.proposer.propose(api.proposer.itself(), "by hand", None, start).await.expect("it starts");
+        let plan = api.make_plan(&request("adopt")).expect("a plan");
+        let warning = api.role_drift_warning(&plan).expect("the applications are still there");
+        assert!(warning.contains("\"baton run shop failover --to b --override moved=REASON\""), "{warning}");
+        let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
+        api.proposer.propose(api.proposer.local_actor(), "by hand", None, start).await.expect("it starts");
         assert_eq!(api.log.with(|replica| replica.state.groups[&shop].primary.to_string()), "b");
         assert_eq!(refused("failover"), None);
     }

@@ -1,193 +1,213 @@
-//! `baton cluster add`, `replace` and `remove`. Each request takes one step, until nothing is left to do.
+//! `baton cluster add`, `replace` and `remove`. Each request performs one step, and the client repeats it until the
+//! change is complete.
 //!
-//! The steps come from [`crate::roster`]. Nothing is remembered between two requests. If a leader
-//! dies in the middle, the members stay as they are, and the next leader goes on from there.
+//! The steps come from [`crate::cluster::membership`]. No state is kept between requests. If the leader dies midway, the next leader
+//! continues from the current membership.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use baton_engine::{command::Command, level::Level};
-use baton_log::{Error, Estranged, Member, MembershipVersion};
+use baton_engine::{command::LogCommand, level::FeatureLevel};
+use baton_log::{MembershipVersion, PeerQuarantineReason, RaftLogError, RaftMember};
 use baton_model::{
-    audit::Line,
-    author::Actor,
+    audit::AuditRecord,
+    author::ChangeActor,
+    history::{self, HistoryLineKind},
     ids::HostName,
-    view::{Behind, MembersChangeView},
+    view::{FeatureLevelUpgradeBlocker, MembershipChangeView},
 };
 use baton_proto::v1::ClusterRequest;
 use baton_wire::fault::{not_leader, to_status};
 use tonic::Status;
 
-use super::{operator::OperatorApi, refusal::bad};
+use super::{errors::error_status, operator::OperatorApi};
 use crate::{
-    leader::reachability::Survey,
-    roster::{Newcomer, Roster, Seat, Step, Wish},
+    cluster::membership::{ClusterMembership, JoiningCoordinator, MembershipChange, MembershipStep, RaftMemberState},
+    peers::reachability::ReachabilitySnapshot,
 };
 
-/// How long one entry about the members may take. If it takes longer, the steward or the next
-/// leader finishes the change.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// Timeout for one membership entry. After that, the membership repair task or the next leader finishes the change.
+const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl OperatorApi {
     pub(super) async fn change_members(
         &self,
-        who: Actor,
+        actor: ChangeActor,
         request: ClusterRequest,
-    ) -> Result<MembersChangeView, Status> {
-        self.fresh().await?;
-        let wish = wish(&request)?;
-        let survey = self.reachability.survey().await;
-        let mut roster = self.roster(&survey);
+    ) -> Result<MembershipChangeView, Status> {
+        self.read_barrier().await?;
+        let change = parse_membership_change(&request)?;
+        let survey = self.reachability.snapshot().await;
+        let mut membership = self.membership(&survey);
         if request.dry_run {
-            for name in wish.leaving() {
-                if !roster.has(name) && self.has_line(name, has_left).await {
-                    roster.left.insert(name.clone());
+            for name in change.leaving() {
+                if !membership.has(name) && self.has_audit_line(name, records_removal_of).await {
+                    membership.removed.insert(name.clone());
                 }
             }
-            let plan = roster.outlook(&wish).map_err(|fault| to_status(&fault))?;
-            let done = roster.next(&wish, false) == Ok(Step::Done);
-            return Ok(MembersChangeView { plan, done, waits: None, cluster: self.coordinators().await });
+            let plan = membership.preview(&change).map_err(|fault| to_status(&fault))?;
+            let done = membership.next_step(&change, false) == Ok(MembershipStep::Done);
+            return Ok(MembershipChangeView { plan, done, waits: None, cluster: self.cluster_view().await });
         }
-        let step = roster.next(&wish, true).map_err(|fault| to_status(&fault))?;
+        let step = membership.next_step(&change, true).map_err(|fault| to_status(&fault))?;
         let (mut done, mut waits) = (false, None);
         match step {
-            Step::Done => done = true,
-            Step::Wait(_, why) => waits = Some(why),
+            MembershipStep::Done => done = true,
+            MembershipStep::Wait(_, reason) => waits = Some(reason),
             step => {
-                self.record(who, &request).await;
-                // Meanwhile another operator may have changed the members, and this step would undo that. The next
-                // request then takes the right one.
+                self.record_membership_change(actor, &request).await;
+                // Note the current membership version, so that this step cannot undo a concurrent change by another
+                // operator.
                 let based_on = self.log.status().membership_version;
-                if self.roster(&survey).next(&wish, true).is_ok_and(|now| now == step) {
-                    self.take(step, based_on).await?;
+                if self.membership(&survey).next_step(&change, true).is_ok_and(|now| now == step) {
+                    self.execute_membership_step(step, based_on).await?;
                 }
             }
         }
-        Ok(MembersChangeView { plan: Vec::new(), done, waits, cluster: self.coordinators().await })
+        Ok(MembershipChangeView { plan: Vec::new(), done, waits, cluster: self.cluster_view().await })
     }
 
-    /// Records who made the change, and why. If the cluster's level does not allow this entry yet,
-    /// the change is made anyway: a dead coordinator must not stay for that.
-    async fn record(&self, who: Actor, request: &ClusterRequest) {
+    /// Records the change's author and reason. If the feature level does not allow this entry yet, the change proceeds
+    /// anyway: it must remain possible to remove a dead coordinator.
+    async fn record_membership_change(&self, actor: ChangeActor, request: &ClusterRequest) {
         let what = format!("{} {}", request.verb, request.names.join(" "));
-        tracing::info!(%who, reason = request.reason, "the coordinators are changed: {what}");
+        tracing::info!(who = %actor, reason = request.reason, "changing cluster membership: {what}");
         let id = (!request.request_id.is_empty()).then(|| request.request_id.clone());
-        let recorded = self.proposer.propose(who, &request.reason, id, Command::ChangeMembers { what }).await;
+        let recorded = self.proposer.propose(actor, &request.reason, id, LogCommand::ChangeMembers { what }).await;
         if let Err(error) = recorded {
-            tracing::warn!(%error, "who changes the coordinators stands in this log alone, and not in the cluster's");
+            tracing::warn!(%error, "cannot record the membership change in the audit trail; it is only in this process's log");
         }
     }
 
-    /// This runs outside of the request, because half a change is worse than one for which nobody waits.
-    async fn take(&self, step: Step, based_on: MembershipVersion) -> Result<(), Status> {
+    /// Runs the step in a separate task, so that a cancelled request does not leave a change half done.
+    async fn execute_membership_step(&self, step: MembershipStep, based_on: MembershipVersion) -> Result<(), Status> {
         let log = self.log.clone();
-        let taken = tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             match step {
-                Step::Join(id, node) => log.add_learner(id, node, PATIENCE).await,
-                Step::Vote(voters) => log.change_members_if(based_on, voters, PATIENCE).await,
-                Step::Leave(id) => log.remove_learner(id, PATIENCE).await,
-                Step::HandOver(to) => log.transfer_leadership(Some(to)).await.map(drop),
-                Step::Wait(..) | Step::Done => Ok(()),
+                MembershipStep::AddLearner(id, node) => log.add_learner(id, node, MEMBERSHIP_CHANGE_TIMEOUT).await,
+                MembershipStep::SetVoters(voters) => {
+                    log.change_members_if(based_on, voters, MEMBERSHIP_CHANGE_TIMEOUT).await
+                }
+                MembershipStep::RemoveLearner(id) => log.remove_learner(id, MEMBERSHIP_CHANGE_TIMEOUT).await,
+                MembershipStep::TransferLeadership(to) => log.transfer_leadership(Some(to)).await.map(drop),
+                MembershipStep::Wait(..) | MembershipStep::Done => Ok(()),
             }
         });
-        match taken.await.map_err(|error| Status::internal(error.to_string()))? {
+        match task.await.map_err(|error| Status::internal(error.to_string()))? {
             Ok(()) => Ok(()),
-            // The next request goes on from the result.
-            Err(Error::NotLeader { leader }) => Err(not_leader(leader.as_ref().map(|node| node.address.as_str()))),
+            // The next request continues from the resulting membership.
+            Err(RaftLogError::NotLeader { leader }) => {
+                Err(not_leader(leader.as_ref().map(|node| node.address.as_str())))
+            }
             Err(error) => Err(Status::unavailable(error.to_string())),
         }
     }
 
-    fn roster(&self, survey: &Survey) -> Roster {
+    fn membership(&self, survey: &ReachabilitySnapshot) -> ClusterMembership {
         let status = self.log.status();
-        let estranged = self.log.estranged().borrow().clone();
-        let seats = status.members.iter().map(|(id, member)| {
+        let quarantined = self.log.quarantined().borrow().clone();
+        let member_states = status.members.iter().map(|(id, member)| {
             let name = &member.node.name;
-            let is_silent = survey.levels.behind(name, Level::FIRST) == Some(Behind::Silent);
-            let seat = Seat {
+            let is_unreachable =
+                survey.levels.behind(name, FeatureLevel::FIRST) == Some(FeatureLevelUpgradeBlocker::Silent);
+            let member_state = RaftMemberState {
                 name: name.clone(),
-                votes: member.voter,
-                is_up: !is_silent && !estranged.contains_key(id),
-                lost: estranged.get(id) == Some(&Estranged::Disk),
-                behind: member.matched.map(|matched| status.last_index.saturating_sub(matched)),
-                out_of_reach: if member.voter { Vec::new() } else { out_of_reach(name, survey) },
+                is_voter: member.voter,
+                is_up: !is_unreachable && !quarantined.contains_key(id),
+                disk_lost: quarantined.get(id) == Some(&PeerQuarantineReason::DiskReplaced),
+                lag: member.matched.map(|matched| status.last_index.saturating_sub(matched)),
+                unreachable_hosts: if member.voter { Vec::new() } else { hosts_unreachable_from(name, survey) },
             };
-            (*id, seat)
+            (*id, member_state)
         });
-        let newcomers = self.greetings.heard().into_iter().filter(|greeted| greeted.said.empty).map(|greeted| {
-            let said = greeted.said;
-            (greeted.name, Newcomer { number: said.number, address: said.address, level: Level(said.level) })
+        let joining = self.greetings.recent().into_iter().filter(|greeted| greeted.message.empty).map(|greeted| {
+            let announcement = greeted.message;
+            (
+                greeted.name,
+                JoiningCoordinator {
+                    node_id: announcement.number,
+                    address: announcement.address,
+                    level: FeatureLevel(announcement.level),
+                },
+            )
         });
-        Roster {
+        ClusterMembership {
             leader: status.node_id,
-            seats: seats.collect(),
-            waiting: newcomers.collect(),
-            left: BTreeSet::new(),
+            members: member_states.collect(),
+            waiting: joining.collect(),
+            removed: BTreeSet::new(),
             level: self.log.with(|replica| replica.state.level),
             is_joint: status.is_joint,
         }
     }
 }
 
-/// Hosts that are connected to most coordinators, but not to this one.
-fn out_of_reach(spare: &str, survey: &Survey) -> Vec<String> {
-    let own = survey.spares.get(spare);
+/// Hosts that are connected to a majority of coordinators, but not to the given learner.
+fn hosts_unreachable_from(learner: &str, survey: &ReachabilitySnapshot) -> Vec<String> {
+    let own = survey.learner_hosts.get(learner);
     let mut reached: BTreeMap<&HostName, usize> = BTreeMap::new();
-    survey.answers.values().flatten().for_each(|host| *reached.entry(host).or_default() += 1);
-    let by_most = reached.into_iter().filter(|(_, count)| *count > survey.coordinators / 2);
-    by_most.filter(|(host, _)| own.is_none_or(|own| !own.contains(*host))).map(|(host, _)| host.to_string()).collect()
+    survey.connected_hosts.values().flatten().for_each(|host| *reached.entry(host).or_default() += 1);
+    let by_majority = reached.into_iter().filter(|(_, count)| *count > survey.coordinators / 2);
+    by_majority
+        .filter(|(host, _)| own.is_none_or(|own| !own.contains(*host)))
+        .map(|(host, _)| host.to_string())
+        .collect()
 }
 
-/// The number of the coordinator that should lead. `None` if the present leader may choose.
-pub(super) fn successor(members: &BTreeMap<u64, Member>, wanted: &str) -> Result<Option<u64>, Status> {
-    if wanted.is_empty() {
+/// The node id of the requested leader. `None` if the current leader may choose.
+pub(super) fn resolve_transfer_target(
+    members: &BTreeMap<u64, RaftMember>,
+    target: &str,
+) -> Result<Option<u64>, Status> {
+    if target.is_empty() {
         if members.values().filter(|member| member.voter).count() > 1 {
             return Ok(None);
         }
-        // The log would wait for another one, and the operator would not learn why.
-        return Err(bad(
+        // Fail early if there is no other voter. The leadership transfer would otherwise wait without a useful error.
+        return Err(error_status(
             "BTN-0150",
-            "no other coordinator has a vote, so none can take over.",
-            "Take others into the cluster first: \"baton cluster add NAME --reason …\".",
+            "cannot transfer leadership: no other coordinator is a voter.",
+            "Add coordinators first: \"baton cluster add NAME --reason …\".",
         ));
     }
-    match members.iter().find(|(_, member)| member.node.name == wanted) {
+    match members.iter().find(|(_, member)| member.node.name == target) {
         Some((id, member)) if member.voter => Ok(Some(*id)),
-        Some(_) => Err(bad(
+        Some(_) => Err(error_status(
             "BTN-0150",
-            format!("{wanted} has no vote, and cannot lead."),
-            "\"baton cluster members\" shows who has one.",
+            format!("cannot transfer leadership to {target}: it is not a voter."),
+            "Run \"baton cluster members\" to see the voters.",
         )),
         None => {
             let known: Vec<&str> = members.values().map(|member| member.node.name.as_str()).collect();
-            let message = format!("there is no coordinator {wanted} (there is: {}).", known.join(", "));
-            Err(bad("BTN-0150", message, ""))
+            let message = format!("coordinator {target} does not exist (known: {}).", known.join(", "));
+            Err(error_status("BTN-0150", message, ""))
         }
     }
 }
 
-/// Whether a line of the audit trail says that this coordinator was to leave.
-pub(super) fn has_left(line: &Line, name: &str) -> bool {
-    let Some(what) = line.what.strip_prefix("change members: what ") else { return false };
-    let mut words = what.split(' ').map(str::to_owned);
-    let verb = words.next().unwrap_or_default();
-    let request = ClusterRequest { verb, names: words.collect(), ..ClusterRequest::default() };
-    wish(&request).is_ok_and(|wish| wish.leaving().iter().any(|leaves| leaves == name))
+/// Whether an audit trail line records a request to remove this coordinator.
+pub(super) fn records_removal_of(line: &AuditRecord, name: &str) -> bool {
+    let HistoryLineKind::MembershipChange { request: what } = history::classify(&line.what) else { return false };
+    let mut parts = what.split(' ').map(str::to_owned);
+    let verb = parts.next().unwrap_or_default();
+    let request = ClusterRequest { verb, names: parts.collect(), ..ClusterRequest::default() };
+    parse_membership_change(&request).is_ok_and(|change| change.leaving().iter().any(|leaves| leaves == name))
 }
 
-fn wish(request: &ClusterRequest) -> Result<Wish, Status> {
+fn parse_membership_change(request: &ClusterRequest) -> Result<MembershipChange, Status> {
     match (request.verb.as_str(), request.names.as_slice()) {
-        ("add", names @ [_, ..]) => Ok(Wish::Add(names.to_vec())),
-        ("remove", names @ [_, ..]) => {
-            Ok(Wish::Remove { names: names.to_vec(), down_to: usize::try_from(request.down_to).unwrap_or(0) })
-        }
-        ("replace", [old]) => Ok(Wish::Replace { old: old.clone(), new: old.clone() }),
-        ("replace", [old, new]) => Ok(Wish::Replace { old: old.clone(), new: new.clone() }),
-        (verb, names) => Err(bad(
+        ("add", names @ [_, ..]) => Ok(MembershipChange::Add(names.to_vec())),
+        ("remove", names @ [_, ..]) => Ok(MembershipChange::Remove {
+            names: names.to_vec(),
+            down_to: usize::try_from(request.down_to).unwrap_or(0),
+        }),
+        ("replace", [old]) => Ok(MembershipChange::Replace { old: old.clone(), new: old.clone() }),
+        ("replace", [old, new]) => Ok(MembershipChange::Replace { old: old.clone(), new: new.clone() }),
+        (verb, names) => Err(error_status(
             "BTN-0149",
-            format!("\"cluster {verb}\" does not go with {} names.", names.len()),
+            format!("\"cluster {verb}\" does not accept {} coordinator names.", names.len()),
             "Name the coordinators: add C4, replace C2 [C4], remove C4.",
         )),
     }
@@ -195,70 +215,81 @@ fn wish(request: &ClusterRequest) -> Result<Wish, Status> {
 
 #[cfg(test)]
 mod tests {
-    use baton_log::Node;
+    use baton_log::RaftNode;
 
     use super::*;
-    use crate::{api::documents::tests::api, definitions::tests::UNFENCED};
+    use crate::{api::views::tests::api, state::definitions::tests::UNFENCED};
 
-    fn survey(answers: &[(&str, &[&str])], spare: &[&str]) -> Survey {
+    fn survey(answers: &[(&str, &[&str])], learner: &[&str]) -> ReachabilitySnapshot {
         let hosts = |names: &[&str]| names.iter().map(|name| HostName::new(*name).expect("a host's name")).collect();
         let answers = answers.iter().map(|(name, reached)| ((*name).to_owned(), hosts(reached))).collect();
-        Survey { answers, spares: [("c4".to_owned(), hosts(spare))].into(), coordinators: 3, ..Survey::default() }
+        ReachabilitySnapshot {
+            connected_hosts: answers,
+            learner_hosts: [("c4".to_owned(), hosts(learner))].into(),
+            coordinators: 3,
+            ..ReachabilitySnapshot::default()
+        }
     }
 
     #[test]
-    fn a_spare_must_reach_what_most_others_reach_and_no_more() {
+    fn learner_must_reach_every_host_that_majority_reaches() {
         let others: &[(&str, &[&str])] = &[("c1", &["db1", "db2"]), ("c2", &["db1"]), ("c3", &["db1", "db2", "db3"])];
-        assert_eq!(out_of_reach("c4", &survey(others, &["db1", "db2"])), [""; 0]);
-        assert_eq!(out_of_reach("c4", &survey(others, &["db3"])), ["db1", "db2"]);
-        assert_eq!(out_of_reach("c5", &survey(others, &[])), ["db1", "db2"], "it does not answer");
+        assert_eq!(hosts_unreachable_from("c4", &survey(others, &["db1", "db2"])), [""; 0]);
+        assert_eq!(hosts_unreachable_from("c4", &survey(others, &["db3"])), ["db1", "db2"]);
+        assert_eq!(hosts_unreachable_from("c5", &survey(others, &[])), ["db1", "db2"], "it does not answer");
     }
 
     #[tokio::test]
-    async fn who_was_removed_can_be_removed_again_and_a_name_that_nobody_had_is_refused() {
+    async fn removing_unknown_coordinator_is_rejected() {
         let directory = tempfile::tempdir().expect("a directory");
         let api = api(directory.path(), UNFENCED).await;
         api.proposer.raise_level().await.expect("an answer");
-        let ana = Actor::Operator("ana".to_owned());
+        let ana = ChangeActor::Operator("ana".to_owned());
         let request = |names: &[&str]| ClusterRequest {
             verb: "remove".to_owned(),
             names: names.iter().map(|name| (*name).to_owned()).collect(),
             dry_run: true,
             ..ClusterRequest::default()
         };
-        api.record(ana.clone(), &request(&["c4", "c5"])).await;
+        api.record_membership_change(ana.clone(), &request(&["c4", "c5"])).await;
         let again = api.change_members(ana.clone(), request(&["c5"])).await.expect("a plan");
-        assert!(again.done && again.plan[0].starts_with("Nothing is to be done"), "{again:?}");
-        let refused = api.change_members(ana, request(&["c5", "c55"])).await.expect_err("nobody had this name");
-        assert!(refused.message().starts_with("BTN-0150 there is no coordinator c55 "), "{refused}");
+        assert!(again.done && again.plan[0].starts_with("Nothing to do"), "{again:?}");
+        let refused = api.change_members(ana, request(&["c5", "c55"])).await.expect_err("the name is unknown");
+        assert!(refused.message().starts_with("BTN-0150 coordinator c55 does not exist "), "{refused}");
     }
 
     #[test]
-    fn only_who_has_a_vote_can_be_asked_to_lead() {
+    fn leadership_transfer_target_must_be_voter() {
         let member = |name: &str, voter| {
-            let node = Node { name: name.to_owned(), address: format!("{name}:7400") };
-            Member { node, voter, matched: None }
+            let node = RaftNode { name: name.to_owned(), address: format!("{name}:7400") };
+            RaftMember { node, voter, matched: None }
         };
         let members = BTreeMap::from([(1, member("c1", true)), (2, member("c2", true)), (4, member("c4", false))]);
-        let refused = |wanted: &str| successor(&members, wanted).map_err(|status| status.message().to_owned());
+        let refused =
+            |target: &str| resolve_transfer_target(&members, target).map_err(|status| status.message().to_owned());
         assert_eq!([refused(""), refused("c1")], [Ok(None), Ok(Some(1))]);
-        assert!(refused("c4").is_err_and(|said| said.starts_with("BTN-0150 c4 has no vote, and cannot lead.")));
-        assert!(refused("c9").is_err_and(|said| said.contains("(there is: c1, c2, c4)")));
+        assert!(refused("c4").is_err_and(|announcement| {
+            announcement.starts_with("BTN-0150 cannot transfer leadership to c4: it is not a voter.")
+        }));
+        assert!(refused("c9").is_err_and(|announcement| announcement.contains("(known: c1, c2, c4)")));
         let alone = BTreeMap::from([(1, member("c1", true)), (4, member("c4", false))]);
-        let refused = successor(&alone, "").expect_err("nobody can take over");
-        assert!(refused.message().starts_with("BTN-0150 no other coordinator has a vote"), "{refused}");
+        let refused = resolve_transfer_target(&alone, "").expect_err("there is no other voter");
+        assert!(
+            refused.message().starts_with("BTN-0150 cannot transfer leadership: no other coordinator is a voter"),
+            "{refused}"
+        );
     }
 
     #[test]
-    fn names_make_a_wish() {
-        let asked = |verb: &str, names: &[&str]| {
+    fn membership_command_validates_number_of_names() {
+        let parse = |verb: &str, names: &[&str]| {
             let names = names.iter().map(|name| (*name).to_owned()).collect();
-            wish(&ClusterRequest { verb: verb.to_owned(), names, ..ClusterRequest::default() }).ok()
+            parse_membership_change(&ClusterRequest { verb: verb.to_owned(), names, ..ClusterRequest::default() }).ok()
         };
-        assert_eq!(asked("replace", &["c2"]), asked("replace", &["c2", "c2"]));
-        assert!(asked("remove", &["c4", "c5"]).is_some());
+        assert_eq!(parse("replace", &["c2"]), parse("replace", &["c2", "c2"]));
+        assert!(parse("remove", &["c4", "c5"]).is_some());
         for (verb, names) in [("add", &[][..]), ("replace", &[]), ("replace", &["a", "b", "c"]), ("remove", &[])] {
-            assert_eq!(asked(verb, names), None, "{verb} {names:?}");
+            assert_eq!(parse(verb, names), None, "{verb} {names:?}");
         }
     }
 }

@@ -1,62 +1,67 @@
-//! Makes the plan that an operator asks for, shows it with what hosts say about it now, and starts
-//! it if it is still the one that was shown.
+//! Builds the plan that an operator requests, previews it with the hosts' current observations, and starts it if it
+//! still matches the preview.
 
 use std::collections::BTreeMap;
 
 use baton_engine::{
-    apply::busy,
-    command::{Answer, Command},
+    apply::group_busy,
+    command::{LogCommand, ProposalResult},
 };
 use baton_model::{
-    author::Actor,
-    bill::Bill,
+    author::ChangeActor,
+    data_loss::DataLossEstimate,
     ids::{GroupName, MemberName, RunbookName},
-    plan::Plan,
+    plan::ExecutionPlan,
     runbook::CATCH_UP,
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
     view::PlanView,
 };
-use baton_planner::Request as PlanWish;
+use baton_planner::PlanRequest as PlannerRequest;
 use baton_proto::v1::{PlanRequest, StartReply, StartRequest};
 use baton_wire::fault::to_status;
 use bytes::Bytes;
 use tonic::Status;
 
 use super::{
-    documents::{document, json},
+    errors::{error_status, parse_name, status_of},
     operator::OperatorApi,
-    refusal::{bad, name, status_of},
-    room,
+    response_size,
+    views::{document, json},
 };
 use crate::{
-    admission::{Admission, Decision, Trigger},
-    adoption, aside, definitions,
-    proposer::request_of,
-    start::{accepted, out_of_date, warnings},
+    admission::{
+        AdmissionDecision, RunAdmissionChecker, RunTrigger,
+        plan_checks::{check_data_loss_acceptance, out_of_date, warnings},
+        role_drift,
+    },
+    blocking,
+    proposer::scoped_request_id,
+    state::definitions,
     views,
 };
 
-/// Clocks of coordinators should agree within seconds. Beyond this the operator gets a warning.
-const CLOCKS_APART: Span = Span::from_secs(2);
+/// Coordinator clock skew above which the operator gets a warning.
+const CLOCK_SKEW_MAX: TimeSpan = TimeSpan::from_secs(2);
 
 impl OperatorApi {
-    pub(super) fn admission(&self) -> Admission<'_> {
-        Admission { log: &self.log, sampler: &self.sampler, sessions: &self.sessions }
+    pub(super) fn admission(&self) -> RunAdmissionChecker<'_> {
+        RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions }
     }
 
-    /// Makes a plan. This takes long if the runbook has many steps or hosts.
-    pub(super) fn make_plan(&self, wish: &PlanRequest) -> Result<Plan, Status> {
-        let group_name: GroupName = name(&wish.group)?;
-        let runbook: RunbookName = name(&wish.runbook)?;
-        let to: Option<MemberName> = if wish.to.is_empty() { None } else { Some(name(&wish.to)?) };
-        let request = PlanWish {
+    /// Builds a plan. Slow if the runbook has many steps or hosts.
+    pub(super) fn make_plan(&self, plan_request: &PlanRequest) -> Result<ExecutionPlan, Status> {
+        let group_name: GroupName = parse_name(&plan_request.group)?;
+        let runbook: RunbookName = parse_name(&plan_request.runbook)?;
+        let to: Option<MemberName> =
+            if plan_request.to.is_empty() { None } else { Some(parse_name(&plan_request.to)?) };
+        let request = PlannerRequest {
             runbook,
             to,
-            inputs: wish.inputs.clone().into_iter().collect(),
-            reason: wish.reason.clone(),
-            overrides: wish.overrides.clone().into_iter().collect::<BTreeMap<_, _>>(),
-            accepted_data_loss: wish.accept_data_loss,
-            now: Moment(wish.at_unix_ms).max(self.proposer.now()),
+            inputs: plan_request.inputs.clone().into_iter().collect(),
+            reason: plan_request.reason.clone(),
+            overrides: plan_request.overrides.clone().into_iter().collect::<BTreeMap<_, _>>(),
+            accepted_data_loss: plan_request.accept_data_loss,
+            now: Moment(plan_request.at_unix_ms).max(self.proposer.now()),
         };
         self.with_group(&group_name, |group| {
             let definition = definitions::group_of(group)?;
@@ -68,123 +73,139 @@ impl OperatorApi {
                     &request,
                 );
             }
-            let truth = || self.truth(&group_name);
-            let (runbook, request) = adoption::wished(group, &definition, request, truth)?;
+            let observed_roles = || self.observed_roles(&group_name);
+            let (runbook, request) = role_drift::resolve_request(group, &definition, request, observed_roles)?;
             baton_planner::plan(&definition, &runbook, &definitions::situation_of(group), &request)
         })
     }
 
-    /// The document of a plan. `asks`: hosts are asked about it, as far as the request wants that.
-    pub(super) async fn show_plan(&self, wish: &PlanRequest, asks: bool) -> Result<Bytes, Status> {
-        if asks {
-            self.may_adopt(wish).await?;
-            self.ask_who_is_primary(wish).await;
+    /// Returns the plan preview as JSON. Hosts are queried only if the request asks for it and `may_query_hosts` is
+    /// true.
+    pub(super) async fn show_plan(&self, plan_request: &PlanRequest, may_query_hosts: bool) -> Result<Bytes, Status> {
+        if may_query_hosts {
+            self.require_adoption_level(plan_request).await?;
+            self.refresh_roles_for_adoption(plan_request).await;
         }
-        let plan = aside::in_turn(|| self.make_plan(wish)).await?;
-        self.can_wait(wish, &plan)?;
-        let (decision, mut observations) = match asks {
-            true => self.admission().preview(&plan, wish.observe).await,
-            false => (self.admission().check_cached(&plan, Trigger::Operator), Vec::new()),
+        let plan = blocking::run_queued(|| self.make_plan(plan_request)).await?;
+        self.check_schedulable(plan_request, &plan)?;
+        let (decision, mut observations) = match may_query_hosts {
+            true => self.admission().preview(&plan, plan_request.observe).await,
+            false => (self.admission().check_cached(&plan, RunTrigger::Operator), Vec::new()),
         };
-        let bill = self.bill(&plan, &decision)?;
-        room::fit_observations(&mut observations);
-        let mut told = views::plan::in_the_way(&plan, &observations, &decision.blockers);
-        told.extend(decision.warnings);
-        told.extend(warnings(&plan, &observations));
-        told.extend(self.moved_meanwhile(&plan));
-        if wish.observe && !asks {
-            told.push("hosts were not asked what they would change: that takes an operator".to_owned());
+        let estimate = self.estimate_data_loss(&plan, &decision)?;
+        response_size::fit_observations(&mut observations);
+        let mut all_warnings = views::plan::start_problems(&plan, &observations, &decision.blockers);
+        all_warnings.extend(decision.warnings);
+        all_warnings.extend(warnings(&plan, &observations));
+        all_warnings.extend(self.role_drift_warning(&plan));
+        if plan_request.observe && !may_query_hosts {
+            all_warnings
+                .push("hosts were not queried for what would change: that requires the operator role".to_owned());
         }
-        told.extend(views::plan::ahead(&plan, self.proposer.now(), self.reachability.voters()));
-        told.extend(self.idle_overrides(&plan));
-        told.extend(self.outdated(&plan));
+        all_warnings.extend(views::plan::step_warnings(&plan, self.proposer.now(), self.reachability.voters()));
+        all_warnings.extend(self.ineffective_overrides(&plan));
+        all_warnings.extend(self.outdated_host_warnings(&plan));
         let view = PlanView {
             digest: plan.digest(),
-            consequence: baton_planner::consequence::sentence(&plan),
+            consequence: baton_planner::summary::summarize(&plan),
             fails_after_move: decision.failures_after_transfer,
             data_at_risk: decision.data_at_risk,
             plan,
-            bill,
+            bill: estimate,
             observations,
-            warnings: told,
+            warnings: all_warnings,
         };
-        aside::in_turn(|| document(&view)).await
+        blocking::run_queued(|| document(&view)).await
     }
 
-    /// Starts the plan that was shown, unless it would be another one by now.
-    pub(super) async fn start_plan(&self, who: Actor, request: StartRequest) -> Result<StartReply, Status> {
-        let wish = request.plan.ok_or_else(|| bad("BTN-0148", "the request to start has no plan.", ""))?;
-        // The plan is made for now, whatever time it was shown for, so a closed window stays closed.
-        let wish = PlanRequest { at_unix_ms: 0, ..wish };
-        self.fresh().await?;
-        self.allow_start(&who, &wish, !request.accepted_data_loss.is_empty())?;
-        // A repeated request gets its answer from the state, even if the group has changed since.
+    /// Starts the previewed plan, unless planning again now gives a different one.
+    pub(super) async fn start_plan(&self, actor: ChangeActor, request: StartRequest) -> Result<StartReply, Status> {
+        let plan_request =
+            request.plan.ok_or_else(|| error_status("BTN-0148", "the request to start a run has no plan.", ""))?;
+        // Plan for the current time instead of the previewed time, so that a closed maintenance window is enforced.
+        let plan_request = PlanRequest { at_unix_ms: 0, ..plan_request };
+        self.read_barrier().await?;
+        self.authorize_start(&actor, &plan_request, !request.accepted_data_loss.is_empty())?;
+        // A retried request gets its stored response, even if the group has changed since.
         let id = (!request.request_id.is_empty()).then_some(request.request_id);
         let known = id.as_ref().and_then(|id| {
-            let request = request_of(&who, id);
-            self.log.with(|replica| replica.state.answer_of(&request).cloned())
+            let request = scoped_request_id(&actor, id);
+            self.log.with(|replica| replica.state.cached_result(&request).cloned())
         });
-        if let Some(Answer::Started { run }) = known {
+        if let Some(ProposalResult::Started { run }) = known {
             return Ok(StartReply { run: run.to_string(), ..StartReply::default() });
         }
         let busy = self.log.with(|replica| {
-            let group = GroupName::new(&*wish.group).ok()?;
-            replica.state.open_run(&group).map(|run| busy(&group, &run.id))
+            let group = GroupName::new(&*plan_request.group).ok()?;
+            replica.state.open_run(&group).map(|run| group_busy(&group, &run.id, replica.state.level))
         });
         if let Some(busy) = busy {
             return Err(to_status(&busy));
         }
-        self.may_adopt(&wish).await?;
-        self.ask_who_is_primary(&wish).await;
-        let plan = aside::now(|| self.make_plan(&wish))?;
+        self.require_adoption_level(&plan_request).await?;
+        self.refresh_roles_for_adoption(&plan_request).await;
+        let plan = blocking::run_now(|| self.make_plan(&plan_request))?;
         let digest = plan.digest();
         if digest.0 != request.digest {
-            let shown = serde_json::from_slice::<Plan>(&request.shown).ok();
+            let shown = serde_json::from_slice::<ExecutionPlan>(&request.shown).ok();
             return Err(to_status(&out_of_date(shown.as_ref(), &plan)));
         }
-        let decision = self.admission().check_start(&plan, Trigger::Operator).await;
+        let decision = self.admission().check_start(&plan, RunTrigger::Operator).await;
         if let Some(blocker) = decision.blockers.first() {
             return Err(to_status(blocker));
         }
         let needs_acceptance = plan.loses_data || !decision.data_at_risk.is_empty();
-        let bill = if needs_acceptance { self.bill(&plan, &decision)? } else { None };
-        let acceptance = match &bill {
+        let estimate = if needs_acceptance { self.estimate_data_loss(&plan, &decision)? } else { None };
+        let acceptance = match &estimate {
             None => None,
-            Some(bill) => {
-                let accepted = accepted(&plan, bill, &request.accepted_data_loss, &request.shown_bill);
+            Some(estimate) => {
+                let accepted =
+                    check_data_loss_acceptance(&plan, estimate, &request.accepted_data_loss, &request.shown_bill);
                 Some(Box::new(accepted.map_err(|fault| to_status(&fault))?))
             }
         };
-        let bill = bill.as_ref().map(json).unwrap_or_default();
-        let command = Command::StartRun { plan: Box::new(plan), digest, acceptance, cause: None };
-        match self.proposer.propose(who, &wish.reason, id, command).await.map_err(status_of)? {
-            Answer::Started { run } => Ok(StartReply { run: run.to_string(), bill }),
-            other => Err(Status::internal(format!("unexpected answer {other:?}"))),
+        let estimate = estimate.as_ref().map(json).unwrap_or_default();
+        let command = LogCommand::StartRun { plan: Box::new(plan), digest, acceptance, cause: None };
+        match self.proposer.propose(actor, &plan_request.reason, id, command).await.map_err(status_of)? {
+            ProposalResult::Started { run } => Ok(StartReply { run: run.to_string(), bill: estimate }),
+            other => Err(Status::internal(format!("unexpected response to starting a run: {other:?}"))),
         }
     }
 
     /// The data-loss estimate of a plan, from the latest samples. `None` if the plan loses nothing, or if it needs no
-    /// acceptance and no sample could tell.
-    fn bill(&self, plan: &Plan, decision: &Decision) -> Result<Option<Bill>, Status> {
+    /// acceptance and no sample provides an estimate.
+    fn estimate_data_loss(
+        &self,
+        plan: &ExecutionPlan,
+        decision: &AdmissionDecision,
+    ) -> Result<Option<DataLossEstimate>, Status> {
         let (now, replication) = (self.proposer.now(), self.sampler.replication(&plan.group));
         let target = plan.new.as_ref().and_then(|new| replication.get(new)).filter(|_| plan.may_lose_writes());
         let parties = self.with_group(&plan.group, |group| {
             let definition = definitions::group_of(group)?;
-            Ok(baton_planner::sample::parties(&definition, plan))
+            Ok(baton_planner::sample::data_loss_hosts_for_plan(&definition, plan))
         })?;
-        let mut bill = match target {
-            Some(target) if parties.asked.is_empty() => Bill::from_lag(replication.get(&plan.old), target, now),
-            _ if plan.loses_data || target.is_some() => Bill::of(&self.sampler.samples(&plan.group), &parties, now),
-            _ if !decision.data_at_risk.is_empty() => Bill { made: now, databases: Vec::new(), cautions: Vec::new() },
+        let mut estimate = match target {
+            Some(target) if parties.sampled_hosts.is_empty() => {
+                DataLossEstimate::from_lag(replication.get(&plan.old), target, now)
+            }
+            _ if plan.loses_data || target.is_some() => {
+                DataLossEstimate::from_samples(&self.sampler.samples(&plan.group), &parties, now)
+            }
+            _ if !decision.data_at_risk.is_empty() => {
+                DataLossEstimate { made: now, databases: Vec::new(), cautions: Vec::new() }
+            }
             _ => return Ok(None),
         };
-        bill.cautions.extend(decision.data_at_risk.iter().cloned());
+        estimate.cautions.extend(decision.data_at_risk.iter().cloned());
         let behind = self.proposer.behind();
-        if behind > CLOCKS_APART {
-            let by = baton_model::bill::length(behind);
-            bill.cautions
-                .push(format!("this coordinator's clock is {by} behind its log: ages may be too small by as much"));
+        if behind > CLOCK_SKEW_MAX {
+            let by = baton_model::data_loss::format_duration(behind);
+            estimate.cautions.push(format!(
+                "this coordinator's clock is {by} behind the timestamps in its log: ages may be understated \
+                 by that much"
+            ));
         }
-        Ok(Some(bill))
+        Ok(Some(estimate))
     }
 }

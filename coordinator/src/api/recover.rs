@@ -2,34 +2,38 @@
 
 use std::time::Duration;
 
-use baton_model::{author::Actor, ids::GroupName, outcome::Fault, view::MembersChangeView};
+use baton_model::{author::ChangeActor, ids::GroupName, outcome::Fault, view::MembershipChangeView};
 use baton_proto::v1::ClusterRequest;
 use baton_wire::fault::to_status;
 use tonic::Status;
 
 use super::{
+    errors::{error_status, status_of},
     operator::OperatorApi,
-    refusal::{bad, status_of},
 };
-use crate::{proposer::ProposalError, recovery::Recovery};
+use crate::{cluster::recovery::ClusterRecovery, proposer::ProposalError};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The most hosts, and the most groups, that the plan names.
-const NAMED_MAX: usize = 10;
+/// Maximum number of hosts, and of groups, listed in the plan.
+const LISTED_MAX: usize = 10;
 
 impl OperatorApi {
-    pub(super) fn recovery(&self) -> Recovery {
+    pub(super) fn recovery(&self) -> ClusterRecovery {
         let Self { log, proposer, sessions, greetings, .. } = self;
-        Recovery {
+        ClusterRecovery {
             log: log.clone(),
             proposer: proposer.clone(),
             sessions: sessions.clone(),
-            greetings: greetings.clone(),
+            announcements: greetings.clone(),
         }
     }
 
-    pub(super) async fn recover(&self, who: Actor, request: ClusterRequest) -> Result<MembersChangeView, Status> {
-        self.fresh().await?;
+    pub(super) async fn recover(
+        &self,
+        actor: ChangeActor,
+        request: ClusterRequest,
+    ) -> Result<MembershipChangeView, Status> {
+        self.read_barrier().await?;
         let recovery = self.recovery();
         self.wait_for_agents(|| !recovery.is_provisional() && self.all_hosts_report()).await;
         let hosts_ahead = recovery.check_hosts().await;
@@ -41,40 +45,48 @@ impl OperatorApi {
         if hosts_ahead.is_empty() && !is_disputed && !recovery.is_provisional() {
             let plan =
                 vec!["Nothing to recover: no connected host has seen newer state than the coordinators.".to_owned()];
-            return Ok(MembersChangeView { plan, done: true, waits: None, cluster: self.coordinators().await });
+            return Ok(MembershipChangeView { plan, done: true, waits: None, cluster: self.cluster_view().await });
         }
         recovery.check_no_other_cluster(request.unheard).await.map_err(|fault| to_status(&fault))?;
-        let evidence = hosts_ahead.iter().take(NAMED_MAX).map(|(host, evidence)| format!("{host} {evidence}."));
+        let evidence = hosts_ahead.iter().take(LISTED_MAX).map(|(host, evidence)| format!("{host} {evidence}."));
         let effects = [
-            "The cluster continues with its present state, above the numbers that the agents report. Changes that it lacks stay lost."
+            "The cluster will continue with its current state, and advance its counters past those that the \
+             agents report. Changes missing from that state stay lost."
                 .to_owned(),
-            format!("Every group ({groups}) then needs its primary confirmed. Until then no run starts, and services with a lease stop."),
+            format!(
+                "Every group ({groups}) then needs its primary confirmed. Until then no run starts, and services with a lease stop."
+            ),
         ];
-        let unknown = recovery.unknown_groups().into_iter().take(NAMED_MAX);
-        let unknown =
-            unknown.map(|group| format!("Hosts know a group {group} that the cluster lacks: apply its file."));
+        let unknown = recovery.unknown_groups().into_iter().take(LISTED_MAX);
+        let unknown = unknown
+            .map(|group| format!("Hosts report a group {group} that the cluster does not have: apply its file."));
         let plan = evidence.chain(unknown).chain(effects).collect();
         if !request.dry_run {
             self.check_typed_name(&request.typed)?;
             let id = (!request.request_id.is_empty()).then_some(request.request_id);
-            recovery.recover(who, &request.reason, id, target).await.map_err(status_of)?;
+            recovery.recover(actor, &request.reason, id, target).await.map_err(status_of)?;
         }
-        Ok(MembersChangeView { plan, done: !request.dry_run, waits: None, cluster: self.coordinators().await })
+        Ok(MembershipChangeView { plan, done: !request.dry_run, waits: None, cluster: self.cluster_view().await })
     }
 
     pub(super) fn check_typed_name(&self, typed: &str) -> Result<(), Status> {
         if typed == self.log.cluster() {
             return Ok(());
         }
-        let message = format!("{typed:?} is not the name of this cluster.");
-        Err(bad("BTN-0299", message, "Nothing was changed. The name is \"cluster\" in coordinator.toml."))
+        let message = format!("cannot recover the cluster: {typed:?} is not the name of this cluster.");
+        Err(error_status(
+            "BTN-0299",
+            message,
+            "Nothing was changed. Type the value of \"cluster\" in coordinator.toml.",
+        ))
     }
 
-    /// A primary can be confirmed only in a cluster that the group's hosts obey. `anyway` accepts disconnected hosts.
+    /// Refuses to confirm a primary if a host of the group has seen newer state than this cluster. `anyway` accepts
+    /// disconnected hosts.
     pub(super) async fn check_recovered(
         &self,
-        who: &Actor,
-        why: &str,
+        actor: &ChangeActor,
+        reason: &str,
         group: &GroupName,
         anyway: bool,
     ) -> Result<(), Status> {
@@ -87,13 +99,10 @@ impl OperatorApi {
         self.wait_for_agents(|| !recovery.is_provisional()).await;
         if recovery.is_provisional() {
             let unheard = if anyway { u32::MAX } else { 0 };
-            recovery.take_over(who.clone(), why, unheard).await.map_err(|error| match error {
+            recovery.take_over(actor.clone(), reason, unheard).await.map_err(|error| match error {
                 ProposalError::Refused(fault) => to_status(&Fault {
-                    message: format!("the restored backup has not taken over: {}", fault.message),
-                    remedy: format!(
-                        "To take over all the same, run \"baton cluster recover --reason …\". {}",
-                        fault.remedy
-                    ),
+                    message: format!("the restored cluster has not taken over from the former one: {}", fault.message),
+                    remedy: format!("To take over anyway, run \"baton cluster recover --reason …\". {}", fault.remedy),
                     ..fault
                 }),
                 error => status_of(error),
@@ -102,7 +111,7 @@ impl OperatorApi {
         let mut hosts_ahead = recovery.check_hosts().await.into_iter();
         match hosts_ahead.find(|(host, _)| definition.hosts.contains(host)) {
             None => Ok(()),
-            Some((host, evidence)) => Err(bad(
+            Some((host, evidence)) => Err(error_status(
                 "BTN-0203",
                 format!("cannot confirm the primary of {group}: {host} {evidence}."),
                 "Run \"baton cluster recover --reason …\" first.",
@@ -114,12 +123,12 @@ impl OperatorApi {
         let hosts: Vec<_> = self.log.with(|replica| {
             replica.state.groups.values().flat_map(|group| group.definition.hosts.iter().cloned()).collect()
         });
-        !hosts.is_empty() && hosts.iter().all(|host| !self.sessions.about(host).hears.is_empty())
+        !hosts.is_empty() && hosts.iter().all(|host| !self.sessions.agent_info(host).connected_coordinators.is_empty())
     }
 
-    /// Waits until `is_enough`, but no longer than agents need to connect to a coordinator that has just started.
-    async fn wait_for_agents(&self, is_enough: impl Fn() -> bool) {
-        while !self.sessions.is_settled() && !is_enough() {
+    /// Waits until the condition holds, but no longer than agents need to connect to a newly started coordinator.
+    async fn wait_for_agents(&self, is_ready: impl Fn() -> bool) {
+        while !self.sessions.is_warmed_up() && !is_ready() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

@@ -1,6 +1,6 @@
-//! Streams for operators: the views of a run as it goes on, and the files of tasks.
+//! Operator streams: live views of a run, and task files.
 //!
-//! A stream lives on after its request, and ends when its reader has gone.
+//! A stream outlives its request handler, and ends when the client disconnects.
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -8,7 +8,7 @@ use std::{
 };
 
 use baton_model::{
-    author::Actor,
+    author::ChangeActor,
     ids::{HostName, RunId},
     outcome::Fault,
     view::RunView,
@@ -19,76 +19,81 @@ use bytes::Bytes;
 use tokio::{sync::mpsc, time::Instant};
 use tonic::Status;
 
-use super::{documents::json, operator::OperatorApi, rights::Call};
-use crate::{aside, sessions::FilePart};
+use super::{operator::OperatorApi, views::json};
+use crate::{agents::sessions::FilePart, authorization::OperatorApiCall, blocking};
 
-/// A watcher gets at most one view in this time.
-const WATCH_EVERY: Duration = Duration::from_millis(100);
-/// The pause after a view, as a multiple of the time that it took to make. A run over thousands of
-/// hosts is therefore shown less often.
-const REST: u32 = 9;
+/// Minimum interval between two views sent to a watcher.
+const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The pause after sending a run's view, as a multiple of the time it took to build the view. Large runs are therefore
+/// updated less often.
+const PAUSE_FACTOR: u32 = 9;
 
-/// Takes the parts of a stream, or the error that ends it.
-pub type Sender<T> = mpsc::Sender<Result<T, Status>>;
+/// Sends the items of a stream, or the error that ends it.
+pub type StreamSender<T> = mpsc::Sender<Result<T, Status>>;
 
 impl OperatorApi {
-    /// Sends the run's view now and after each change, until it is over. Ends with the leader's address when this node
-    /// no longer leads: what a follower shows is old.
-    pub(super) async fn follow(&self, who: &Actor, id: &RunId, sender: Sender<WatchReply>) {
+    /// Sends the run's view now and after each change, until the run finishes. Redirects to the new leader when this
+    /// node loses leadership, because a follower's view is stale.
+    pub(super) async fn stream_run(&self, actor: &ChangeActor, id: &RunId, sender: StreamSender<WatchReply>) {
         let mut applied = self.log.applied();
         let mut changes = self.sessions.changes();
         let mut leadership = self.log.leadership();
-        let mut shown = None;
+        let mut sent_version = None;
         let mut last = None;
         loop {
             applied.mark_unchanged();
-            let heard = *changes.borrow_and_update();
+            let session_version = *changes.borrow_and_update();
             let leading = leadership.borrow_and_update().clone();
             if !leading.is_self {
                 let address = leading.leader.as_ref().map(|node| node.address.as_str());
                 let _ = sender.send(Err(not_leader(address))).await;
                 return;
             }
-            if let Err(status) = self.allow_run(who, Call::See, id) {
+            if let Err(status) = self.authorize_run(actor, OperatorApiCall::View, id) {
                 let _ = sender.send(Err(status)).await;
                 return;
             }
-            let begun = Instant::now();
-            // Entries of other groups do not change this view.
-            let now = (self.log.with(|replica| replica.changed(&id.group)), heard);
-            if shown != Some(now) {
-                let made = aside::in_turn(|| self.run_that_fits(who, id, None).map(|view| news(view, &mut last))).await;
-                let made = match made {
-                    Ok(made) => made,
+            let started = Instant::now();
+            // Track only the last log entry of the run's own group, because entries of other groups do not change the
+            // run's view.
+            let now = (self.log.with(|replica| replica.last_change_index(&id.group)), session_version);
+            if sent_version != Some(now) {
+                let update = blocking::run_queued(|| {
+                    self.truncated_run_view(actor, id, None).map(|view| build_update(view, &mut last))
+                })
+                .await;
+                let update = match update {
+                    Ok(update) => update,
                     Err(status) => {
                         let _ = sender.send(Err(status)).await;
                         return;
                     }
                 };
-                // The time that is left of a lease changes without an entry.
-                shown = (!made.counts_down).then_some(now);
-                if let Some(document) = made.document
+                // A view with a lease countdown is always rebuilt, because the remaining time changes without a log
+                // entry.
+                sent_version = (!update.has_lease_countdown).then_some(now);
+                if let Some(document) = update.document
                     && sender.send(Ok(WatchReply { document })).await.is_err()
                 {
                     return;
                 }
-                if made.over {
+                if update.is_finished {
                     return;
                 }
             }
-            let took = begun.elapsed();
+            let took = started.elapsed();
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() { return },
                 changed = changes.changed() => if changed.is_err() { return },
                 changed = leadership.changed() => if changed.is_err() { return },
                 () = sender.closed() => return,
             }
-            // This limits how often a busy run is shown. Changes in between are in the next view.
-            tokio::time::sleep(WATCH_EVERY.max(took * REST)).await;
+            // Throttles updates of a busy run. Intermediate changes appear in the next view.
+            tokio::time::sleep(WATCH_INTERVAL_MIN.max(took * PAUSE_FACTOR)).await;
         }
     }
 
-    /// The parts of a task's file, from its host.
+    /// Streams the chunks of a task's file from its host.
     pub(super) fn task_file(
         &self,
         host: &HostName,
@@ -99,29 +104,29 @@ impl OperatorApi {
     }
 }
 
-/// What a watcher has not seen yet.
-struct News {
-    /// `None` if it would be the same as the last document.
+/// The next update for a run's watcher.
+struct RunWatchUpdate {
+    /// The run's view as JSON, or `None` if it has not changed since it was last sent.
     document: Option<Bytes>,
-    over: bool,
-    counts_down: bool,
+    is_finished: bool,
+    has_lease_countdown: bool,
 }
 
-/// `last` is a digest of the last document that was sent.
-fn news(mut view: RunView, last: &mut Option<u64>) -> News {
-    let over = view.summary.over;
+/// Builds the next update for a client that watches a run. `last` is a digest of the last view that was sent.
+fn build_update(mut view: RunView, last: &mut Option<u64>) -> RunWatchUpdate {
+    let is_finished = view.summary.over;
     let counts_down = view.steps.iter().any(|step| !step.holders.is_empty());
-    // `now` changes all the time, and is no reason to send a document.
+    // `now` changes constantly, so exclude it from the comparison.
     let now = std::mem::take(&mut view.now);
     let mut hasher = DefaultHasher::new();
     json(&view).hash(&mut hasher);
     let is_new = last.replace(hasher.finish()) != Some(hasher.finish());
     view.now = now;
-    News { document: is_new.then(|| json(&view)), over, counts_down }
+    RunWatchUpdate { document: is_new.then(|| json(&view)), is_finished, has_lease_countdown: counts_down }
 }
 
-/// Hands a file on, part by part.
-pub(super) async fn forward(mut parts: mpsc::Receiver<FilePart>, sender: Sender<FileChunk>) {
+/// Forwards a file to the client chunk by chunk.
+pub(super) async fn forward_file(mut parts: mpsc::Receiver<FilePart>, sender: StreamSender<FileChunk>) {
     loop {
         let chunk = match parts.recv().await {
             Some(Ok((content, last))) => {
@@ -131,7 +136,7 @@ pub(super) async fn forward(mut parts: mpsc::Receiver<FilePart>, sender: Sender<
                 continue;
             }
             Some(Err(fault)) => Err(to_status(&fault)),
-            None => Err(Status::unavailable("the host went off the line in the middle of the file")),
+            None => Err(Status::unavailable("the host disconnected during the file transfer")),
         };
         let _ = sender.send(chunk).await;
         return;

@@ -1,16 +1,25 @@
-//! The coordinators as they are shown.
+//! The view of the coordinator cluster.
 
-use baton_engine::level::Level;
-use baton_log::{Estranged, Log, node_id::member_number};
+use baton_engine::level::FeatureLevel;
+use baton_log::{PeerQuarantineReason, RaftLog, node_id::member_number};
 use baton_model::{
     time::Moment,
-    view::{Behind, ClusterView, CoordinatorView, WaitingView},
+    view::{ClusterView, CoordinatorView, FeatureLevelUpgradeBlocker, JoiningCoordinatorView},
 };
 
-use crate::{estranged::apart, greetings::Greetings, leader::reachability::Survey, replica::Replica};
+use crate::{
+    cluster::quarantine::to_view,
+    peers::{discovery::PeerAnnouncements, reachability::ReachabilitySnapshot},
+    state::replica::StateReplica,
+};
 
-/// `survey` has the coordinators' answers of a moment ago.
-pub fn view(log: &Log<Replica>, greetings: &Greetings, survey: &Survey, now: Moment) -> ClusterView {
+/// Builds the cluster view from a fresh reachability snapshot.
+pub fn view(
+    log: &RaftLog<StateReplica>,
+    announcements: &PeerAnnouncements,
+    snapshot: &ReachabilitySnapshot,
+    now: Moment,
+) -> ClusterView {
     let status = log.status();
     let leader = status.leader_id.and_then(|id| status.members.get(&id));
     let (generation, level, audit, revoked) = log.with(|replica| {
@@ -18,13 +27,19 @@ pub fn view(log: &Log<Replica>, greetings: &Greetings, survey: &Survey, now: Mom
         (state.generation, state.level, state.audit.trail.clone(), state.revoked.clone())
     });
     let revocation_ids = log.with(|replica| replica.state.revocation_ids.clone());
-    let levels = &survey.levels;
-    let estranged = log.estranged().borrow().clone();
-    // The cluster's level never falls, so a coordinator that is silent now does not count as behind it.
-    let behind = |name: &str| if level < Level::OURS { levels.behind(name, Level::OURS) } else { None };
+    let levels = &snapshot.levels;
+    let quarantined = log.quarantined().borrow().clone();
+    // An unreachable coordinator does not count as lagging behind the cluster's feature level, because that level never
+    // decreases.
+    let behind =
+        |name: &str| if level < FeatureLevel::SUPPORTED { levels.behind(name, FeatureLevel::SUPPORTED) } else { None };
     let is_member = |name: &str| status.members.values().any(|member| member.node.name == name);
-    let waiting = greetings.heard().into_iter().filter(|greeted| greeted.said.empty && !is_member(&greeted.name));
-    let waiting = waiting.map(|greeted| WaitingView { name: greeted.name, address: greeted.said.address });
+    let waiting = announcements
+        .recent()
+        .into_iter()
+        .filter(|announcement| announcement.message.empty && !is_member(&announcement.name));
+    let waiting = waiting
+        .map(|announcement| JoiningCoordinatorView { name: announcement.name, address: announcement.message.address });
     let mut members: Vec<_> = status.members.iter().collect();
     members.sort_by_key(|(id, _)| member_number(**id));
     ClusterView {
@@ -42,23 +57,24 @@ pub fn view(log: &Log<Replica>, greetings: &Greetings, survey: &Survey, now: Mom
                 spare: !member.voter,
                 matched: member.matched,
                 behind: behind(&member.node.name),
-                apart: estranged.get(id).map(|why| apart(*why)),
-                rolled_back: estranged.get(id) == Some(&Estranged::PutBack),
-                diverged: survey.diverged.contains(&member.node.name),
-                silent: levels.behind(&member.node.name, Level::FIRST) == Some(Behind::Silent),
-                certificate_ends: survey.certificates.get(&member.node.name).copied(),
-                clock_skew_ms: survey.clock_skews.get(&member.node.name).copied(),
-                untrusted_by: survey.untrusted_by(&member.node.name),
+                apart: quarantined.get(id).map(|reason| to_view(*reason)),
+                rolled_back: quarantined.get(id) == Some(&PeerQuarantineReason::RolledBack),
+                diverged: snapshot.diverged.contains(&member.node.name),
+                silent: levels.behind(&member.node.name, FeatureLevel::FIRST)
+                    == Some(FeatureLevelUpgradeBlocker::Silent),
+                certificate_ends: snapshot.certificates.get(&member.node.name).copied(),
+                clock_skew_ms: snapshot.clock_skews.get(&member.node.name).copied(),
+                untrusted_by: snapshot.untrusted_by(&member.node.name),
             })
             .collect(),
         waiting: waiting.collect(),
         audit,
-        // The leader's notifier adds them.
+        // The leader's notifier adds the failing notification channels later.
         mute: Vec::new(),
         now,
         revoked,
         revocation_ids,
-        // See `RecoveryStatus`.
+        // `RecoveryStatus` later adds the hosts that have seen newer state.
         hosts_ahead: Default::default(),
         restore_pending: None,
     }

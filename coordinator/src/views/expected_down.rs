@@ -1,22 +1,22 @@
-//! Marks the components that are down on purpose, so that they raise no alert.
+//! Marks the components that are intentionally down, so that they raise no alert.
 
 use std::collections::BTreeSet;
 
-use baton_engine::state::{self, Phase, Run, run::Verdict};
+use baton_engine::state::{self, Run, RunPhase, run::StepVerdict};
 use baton_model::{
-    action::only_looks,
-    assignment::{Health, Part, Watched},
+    action::is_read_only,
+    assignment::{AssignedComponent, ComponentHealth, HostRole},
     group::{ComponentProbe, Group},
-    plan::Kind,
-    view::{ComponentView, ExpectedDown},
+    plan::RunbookKind,
+    view::{ComponentView, ExpectedDownReason},
 };
 use baton_planner::assign::{assignments, components_without_alert};
 use serde_json::Value;
 
-use crate::definitions;
+use crate::state::definitions;
 
 pub fn mark(components: &mut [ComponentView], definition: &Group, group: &state::Group, run: Option<&Run>) {
-    let is_down = |view: &ComponentView| view.health != Some(Health::Healthy);
+    let is_down = |view: &ComponentView| view.health != Some(ComponentHealth::Healthy);
     if !components.iter().any(is_down) {
         return;
     }
@@ -27,38 +27,40 @@ pub fn mark(components: &mut [ComponentView], definition: &Group, group: &state:
     }
     let situation = definitions::situation_of(group);
     let without_alert: BTreeSet<_> = components_without_alert(definition, &situation);
-    let assigned = run.map(|_| assignments(definition, &situation, |_| Part::Shared)).unwrap_or_default();
+    let assigned = run.map(|_| assignments(definition, &situation, |_| HostRole::Shared)).unwrap_or_default();
     for view in components.iter_mut().filter(|view| is_down(view)) {
         let mut watched = assigned.get(&view.host).into_iter().flat_map(|assignment| &assignment.components);
         let watched = watched.find(|watched| watched.component == view.component);
         if without_alert.contains(&view.component) {
-            view.expected_down = Some(ExpectedDown::Configured);
+            view.expected_down = Some(ExpectedDownReason::Configured);
         } else if run.zip(watched).is_some_and(|(run, watched)| is_stopped_by(run, view, watched)) {
-            view.expected_down = Some(ExpectedDown::ByRun);
+            view.expected_down = Some(ExpectedDownReason::ByRun);
         }
     }
 }
 
-/// A run that waits for an operator or a window may leave a component down for hours.
+/// Whether the run is making progress. A run that waits for an operator or a maintenance window is not, and may leave a
+/// component down for hours.
 fn is_progressing(run: &Run) -> bool {
-    let waits = run.steps.values().any(|step| matches!(step.verdict, Verdict::Waiting | Verdict::AwaitsWindow));
-    run.phase == Phase::Aborting || (run.phase == Phase::Running && !waits)
+    let waits = run.steps.values().any(|step| matches!(step.verdict, StepVerdict::Waiting | StepVerdict::AwaitsWindow));
+    run.phase == RunPhase::Aborting || (run.phase == RunPhase::Running && !waits)
 }
 
-fn is_stopped_by(run: &Run, view: &ComponentView, watched: &Watched) -> bool {
-    let failed_before = view.health == Some(Health::Failed) && view.since.is_some_and(|since| since < run.started.when);
+fn is_stopped_by(run: &Run, view: &ComponentView, watched: &AssignedComponent) -> bool {
+    let failed_before =
+        view.health == Some(ComponentHealth::Failed) && view.since.is_some_and(|since| since < run.started.when);
     let awaits_start = run.transferred && view.member.is_some() && view.member == run.plan.new;
     let is_fenced =
-        view.exclusive && run.steps.values().any(|step| matches!(step.verdict, Verdict::AwaitsLease { .. }));
+        view.exclusive && run.steps.values().any(|step| matches!(step.verdict, StepVerdict::AwaitsLease { .. }));
     let mut tasks =
         run.steps.values().flat_map(|step| &step.tasks).filter(|task| task.host == view.host && task.attempt > 0);
-    let moves_role = run.plan.kind != Kind::Maintenance;
+    let moves_role = run.plan.kind != RunbookKind::Maintenance;
     awaits_start
         || is_fenced
         || (!failed_before && tasks.any(|task| may_stop(&task.action, &task.params, watched, moves_role)))
 }
 
-fn may_stop(action: &str, params: &Value, watched: &Watched, moves_role: bool) -> bool {
+fn may_stop(action: &str, params: &Value, watched: &AssignedComponent, moves_role: bool) -> bool {
     if watched.stop.as_ref().is_some_and(|stop| stop.action == action && stop.params == *params) {
         return true;
     }
@@ -68,10 +70,10 @@ fn may_stop(action: &str, params: &Value, watched: &Watched, moves_role: bool) -
         _ => None,
     };
     match action {
-        // A role transfer stops services that take others down with them.
+        // In a run that moves the primary role, any stopped service may take other components down with it.
         "service.stop" | "service.restart" => moves_role || service.is_none_or(|service| params["name"] == service),
         "process.stop" | "pg.stop" | "pg.follow" | "slony.stop" => true,
-        _ => moves_role && !only_looks(action) && !action.starts_with("file."),
+        _ => moves_role && !is_read_only(action) && !action.starts_with("file."),
     }
 }
 
@@ -80,11 +82,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{definitions::tests::stored, views::tests::group_file};
+    use crate::{state::definitions::tests::stored, views::tests::group_file};
 
     #[test]
-    fn component_raises_no_alert_while_its_condition_is_false() {
-        for (home, expected) in [("a", None), ("b", Some(ExpectedDown::Configured))] {
+    fn component_raises_no_alert_while_alert_when_is_false() {
+        for (home, expected) in [("a", None), ("b", Some(ExpectedDownReason::Configured))] {
             let file = group_file()
                 .replace("name: db } } }", &format!("name: db }} }}, alert_when: \"group.primary == '{home}'\" }}"));
             let (definition, group) = stored(&file, "runbook: failover\nsteps:\n  - role.transfer: {}\n");

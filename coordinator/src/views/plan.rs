@@ -1,48 +1,52 @@
-//! What can be foreseen about a plan before it starts: whether it would be refused, wait, or certainly fail.
+//! Predictions about a plan before it starts: whether it would be rejected, have to wait, or certainly fail.
 
 use baton_model::{
-    outcome::{Fault, Observation},
-    plan::{Condition, Plan, Step, Work},
+    outcome::{DryRunObservation, Fault},
+    plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation},
     time::Moment,
-    view::ObservedTask,
+    view::TaskDryRunResult,
 };
-use baton_planner::meeting::never_meet;
+use baton_planner::window_overlap::check_window_overlap;
 
-/// What prevents the start, and prechecks that do not hold now.
-pub fn in_the_way(plan: &Plan, found: &[ObservedTask], blockers: &[Fault]) -> Vec<String> {
+/// Lists the blockers of the start, and the prechecks that currently fail.
+pub fn start_problems(plan: &ExecutionPlan, observed: &[TaskDryRunResult], blockers: &[Fault]) -> Vec<String> {
     let prechecks = plan.stages.iter().filter(|stage| stage.precheck).flat_map(|stage| &stage.steps);
-    // Prechecks that can refuse the start are reported elsewhere, with their remedy.
-    let prechecks = prechecks.filter(|step| step.refusal.is_none() && !matches!(step.condition, Condition::Never(_)));
-    let broken = prechecks.flat_map(|step| {
-        let differs = |seen: &&ObservedTask| matches!(seen.observation, Some(Observation::Differs { .. }));
-        let seen = found.iter().filter(move |seen| seen.step == step.id).filter(differs);
-        seen.map(move |seen| format!("precheck {} \"{}\" does not hold now on {}", step.id, step.name, seen.host))
+    // Prechecks that can reject the start are reported elsewhere, with their remedy.
+    let prechecks =
+        prechecks.filter(|step| step.refusal.is_none() && !matches!(step.condition, StepCondition::Never(_)));
+    let failing = prechecks.flat_map(|step| {
+        let differs = |task: &&TaskDryRunResult| matches!(task.observation, Some(DryRunObservation::Differs { .. }));
+        let task = observed.iter().filter(move |task| task.step == step.id).filter(differs);
+        task.map(move |task| format!("precheck {} \"{}\" currently fails on {}", step.id, step.name, task.host))
     });
-    let refused = blockers.iter().map(|fault| format!("now it would be refused: {fault}"));
-    refused.chain(broken).collect()
+    let rejections = blockers.iter().map(|fault| format!("the start would be rejected: {fault}"));
+    rejections.chain(failing).collect()
 }
 
-/// Warnings in the order of the steps, then those for steps that wait for each other.
-/// `coordinators` is the number of votes in the cluster.
-pub fn ahead(plan: &Plan, now: Moment, coordinators: usize) -> Vec<String> {
-    let steps = plan.steps().filter(|step| !matches!(step.condition, Condition::Never(_)));
-    let of_steps = steps.flat_map(|step| [waits(plan, step, now), too_many(plan, step, coordinators)]).flatten();
+/// Returns warnings about the plan's steps, followed by those for parallel steps whose maintenance windows never
+/// overlap. `coordinators` is the number of voters.
+pub fn step_warnings(plan: &ExecutionPlan, now: Moment, coordinators: usize) -> Vec<String> {
+    let steps = plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
+    let of_steps = steps
+        .flat_map(|step| [window_warning(plan, step, now), coordinator_count_warning(plan, step, coordinators)])
+        .flatten();
     let together = plan.stages.iter().filter(|_| !plan.overrides.contains_key("window"));
-    of_steps.chain(together.filter_map(|stage| Some(never_meet(&stage.steps)?.to_string()))).collect()
+    of_steps.chain(together.filter_map(|stage| Some(check_window_overlap(&stage.steps)?.to_string()))).collect()
 }
 
-fn waits(plan: &Plan, step: &Step, now: Moment) -> Option<String> {
+fn window_warning(plan: &ExecutionPlan, step: &PlanStep, now: Moment) -> Option<String> {
     let window =
         step.window.as_ref().filter(|window| !window.is_open(now) && !plan.overrides.contains_key("window"))?;
-    Some(format!("step {} \"{}\" would wait for {}", step.id, step.name, window.wait(now)))
+    Some(format!("step {} \"{}\" would wait for {}", step.id, step.name, window.describe_wait(now)))
 }
 
-fn too_many(plan: &Plan, step: &Step, coordinators: usize) -> Option<String> {
-    let Work::ProveUnreachable { from, guard, .. } = &step.work else { return None };
+fn coordinator_count_warning(plan: &ExecutionPlan, step: &PlanStep, coordinators: usize) -> Option<String> {
+    let StepOperation::ProveUnreachable { from, guard, .. } = &step.work else { return None };
     let overridden = guard.as_ref().is_some_and(|guard| plan.overrides.contains_key(guard));
     (*from as usize > coordinators && !overridden).then(|| {
         format!(
-            "step {} \"{}\" would fail: it takes the word of {from} coordinators, and the cluster has {coordinators}",
+            "step {} \"{}\" would fail: it needs confirmation from {from} coordinators, but the cluster has \
+             {coordinators}",
             step.id, step.name
         )
     })

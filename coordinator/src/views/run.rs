@@ -3,78 +3,79 @@
 use std::collections::BTreeMap;
 
 use baton_engine::{
-    level::Level,
+    level::FeatureLevel,
     progress::may_have_changed,
-    state::{Happening, Phase, Run, StepState, TaskState, TaskStatus, run::Verdict},
+    state::{HistoryEvent, Run, RunPhase, StepState, TaskState, TaskStatus, run::StepVerdict},
 };
 use baton_model::{
+    history::{self, HistoryLineKind},
     ids::{HostName, StepId},
-    outcome::Outcome,
-    plan::{Stdin, Step, Work},
-    time::{Moment, Span},
-    view::{HistoryLine, RunSummary, RunView, StepView, StepWord, TaskView, TaskWord},
+    outcome::TaskOutcome,
+    plan::{PlanStep, PlannedCommandStdin, StepOperation},
+    time::{Moment, TimeSpan},
+    view::{ChangeHistoryEntry, RunSummary, RunView, StepDisplayState, StepView, TaskDisplayState, TaskView},
 };
 
-use super::{waits::Sight, words::words};
-use crate::sessions::Sessions;
+use super::{run_commands::available_commands, waits::RunWaitContext};
+use crate::agents::sessions::AgentSessionRegistry;
 
-/// A usual transfer of the role takes less than this.
-const HANDOVER: Span = Span::from_secs(3);
+/// A normal role transfer takes less than this, so shorter waits are not shown.
+const TYPICAL_TRANSFER_TIME: TimeSpan = TimeSpan::from_secs(3);
 
 pub fn summary(run: &Run, now: Moment) -> RunSummary {
-    let why = match &run.phase {
-        Phase::Halted { why } | Phase::AbortHalted { why } => why.clone(),
-        Phase::Aborted { note } => note.clone(),
-        Phase::Running => waits(run, now),
-        Phase::Checking => "what it started for is looked at again".to_owned(),
-        Phase::Aborting | Phase::RolledBack => run.rollback_cause.clone().unwrap_or_default(),
-        Phase::Succeeded => String::new(),
+    let reason = match &run.phase {
+        RunPhase::Halted { why: reason } | RunPhase::AbortHalted { why: reason } => reason.clone(),
+        RunPhase::Aborted { note } => note.clone(),
+        RunPhase::Running => describe_waits(run, now),
+        RunPhase::Checking => "rechecking the failure that triggered the run".to_owned(),
+        RunPhase::Aborting | RunPhase::RolledBack => run.rollback_cause.clone().unwrap_or_default(),
+        RunPhase::Succeeded => String::new(),
     };
-    let wants_a_word = goes_on(run) && run.steps.values().any(|step| step.verdict == Verdict::Waiting);
-    let waiting = !run.phase.is_over() && (run.phase.is_halted() || wants_a_word);
+    let awaits_operator = is_continuing(run) && run.steps.values().any(|step| step.verdict == StepVerdict::Waiting);
+    let waiting = !run.phase.is_finished() && (run.phase.is_halted() || awaits_operator);
     RunSummary {
         id: run.id.clone(),
         group: run.plan.group.clone(),
         runbook: run.plan.runbook.clone(),
         kind: run.plan.kind,
         phase: run.phase.as_str().to_owned(),
-        why,
+        why: reason,
         started: run.started.clone(),
         ended: run.ended,
-        over: run.phase.is_over(),
+        over: run.phase.is_finished(),
         waiting,
-        since: if waiting { since(run) } else { None },
-        changed: !run.phase.is_over() && may_have_changed(run),
-        until_window: !waiting && run.steps.values().any(|state| awaits(run, state)),
+        since: if waiting { waiting_since(run) } else { None },
+        changed: !run.phase.is_finished() && may_have_changed(run),
+        until_window: !waiting && run.steps.values().any(|state| awaits_window(run, state)),
     }
 }
 
-/// When the run halted, or asked a person.
-fn since(run: &Run) -> Option<Moment> {
+/// When the run halted or began waiting for an operator.
+fn waiting_since(run: &Run) -> Option<Moment> {
     if run.phase.is_halted() {
         let mut lines = run.history.iter().rev();
-        let halt = lines.find(|line| line.what.starts_with("halted: ") || line.what.starts_with("abort halted: "));
+        let halt = lines.find(|line| history::classify(&line.what) == HistoryLineKind::Halted);
         return halt.map(|line| line.author.when);
     }
-    let asked = run.steps.values().filter(|step| step.verdict == Verdict::Waiting);
-    asked.filter_map(|step| step.began).min()
+    let waiting_steps = run.steps.values().filter(|step| step.verdict == StepVerdict::Waiting);
+    waiting_steps.filter_map(|step| step.began).min()
 }
 
-pub fn view(run: &Run, level: Level, sessions: &Sessions, now: Moment) -> RunView {
-    let sight = Sight { run, level, sessions, now };
+pub fn view(run: &Run, level: FeatureLevel, sessions: &AgentSessionRegistry, now: Moment) -> RunView {
+    let context = RunWaitContext { run, level, sessions, now };
     let mut steps = Vec::new();
     for (number, stage) in run.plan.stages.iter().enumerate() {
         for step in &stage.steps {
             if let Some(state) = run.steps.get(&step.id) {
                 let mut shown = step_view(run, &step.id, run.name_of(step), number, state, (sessions, now));
                 shown.precheck = stage.precheck;
-                shown.question = question(step, state);
-                if let Work::Act { tasks } = &step.work {
-                    shown.stdin = Stdin::of(tasks);
+                shown.question = prompt(step, state);
+                if let StepOperation::Act { tasks } = &step.work {
+                    shown.stdin = PlannedCommandStdin::of(tasks);
                 }
-                shown.waits = sight.waits(Some(step), state, shown.question.as_deref());
-                if let Some(window) = step.window.as_ref().filter(|_| awaits(run, state)) {
-                    shown.waits_for = window.wait(now);
+                shown.waits = context.waits(Some(step), state, shown.question.as_deref());
+                if let Some(window) = step.window.as_ref().filter(|_| awaits_window(run, state)) {
+                    shown.waits_for = window.describe_wait(now);
                     shown.note = format!("waits for {}", shown.waits_for);
                 }
                 steps.push(shown);
@@ -88,9 +89,9 @@ pub fn view(run: &Run, level: Level, sessions: &Sessions, now: Moment) -> RunVie
             let undone = run.plan.steps().find(|step| of == step.id.0 || of.starts_with(&format!("{}.", step.id)));
             let name = undone.map_or_else(|| "undo".to_owned(), |step| format!("undo: {}", run.name_of(step)));
             let mut shown = step_view(run, id, &name, run.stage, state, (sessions, now));
-            shown.stdin = undone.map(|step| Stdin::of(&step.undo)).unwrap_or_default();
+            shown.stdin = undone.map(|step| PlannedCommandStdin::of(&step.undo)).unwrap_or_default();
             shown.undo = true;
-            shown.waits = sight.waits(None, state, None);
+            shown.waits = context.waits(None, state, None);
             shown
         })
         .collect();
@@ -101,8 +102,8 @@ pub fn view(run: &Run, level: Level, sessions: &Sessions, now: Moment) -> RunVie
         old: run.plan.old.clone(),
         new: run.plan.new.clone(),
         reason: run.plan.reason.clone(),
-        inputs: run.plan.inputs.iter().filter(|(_, value)| !value.is_null()).map(own).collect(),
-        overrides: run.plan.overrides.iter().chain(&run.overrides).map(own).collect(),
+        inputs: run.plan.inputs.iter().filter(|(_, value)| !value.is_null()).map(clone_pair).collect(),
+        overrides: run.plan.overrides.iter().chain(&run.overrides).map(clone_pair).collect(),
         epoch: run.plan.epoch,
         digest: run.digest.clone(),
         transferred: run.transferred,
@@ -111,86 +112,89 @@ pub fn view(run: &Run, level: Level, sessions: &Sessions, now: Moment) -> RunVie
         outage: run.outage,
         accepted_loss: run.accepted_loss.clone(),
         steps,
-        words: words(run, level),
-        history: run.history.iter().map(line).collect(),
+        words: available_commands(run, level),
+        history: run.history.iter().map(history_line).collect(),
         now,
     }
 }
 
-/// A line in the record of a run or a group.
-pub fn line(happening: &Happening) -> HistoryLine {
-    HistoryLine { author: happening.author.clone(), what: happening.what.clone() }
+/// Converts an event to a line in the history of a run or group.
+pub fn history_line(event: &HistoryEvent) -> ChangeHistoryEntry {
+    ChangeHistoryEntry { author: event.author.clone(), what: event.what.clone() }
 }
 
-fn own<K: Clone, V: Clone>((key, value): (&K, &V)) -> (K, V) {
+fn clone_pair<K: Clone, V: Clone>((key, value): (&K, &V)) -> (K, V) {
     (key.clone(), value.clone())
 }
 
-/// Whether planned steps may still come: the run is neither over nor being aborted.
-fn goes_on(run: &Run) -> bool {
-    !run.phase.is_over() && !run.phase.is_abort()
+/// Whether planned steps may still run: the run has not finished and is not being aborted.
+fn is_continuing(run: &Run) -> bool {
+    !run.phase.is_finished() && !run.phase.is_abort()
 }
 
-/// Whether the step still waits for its window, and the run goes on.
-fn awaits(run: &Run, state: &StepState) -> bool {
-    state.verdict == Verdict::AwaitsWindow && goes_on(run)
+/// Whether the step of a continuing run is waiting for its maintenance window.
+fn awaits_window(run: &Run, state: &StepState) -> bool {
+    state.verdict == StepVerdict::AwaitsWindow && is_continuing(run)
 }
 
-/// What a running run waits for: people, windows, or the end of the old primary's leases.
-fn waits(run: &Run, now: Moment) -> String {
-    let told = run.current_steps().into_iter().filter_map(|id| {
+/// Describes what an active run is waiting for: an operator, a maintenance window, or the end of the old primary's
+/// leases.
+fn describe_waits(run: &Run, now: Moment) -> String {
+    let descriptions = run.current_steps().into_iter().filter_map(|id| {
         let (step, state) = (run.planned_step(&id)?, run.steps.get(&id)?);
         match &state.verdict {
-            Verdict::Waiting => {
-                let question = question(step, state).unwrap_or_else(|| step.name.clone());
-                Some(format!("step {id} waits for a person: {question}"))
+            StepVerdict::Waiting => {
+                let question = prompt(step, state).unwrap_or_else(|| step.name.clone());
+                Some(format!("step {id} waits for an operator: {question}"))
             }
-            Verdict::AwaitsWindow => Some(format!("step {id} waits for {}", step.window.as_ref()?.wait(now))),
-            Verdict::AwaitsLease { since, .. } if now.since(*since) >= HANDOVER => {
-                Some(format!("step {id} waits until the old primary certainly serves no more"))
+            StepVerdict::AwaitsWindow => {
+                Some(format!("step {id} waits for {}", step.window.as_ref()?.describe_wait(now)))
             }
-            Verdict::Open
-            | Verdict::Probing { .. }
-            | Verdict::AwaitsLease { .. }
-            | Verdict::Done { .. }
-            | Verdict::Skipped { .. }
-            | Verdict::Failed { .. } => None,
+            StepVerdict::AwaitsLease { since, .. } if now.since(*since) >= TYPICAL_TRANSFER_TIME => {
+                Some(format!("step {id} waits until the old primary is fenced"))
+            }
+            StepVerdict::Open
+            | StepVerdict::Probing { .. }
+            | StepVerdict::AwaitsLease { .. }
+            | StepVerdict::Done { .. }
+            | StepVerdict::Skipped { .. }
+            | StepVerdict::Failed { .. } => None,
         }
     });
-    told.collect::<Vec<_>>().join("; ")
+    descriptions.collect::<Vec<_>>().join("; ")
 }
 
-/// The question of a step, with the values that earlier steps registered.
-fn question(step: &Step, state: &StepState) -> Option<String> {
+/// A step's prompt, with the values that earlier steps registered.
+fn prompt(step: &PlanStep, state: &StepState) -> Option<String> {
     match &step.work {
-        Work::Confirm { text } | Work::Approval { text } => {
+        StepOperation::Confirm { text } | StepOperation::Approval { text } => {
             Some(state.question.clone().unwrap_or_else(|| text.clone()))
         }
-        Work::Act { .. }
-        | Work::Transfer { .. }
-        | Work::Rejoin { .. }
-        | Work::Detach { .. }
-        | Work::Rearm
-        | Work::ProveUnreachable { .. } => None,
+        StepOperation::Act { .. }
+        | StepOperation::Transfer { .. }
+        | StepOperation::Rejoin { .. }
+        | StepOperation::Detach { .. }
+        | StepOperation::Rearm
+        | StepOperation::ProveUnreachable { .. } => None,
     }
 }
 
-/// `live`: the agents that are connected, and the time.
+/// Builds the view of one step. `live` holds the agent sessions and the current time.
 fn step_view(
     run: &Run,
     id: &StepId,
     name: &str,
     stage: usize,
     state: &StepState,
-    live: (&Sessions, Moment),
+    live: (&AgentSessionRegistry, Moment),
 ) -> StepView {
     let note = match &state.verdict {
-        verdict if given_up(run, verdict) => String::new(),
-        Verdict::Done { note, by } => by.as_ref().map_or(note.clone(), |by| format!("{note} by {}", by.who)),
-        Verdict::Skipped { why } | Verdict::Failed { why } => why.clone(),
-        Verdict::Probing { .. } => "the coordinators try to connect".to_owned(),
-        Verdict::AwaitsLease { ended, .. } => awaited_leases(ended),
-        Verdict::Open | Verdict::Waiting | Verdict::AwaitsWindow => String::new(),
+        verdict if is_abandoned(run, verdict) => String::new(),
+        StepVerdict::Done { note, by } => by.as_ref().map_or(note.clone(), |by| format!("{note} by {}", by.who)),
+        StepVerdict::Skipped { why: reason } | StepVerdict::Failed { why: reason } => reason.clone(),
+        StepVerdict::Probing { .. } => "the coordinators are checking the connections".to_owned(),
+        StepVerdict::AwaitsLease { ended, .. } => awaited_leases(ended),
+        StepVerdict::Open | StepVerdict::Waiting | StepVerdict::AwaitsWindow => String::new(),
     };
     StepView {
         id: id.clone(),
@@ -198,7 +202,7 @@ fn step_view(
         stage,
         precheck: false,
         undo: false,
-        state: word_of_step(run, state),
+        state: step_status(run, state),
         note,
         waits_for: String::new(),
         waits: Vec::new(),
@@ -213,92 +217,102 @@ fn step_view(
     }
 }
 
-/// The role moves when no host can hold a lease any more.
+/// Builds the note shown for a role transfer step, which waits until no host of the old primary can hold a lease.
 fn awaited_leases(ended: &BTreeMap<HostName, String>) -> String {
     let ended: Vec<String> = ended.iter().map(|(host, how)| format!("{host}: {how}")).collect();
     let so_far = if ended.is_empty() { String::new() } else { format!("; so far {}", ended.join("; ")) };
-    format!("waits until the old primary's lease is released or has certainly run out{so_far}")
+    format!("waits until the old primary's lease is released or has expired{so_far}")
 }
 
-/// Whether the step was waiting when the run was aborted. It no longer waits then, and nobody is asked.
-fn given_up(run: &Run, verdict: &Verdict) -> bool {
+/// Whether the step was waiting when the run was aborted. It then no longer waits or prompts.
+fn is_abandoned(run: &Run, verdict: &StepVerdict) -> bool {
     let waits = match verdict {
-        Verdict::Waiting | Verdict::AwaitsWindow | Verdict::Probing { .. } | Verdict::AwaitsLease { .. } => true,
-        Verdict::Open | Verdict::Done { .. } | Verdict::Skipped { .. } | Verdict::Failed { .. } => false,
+        StepVerdict::Waiting
+        | StepVerdict::AwaitsWindow
+        | StepVerdict::Probing { .. }
+        | StepVerdict::AwaitsLease { .. } => true,
+        StepVerdict::Open | StepVerdict::Done { .. } | StepVerdict::Skipped { .. } | StepVerdict::Failed { .. } => {
+            false
+        }
     };
-    waits && !goes_on(run)
+    waits && !is_continuing(run)
 }
 
-fn word_of_step(run: &Run, state: &StepState) -> StepWord {
+fn step_status(run: &Run, state: &StepState) -> StepDisplayState {
     match &state.verdict {
-        verdict if given_up(run, verdict) => return StepWord::Pending,
-        Verdict::Waiting => return StepWord::Waiting,
-        Verdict::AwaitsWindow => return StepWord::Pending,
-        Verdict::Probing { .. } | Verdict::AwaitsLease { .. } => return StepWord::Running,
-        Verdict::Done { .. } => return StepWord::Done,
-        Verdict::Skipped { .. } => return StepWord::Skipped,
-        Verdict::Failed { .. } => return StepWord::Failed,
-        Verdict::Open => {}
+        verdict if is_abandoned(run, verdict) => return StepDisplayState::Pending,
+        StepVerdict::Waiting => return StepDisplayState::Waiting,
+        StepVerdict::AwaitsWindow => return StepDisplayState::Pending,
+        StepVerdict::Probing { .. } | StepVerdict::AwaitsLease { .. } => return StepDisplayState::Running,
+        StepVerdict::Done { .. } => return StepDisplayState::Done,
+        StepVerdict::Skipped { .. } => return StepDisplayState::Skipped,
+        StepVerdict::Failed { .. } => return StepDisplayState::Failed,
+        StepVerdict::Open => {}
     }
     let any = |test: &dyn Fn(&TaskStatus) -> bool| state.tasks.iter().any(|task| test(&task.status));
-    if any(&|status| *status == TaskStatus::Ended { outcome: Outcome::Unknown }) {
-        StepWord::Unknown
-    } else if any(&TaskStatus::is_bad) {
-        StepWord::Failed
+    if any(&|status| *status == TaskStatus::Ended { outcome: TaskOutcome::Unknown }) {
+        StepDisplayState::Unknown
+    } else if any(&TaskStatus::is_unsuccessful) {
+        StepDisplayState::Failed
     } else if state.began.is_none() || state.tasks.iter().all(|task| task.status == TaskStatus::Pending) {
-        StepWord::Pending
-    } else if !state.is_over() {
-        StepWord::Running
+        StepDisplayState::Pending
+    } else if !state.is_finished() {
+        StepDisplayState::Running
     } else if state.tasks.iter().all(|task| matches!(task.status, TaskStatus::Skipped { .. })) {
-        StepWord::Skipped
+        StepDisplayState::Skipped
     } else {
-        StepWord::Done
+        StepDisplayState::Done
     }
 }
 
-/// Why a task that is due was certainly not ordered yet. If its host is away, that is reported instead.
-fn not_ordered(run: &Run, task: &TaskState, (sessions, now): (&Sessions, Moment)) -> Option<&'static str> {
+/// Why a due task has definitely not been dispatched yet. `None` if its host is disconnected, which is reported
+/// instead.
+fn undispatched_reason(
+    run: &Run,
+    task: &TaskState,
+    (sessions, now): (&AgentSessionRegistry, Moment),
+) -> Option<&'static str> {
     let TaskStatus::Due { not_before, .. } = &task.status else { return None };
     sessions.session_of(&task.host)?;
-    let (until, why) = match run.phase.is_halted() {
-        true => (since(run)?, "is not ordered while the run is halted"),
-        false => (now, "is tried again after a pause"),
+    let (until, reason) = match run.phase.is_halted() {
+        true => (waiting_since(run)?, "not dispatched while the run is halted"),
+        false => (now, "will be retried after a delay"),
     };
-    (*not_before > until).then_some(why)
+    (*not_before > until).then_some(reason)
 }
 
-fn task_view(run: &Run, step: &StepId, task: &TaskState, (sessions, now): (&Sessions, Moment)) -> TaskView {
+fn task_view(run: &Run, step: &StepId, task: &TaskState, (sessions, now): (&AgentSessionRegistry, Moment)) -> TaskView {
     let live = match task.status {
         TaskStatus::Due { .. } | TaskStatus::Fencing { .. } => {
-            sessions.live(&task.host, &run.task_id(step, task)).unwrap_or_default()
+            sessions.task_progress(&task.host, &run.task_id(step, task)).unwrap_or_default()
         }
         _ => Default::default(),
     };
-    let not_ordered = if live.accepted { None } else { not_ordered(run, task, (sessions, now)) };
+    let not_ordered = if live.accepted { None } else { undispatched_reason(run, task, (sessions, now)) };
     let state = match &task.status {
-        TaskStatus::Pending => TaskWord::Pending,
-        TaskStatus::Due { .. } if live.accepted => TaskWord::Running,
-        TaskStatus::Due { .. } if not_ordered.is_some() => TaskWord::Pending,
-        TaskStatus::Due { .. } => TaskWord::Dispatched,
-        TaskStatus::Fencing { .. } => TaskWord::Fencing,
-        TaskStatus::Skipped { .. } => TaskWord::Skipped,
+        TaskStatus::Pending => TaskDisplayState::Pending,
+        TaskStatus::Due { .. } if live.accepted => TaskDisplayState::Running,
+        TaskStatus::Due { .. } if not_ordered.is_some() => TaskDisplayState::Pending,
+        TaskStatus::Due { .. } => TaskDisplayState::Dispatched,
+        TaskStatus::Fencing { .. } => TaskDisplayState::Fencing,
+        TaskStatus::Skipped { .. } => TaskDisplayState::Skipped,
         TaskStatus::Ended { outcome } => match outcome {
-            Outcome::Unchanged => TaskWord::Unchanged,
-            Outcome::Changed => TaskWord::Changed,
-            Outcome::Failed => TaskWord::Failed,
-            Outcome::Refused => TaskWord::Refused,
-            Outcome::Unknown => TaskWord::Unknown,
+            TaskOutcome::Unchanged => TaskDisplayState::Unchanged,
+            TaskOutcome::Changed => TaskDisplayState::Changed,
+            TaskOutcome::Failed => TaskDisplayState::Failed,
+            TaskOutcome::Refused => TaskDisplayState::Refused,
+            TaskOutcome::Unknown => TaskDisplayState::Unknown,
         },
     };
     let report = task.report.as_ref();
     let summary = match &task.status {
-        TaskStatus::Skipped { why } => why.clone(),
+        TaskStatus::Skipped { why: reason } => reason.clone(),
         TaskStatus::Pending if task.attempt > 0 && run.phase.is_halted() => {
-            "is tried again when everything else that holds the run up is decided about".to_owned()
+            "will be retried once the run's other blockers are resolved".to_owned()
         }
         TaskStatus::Pending => String::new(),
         _ => match not_ordered {
-            Some(why) => why.to_owned(),
+            Some(reason) => reason.to_owned(),
             None => report.map_or(String::new(), |report| report.summary.clone()),
         },
     };
@@ -313,69 +327,73 @@ fn task_view(run: &Run, step: &StepId, task: &TaskState, (sessions, now): (&Sess
         output: report.map(|report| report.output.clone()).unwrap_or_default(),
         data: report.map(|report| report.data.clone()).unwrap_or_default(),
         attachments: report.map(|report| report.attachments.clone()).unwrap_or_default(),
-        // While another attempt is open, the report is that of the one before.
-        took: report.filter(|_| task.status.is_over()).map(|report| report.ended.since(report.started)),
+        // While a new attempt is in progress, the report belongs to the previous one.
+        took: report.filter(|_| task.status.is_finished()).map(|report| report.ended.since(report.started)),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use baton_engine::command::{Command, Target};
+    use baton_engine::command::{LogCommand, TaskSelector};
     use baton_proto::v1::Hello;
 
     use super::*;
-    use crate::views::tests::{World, group_file};
+    use crate::views::tests::{RunFixture, group_file};
 
     #[test]
-    fn a_run_that_waits_for_its_window_needs_nobody() {
+    fn run_waiting_for_maintenance_window_does_not_need_operator() {
         let begins = "on: new.database, service.start: { name: db }";
         let steps = format!("steps:\n  - {{ {begins} }}\n  - {{ {begins}, window: noon }}\n  - role.transfer: {{}}\n");
-        let mut world = World::start(&group_file(), &steps);
-        let told = |world: &World| {
+        let mut world = RunFixture::start(&group_file(), &steps);
+        let descriptions = |world: &RunFixture| {
             let summary = summary(world.run(), Moment(1000));
             (summary.changed, summary.waiting, summary.until_window)
         };
-        assert!(!told(&world).2, "it is at work");
-        world.ends("1", "db2", Outcome::Changed);
-        assert_eq!(told(&world), (true, false, true));
+        assert!(!descriptions(&world).2, "the first step is still running");
+        world.finish_task("1", "db2", TaskOutcome::Changed);
+        assert_eq!(descriptions(&world), (true, false, true));
     }
 
-    /// It was said to be ordered, and a watch did not end while its run was halted.
+    /// Regression test: a pending retry was shown as dispatched, so `baton` kept watching a halted run.
     #[test]
-    fn an_attempt_that_is_still_to_come_is_not_called_ordered() {
+    fn pending_retry_is_not_shown_as_dispatched() {
         let again = "service.start: { name: db }, retry: { attempts: 2, delay: 5m }";
         let stop = "on: old.database, service.stop: { name: db }";
         let both = format!("      - {{ on: new.database, {again} }}\n      - {{ {stop} }}\n");
-        let mut world = World::start(&group_file(), &format!("steps:\n  - together:\n{both}  - role.transfer: {{}}\n"));
-        let (sessions, _events) = Sessions::new();
+        let mut world =
+            RunFixture::start(&group_file(), &format!("steps:\n  - together:\n{both}  - role.transfer: {{}}\n"));
+        let (sessions, _events) = AgentSessionRegistry::new();
         let opened = sessions.open(&"db2".parse().expect("a name"), Hello::default());
-        let task = |world: &World, now: u64| {
+        let task = |world: &RunFixture, now: u64| {
             let view = view(world.run(), world.state.level, &sessions, Moment(now));
             (view.steps[0].tasks[0].state, view.steps[0].tasks[0].summary.clone())
         };
-        world.ends("1.1", "db2", Outcome::Failed);
-        assert_eq!(task(&world, 1_000), (TaskWord::Pending, "is tried again after a pause".to_owned()));
-        assert_eq!(task(&world, 301_000).0, TaskWord::Dispatched);
-        world.ends("1.2", "db1", Outcome::Failed);
-        assert_eq!(task(&world, 301_000), (TaskWord::Pending, "is not ordered while the run is halted".to_owned()));
+        world.finish_task("1.1", "db2", TaskOutcome::Failed);
+        assert_eq!(task(&world, 1_000), (TaskDisplayState::Pending, "will be retried after a delay".to_owned()));
+        assert_eq!(task(&world, 301_000).0, TaskDisplayState::Dispatched);
+        world.finish_task("1.2", "db1", TaskOutcome::Failed);
+        assert_eq!(
+            task(&world, 301_000),
+            (TaskDisplayState::Pending, "not dispatched while the run is halted".to_owned())
+        );
         sessions.close(&"db2".parse().expect("a name"), opened.id);
-        assert_eq!(task(&world, 301_000).0, TaskWord::Dispatched, "its host is away, and that is told");
+        assert_eq!(task(&world, 301_000).0, TaskDisplayState::Dispatched, "the disconnected host is reported instead");
     }
 
-    /// The time of the failed attempt stood beside the new one, as if that had begun so long ago.
+    /// Regression test: the failed attempt's duration was shown next to the new attempt.
     #[test]
-    fn an_attempt_at_work_is_not_shown_with_the_time_of_the_one_before() {
+    fn running_attempt_does_not_show_previous_attempts_duration() {
         let steps = "steps:\n  - { on: new.database, service.start: { name: db } }\n  - role.transfer: {}\n";
-        let mut world = World::start(&group_file(), steps);
-        let (sessions, _events) = Sessions::new();
-        let task = |world: &World| {
+        let mut world = RunFixture::start(&group_file(), steps);
+        let (sessions, _events) = AgentSessionRegistry::new();
+        let task = |world: &RunFixture| {
             let view = view(world.run(), world.state.level, &sessions, Moment(1000));
             (view.steps[0].tasks[0].attempt, view.steps[0].tasks[0].took)
         };
-        world.ends("1", "db2", Outcome::Failed);
-        assert_eq!(task(&world), (1, Some(Span(1))));
+        world.finish_task("1", "db2", TaskOutcome::Failed);
+        assert_eq!(task(&world), (1, Some(TimeSpan(1))));
         let run = world.run.clone();
-        world.tell("ana", Command::RetryTasks { run, target: Target { step: None, host: None } });
+        world.apply_command("ana", LogCommand::RetryTasks { run, target: TaskSelector { step: None, host: None } });
         assert_eq!(task(&world), (2, None));
     }
 }

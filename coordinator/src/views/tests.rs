@@ -1,34 +1,34 @@
-//! A group, a plan for it and a run, made from files in the form that operators write.
+//! Test fixtures: a group, a plan and a run, built from YAML as operators write it.
 
 use baton_engine::{
-    apply::{Position, apply},
-    command::{Answer, Command, Proposal},
-    level::Level,
-    state::{self, Run, State},
+    apply::{LogPosition, apply},
+    command::{LogCommand, Proposal, ProposalResult},
+    level::FeatureLevel,
+    state::{self, ReplicatedState, Run},
 };
 use baton_model::{
-    author::{Actor, Author},
+    author::{ChangeActor, ChangeAuthor},
     ids::{HostName, RunId, StepId, TaskId},
-    outcome::{Fault, Outcome, Report},
-    plan::Plan,
+    outcome::{Fault, TaskOutcome, TaskReport},
+    plan::ExecutionPlan,
     time::Moment,
 };
-use baton_planner::Request;
+use baton_planner::PlanRequest;
 
-use crate::definitions::{
+use crate::state::definitions::{
     self,
     tests::{UNFENCED, stored},
 };
 
-/// The group of other tests, but without automatic failover.
+/// The shared test group, without automatic failover.
 pub fn group_file() -> String {
     UNFENCED.replace("automatic: { mode: on, any: [db], runbook: failover }\n", "")
 }
 
-/// The plan of a runbook with these steps, at midnight.
-pub fn planned(group: &str, steps: &str) -> (state::Group, Plan) {
+/// Plans a runbook with these steps at midnight.
+pub fn planned(group: &str, steps: &str) -> (state::Group, ExecutionPlan) {
     let (definition, group) = stored(group, &format!("runbook: failover\n{steps}"));
-    let request = Request {
+    let request = PlanRequest {
         runbook: "failover".parse().expect("a name"),
         to: None,
         inputs: Default::default(),
@@ -42,21 +42,21 @@ pub fn planned(group: &str, steps: &str) -> (state::Group, Plan) {
     (group, plan.unwrap_or_else(|fault| panic!("{fault}")))
 }
 
-/// A run that ana has started, and the state around it.
+/// A run started by the operator ana, with the surrounding state.
 #[derive(Clone)]
-pub struct World {
-    pub state: State,
+pub struct RunFixture {
+    pub state: ReplicatedState,
     pub run: RunId,
 }
 
-impl World {
+impl RunFixture {
     pub fn start(group: &str, steps: &str) -> Self {
         let (group, plan) = planned(group, steps);
-        let mut state = State { index: 9, level: Level::OURS, ..State::default() };
+        let mut state = ReplicatedState { index: 9, level: FeatureLevel::SUPPORTED, ..ReplicatedState::default() };
         state.groups.insert(plan.group.clone(), group);
         let mut world = Self { state, run: RunId { group: plan.group.clone(), number: 1 } };
-        let start = Command::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-        assert_eq!(world.tell("ana", start), Answer::Started { run: world.run.clone() });
+        let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
+        assert_eq!(world.apply_command("ana", start), ProposalResult::Started { run: world.run.clone() });
         world
     }
 
@@ -64,18 +64,22 @@ impl World {
         &self.state.runs[&self.run]
     }
 
-    pub fn tell(&mut self, who: &str, command: Command) -> Answer {
-        let author = Author { who: Actor::Operator(who.to_owned()), when: Moment(1000), why: "seen".to_owned() };
-        let position = Position { index: self.state.index + 1, term: 1 };
+    pub fn apply_command(&mut self, operator: &str, command: LogCommand) -> ProposalResult {
+        let author = ChangeAuthor {
+            who: ChangeActor::Operator(operator.to_owned()),
+            when: Moment(1000),
+            why: "seen".to_owned(),
+        };
+        let position = LogPosition { index: self.state.index + 1, term: 1 };
         apply(&mut self.state, position, &Proposal { author, request: None, command })
     }
 
-    /// A host reports the end of its task.
-    pub fn ends(&mut self, step: &str, host: &str, outcome: Outcome) {
+    /// Reports the outcome of a host's task.
+    pub fn finish_task(&mut self, step: &str, host: &str, outcome: TaskOutcome) {
         let (step, host): (StepId, HostName) = (StepId(step.to_owned()), host.parse().expect("a name"));
         let task = self.run().steps[&step].tasks.iter().find(|task| task.host == host).expect("a task");
         let task = TaskId { run: self.run.clone(), attempt: task.attempt, step, host };
-        let report = Box::new(Report {
+        let report = Box::new(TaskReport {
             outcome,
             summary: String::new(),
             fault: (!outcome.is_success()).then(|| Fault::new("BTN-0001", "it went wrong", "")),
@@ -85,7 +89,7 @@ impl World {
             started: Moment(1),
             ended: Moment(2),
         });
-        let answer = self.tell("ana", Command::ReportTask { task, report });
-        assert!(!matches!(answer, Answer::Refused { .. }), "{answer:?}");
+        let answer = self.apply_command("ana", LogCommand::ReportTask { task, report });
+        assert!(!matches!(answer, ProposalResult::Refused { .. }), "{answer:?}");
     }
 }

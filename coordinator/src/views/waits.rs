@@ -1,69 +1,80 @@
-//! What the steps of a run wait for: a person, a window, or agents that are not connected. [`super::holders`]
-//! adds the hosts for which a transfer waits, because only agents and the leader know them, and not the log.
+//! What the steps of a run are waiting for: an operator, a window, or disconnected agents. [`super::holders`] adds the
+//! hosts that a transfer is waiting for, because those are known only to the agents and the leader, not to the log.
 
 use baton_engine::{
     due,
-    level::Level,
-    state::{Run, StepState, TaskState, TaskStatus, run::Verdict},
+    level::FeatureLevel,
+    state::{Run, StepState, TaskState, TaskStatus, run::StepVerdict},
 };
 use baton_model::{
-    plan::Step,
+    plan::PlanStep,
     time::Moment,
-    view::{WaitView, WordView},
+    view::{RunCommandView, StepWaitConditionView},
 };
 
-use super::{group::away_since, words};
-use crate::sessions::Sessions;
+use super::{group::disconnected_since, run_commands};
+use crate::agents::sessions::AgentSessionRegistry;
 
-/// The run that is looked at, and the time.
-pub struct Sight<'a> {
+/// The inputs for describing what a run is waiting for.
+pub struct RunWaitContext<'a> {
     pub run: &'a Run,
-    pub level: Level,
-    pub sessions: &'a Sessions,
+    pub level: FeatureLevel,
+    pub sessions: &'a AgentSessionRegistry,
     pub now: Moment,
 }
 
-impl Sight<'_> {
-    /// `planned` is `None` for an undo step. `question` is what the step asks a person.
-    pub fn waits(&self, planned: Option<&Step>, state: &StepState, question: Option<&str>) -> Vec<WaitView> {
-        let goes_on = !self.run.phase.is_over() && !self.run.phase.is_abort();
-        let asked = planned.filter(|_| goes_on).and_then(|step| match &state.verdict {
-            Verdict::Waiting => {
-                let answer = words::answer(self.run, &step.id);
+impl RunWaitContext<'_> {
+    /// Returns what the step is waiting for. `planned` is `None` for an undo step. `question` is the step's prompt for
+    /// the operator.
+    pub fn waits(
+        &self,
+        planned: Option<&PlanStep>,
+        state: &StepState,
+        question: Option<&str>,
+    ) -> Vec<StepWaitConditionView> {
+        let is_continuing = !self.run.phase.is_finished() && !self.run.phase.is_abort();
+        let step_wait = planned.filter(|_| is_continuing).and_then(|step| match &state.verdict {
+            StepVerdict::Waiting => {
+                let response = run_commands::confirm_command(self.run, &step.id);
                 let what = question.unwrap_or(&step.name).to_owned();
-                Some(WaitView { since: state.began, command: answer.map(|word| word.command), ..wait(what) })
+                Some(StepWaitConditionView {
+                    since: state.began,
+                    command: response.map(|offered| offered.command),
+                    ..wait(what)
+                })
             }
-            Verdict::AwaitsWindow => {
+            StepVerdict::AwaitsWindow => {
                 let window = step.window.as_ref()?;
                 let until = window.next_opening(self.now).map(|opening| opening.opens);
-                let WordView { command, .. } = words::lift(self.run, "window", "");
-                Some(WaitView { until, command: Some(command), ..wait(window.wait(self.now)) })
+                let RunCommandView { command, .. } = run_commands::override_command(self.run, "window", "");
+                Some(StepWaitConditionView { until, command: Some(command), ..wait(window.describe_wait(self.now)) })
             }
-            Verdict::Open
-            | Verdict::Probing { .. }
-            | Verdict::AwaitsLease { .. }
-            | Verdict::Done { .. }
-            | Verdict::Skipped { .. }
-            | Verdict::Failed { .. } => None,
+            StepVerdict::Open
+            | StepVerdict::Probing { .. }
+            | StepVerdict::AwaitsLease { .. }
+            | StepVerdict::Done { .. }
+            | StepVerdict::Skipped { .. }
+            | StepVerdict::Failed { .. } => None,
         });
-        asked.into_iter().chain(state.tasks.iter().filter_map(|task| self.away(task))).collect()
+        step_wait.into_iter().chain(state.tasks.iter().filter_map(|task| self.disconnected_wait(task))).collect()
     }
 
-    /// The task's host has no session, so it gets no order and acknowledges no fence.
-    fn away(&self, task: &TaskState) -> Option<WaitView> {
+    /// Describes the wait of a task whose host is disconnected, and so can neither receive the task order nor
+    /// acknowledge a fence.
+    fn disconnected_wait(&self, task: &TaskState) -> Option<StepWaitConditionView> {
         let awaited = matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. });
         if !awaited || self.sessions.session_of(&task.host).is_some() {
             return None;
         }
-        Some(WaitView {
+        Some(StepWaitConditionView {
             host: Some(task.host.clone()),
-            since: away_since(&task.host, self.sessions, self.now),
-            until: due::gives_up(task, self.level),
+            since: disconnected_since(&task.host, self.sessions, self.now),
+            until: due::expiry_deadline(task, self.level),
             ..wait("its agent is not connected".to_owned())
         })
     }
 }
 
-fn wait(what: String) -> WaitView {
-    WaitView { what, host: None, component: None, since: None, until: None, command: None }
+fn wait(what: String) -> StepWaitConditionView {
+    StepWaitConditionView { what, host: None, component: None, since: None, until: None, command: None }
 }

@@ -1,4 +1,4 @@
-# Avaya POM in one data centre, its database in an AlwaysOn availability group. Copy it, put in your names, then:
+# Avaya POM in one data centre, with its database in an AlwaysOn availability group. Copy this file, edit it for your site, then run:
 #   baton check group.yaml
 #   baton apply group.yaml --reason "first definition"
 group: pom
@@ -14,7 +14,7 @@ roles:
   pom-primary: [pom1]
   pom-aux: [pom2, pom3]
 hosts:
-  # instance: what SELECT @@SERVERNAME says there. connection: its name below.
+  # instance: the result of SELECT @@SERVERNAME on that host. connection: its name under "connections" below.
   pomdb1: { address: 10.0.0.11, vars: { instance: POMDB1, connection: pomdb1 } }
   pomdb2: { address: 10.0.0.12, vars: { instance: POMDB2, connection: pomdb2 } }
   pomdb3: { address: 10.1.0.11, vars: { instance: POMDB3, connection: pomdb3 } }
@@ -25,15 +25,15 @@ vars:
   # The availability group, and the connections of all its replicas.
   ag: POM
   replicas: [pomdb1, pomdb2, pomdb3]
-  # How POM comes to its database: the availability group's listener, and POM's own login there. SQL Server copies no logins between
-  # replicas: POM's must have the same SID on each, or POM is shut out after a failover.
+  # How POM connects to its database: the availability group listener and POM's login. SQL Server does not replicate
+  # logins, so POM's login must have the same SID on every replica, or POM is locked out after a failover.
   listener: { host: pom-listener.example.org, port: 1433 }
   login: pom
-  # What must answer before POM can start: the primary EPM, where it is another host than the primary POM server, and the licence server.
+  # Endpoints that must be reachable before POM starts: the primary EPM (if it is not on the primary POM server) and the licence server.
   # needs: { epm: { host: epm.example.org, port: 443 }, licence-server: { host: weblm.example.org, port: 52233 } }
-  # What stops and starts POM on its servers, and all that must then run there. POM Manager lists these ten services; what their units or
-  # scripts are called, each POM server says ("systemctl list-units --all", /etc/init.d): the names here are examples. Each run asks for
-  # them before it stops anything, and refuses to start where one is not there.
+  # The service that stops and starts POM, and the services that must then be running. POM Manager lists these ten. The names here are
+  # examples: look up the real ones on each POM server ("systemctl list-units --all", /etc/init.d). Each run checks them before it
+  # stops anything, and refuses to start if one is missing.
   service: POM
   primary_services:
     - pom-campaign-director
@@ -46,21 +46,22 @@ vars:
     - pom-agent-sdk-service
     - pom-dashboard-service
     - pom-load-monitor
-  # What POM Manager lists for the auxiliary servers; these four run on every POM server, some of them as DORMANT.
+  # The services that POM Manager lists for the auxiliary servers. These four run on every POM server, some of them as
+  # DORMANT.
   aux_services: [pom-campaign-director, pom-campaign-manager, pom-agent-manager, pom-rule-server]
-  # What tells POM's processes from all others ("ps -ef" while POM runs, and while it is stopped): then one that somebody has started by
-  # itself in POM Manager is noticed too. It must name nothing that goes on running when POM is stopped.
+  # A selector for POM's processes (compare "ps -ef" with POM running and stopped). It also detects services started individually in
+  # POM Manager. It must not match any process that keeps running when POM is stopped.
   # processes: { arguments_contain: /opt/Avaya/avpom/POManager }
-  # Before POM is stopped, a person is asked three things. A query or a program can answer instead: put it in, and the question
-  # goes. A query names a connection whose database is POM's (add one, and allow it in the agents' policies).
+  # Before POM is stopped, the operator must confirm three things. Configure a query or command here to replace each prompt.
+  # A query needs a connection to POM's database (add one, and allow it in the agents' policies).
   # "status" is a program on the primary POM server that exits 0 while POM Manager shows each service as MASTER, DORMANT or RUNNING.
   # checks:
   #   agentless: { connection: pom, sql: "select count(*) as running from …", expect: "rows[0].running == 0" }
   #   agents: { command: [/opt/scripts/pom-agents-logged-off] }
   #   campaigns: { connection: pom, sql: "select count(*) as active from …", expect: "rows[0].active == 0" }
   #   status: { command: [/opt/scripts/pom-service-status] }
-# Names, as the certificates of SQL Server have them. One that SQL Server made for itself is good for nobody: install one that your
-# authority has signed (with ca_file if the hosts do not know that authority), or write tls: trust.
+# Use the host names from the SQL Server certificates. A self-signed certificate cannot be verified: install one signed by your CA
+# (with ca_file if the hosts do not trust that CA), or set tls: trust.
 connections:
   pomdb1: { kind: sqlserver, host: pomdb1.example.org, database: master, user: baton, password: "${secret('pom-sql')}", tls: verify, server_name: POMDB1 }
   pomdb2: { kind: sqlserver, host: pomdb2.example.org, database: master, user: baton, password: "${secret('pom-sql')}", tls: verify, server_name: POMDB2 }

@@ -7,8 +7,8 @@ window: maintenance
 inputs:
   member: { type: string, required: true, description: "the member whose data movement is paused" }
   start_pom: { type: boolean, default: true, description: "start POM when the databases are synchronized" }
-  give_up: { type: boolean, default: false, description: "not synchronized after 45 minutes: pause data movement again and start POM" }
-  resumed: { type: boolean, default: false, description: "somebody has resumed data movement already: only see that the databases are synchronized, whether or not POM runs" }
+  give_up: { type: boolean, default: false, description: "if not synchronized after 45 minutes, pause data movement again and start POM" }
+  resumed: { type: boolean, default: false, description: "data movement was already resumed: only check that the databases are synchronized, whether or not POM is running" }
 vars:
   service: POM
   checks: {}
@@ -17,16 +17,16 @@ require:
   - expect: input.member in group.members
     because: the group has no member ${input.member}
   - expect: input.member != group.primary
-    because: ${input.member} is the primary; data movement is resumed on the other
+    because: ${input.member} is the primary; resume data movement on a secondary
 prechecks:
-  - name: POM is stopped on every POM server
+  - name: Check that POM is stopped on every POM server
     when: '!input.resumed'
     on: [pom-primary, pom-aux]
     service.stopped: { name: "${vars.service}" }
-    refuse: Stop POM with "baton run ${group.name} stop", then start this again
+    refuse: Stop POM with "baton run ${group.name} stop", then run this runbook again
     guard: pom-runs
-  # Somebody may have started one of POM's services by itself. Its scripts are processes too, for a moment.
-  - name: No process of POM is left on any POM server
+  # An operator may have started a POM service individually. Retry, because POM's own scripts also match briefly.
+  - name: Check that no POM process remains on any POM server
     when: '!input.resumed && size(vars.processes) > 0'
     on: [pom-primary, pom-aux]
     process.running:
@@ -34,8 +34,8 @@ prechecks:
       user: "${has(vars.processes.user) ? vars.processes.user : null}"
       running: false
     retry: { attempts: 10, delay: 3s }
-  # Somebody may have moved the role without Baton: a switchover to this member then sets the record right.
-  - name: SQL Server has the member as a secondary
+  # The role may have been moved outside Baton. In that case, a switchover to this member corrects Baton's record.
+  - name: Check that the member is a secondary replica in SQL Server
     on: "host:${group.members[input.member].database.name}"
     mssql.ag.role: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}", is: secondary, wait: true }
     timeout: 1m
@@ -47,7 +47,7 @@ steps:
     when: '!input.resumed'
     on: "host:${group.members[input.member].database.name}"
     mssql.ag.resume: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}" }
-    # Those that were paused before, or all where that is not known.
+    # Suspend the databases that were paused before, or all of them if that is unknown.
     undo:
       mssql.ag.suspend:
         group: "${vars.ag}"
@@ -59,7 +59,7 @@ steps:
     on: "host:${group.members[input.member].database.name}"
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}", wait: true }
     timeout: 4h
-  # POM must not run while data moves to a copy that has not caught up.
+  # POM must not run while a replica is still catching up.
   - name: Wait until the databases are synchronized, for 45 minutes at most
     when: input.give_up
     on: "host:${group.members[input.member].database.name}"
@@ -67,15 +67,15 @@ steps:
     timeout: 45m
     on_failure: continue
     register: caught_up
-  # Where the server cannot be asked any more, no data moves to it.
-  - name: Pause data movement to ${item} again, since the time is over
+  # Skip an unreachable server: no data moves to it anyway.
+  - name: Pause data movement to ${item} again after the timeout
     for: "${input.give_up ? [input.member] : []}"
     when: caught_up == null
     on: "host:${group.members[input.member].database.name}"
     unreachable: skip
     on_failure: continue
     mssql.ag.suspend: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}" }
-  - name: The member is a good standby again
+  - name: Mark the member as a healthy standby
     when: '!input.give_up || caught_up != null'
     role.rejoined: { member: "${input.member}" }
 
@@ -89,15 +89,15 @@ steps:
     on: pom-aux
     service.start: { name: "${vars.service}", ready: { services: "${vars.aux_services}", within: 15m } }
     timeout: 20m
-  - name: All services run on the primary POM server
+  - name: Check that all services are running on the primary POM server
     when: input.start_pom
     on: pom-primary
     service.running: { name: "${vars.service}", ready: { services: "${vars.primary_services}" } }
-  - name: All services run on the auxiliary POM servers
+  - name: Check that all services are running on the auxiliary POM servers
     when: input.start_pom
     on: pom-aux
     service.running: { name: "${vars.service}", ready: { services: "${vars.aux_services}" } }
-  - name: The service status is as it should be, by the group's program
+  - name: Check the service status with the group's status command
     when: input.start_pom && has(vars.checks.status)
     on: pom-primary
     wait.until: { argv: "${vars.checks.status.command}" }

@@ -1,6 +1,6 @@
 # Avaya POM: start it, the primary POM server first. As in "Database failover within the same Data Center", steps 7 to 11.
 runbook: start
-description: Start POM, the primary POM server first, and see that all services run
+description: Start POM, the primary POM server first, and check that all services are running
 kind: maintenance
 vars:
   service: POM
@@ -14,13 +14,13 @@ steps:
     on: pom-aux
     service.start: { name: "${vars.service}", ready: { services: "${vars.aux_services}", within: 15m } }
     timeout: 20m
-  - name: All services run on the primary POM server
+  - name: Check that all services are running on the primary POM server
     on: pom-primary
     service.running: { name: "${vars.service}", ready: { services: "${vars.primary_services}" } }
-  - name: All services run on the auxiliary POM servers
+  - name: Check that all services are running on the auxiliary POM servers
     on: pom-aux
     service.running: { name: "${vars.service}", ready: { services: "${vars.aux_services}" } }
-  - name: The service status is as it should be, by the group's program
+  - name: Check the service status with the group's status command
     when: has(vars.checks.status)
     on: pom-primary
     wait.until: { argv: "${vars.checks.status.command}" }

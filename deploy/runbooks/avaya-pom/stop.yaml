@@ -6,24 +6,25 @@ vars:
   service: POM
   processes: {}
 steps:
-  # At once. An abort undoes the last one first, so that the primary POM server runs before the others start, as Avaya wants it.
+  # Stop in parallel. An abort undoes these in reverse order, so the primary POM server starts before the others, as
+  # Avaya requires.
   - together:
-      - name: Stop the POM services on all POM servers, the auxiliary ones
+      - name: Stop the POM services on the auxiliary POM servers
         on: pom-aux
         service.stop: { name: "${vars.service}" }
         timeout: 10m
         undo: { service.start: { name: "${vars.service}", ready: { services: "${vars.aux_services}", within: 15m } } }
-      - name: Stop the POM services on all POM servers, the primary one
+      - name: Stop the POM services on the primary POM server
         on: pom-primary
         service.stop: { name: "${vars.service}" }
         timeout: 10m
         undo: { service.start: { name: "${vars.service}", ready: { services: "${vars.primary_services}", within: 15m } } }
-  # Somebody may have started one of POM's services by itself. Its scripts are processes too, for a moment.
+  # An operator may have started a POM service individually. Retry, because POM's own scripts also match briefly.
   - together:
-      - name: POM is stopped on every POM server
+      - name: Check that POM is stopped on every POM server
         on: [pom-primary, pom-aux]
         service.stopped: { name: "${vars.service}" }
-      - name: No process of POM is left on any POM server
+      - name: Check that no POM process remains on any POM server
         when: size(vars.processes) > 0
         on: [pom-primary, pom-aux]
         process.running:

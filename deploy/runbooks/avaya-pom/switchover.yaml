@@ -1,70 +1,71 @@
 # Avaya POM, "Database failover within the same Data Center" (last updated Oct 31, 2025).
 runbook: switchover
-description: Move POM's database to the other server of the same data centre; POM is down meanwhile
+description: Switch POM's database to the other server in the same data centre; POM is down during the run
 kind: planned
 on_failure: rollback
 window: maintenance
 inputs:
-  pom_runs: { type: boolean, default: true, description: "false where POM is stopped already, on purpose: its services are then not asked for first" }
-  resume: { type: boolean, default: false, description: "resume the previous primary's data movement before POM starts, if its server goes on running" }
+  pom_runs: { type: boolean, default: true, description: "set to false if POM was stopped on purpose; skips the service prechecks" }
+  resume: { type: boolean, default: false, description: "resume the previous primary's data movement before POM starts, if its server stays up" }
 vars:
   service: POM
   checks: {}
   listener: {}
   login: ""
   processes: {}
-  # What POM needs to start, by its name: { licence-server: { host: …, port: … } }.
+  # Endpoints that POM needs to start, by name: { licence-server: { host: …, port: … } }.
   needs: {}
 target:
   - expect: candidate.site == old.site
     because: the database moves inside one data centre; ${candidate.name} is in ${candidate.site}, ${old.name} in ${old.site}
 prechecks:
-  # What is waited for after the failover is asked for first, by the same names, while POM still runs: a wrong one costs no outage here.
-  - name: POM runs with all its services on the primary POM server
+  # Check the services that are awaited after the failover while POM still runs, so that a wrong name causes no outage.
+  - name: Check that all POM services are running on the primary POM server
     when: input.pom_runs
     on: pom-primary
     service.running: { name: "${vars.service}", ready: { services: "${vars.primary_services}" } }
     refuse: >-
-      Start POM ("baton run ${group.name} start"), or in POM Manager the services that are down while POM runs.
-      Or correct the services in the group file. Where POM is stopped on purpose, add -i pom_runs=false
+      Start POM ("baton run ${group.name} start"). If POM is running, start the stopped services in POM Manager.
+      Or correct the services in the group file. If POM was stopped on purpose, add -i pom_runs=false
     guard: pom-services
-  - name: POM runs with all its services on the auxiliary POM servers
+  - name: Check that all POM services are running on the auxiliary POM servers
     when: input.pom_runs
     on: pom-aux
     service.running: { name: "${vars.service}", ready: { services: "${vars.aux_services}" } }
     refuse: >-
-      Start POM ("baton run ${group.name} start"), or in POM Manager the services that are down while POM runs.
+      Start POM ("baton run ${group.name} start"). If POM is running, start the stopped services in POM Manager.
       Or correct the services in the group file.
-      A server that is off is taken out of the role pom-aux there until it is back.
-      Where POM is stopped on purpose, add -i pom_runs=false
+      If a server is powered off, remove it from the pom-aux role until it is back.
+      If POM was stopped on purpose, add -i pom_runs=false
     guard: pom-services
-  - name: The service status is as it should be, by the group's program
+  - name: Check the service status with the configured command
     when: input.pom_runs && has(vars.checks.status)
     on: pom-primary
     wait.until: { argv: "${vars.checks.status.command}" }
     timeout: 1m
-    refuse: See the service status in POM Manager, or correct the program in the group file
-  - name: POM's processes are found as the group describes them
+    refuse: Check the service status in POM Manager, or correct the command in the group file
+  - name: Check that vars.processes matches running POM processes
     when: input.pom_runs && size(vars.processes) > 0
     on: [pom-primary, pom-aux]
     process.running:
       arguments_contain: "${has(vars.processes.arguments_contain) ? vars.processes.arguments_contain : null}"
       user: "${has(vars.processes.user) ? vars.processes.user : null}"
-    refuse: Correct vars.processes in the group file, since no such process runs while POM does
-  - name: Every POM server reaches the listener of the database
+    refuse: Correct vars.processes in the group file. POM is running, but no process matches
+  - name: Check that every POM server can reach the database listener
     when: has(vars.listener.host)
     on: [pom-primary, pom-aux]
     wait.tcp: { host: "${vars.listener.host}", port: "${has(vars.listener.port) ? vars.listener.port : 1433}" }
     timeout: 1m
-    refuse: Correct vars.listener in the group file, or open the way from the POM servers to it
-  - name: The primary POM server reaches ${item}, without which POM does not start
+    refuse: Correct vars.listener in the group file, or allow connections from the POM servers to the listener
+  - name: Check that the primary POM server can reach its dependency ${item}
     for: "${vars.needs.map(name, name)}"
     on: pom-primary
     wait.tcp: { host: "${vars.needs[item].host}", port: "${vars.needs[item].port}" }
     timeout: 1m
     refuse: Start ${item}, or correct vars.needs in the group file
-  # SQL Server copies no logins. One with the same name and another SID is another login, and POM's database does not know it.
-  - name: POM's login is on the new primary
+  # SQL Server does not replicate logins. A login with the same name but a different SID has no access to POM's
+  # database.
+  - name: Check that POM's login exists on the new primary
     when: vars.login != ''
     on: new.database
     sql.query:
@@ -75,8 +76,8 @@ prechecks:
     register: login
     refuse: >-
       Create the login ${vars.login} on ${new.database.vars.instance}, with the SID that it has on ${old.database.vars.instance}.
-      Leave vars.login out of the group file if POM logs in through a group of Windows
-  - name: POM's login has the same SID on both database servers
+      Remove vars.login from the group file if POM logs in through a Windows group
+  - name: Check that POM's login has the same SID on both database servers
     when: vars.login != ''
     on: old.database
     sql.query:
@@ -84,8 +85,8 @@ prechecks:
       sql: select name from sys.server_principals where name = @P1 and convert(varchar(170), sid, 2) = @P2
       params: ["${vars.login}", "${login.rows[0].sid}"]
       expect: size(rows) == 1
-  # Who is primary already was moved by somebody else: then only the record is set right.
-  - name: The availability group knows a failover without loss
+  # If the target is already primary, it was promoted outside Baton, and the run only updates the recorded primary.
+  - name: Check that the availability group supports failover without data loss
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -93,7 +94,7 @@ prechecks:
       replicas: "${vars.replicas}"
       expect: cluster_type == 'WSFC' || primary == '${host.vars.instance}'
     refuse: >-
-      Put ${vars.ag} under a Windows cluster: without a cluster (CLUSTER_TYPE = NONE) it has no such failover.
+      Put ${vars.ag} in a Windows cluster: CLUSTER_TYPE = NONE does not support failover without data loss.
       Under Pacemaker (EXTERNAL) stop POM with "baton run ${group.name} stop" and let Pacemaker move the role ("pcs resource move");
       then start this again with -i pom_runs=false --override moved=REASON
   - name: Check that the previous primary has no writes that the new one lacks
@@ -106,10 +107,10 @@ prechecks:
       expect: "!paused.exists(copy, copy.replica == '${old.database.vars.instance}' && has(copy.diverged) && copy.diverged)"
     refuse: >-
       A forced failover has left writes that only ${old.name} has, and resuming would discard them.
-      Leave out -i resume=true, and run resume-data-movement after you have saved them
-  # Avaya supports no automatic failover: the database would move under a running POM as soon as one of the servers is patched. The
-  # record says so where it is not so, and a planned failover works all the same.
-  - name: No replica fails over by itself
+      Omit -i resume=true, and run resume-data-movement after you have saved them
+  # Avaya does not support automatic failover: patching a server would move the database while POM is running. A failed
+  # check is only recorded, because a planned failover still works.
+  - name: Check that automatic failover is disabled on every replica
     on: new.database
     on_failure: continue
     mssql.ag.role:
@@ -117,67 +118,68 @@ prechecks:
       connection: "${host.vars.connection}"
       replicas: "${vars.replicas}"
       expect: replicas.all(name, has(replicas[name].error) || replicas[name].failover_mode != 'AUTOMATIC')
-  - name: The new primary has every database synchronized
+  - name: Check that every database is synchronized on the new primary
     on: new.database
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}" }
     timeout: 2m
 
-  # Last of all, so that little can change before POM is stopped; the group's own queries after the questions to a person.
-  - name: Agent-less campaigns (email, SMS, notifications) are not running
+  # These checks come last, so that little can change before POM stops. Configured queries run after the operator
+  # prompts.
+  - name: Confirm that agent-less campaigns (email, SMS, notifications) are not running
     when: '!has(vars.checks.agentless)'
     confirm: Agent-less campaigns (email, SMS, notifications) are not running
-  - name: All agents are logged off from the system
+  - name: Confirm that all agents are logged off from the system
     when: '!has(vars.checks.agents)'
     confirm: All agents are logged off from the system
-  - name: All campaigns are stopped
+  - name: Confirm that all campaigns are stopped
     when: '!has(vars.checks.campaigns)'
-    confirm: All campaigns are stopped, and none begins by its schedule before POM is up again
-  - name: Agent-less campaigns are not running, by the group's query
+    confirm: All campaigns are stopped, and none is scheduled to start before POM is up again
+  - name: Check by query that agent-less campaigns are not running
     when: has(vars.checks.agentless) && has(vars.checks.agentless.sql)
     on: old.database
     sql.query: { connection: "${vars.checks.agentless.connection}", sql: "${vars.checks.agentless.sql}", expect: "${vars.checks.agentless.expect}" }
-  - name: Agent-less campaigns are not running, by the group's program
+  - name: Check by command that agent-less campaigns are not running
     when: has(vars.checks.agentless) && has(vars.checks.agentless.command)
     on: pom-primary
     wait.until: { argv: "${vars.checks.agentless.command}" }
     timeout: 1m
-  - name: All agents are logged off, by the group's query
+  - name: Check by query that all agents are logged off
     when: has(vars.checks.agents) && has(vars.checks.agents.sql)
     on: old.database
     sql.query: { connection: "${vars.checks.agents.connection}", sql: "${vars.checks.agents.sql}", expect: "${vars.checks.agents.expect}" }
-  - name: All agents are logged off, by the group's program
+  - name: Check by command that all agents are logged off
     when: has(vars.checks.agents) && has(vars.checks.agents.command)
     on: pom-primary
     wait.until: { argv: "${vars.checks.agents.command}" }
     timeout: 1m
-  - name: All campaigns are stopped, by the group's query
+  - name: Check by query that all campaigns are stopped
     when: has(vars.checks.campaigns) && has(vars.checks.campaigns.sql)
     on: old.database
     sql.query: { connection: "${vars.checks.campaigns.connection}", sql: "${vars.checks.campaigns.sql}", expect: "${vars.checks.campaigns.expect}" }
-  - name: All campaigns are stopped, by the group's program
+  - name: Check by command that all campaigns are stopped
     when: has(vars.checks.campaigns) && has(vars.checks.campaigns.command)
     on: pom-primary
     wait.until: { argv: "${vars.checks.campaigns.command}" }
     timeout: 1m
 steps:
-  # At once. An abort undoes the last one first, so that the primary POM server runs before the others start, as Avaya wants it.
+  # Stop in parallel. An abort undoes steps in reverse order, so the primary POM server starts first, as Avaya requires.
   - together:
-      - name: Stop the POM services on all POM servers, the auxiliary ones
+      - name: Stop the POM services on the auxiliary POM servers
         on: pom-aux
         service.stop: { name: "${vars.service}" }
         timeout: 10m
         undo: { service.start: { name: "${vars.service}", ready: { services: "${vars.aux_services}", within: 15m } } }
-      - name: Stop the POM services on all POM servers, the primary one
+      - name: Stop the POM services on the primary POM server
         on: pom-primary
         service.stop: { name: "${vars.service}" }
         timeout: 10m
         undo: { service.start: { name: "${vars.service}", ready: { services: "${vars.primary_services}", within: 15m } } }
-  # Somebody may have started one of POM's services by itself. Its scripts are processes too, for a moment.
+  # A POM service may have been started individually. POM's scripts also appear briefly as processes.
   - together:
-      - name: POM is stopped on every POM server
+      - name: Check that POM is stopped on every POM server
         on: [pom-primary, pom-aux]
         service.stopped: { name: "${vars.service}" }
-      - name: No process of POM is left on any POM server
+      - name: Check that no POM process remains on any POM server
         when: size(vars.processes) > 0
         on: [pom-primary, pom-aux]
         process.running:
@@ -186,17 +188,17 @@ steps:
           running: false
         retry: { attempts: 10, delay: 3s }
 
-  # What the Failover Wizard does. It sends FAILOVER, never FORCE.
+  # Equivalent to the Failover Wizard. Sends FAILOVER, never FORCE.
   - name: Fail over to the secondary database server of the same data centre
     on: new.database
     mssql.ag.failover: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}" }
     timeout: 15m
-    # Back again, before POM starts: the failover may have paused the way back.
+    # Fail back before POM starts. Resume first, because the failover may have paused data movement to the old primary.
     undo:
       - mssql.ag.resume: { group: "${vars.ag}", connection: "${old.database.vars.connection}", replicas: "${vars.replicas}" }
       - mssql.ag.synchronized: { group: "${vars.ag}", connection: "${old.database.vars.connection}", replicas: "${vars.replicas}", wait: true }
       - mssql.ag.failover: { group: "${vars.ag}", connection: "${old.database.vars.connection}", replicas: "${vars.replicas}" }
-  - name: The dashboard displays the selected database node as Primary
+  - name: Check that the selected database node is Primary
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -207,15 +209,15 @@ steps:
       wait: true
     timeout: 2m
     register: dashboard
-  # Before the point of no return: POM could not work there.
-  - name: Every POM server reaches its database through the listener
+  # Check before the point of no return: POM cannot work without the listener.
+  - name: Check that every POM server can reach the database through the listener
     when: has(vars.listener.host)
     on: [pom-primary, pom-aux]
     wait.tcp: { host: "${vars.listener.host}", port: "${has(vars.listener.port) ? vars.listener.port : 1433}" }
   - role.transfer: {}
 
-  # At once, so that it is known also where POM does not come up. What is not known counts as paused until it is seen to move, below.
-  - name: The previous primary's data movement is paused
+  # Record this now, in case POM fails to start. An unknown state counts as paused until a later step sees data moving.
+  - name: Record that data movement to the previous primary is paused
     role.detached:
       member: "${old.name}"
       because: >-
@@ -223,15 +225,15 @@ steps:
         ? ', as far as is known: it could not be asked'
         : dashboard.paused.exists(copy, copy.replica == old.database.vars.instance) ? '' : ', as far as is known'}
 
-  # Now POM is stopped anyway: that saves resume-data-movement, and the second outage. Nobody writes, so there is little to send.
-  # A server that is down by now, to be patched, keeps POM from nothing: the group stays limited.
+  # Resuming while POM is stopped avoids resume-data-movement and its second outage. With no writes, there is little to
+  # send. If the server is already down for patching, POM still starts and the group stays limited.
   - name: Resume data movement to ${item}, the previous primary
     for: "${input.resume ? [old.name] : []}"
     on: old.database
     unreachable: skip
     on_failure: continue
     mssql.ag.resume: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}" }
-  - name: Wait until ${item} is synchronized, for 10 minutes at most
+  - name: Wait up to 10 minutes for ${item} to synchronize
     for: "${input.resume ? [old.name] : []}"
     on: old.database
     unreachable: skip
@@ -239,7 +241,7 @@ steps:
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}", wait: true }
     timeout: 10m
     register: caught_up
-  - name: Pause data movement to ${item} again, since it has not caught up
+  - name: Pause data movement to ${item} again if it has not caught up
     for: "${input.resume ? [old.name] : []}"
     when: caught_up == null
     on: old.database
@@ -247,19 +249,19 @@ steps:
     on_failure: continue
     mssql.ag.suspend: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: "${vars.replicas}" }
 
-  # POM starts as soon as its database is open; the previous primary is looked at meanwhile.
+  # Start POM as soon as its database is online, and check the previous primary in parallel.
   - together:
       - name: Start the primary POM server and wait till all its services are in running status
         on: pom-primary
         service.start: { name: "${vars.service}", ready: { services: "${vars.primary_services}", within: 15m } }
         timeout: 20m
-      - name: See whether data moves to the previous primary
+      - name: Check data movement to the previous primary
         on: new.database
         mssql.ag.role:
           group: "${vars.ag}"
           connection: "${host.vars.connection}"
           replicas: "${vars.replicas}"
-          # Right after a failover a copy may do neither for a moment.
+          # Right after a failover, a database may briefly be neither paused nor synchronizing.
           expect: >-
             has(replicas['${old.database.vars.instance}'].error)
             || paused.exists(copy, copy.replica == '${old.database.vars.instance}')
@@ -270,7 +272,7 @@ steps:
         timeout: 1m
         on_failure: continue
         register: copies
-  - name: Data moves to the previous primary, so it is a good standby
+  - name: Mark the previous primary as rejoined
     when: >-
       copies != null && !has(copies.replicas[old.database.vars.instance].error)
       && !copies.paused.exists(copy, copy.replica == old.database.vars.instance)
@@ -279,13 +281,13 @@ steps:
     on: pom-aux
     service.start: { name: "${vars.service}", ready: { services: "${vars.aux_services}", within: 15m } }
     timeout: 20m
-  - name: All services run on the primary POM server
+  - name: Verify that all services started on the primary POM server
     on: pom-primary
     service.running: { name: "${vars.service}", ready: { services: "${vars.primary_services}" } }
-  - name: All services run on the auxiliary POM servers
+  - name: Verify that all services started on the auxiliary POM servers
     on: pom-aux
     service.running: { name: "${vars.service}", ready: { services: "${vars.aux_services}" } }
-  - name: The service status is as it was, by the group's program
+  - name: Verify the service status again with the configured command
     when: has(vars.checks.status)
     on: pom-primary
     wait.until: { argv: "${vars.checks.status.command}" }

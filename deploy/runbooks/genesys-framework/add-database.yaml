@@ -1,15 +1,15 @@
-# Genesys Framework, "Configuration for MS SQL Replication Processes", step 2: databases that were created at the primary node
-# join the availability group. Name them in vars.databases of the group too, so that all runbooks know them.
+# Genesys Framework, "Configuration for MS SQL Replication Processes", step 2: adds databases created at the primary
+# node to the availability group. Also add them to vars.databases in the group file, for the other runbooks.
 runbook: add-database
 description: Add Configuration and Log databases to the availability group
 inputs:
-  databases: { type: list, required: true, description: "as they are called at the primary node" }
+  databases: { type: list, required: true, description: "database names at the primary node" }
   label: { type: string, default: add, description: "prefix of the backup file names" }
 require:
   - expect: size(input.databases) > 0
-    because: no database is named
+    because: the list of databases is empty
 prechecks:
-  - name: The primary site's node is Primary and the other node is Secondary
+  - name: Check that the primary site's node is Primary and the other node is Secondary
     on: old.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -17,8 +17,9 @@ prechecks:
       replicas: [node1, node2]
       is: primary
       expect: "replicas.all(r, has(replicas[r].role) && (r == primary || replicas[r].role == 'SECONDARY'))"
-  # The server then copies a database as soon as it is added. Before SQL Server 2016 none does, and the question fails.
-  - name: Whether the replicas are seeded automatically
+  # With automatic seeding, the server copies a database as soon as it is added. The query fails before SQL Server 2016,
+  # which has no automatic seeding.
+  - name: Check whether the replicas use automatic seeding
     on: old.database
     on_failure: continue
     sql.query:
@@ -34,8 +35,8 @@ prechecks:
       sql: select replace(replace(left(convert(varchar(23), getutcdate(), 126), 19), '-', ''), ':', '') as utc
     register: clock
 steps:
-  # SQL Server adds no database that was never backed up.
-  - name: Full synchronization of ${item}, a backup at the shared location
+  # SQL Server refuses to add a database that has never been backed up.
+  - name: Back up ${item} to the shared location for full synchronization
     on: old.database
     for: "${input.databases}"
     mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak" }
@@ -43,7 +44,7 @@ steps:
     on: old.database
     for: "${input.databases}"
     mssql.ag.add: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], database: "${item}" }
-  - name: Take the log since then, of ${item}, at the Primary node
+  - name: Back up the transaction log of ${item} at the Primary node
     when: seeding == null || seeding.rows[0].automatic == 0
     on: old.database
     for: "${input.databases}"
@@ -66,7 +67,7 @@ steps:
     on: others.database
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], state: synchronizing, wait: true }
     timeout: 4h
-  - name: The databases are Synchronized at the Primary node
+  - name: Check that the databases are Synchronized at the Primary node
     on: old.database
     mssql.ag.role:
       group: "${vars.ag}"

@@ -1,17 +1,17 @@
-# Genesys Framework, "Disaster Recovery Switchover": site 1 is lost. What its databases had not handed over is lost too: the
-# plan shows the bill, and the run starts only with an operator's acceptance.
+# Genesys Framework, "Disaster Recovery Switchover": site 1 is lost, and so are its unreplicated writes. The plan shows
+# a data-loss estimate, which an operator must accept before the run starts.
 runbook: failover
-description: Make the secondary site primary by force; the primary site is lost
+description: Force a failover to the secondary site after the primary site is lost
 kind: forced
 vars:
-  # Of groups that say nothing of it: whoever follows the Configuration Servers knows both pairs by their addresses.
+  # Default: no shared DNS names. Clients of the Configuration Servers know the addresses of both pairs.
   names: {}
   point_name: ''
   lookup: /usr/bin/getent
   logins: []
 require:
   - expect: size(vars.databases) > 0
-    because: "vars.databases names no database"
+    because: "vars.databases is empty"
 prechecks:
   - name: Check that SQL Server runs at Node 2 and has joined databases
     on: new.database
@@ -41,9 +41,9 @@ prechecks:
       Remove the damaged database from ${vars.ag} on ${new.database.vars.instance} first, with ALTER DATABASE … SET HADR OFF.
       The failover then proceeds without it
     guard: damaged-database
-  # A secondary says CONNECTED for its session timeout after its primary died: it is waited for. Node 2 may be Primary already, by a run
-  # that was aborted before the role had moved.
-  - name: Availability Groups status, Node 1 has the question mark and the databases of Node 2 are Not Synchronizing
+  # A secondary reports CONNECTED until its session timeout expires, so this step waits. Node 2 may already be Primary
+  # if an earlier run was aborted before the role transfer.
+  - name: Check that Node 1 is unreachable and the databases at Node 2 are Not Synchronizing
     on: new.database
     holds: later
     mssql.ag.role:
@@ -54,20 +54,20 @@ prechecks:
       wait: true
     timeout: 1m
     register: seen
-  # Before anything is stopped. Whoever answers can tell; Node 2 alone is enough.
-  - name: SQL Server itself moves the role; under Pacemaker an administrator first promotes Node 2 there, by its own tools
+  # Check before anything is stopped. Any replica that responds reports the cluster type, so Node 2 is enough.
+  - name: Check that SQL Server can move the role (under Pacemaker, promote Node 2 with Pacemaker first)
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
       connection: "${host.vars.connection}"
       replicas: [node1, node2]
       expect: cluster_type != 'EXTERNAL' || primary == '${host.vars.instance}'
-  # Without it the server refuses the failover.
-  - name: The cluster has quorum at Site 2; where it has none, an administrator first starts it there with a forced quorum
+  # SQL Server refuses the failover without quorum.
+  - name: Check that the cluster has quorum at Site 2 (if not, start it there with forced quorum first)
     when: seen.cluster_type == 'WSFC'
     on: new.database
     sql.query: { connection: "${host.vars.connection}", sql: select quorum_state_desc as quorum from sys.dm_hadr_cluster, expect: size(rows) == 1 }
-  - name: The login ${item} exists at Node 2
+  - name: Check that the login ${item} exists at Node 2
     on: new.database
     for: "${vars.logins}"
     sql.query:
@@ -75,13 +75,13 @@ prechecks:
       sql: select name from sys.server_principals where name = @P1 and is_disabled = 0
       params: ["${item}"]
       expect: size(rows) == 1
-  - name: The licence server answers Site 2
+  - name: Check that Site 2 can reach the licence server
     when: has(new.vars.licence_server)
     on: new.config
     wait.tcp: { host: "${new.vars.licence_server.host}", port: "${new.vars.licence_server.port}" }
     timeout: 30s
-  # The server that knows the names may have stood in the lost site.
-  - name: ${vars.names[item]} is known to the proxies' hosts
+  # The DNS server may have been at the lost site.
+  - name: Check that ${vars.names[item]} resolves on the proxy hosts
     on: config-proxy
     for: "${vars.names.map(role, role)}"
     unreachable: skip
@@ -90,37 +90,38 @@ prechecks:
       argv: ["${has(host.vars.lookup) ? host.vars.lookup : vars.lookup}", ahosts, "${vars.names[item]}"]
       expect: "lines.exists(line, line.startsWith('${old[item].address} ') || line.startsWith('${new[item].address} '))"
 steps:
-  # Beyond the vendor's page, where all of it is lost: what of the primary site can still be reached must not go on beside the other.
+  # Not in the vendor's procedure, which assumes total loss: stop any reachable services at the primary site, so that
+  # both sites are never active.
   - together:
-      - name: Stop the main Message Server, if its host can be reached
+      - name: Stop the main Message Server, if reachable
         on: old.message-server
         unreachable: skip
         timeout: 2m
         service.stop: { name: "${vars.services['message-server']}", manager: "${vars.managers.site}" }
-      - name: Stop the main live Master Solution Control Server, if its host can be reached
+      - name: Stop the main live Master Solution Control Server, if reachable
         on: old.scs
         unreachable: skip
         timeout: 2m
         service.stop: { name: "${vars.services.scs}", manager: "${vars.managers.site}" }
-      - name: Stop the main live Master Configuration Server, primary, if its host can be reached
+      - name: Stop the main live Master Configuration Server, primary, if reachable
         on: old.config
         unreachable: skip
         timeout: 2m
         service.stop: { name: "${vars.services.config}", manager: "${vars.managers.site}" }
-      - name: Stop the main live Master Configuration Server, backup, if its host can be reached
+      - name: Stop the main live Master Configuration Server, backup, if reachable
         on: old.config-backup
         unreachable: skip
         timeout: 2m
         service.stop: { name: "${vars.services['config-backup']}", manager: "${vars.managers.site}" }
 
-  # Failover wizard at Node 2, Node 2 as new Primary, potential data loss confirmed. From here on Node 2 takes writes.
-  - name: Node 2 becomes Primary, whatever it lacks
+  # Equivalent to the Failover wizard at Node 2 with potential data loss confirmed. Node 2 accepts writes from here on.
+  - name: Force a failover to Node 2, allowing data loss
     on: new.database
     mssql.ag.force_failover: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], accept_data_loss: "${accepted_data_loss}" }
     timeout: 10m
     register: forced
     keep: forced
-  - name: Node 2 is Primary with every database open, and nobody else is
+  - name: Check that Node 2 is the only Primary and every database is online
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -132,8 +133,8 @@ steps:
     timeout: 2m
   - role.transfer: { detach_old: true, because: "failed over by force; data movement to ${old.name} is suspended until switchback" }
 
-  # The primary of the pair first, for the other one finds it and stays the backup; then everything that needs it at once. The two names
-  # that both pairs share are pointed to the live one.
+  # Start the pair's primary first, so that the other server finds it and stays the backup. Then start its dependents in
+  # parallel, and point the two shared DNS names to the live pair.
   - name: Launch the secondary live Master Configuration Server, primary at Site 2
     on: new.config
     service.start:
@@ -142,7 +143,7 @@ steps:
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.config}" } }, within: 5m }
     timeout: 6m
   - together:
-      # It lets no client in until it takes over, so its port says nothing; and without it there is a service all the same.
+      # The backup accepts no clients until it takes over, so its port cannot be probed. The service works without it.
       - name: Launch the secondary live Master Configuration Server, backup at Site 2
         on: new.config-backup
         on_failure: continue
@@ -161,7 +162,7 @@ steps:
           manager: "${vars.managers.site}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports['message-server']}" } }, within: 5m }
         timeout: 6m
-      - name: Point ${vars.names[item]} to Site 2, by the group's program
+      - name: Point ${vars.names[item]} to Site 2 with the configured command
         when: vars.point_name != ''
         on: new.config
         for: "${vars.names.map(role, role)}"
@@ -169,10 +170,10 @@ steps:
           argv: ["${has(host.vars.point_name) ? host.vars.point_name : vars.point_name}", "${vars.names[item]}", "${new[item].address}"]
           repeatable: true
         timeout: 2m
-      - name: A person points the names to Site 2
+      - name: Ask the operator to point the DNS names to Site 2
         when: "size(vars.names) > 0 && vars.point_name == ''"
-        confirm: "Point these names to Site 2, wherever the proxies' hosts look them up: ${vars.names.map(role, vars.names[role] + ' to ' + new[role].address)}"
-  - name: ${vars.names[item]} leads to Site 2, as the proxies' hosts see it
+        confirm: "Point these names to Site 2, in the name service that the proxy hosts use: ${vars.names.map(role, vars.names[role] + ' to ' + new[role].address)}"
+  - name: Wait until ${vars.names[item]} resolves to Site 2 on the proxy hosts
     on: config-proxy
     for: "${vars.names.map(role, role)}"
     unreachable: skip
@@ -180,7 +181,7 @@ steps:
       argv: ["${has(host.vars.lookup) ? host.vars.lookup : vars.lookup}", ahosts, "${vars.names[item]}"]
       expect: "lines.exists(line, line.startsWith('${new[item].address} ')) && !lines.exists(line, line.startsWith('${old[item].address} '))"
     timeout: 15m
-  - name: Configuration Server Proxies have reconnected to the secondary live Master Configuration Server
+  - name: Wait until the Configuration Server Proxies reconnect to the secondary live Master Configuration Server
     on: config-proxy
     unreachable: skip
     wait.until:

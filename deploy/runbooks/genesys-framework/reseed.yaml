@@ -1,12 +1,12 @@
-# Genesys Framework: "If databases are lost, complete the procedure Configuration of MS SQL Replication Processes". The copies of
-# the node that is not primary are made anew from the primary's; the group itself, and the primary, go on.
+# Genesys Framework: "If databases are lost, complete the procedure Configuration of MS SQL Replication Processes".
+# Recreates the secondary node's databases from the primary. The availability group and the primary keep running.
 runbook: reseed
-description: Make the databases of the secondary node anew from the primary's, where they are lost
+description: Recreate lost databases at the secondary node from the primary
 inputs:
-  databases: { type: list, default: [], description: "which; all of them where none is named" }
+  databases: { type: list, default: [], description: "databases to reseed; all if empty" }
   label: { type: string, default: reseed, description: "prefix of the backup file names" }
 prechecks:
-  - name: The databases are open at the Primary node
+  - name: Check that the databases are online at the Primary node
     on: old.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -22,10 +22,10 @@ prechecks:
       sql: select replace(replace(left(convert(varchar(23), getutcdate(), 126), 19), '-', ''), ':', '') as utc
     register: clock
 steps:
-  - name: A person sees to it that MS SQL Server runs at the secondary node
+  - name: Ask the operator to start MS SQL Server at the secondary node
     when: vars.managers.sql == 'person'
-    confirm: Start MS SQL Server at the node that is not primary, unless it runs
-  - name: MS SQL Server runs at the secondary node
+    confirm: Start MS SQL Server at the secondary node if it is not running
+  - name: Start MS SQL Server at the secondary node
     when: vars.managers.sql != 'person'
     on: others.database
     service.start:
@@ -33,15 +33,15 @@ steps:
       manager: "${vars.managers.sql}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.sql}" } }, within: 10m }
     timeout: 11m
-  - name: What is left of ${item} at the secondary node leaves the availability group
+  - name: Remove ${item} from the availability group at the secondary node
     on: others.database
     for: "${size(input.databases) > 0 ? input.databases : vars.databases}"
     mssql.ag.leave: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], database: "${item}" }
-  - name: Full synchronization of ${item}, a backup at the shared location
+  - name: Back up ${item} to the shared location for full synchronization
     on: old.database
     for: "${size(input.databases) > 0 ? input.databases : vars.databases}"
     mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak", copy_only: true }
-  - name: Take the log since then, of ${item}, at the Primary node
+  - name: Back up the transaction log of ${item} at the Primary node
     on: old.database
     for: "${size(input.databases) > 0 ? input.databases : vars.databases}"
     mssql.backup: { connection: "${host.vars.connection}", database: "${item}", kind: log, path: "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.trn", copy_only: true }
@@ -54,7 +54,8 @@ steps:
       database: "${item}"
       paths: ["${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak", "${vars.share}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.trn"]
       replace: true
-      # A primary that came up anew meanwhile is on another recovery fork; whether the log is needed, the join to the group says.
+      # A primary that has recovered in the meantime is on another recovery fork. The join step shows whether the log
+      # backup was needed.
       leave_out_unproven: true
   - name: Join ${item} to the availability group at the secondary node
     on: others.database
@@ -64,6 +65,6 @@ steps:
     on: others.database
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], state: synchronizing, wait: true }
     timeout: 4h
-  # No copy is suspended now, so none holds writes that the primary lacks.
+  # No database is suspended now, so none has writes that the primary lacks.
   - name: Mark the secondary site as rejoined
     role.rejoined: { member: "${group.others[0].name}" }

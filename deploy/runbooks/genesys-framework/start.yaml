@@ -1,16 +1,16 @@
-# Genesys Framework, "System Startup Procedure and Normal Operating Mode". It starts the site that is primary, and what runs
-# at both. docs/products/genesys-framework.md maps every sentence of the vendor's page to a step.
+# Genesys Framework, "System Startup Procedure and Normal Operating Mode". Starts the primary site and the services that
+# run at both sites. docs/products/genesys-framework.md maps every sentence of the vendor's page to a step.
 runbook: start
-description: Start Framework at the primary site, and what runs at both sites, in the vendor's order
+description: Start Framework at the primary site and the services of both sites, in the vendor's order
 inputs:
-  alone: { type: boolean, default: false, description: "the other site is down, or its databases do not follow: only those of the primary site must be open" }
+  alone: { type: boolean, default: false, description: "set if the other site is down or not replicating; only the primary site's databases must be online" }
 vars:
-  # Of groups that say nothing of it: whoever follows the Configuration Servers knows both pairs by their addresses.
+  # Default: no shared DNS names. Clients of the Configuration Servers know the addresses of both pairs.
   names: {}
   lookup: /usr/bin/getent
   logins: []
 prechecks:
-  - name: The primary site's node is Primary with every database Synchronized, the other node is Secondary
+  - name: Check that the primary site's node is Primary and Synchronized, and the other node is Secondary
     when: "!input.alone"
     on: old.database
     mssql.ag.role:
@@ -19,11 +19,11 @@ prechecks:
       replicas: [node1, node2]
       is: primary
       expect: "replicas.all(r, has(replicas[r].role) && (r == primary || replicas[r].role == 'SECONDARY')) && size(replicas[primary].databases) == ${size(vars.databases)} && replicas[primary].databases.all(d, replicas[primary].databases[d].synchronization_state in ['SYNCHRONIZED', 'SYNCHRONIZING'])"
-  - name: Every database follows at the secondary node, Synchronizing, with data moving
+  - name: Check that every database is Synchronizing at the secondary node
     when: "!input.alone"
     on: others.database
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], state: synchronizing }
-  - name: The primary site's node is Primary with every database open, whatever the other node is
+  - name: Check that the primary site's node is Primary with every database online
     when: input.alone
     on: old.database
     mssql.ag.role:
@@ -32,7 +32,7 @@ prechecks:
       replicas: [node1, node2]
       is: primary
       expect: "size(replicas[primary].databases) == ${size(vars.databases)} && replicas[primary].databases.all(d, replicas[primary].databases[d].state == 'ONLINE')"
-  - name: ${vars.names[item]} leads to the primary site
+  - name: Check that ${vars.names[item]} resolves to the primary site
     on: config-proxy
     for: "${vars.names.map(role, role)}"
     unreachable: skip
@@ -40,9 +40,9 @@ prechecks:
     exec.check:
       argv: ["${has(host.vars.lookup) ? host.vars.lookup : vars.lookup}", ahosts, "${vars.names[item]}"]
       expect: "lines.exists(line, line.startsWith('${old[item].address} '))"
-  # What a failover to the other site needs. It is looked for while there is time, and keeps nothing from starting.
+  # Check the requirements of a later failover in advance. A failure here does not block the start.
   - together:
-      - name: The availability group is under a Windows cluster, and no replica fails over by itself
+      - name: Check that the availability group uses a Windows cluster without automatic failover
         when: "!input.alone"
         on: old.database
         on_failure: continue
@@ -51,7 +51,7 @@ prechecks:
           connection: "${host.vars.connection}"
           replicas: [node1, node2]
           expect: "cluster_type == 'WSFC' && replicas.all(r, has(replicas[r].error) || replicas[r].failover_mode != 'AUTOMATIC')"
-      - name: The cluster has a witness, and it is up
+      - name: Check that the cluster has a witness that is online
         when: "!input.alone"
         on: old.database
         on_failure: continue
@@ -60,7 +60,7 @@ prechecks:
           # Type 0 is a node.
           sql: select member_name from sys.dm_hadr_cluster_members where member_type <> 0 and member_state = 1
           expect: size(rows) > 0
-      - name: The login ${item} exists at both sites
+      - name: Check that the login ${item} exists at both sites
         when: "!input.alone"
         on: [old.database, others.database]
         for: "${vars.logins}"
@@ -71,8 +71,8 @@ prechecks:
           sql: select name from sys.server_principals where name = @P1 and is_disabled = 0
           params: ["${item}"]
           expect: size(rows) == 1
-      # Those of Windows have one SID everywhere.
-      - name: See which SIDs the SQL logins have at the primary site
+      # Windows logins have the same SID on every server.
+      - name: Read the SIDs of the SQL logins at the primary site
         when: "!input.alone && size(vars.logins) > 0"
         on: old.database
         on_failure: continue
@@ -81,7 +81,7 @@ prechecks:
           sql: select name, convert(varchar(170), sid, 2) as sid from sys.server_principals where type = 'S' and charindex('"' + name + '"', @P1) > 0 order by name
           params: ["logins ${vars.logins}"]
         register: sids
-  - name: The SQL logins have the same SIDs at the other site
+  - name: Check that the SQL logins have the same SIDs at the other site
     when: "!input.alone && size(vars.logins) > 0 && sids != null"
     on: others.database
     unreachable: skip
@@ -92,8 +92,8 @@ prechecks:
       params: ["logins ${vars.logins}"]
       expect: rows == ${sids.rows}
 steps:
-  # The primary of the pair first: the other one finds it and stays the backup. It lets no client in until it takes over, so its port
-  # says nothing; and without it there is a service all the same.
+  # Start the pair's primary first, so that the other server finds it and stays the backup. The backup accepts no
+  # clients until it takes over, so its port cannot be probed. The service works without it.
   - name: Launch the main live Master Configuration Server, primary
     on: old.config
     service.start:
@@ -119,7 +119,8 @@ steps:
       manager: "${vars.managers.site}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports['message-server']}" } }, within: 5m }
     timeout: 6m
-  # What runs at both sites: one host that is missing keeps nothing else down. The last steps say what is missing.
+  # Services at both sites: a failed host does not block the others. The final steps report any service that is not
+  # running.
   - name: Launch Solution Control Server at Sites 1 and 2
     on: site-scs
     unreachable: skip
@@ -134,25 +135,25 @@ steps:
       manager: "${vars.managers.controlled}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports['config-proxy']}" } }, within: 5m }
     timeout: 6m
-  - name: Start the Framework site components, ${item}
+  - name: Start the Framework site component ${item}
     on: components
     for: "${vars.components}"
     unreachable: skip
     on_failure: continue
     service.start: { name: "${item}", manager: "${vars.managers.controlled}" }
   - together:
-      - name: Configuration Server Proxies are connected to the live Master Configuration Server
+      - name: Wait until the Configuration Server Proxies connect to the live Master Configuration Server
         on: config-proxy
         unreachable: skip
         wait.until:
           argv: ["${has(host.vars.proxy_connected) ? host.vars.proxy_connected : vars.proxy_connected}", "${host.address}", "${old.config.address}:${vars.ports.config}"]
           environment: { BACKUP: "${old['config-backup'].address}:${vars.ports.config}", PROXY_PORT: "${string(vars.ports['config-proxy'])}" }
         timeout: 5m
-      - name: Solution Control Server runs at Sites 1 and 2
+      - name: Check that Solution Control Server is running at Sites 1 and 2
         on: site-scs
         unreachable: skip
         service.running: { name: "${vars.services['site-scs']}", manager: "${vars.managers.site}" }
-      - name: The Framework site components run, ${item}
+      - name: Check that the Framework site component ${item} is running
         on: components
         for: "${vars.components}"
         unreachable: skip

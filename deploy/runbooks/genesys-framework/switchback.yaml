@@ -2,18 +2,18 @@
 # If they are lost, run reseed first. The run discards the writes that Node 1 had not sent before the failover. Unlike on the
 # vendor's page, Site 2 keeps serving until Node 1 has caught up, which can take hours.
 runbook: switchback
-description: Go back to the site that was lost, once its node is repaired; nothing of the present primary is lost
+description: Switch back to the recovered site once its node is repaired; the current primary loses no data
 kind: planned
 on_failure: rollback
 inputs:
   label: { type: string, default: switchback, description: "prefix of the backup file names" }
 vars:
-  # Of groups that say nothing of it: whoever follows the Configuration Servers knows both pairs by their addresses.
+  # Default: no shared DNS names. Clients of the Configuration Servers know the addresses of both pairs.
   names: {}
   point_name: ''
   lookup: /usr/bin/getent
 prechecks:
-  - name: Node 2 is Primary with every database open
+  - name: Check that Node 2 is Primary with every database online
     on: old.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -21,23 +21,23 @@ prechecks:
       replicas: [node1, node2]
       is: primary
       expect: "size(replicas[primary].databases) == ${size(vars.databases)} && replicas[primary].databases.all(d, replicas[primary].databases[d].state == 'ONLINE')"
-  - name: The availability group knows a failover without loss
+  - name: Check that the availability group supports failover without data loss
     on: old.database
     mssql.ag.role:
       group: "${vars.ag}"
       connection: "${host.vars.connection}"
       replicas: [node1, node2]
       expect: cluster_type == 'WSFC'
-    refuse: "Put the group under a Windows cluster: one without a cluster (CLUSTER_TYPE = NONE) has no such failover, and one under Pacemaker (EXTERNAL) is moved by Pacemaker alone"
-  - name: ${vars.names[item]} is known to the proxies' hosts
+    refuse: "Put the group in a Windows cluster: CLUSTER_TYPE = NONE does not support failover without data loss, and with EXTERNAL only Pacemaker can move the role"
+  - name: Check that ${vars.names[item]} resolves on the proxy hosts
     on: config-proxy
     for: "${vars.names.map(role, role)}"
     unreachable: skip
     exec.check:
       argv: ["${has(host.vars.lookup) ? host.vars.lookup : vars.lookup}", ahosts, "${vars.names[item]}"]
       expect: "lines.exists(line, line.startsWith('${old[item].address} ') || line.startsWith('${new[item].address} '))"
-  # By the names and probes with which Site 2 is stopped, and Site 1 started.
-  - name: Site 2 serves, ${vars.services[item]}
+  # Uses the same service names and probes that later stop Site 2 and start Site 1.
+  - name: Check that ${vars.services[item]} is running at Site 2
     on: "host:${old[item].name}"
     for: [config, scs, message-server]
     service.running:
@@ -45,7 +45,7 @@ prechecks:
       manager: "${vars.managers.site}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports[item]}" } }, within: 1m }
     timeout: 2m
-    refuse: "Start it by its service manager, or correct vars.services, vars.managers and vars.ports; if the backup Configuration Server has taken over, switch the pair back"
+    refuse: "Start the service with its service manager, or correct vars.services, vars.managers and vars.ports; if the backup Configuration Server has taken over, switch the pair back"
     guard: site-serves
   # Node 1 may still be down: the run starts it, and checks again then.
   - name: Check that Node 1 has an undamaged copy of every database, if it is running
@@ -67,27 +67,28 @@ prechecks:
       sql: select replace(replace(left(convert(varchar(23), getutcdate(), 126), 19), '-', ''), ':', '') as utc
     register: clock
 steps:
-  # Beyond the vendor's page: what came up by itself when the site did must not serve beside Site 2.
-  - name: Nothing of Site 1 serves, the Message Server
+  # Not in the vendor's procedure: stop services that started automatically with Site 1, so that both sites are never
+  # active.
+  - name: Stop the Message Server at Site 1
     on: new.message-server
     timeout: 2m
     service.stop: { name: "${vars.services['message-server']}", manager: "${vars.managers.site}" }
-  - name: Nothing of Site 1 serves, the Master Solution Control Server
+  - name: Stop the Master Solution Control Server at Site 1
     on: new.scs
     timeout: 2m
     service.stop: { name: "${vars.services.scs}", manager: "${vars.managers.site}" }
-  - name: Nothing of Site 1 serves, the Master Configuration Server, primary
+  - name: Stop the Master Configuration Server at Site 1, primary
     on: new.config
     timeout: 2m
     service.stop: { name: "${vars.services.config}", manager: "${vars.managers.site}" }
-  - name: Nothing of Site 1 serves, the Master Configuration Server, backup
+  - name: Stop the Master Configuration Server at Site 1, backup
     on: new.config-backup
     timeout: 2m
     service.stop: { name: "${vars.services['config-backup']}", manager: "${vars.managers.site}" }
 
-  - name: A person sees to it that MS SQL Server runs at Node 1
+  - name: Ask the operator to start MS SQL Server at Node 1
     when: vars.managers.sql == 'person'
-    confirm: Start MS SQL Server at ${new.database.vars.instance}, unless it runs
+    confirm: Start MS SQL Server at ${new.database.vars.instance} if it is not running
   - name: Start MS SQL Server at Node 1
     when: vars.managers.sql != 'person'
     on: new.database
@@ -96,8 +97,8 @@ steps:
       manager: "${vars.managers.sql}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.sql}" } }, within: 10m }
     timeout: 11m
-  # A copy whose movement an earlier attempt resumed follows already; a copy that is missing is no business of this runbook.
-  - name: Node 1 runs as Secondary, its databases are Not Synchronizing, those of Node 2 are Synchronized
+  # A database that an earlier attempt resumed is already replicating. This runbook does not restore missing databases.
+  - name: Check that Node 1 is Secondary and Not Synchronizing, and Node 2 is Synchronized
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -114,16 +115,16 @@ steps:
     on: new.database
     for: "${vars.databases}"
     mssql.ag.resume: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], databases: ["${item}"] }
-  - name: Wait until data moves, Synchronized at Node 2 and Synchronizing at Node 1
+  - name: Wait until Node 2 is Synchronized and Node 1 is Synchronizing
     on: new.database
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], state: synchronizing, wait: true }
     timeout: 4h
-  # Late, so that little is missing in it; what Site 2 still writes Node 1 has too.
+  # Back up late, so that the backup is recent. Later writes at Site 2 are replicated to Node 1.
   - name: Back up ${item} at Node 2
     on: old.database
     for: "${vars.databases}"
     mssql.backup: { connection: "${host.vars.connection}", database: "${item}", path: "${host.vars.backups}${input.label}-${group.epoch}-${clock.rows[0].utc}-${item}.bak", copy_only: true }
-  # By Site 2's agent, as everything that an abort undoes: Site 1 may be lost again by then.
+  # Runs on Site 2's agent, like every step that an abort undoes, because Site 1 may be lost again by then.
   - name: Change the Availability Mode of Node 1 to Synchronous
     on: old.database
     mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], replica: "${new.database.vars.instance}", availability: synchronous }
@@ -132,15 +133,15 @@ steps:
     on: old.database
     mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], availability: synchronous }
     undo: { mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], availability: asynchronous } }
-  # Both agents ask Node 1, because both fail over to it.
-  - name: Wait until Node 1 has everything that Node 2 has, Synchronized
+  # Both agents query Node 1, because both run the failover to it.
+  - name: Wait until Node 1 is Synchronized with Node 2
     on: [old.database, new.database]
     mssql.ag.synchronized: { group: "${vars.ag}", connection: "${new.database.vars.connection}", replicas: [node1, node2], wait: true }
     timeout: 4h
-  - name: Node 1 is a good standby again
+  - name: Mark Node 1 as rejoined
     role.rejoined: { member: "${new.name}" }
 
-  # From here on nobody can change the configuration, until the Configuration Server at Site 1 runs.
+  # The configuration cannot be changed from here until the Configuration Server at Site 1 is running.
   - name: Stop the secondary Message Server at Site 2
     on: old.message-server
     timeout: 2m
@@ -151,7 +152,7 @@ steps:
     timeout: 2m
     service.stop: { name: "${vars.services.scs}", manager: "${vars.managers.site}" }
     undo: { service.start: { name: "${vars.services.scs}", manager: "${vars.managers.site}" } }
-  # The backup first: it would take over from a primary that stops.
+  # Stop the backup first, or it would take over from the stopped primary.
   - name: Stop the secondary live Master Configuration Server at Site 2, backup
     on: old.config-backup
     timeout: 2m
@@ -161,26 +162,27 @@ steps:
     on: old.config
     timeout: 2m
     service.stop: { name: "${vars.services.config}", manager: "${vars.managers.site}" }
-    # An abort starts the backup next, which would take over from a primary that does not serve yet.
+    # Wait for readiness: an abort starts the backup next, which would take over from a primary that is not ready.
     undo:
       service.start:
         name: "${vars.services.config}"
         manager: "${vars.managers.site}"
         ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.config}" } }, within: 5m }
-  # Failover wizard, connected to Node 1. SQL Server refuses it where anything would be lost. Site 2's agent sends it, and can undo it if
-  # Site 1 is lost. Site 1's agent finds it done; if Site 2 is lost, leave out its host, and Site 1's agent sends it.
+  # Equivalent to the Failover wizard connected to Node 1. SQL Server refuses it if data would be lost. Site 2's agent
+  # sends it, and can undo it if Site 1 is lost. Site 1's agent then has nothing to do. If Site 2 is lost, skip its
+  # host, and Site 1's agent sends it.
   - name: Fail over to Node 1
     on: [old.database, new.database]
     parallel: 1
     mssql.ag.failover: { group: "${vars.ag}", connection: "${new.database.vars.connection}", replicas: [node1, node2] }
     timeout: 10m
-    # Back again: the failover may have paused the way back.
+    # Fail back. Resume first, because the failover may have paused data movement to the old primary.
     undo:
       - mssql.ag.resume: { group: "${vars.ag}", connection: "${old.database.vars.connection}", replicas: [node1, node2] }
       - mssql.ag.synchronized: { group: "${vars.ag}", connection: "${old.database.vars.connection}", replicas: [node1, node2], wait: true }
       - mssql.ag.failover: { group: "${vars.ag}", connection: "${old.database.vars.connection}", replicas: [node1, node2] }
-  # A Node 2 that no longer answers is no reason to be without a master at both sites.
-  - name: Node 1 is Primary and Node 2 is Secondary
+  # Tolerate an unreachable Node 2, or neither site would have a master.
+  - name: Check that Node 1 is Primary and Node 2 is Secondary
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"
@@ -192,8 +194,8 @@ steps:
     timeout: 2m
   - role.transfer: { detach_old: false }
 
-  # Start the system in normal operating mode. The primary of the pair first, for the other one finds it and stays the backup; then
-  # everything that needs it at once. The two names that both pairs share are pointed to the live one.
+  # Start the system in normal operating mode. Start the pair's primary first, so that the other server finds it and
+  # stays the backup. Then start its dependents in parallel, and point the two shared DNS names to the live pair.
   - name: Launch the main live Master Configuration Server, primary
     on: new.config
     service.start:
@@ -202,7 +204,7 @@ steps:
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.config}" } }, within: 5m }
     timeout: 6m
   - together:
-      # It lets no client in until it takes over, so its port says nothing; and without it there is a service all the same.
+      # The backup accepts no clients until it takes over, so its port cannot be probed. The service works without it.
       - name: Launch the main live Master Configuration Server, backup
         on: new.config-backup
         on_failure: continue
@@ -221,7 +223,7 @@ steps:
           manager: "${vars.managers.site}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports['message-server']}" } }, within: 5m }
         timeout: 6m
-      - name: Point ${vars.names[item]} to Site 1, by the group's program
+      - name: Point ${vars.names[item]} to Site 1 with the configured command
         when: vars.point_name != ''
         on: new.config
         for: "${vars.names.map(role, role)}"
@@ -229,12 +231,13 @@ steps:
           argv: ["${has(host.vars.point_name) ? host.vars.point_name : vars.point_name}", "${vars.names[item]}", "${new[item].address}"]
           repeatable: true
         timeout: 2m
-      - name: A person points the names to Site 1
+      - name: Ask the operator to point the DNS names to Site 1
         when: "size(vars.names) > 0 && vars.point_name == ''"
-        confirm: "Point these names to Site 1, wherever the proxies' hosts look them up: ${vars.names.map(role, vars.names[role] + ' to ' + new[role].address)}"
+        confirm: "Point these names to Site 1, in the name service that the proxy hosts use: ${vars.names.map(role, vars.names[role] + ' to ' + new[role].address)}"
 
-  # What runs at both sites: one host that is missing keeps nothing else down. The last steps say what is missing.
-  - name: ${vars.names[item]} leads to Site 1, as the proxies' hosts see it
+  # Services at both sites: a failed host does not block the others. The final steps report any service that is not
+  # running.
+  - name: Wait until ${vars.names[item]} resolves to Site 1 on the proxy hosts
     on: config-proxy
     for: "${vars.names.map(role, role)}"
     unreachable: skip
@@ -257,22 +260,22 @@ steps:
       manager: "${vars.managers.controlled}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports['config-proxy']}" } }, within: 5m }
     timeout: 6m
-  - name: Start the Framework site components, ${item}
+  - name: Start the Framework site component ${item}
     on: components
     for: "${vars.components}"
     unreachable: skip
     on_failure: continue
     service.start: { name: "${item}", manager: "${vars.managers.controlled}" }
 
-  # Nobody waits for this any more.
+  # The outage is over at this point.
   - name: Change the Availability Mode of Node 1 back to Asynchronous
     on: new.database
     mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], availability: asynchronous }
   - name: Change the Availability Mode of Node 2 back to Asynchronous
     on: old.database
     mssql.ag.set_mode: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], availability: asynchronous }
-  # Beyond the vendor's page: where the failover left data movement to Node 2 suspended, it would not follow.
-  - name: Data moves to Node 2
+  # Not in the vendor's procedure: the failover may have left data movement to Node 2 suspended.
+  - name: Resume data movement to Node 2
     on: old.database
     mssql.ag.resume: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2] }
   - together:
@@ -280,23 +283,23 @@ steps:
         on: old.database
         mssql.ag.synchronized: { group: "${vars.ag}", connection: "${host.vars.connection}", replicas: [node1, node2], state: synchronizing, wait: true }
         timeout: 1h
-      - name: Configuration Server Proxies are connected to the live Master Configuration Server
+      - name: Wait until the Configuration Server Proxies connect to the live Master Configuration Server
         on: config-proxy
         unreachable: skip
         wait.until:
           argv: ["${has(host.vars.proxy_connected) ? host.vars.proxy_connected : vars.proxy_connected}", "${host.address}", "${new.config.address}:${vars.ports.config}"]
           environment: { BACKUP: "${new['config-backup'].address}:${vars.ports.config}", PROXY_PORT: "${string(vars.ports['config-proxy'])}" }
         timeout: 5m
-      - name: Solution Control Server runs at Sites 1 and 2
+      - name: Check that Solution Control Server is running at Sites 1 and 2
         on: site-scs
         unreachable: skip
         service.running: { name: "${vars.services['site-scs']}", manager: "${vars.managers.site}" }
-      - name: The Framework site components run, ${item}
+      - name: Check that the Framework site component ${item} is running
         on: components
         for: "${vars.components}"
         unreachable: skip
         service.running: { name: "${item}", manager: "${vars.managers.controlled}" }
-  - name: Node 1 is Primary with every database Synchronized
+  - name: Check that Node 1 is Primary with every database Synchronized
     on: new.database
     mssql.ag.role:
       group: "${vars.ag}"

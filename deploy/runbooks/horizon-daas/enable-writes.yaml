@@ -1,19 +1,20 @@
 # VMware Horizon DaaS, appliances older than 9.0.0, "Enable Write Operations on the Secondary Database".
-# The primary appliance is lost; the secondary's databases are made writable and its services use them.
-# docs/products/horizon-daas.md maps every sentence of the vendor's page to a step, and says why some stand earlier than there.
+# The primary appliance is lost. Makes the secondary's databases writable and points its services to them.
+# docs/products/horizon-daas.md maps every sentence of the vendor's page to a step, and explains why some run earlier.
 runbook: failover
-description: Enable write operations on the secondary appliance; the primary is lost
+description: Enable write operations on the secondary appliance after the primary is lost
 kind: forced
 inputs:
-  copy_database: { type: boolean, default: false, description: "the old primary's databases can still be read: what they have comes over before the services start" }
-  permanent: { type: boolean, default: false, description: "promote the secondary for good in the same outage" }
-  provider: { type: string, description: "with permanent, for a tenant: the host that is the service provider's primary appliance" }
+  copy_database: { type: boolean, default: false, description: "copy the old primary's data before the services start; its databases must still be readable" }
+  permanent: { type: boolean, default: false, description: "promote the secondary permanently in the same outage" }
+  provider: { type: string, description: "the service provider's primary appliance; required for a tenant with permanent=true" }
 vars:
   cluster: slony
   port: 5432
   slony_user: slony
   services: [dtService, av-manager, diagnose]
-  # Services whose page is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443, path: /, status: 302 } }.
+  # Services whose health check is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443,
+  # path: /, status: 302 } }.
   pages: {}
   release: /usr/local/desktone/release/active
   properties: { fdb: conf/fdb.properties, edb: edb.properties, avdb: avdb.properties }
@@ -22,11 +23,12 @@ vars:
   diagnose: /usr/local/xmpms/diagnose/config/application.properties
   jdbc_options: ssl=true
   av_setup: /usr/local/desktone/scripts/av-setup
-  # A folder of the disk on which the agent keeps its state: the dumps of copy_database go there.
+  # A directory on the disk that holds the agent's state, where copy_database writes its dumps.
   dumps: /var/lib
-  # Where av_setup leaves a line once it has run; the vendor's leaves none.
+  # The file in which av_setup records that it has run. The vendor's script records nothing.
   av_setup_done: null
-  # For a tenant: the hosts of its role "provider". The provider's own group has no such role, so "on" cannot name it.
+  # For a tenant: the hosts of its "provider" role. The provider's own group has no such role, so "on" cannot refer to
+  # it.
   provider_hosts: []
   # The role of a provider appliance's fdb, read from the catalogue because the Slony schema may be missing. "promoted": a failover
   # made it writable, and no standby has subscribed since. The capabilities do not show the role: a switchover leaves them unchanged.
@@ -50,7 +52,7 @@ defaults:
         http:
           url: "${item in vars.pages ? vars.pages[item].scheme + '://' + host.address + ':' + string(vars.pages[item].port) + vars.pages[item].path : 'http://' + host.address + ':' + string(vars.ports[item]) + '/'}"
           status: "${item in vars.pages ? vars.pages[item].status : 200}"
-          # A page of its own certificate answers as well.
+          # Accept a self-signed certificate.
           verify: "${!(item in vars.pages) || vars.pages[item].scheme == 'http'}"
   slony.origin:
     cluster: "${vars.cluster}"
@@ -68,11 +70,12 @@ defaults:
     databases: "${vars.databases}"
     server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
     watchdogs: "${vars.watchdogs}"
-    # For appliances that share a machine, as in a lab; else every slon of the host, as the vendor says.
+    # For appliances that share a machine, as in a lab. Otherwise every slon on the host is stopped, as the vendor
+    # specifies.
     arguments_contain: "${has(host.vars.only) ? host.vars.only : null}"
 require:
   - expect: "!input.permanent || input.provider != null || !('edb' in vars.databases)"
-    because: "the capabilities of a tenant's appliances are in the service provider's fdb: name its primary appliance, -i provider=HOST"
+    because: "the capabilities of a tenant's appliances are in the service provider's fdb: specify its primary appliance with -i provider=HOST"
 prechecks:
   - name: Check that the secondary's database is running
     on: new.appliance
@@ -82,40 +85,41 @@ prechecks:
     sql.query: { connection: fdb, sql: select 1 as one, expect: "rows[0].one == 1" }
     refuse: Start PostgreSQL on ${new.appliance.name} first, or restart it if it hangs
     guard: database
-  - name: The secondary is a subscriber of every database
+  - name: Check that the secondary subscribes to every database
     on: new.appliance
     when: "!accepted_data_loss"
     slony.origin: { is: false }
-  # How long ago the primary made what the secondary has: all later rows are lost, until the primary is back.
-  - name: How far the secondary has come
+  # Shows the replication lag. Later rows are lost unless the primary comes back.
+  - name: Read the secondary's replication lag
     on: new.appliance
     slony.state:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
-  # The paths that Baton makes later hold none. Those that hold one now say nothing about the password file: a person looks.
-  - name: The slons log in without a password in Slony's paths
+  # Paths that Baton creates later contain no password. If the current paths contain one, the password file is untested,
+  # and an operator should check it.
+  - name: Check that Slony's paths contain no passwords
     on: new.appliance
     sql.query:
       connection: fdb
       sql: "select count(*) as passwords from _${vars.cluster}.sl_path where pa_conninfo like '%password%'"
       expect: rows[0].passwords == 0
     on_failure: continue
-  # If not, the address is taken out of every list where it stands, and a person looks at the file afterwards.
-  - name: ${item}.properties of the secondary lists the primary's address under ${vars.hosts_key}
+  # If not, the address is removed from every list that contains it, and an operator should review the file afterwards.
+  - name: Check that the secondary's ${item}.properties lists the primary's address under ${vars.hosts_key}
     on: new.appliance
     for: "${vars.databases}"
     exec.check:
       argv: [/bin/grep, -E, "^[[:space:]]*${vars.hosts_key}[[:space:]=:]", "${host.vars.root}${vars.release}/${vars.properties[item]}"]
       expect: "output.contains('${old.appliance.address}')"
     on_failure: continue
-  - name: The primary's databases can be read
+  - name: Check that the primary's databases are readable
     on: new.appliance
     when: input.copy_database
     slony.origin:
       server: { name: "${old.appliance.name}", address: "${old.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
-  # A full disk would be found after the drop, when everything is down.
-  - name: How large the secondary's databases are
+  # Otherwise a full disk would be detected only after the drop, during the outage.
+  - name: Read the size of the secondary's databases
     on: new.appliance
     when: input.copy_database
     sql.query:
@@ -123,7 +127,7 @@ prechecks:
       sql: select coalesce(sum(pg_database_size(datname)), 0)::bigint as bytes from pg_database where position('"' || datname || '"' in $1) > 0
       params: ["databases ${vars.databases}"]
     register: held
-  - name: There is room for a dump of them
+  - name: Check that there is enough disk space for a dump
     on: new.appliance
     when: input.copy_database
     host.room: { path: "${vars.dumps}", free: "${held.rows[0].bytes}" }
@@ -136,7 +140,7 @@ prechecks:
       params: ["_${vars.cluster}", "${old.appliance.name}", "${new.appliance.name}", "${host.name}"]
       expect: "rows[0].role in ['origin', 'promoted'] && rows[0].tenant_appliances == 2"
     register: provider_state
-    refuse: "Give the provider's present primary as -i provider=HOST: \"baton status\" shows it. Hosts must be named as in table appliance"
+    refuse: "Specify the provider's current primary with -i provider=HOST: \"baton status\" shows it. Hosts must be named as in table appliance"
     guard: provider
   # A former primary that has returned is an origin too. It would accept the update, and lose it when it rejoins.
   - name: Check that no failover has replaced ${input.provider}
@@ -149,7 +153,7 @@ prechecks:
       sql: "${vars.provider_query}"
       params: ["_${vars.cluster}", "${old.appliance.name}", "${new.appliance.name}", "${host.name}"]
       expect: "rows[0].role != 'promoted' || '${host.name}' == '${input.provider}'"
-  - name: Table appliance knows both appliances
+  - name: Check that table appliance lists both appliances
     on: "host:${input.provider == null ? new.appliance.name : input.provider}"
     when: input.permanent
     sql.query:
@@ -167,7 +171,7 @@ steps:
         timeout: 2m
         undo: { service.start: { name: "${item}" } }
       # They write to the primary's databases too.
-      - name: Stop ${item} on the secondary appliance, before the last rows come over
+      - name: Stop ${item} on the secondary appliance before the last rows are replicated
         on: new.appliance
         when: input.copy_database
         for: "${vars.services}"
@@ -175,8 +179,9 @@ steps:
         timeout: 2m
         undo: { service.start: { name: "${item}" } }
 
-  # Beyond the vendor's page: seconds of replication instead of hours for a dump. What it does not bring is copied below.
-  - name: The secondary gets what the primary's databases still have
+  # Not in the vendor's procedure: replication takes seconds, whereas a dump takes hours. Anything still missing is
+  # copied below.
+  - name: Wait for the secondary to catch up with the primary's databases
     on: new.appliance
     when: input.copy_database
     slony.caught_up:
@@ -187,9 +192,9 @@ steps:
     timeout: 2m
     on_failure: continue
 
-  # The primary's slons stop before the secondary's services: an abort undoes the last step first, and where the primary's databases are
-  # dead, its slons do not start again. That must keep the secondary from nothing.
-  - name: Stop all slony daemons on the primary appliance, if it is accessible, and first what restarts them
+  # Stop the primary's slons before the secondary's services. An abort undoes steps in reverse order, and the slons
+  # cannot restart if the primary's databases are down. That must not block the secondary's restart.
+  - name: Stop all slony daemons and their watchdogs on the primary appliance, if it is accessible
     on: old.appliance
     unreachable: skip
     slony.stop: {}
@@ -203,8 +208,8 @@ steps:
     timeout: 2m
     undo: { service.start: { name: "${item}" } }
   - together:
-      # An appliance whose agent is silent may serve all the same, and both would take writes.
-      - name: Nothing answers any more at the services of the primary appliance
+      # An appliance whose agent is unreachable may still be serving, and then both would accept writes.
+      - name: Check that the primary appliance's services no longer respond
         on: old.appliance
         when: "vars.services.exists(s, s in vars.pages || s in vars.ports)"
         coordinators.unreachable:
@@ -212,14 +217,15 @@ steps:
           from: 1
         timeout: 3s
         guard: old-appliance
-      - name: Stop all slony daemons on the secondary appliance, and first what restarts them
+      - name: Stop all slony daemons and their watchdogs on the secondary appliance
         on: new.appliance
         slony.stop: {}
         timeout: 2m
         undo: { slony.start: {} }
 
-  # Beyond the vendor's page: what the secondary had applied is the only way to tell later what was lost, and the drop below destroys it.
-  - name: Keep what the secondary had applied
+  # Not in the vendor's procedure: the secondary's replication position is the only way to identify lost rows later, and
+  # the drop below destroys it.
+  - name: Save the secondary's replication position
     on: new.appliance
     slony.evidence:
       cluster: "${vars.cluster}"
@@ -228,16 +234,16 @@ steps:
     register: evidence
     keep: evidence
 
-  # Beyond the vendor's page: numbers that the old primary gave out in the lost moments must not be given out again.
-  - name: Move the sequences ahead, so that rescued rows keep their keys
+  # Not in the vendor's procedure: sequence values that the old primary used in unreplicated rows must not be reused.
+  - name: Advance the sequences so that recovered rows keep their keys
     on: new.appliance
     slony.advance_sequences:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
 
-  # The vendor edits the files after the drop. A file that is not there halts the run here, where the way back is still open.
-  - name: Take the primary's address out of ${item}.properties
+  # The vendor edits the files after the drop. Here a missing file halts the run while it can still be rolled back.
+  - name: Remove the primary's address from ${item}.properties
     on: new.appliance
     for: "${vars.databases}"
     file.properties:
@@ -254,7 +260,7 @@ steps:
         db.fdb.jdbc.url: "jdbc:postgresql://${host.address}:${vars.port}/fdb?${vars.jdbc_options}"
     undo: { file.restore: { path: "${host.vars.root}${vars.diagnose}" } }
 
-  # From here on the secondary takes writes: the point of no return.
+  # Point of no return: the secondary accepts writes from here on.
   - role.transfer: { detach_old: true }
 
   - name: Drop the replication schema on the secondary
@@ -267,8 +273,8 @@ steps:
       # The services are stopped, so a session that holds a lock is a report or a backup. It must not prolong the outage.
       end_blockers: true
 
-  # Its services and slons were stopped above; everything that it has is newer than what was replicated, and what it has of the
-  # replication stays behind. A database that has the same already is left alone.
+  # The primary's services and slons were stopped above, so its data is at least as new as the secondary's. The
+  # replication schema is not copied. A database that is already identical is skipped.
   - name: Back up the primary's databases, copy them to the secondary and restore them there
     on: new.appliance
     when: input.copy_database
@@ -281,8 +287,8 @@ steps:
       to: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
     timeout: 2h
 
-  # Without a record nobody can see whether it has run: after a crash in the middle a person decides. The record's line is this failover's,
-  # or the host's address.
+  # Without av_setup_done, Baton cannot determine whether av-setup has run, so an operator decides after a crash. The
+  # recorded line is this failover's id or the host's address.
   - name: Run av-setup with DB_HOST and DB_PASSWORD
     on: new.appliance
     when: "'av-manager' in vars.services"
@@ -294,7 +300,7 @@ steps:
 
   # With -i permanent=true, "Promote the Secondary Appliance to Primary" happens here, and not in a second outage. The services read
   # their capabilities when they start.
-  - name: Take the primary's capabilities from the failed appliance and give them to the new one
+  - name: Move the primary capabilities from the failed appliance to the new primary
     on: "host:${input.provider == null ? new.appliance.name : input.provider}"
     when: input.permanent
     sql.exec:
@@ -307,13 +313,13 @@ steps:
         params: ["${old.appliance.name}", "${new.appliance.name}"]
       repeatable: true
 
-  # All of them first: what one of them answers keeps no other from starting.
+  # Start all services before checking any, so that a failed check does not block the others.
   - name: Start ${item} on the secondary appliance
     on: new.appliance
     for: "${vars.services}"
     service.start: { name: "${item}" }
     timeout: 10m
-  - name: ${item} answers on the secondary appliance
+  - name: Check that ${item} responds on the secondary appliance
     on: new.appliance
     for: "${vars.services}"
     when: "item in vars.pages || item in vars.ports"
@@ -332,7 +338,7 @@ steps:
     on: new.appliance
     when: input.permanent
     slony.start: {}
-  - name: The sets hold every table and sequence
+  - name: Verify that the sets contain every table and sequence
     on: new.appliance
     when: input.permanent
     slony.verify:

@@ -1,4 +1,4 @@
-# A service provider's pair of appliances. Copy this file, put in your own names and addresses, and apply it:
+# A service provider's pair of appliances. Copy this file, fill in your own names and addresses, and apply it:
 #   baton check group-provider.yaml && baton apply group-provider.yaml
 group: desktone-provider
 description: Service provider appliances of data centre 1
@@ -8,7 +8,7 @@ members:
   a: { site: dc1, hosts: { appliance: sp-a } }
   b: { site: dc1, hosts: { appliance: sp-b } }
 hosts:
-  # The names are those in the certificates of the agents, and in table appliance of fdb.
+  # The names must match the agents' certificates and table appliance in fdb.
   sp-a:
     address: 10.0.0.11
     vars:
@@ -24,17 +24,18 @@ hosts:
 vars:
   databases: [fdb]
   av_database: fdb
-  # What restarts slon on your appliances; it is stopped before slon is. Each host's watchdog_scripts start it again.
+  # Watchdog processes that restart slon. They are stopped before slon, and restarted by each host's watchdog_scripts.
   watchdogs: [slon_watchdog]
-  # Those that a provider's appliance has. av-setup runs only where av-manager is.
+  # The services of a provider appliance. av-setup runs only if av-manager is listed.
   services: [dtService, av-manager, diagnose]
-  # Each service's page, http://ADDRESS:PORT/ with status 200; "baton plan GROUP switchover" asks for it while the service runs.
+  # Health check of each service: http://ADDRESS:PORT/ with status 200. "baton plan GROUP switchover" tests it on the
+  # running service.
   ports: { dtService: 8080, av-manager: 8081, diagnose: 8082 }
-  # One that answers otherwise, by TLS or with another status, stands here instead:
+  # List a service here instead if it uses TLS or returns another status:
   # pages: { dtService: { scheme: https, port: 443, path: /, status: 302 } }
-  # The key that lists the servers in fdb.properties and its like, if it is not db.hosts:
+  # The key that lists the servers in fdb.properties and similar files, if it is not db.hosts:
   # hosts_key: db.hosts
-  # Where av-setup-once is installed on the appliances, a failover goes on by itself after a crash in the middle of av-setup:
+  # With av-setup-once installed on the appliances, a failover resumes automatically after a crash during av-setup:
   # av_setup: /usr/local/lib/baton/av-setup-once
   # av_setup_done: /var/lib/baton/av-setup.done
 connections:
@@ -68,4 +69,4 @@ runbooks:
   promote: promote-provider.yaml
   rejoin: rejoin.yaml
   switchover: switchover.yaml
-automatic: { manual_only: "the vendor's procedure is a person's decision" }
+automatic: { manual_only: "the vendor's procedure requires an operator's decision" }

@@ -1,4 +1,4 @@
-# A tenant organisation's pair of appliances. Copy this file, put in your own names and addresses, and apply it.
+# A tenant organisation's pair of appliances. Copy this file, fill in your own names and addresses, and apply it.
 group: desktone-org1001
 description: Tenant organisation 1001
 product: horizon-daas
@@ -35,15 +35,16 @@ vars:
   av_database: avdb
   # The same hosts as in roles.provider.
   provider_hosts: [sp-a, sp-b]
-  # What restarts slon on your appliances; it is stopped before slon is. Each host's watchdog_scripts start it again.
+  # Watchdog processes that restart slon. They are stopped before slon, and restarted by each host's watchdog_scripts.
   watchdogs: [slon_watchdog]
-  # Each service's page, http://ADDRESS:PORT/ with status 200; "baton plan GROUP switchover" asks for it while the service runs.
+  # Health check of each service: http://ADDRESS:PORT/ with status 200. "baton plan GROUP switchover" tests it on the
+  # running service.
   ports: { dtService: 8080, av-manager: 8081, diagnose: 8082 }
-  # One that answers otherwise, by TLS or with another status, stands here instead:
+  # List a service here instead if it uses TLS or returns another status:
   # pages: { dtService: { scheme: https, port: 443, path: /, status: 302 } }
-  # The key that lists the servers in fdb.properties and its like, if it is not db.hosts:
+  # The key that lists the servers in fdb.properties and similar files, if it is not db.hosts:
   # hosts_key: db.hosts
-  # Where av-setup-once is installed on the appliances, a failover goes on by itself after a crash in the middle of av-setup:
+  # With av-setup-once installed on the appliances, a failover resumes automatically after a crash during av-setup:
   # av_setup: /usr/local/lib/baton/av-setup-once
   # av_setup_done: /var/lib/baton/av-setup.done
 connections:
@@ -78,4 +79,4 @@ runbooks:
   promote: promote-tenant.yaml
   rejoin: rejoin.yaml
   switchover: switchover.yaml
-automatic: { manual_only: "the vendor's procedure is a person's decision" }
+automatic: { manual_only: "the vendor's procedure requires an operator's decision" }

@@ -1,12 +1,13 @@
 # VMware Horizon DaaS, "Promote the Secondary Service Provider Appliance to Primary": after enable-writes.
 # A is the failed appliance, the group's other member; B is the one that is primary now. Hosts are named as in table appliance.
 runbook: promote
-description: Make the secondary service provider appliance the primary one for good
+description: Permanently promote the secondary service provider appliance to primary
 vars:
   cluster: slony
   port: 5432
   slony_user: slony
-  # Services whose page is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443, path: /, status: 302 } }.
+  # Services whose health check is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443,
+  # path: /, status: 302 } }.
   pages: {}
   release: /usr/local/desktone/release/active
   properties: { fdb: conf/fdb.properties }
@@ -21,7 +22,7 @@ defaults:
         http:
           url: "${item in vars.pages ? vars.pages[item].scheme + '://' + host.address + ':' + string(vars.pages[item].port) + vars.pages[item].path : 'http://' + host.address + ':' + string(vars.ports[item]) + '/'}"
           status: "${item in vars.pages ? vars.pages[item].status : 200}"
-          # A page of its own certificate answers as well.
+          # Accept a self-signed certificate.
           verify: "${!(item in vars.pages) || vars.pages[item].scheme == 'http'}"
   slony.start:
     cluster: "${vars.cluster}"
@@ -35,46 +36,48 @@ defaults:
     databases: "${vars.databases}"
     server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
     watchdogs: "${vars.watchdogs}"
-    # For appliances that share a machine, as in a lab; else every slon of the host, as the vendor says.
+    # For appliances that share a machine, as in a lab. Otherwise every slon on the host is stopped, as the vendor
+    # specifies.
     arguments_contain: "${has(host.vars.only) ? host.vars.only : null}"
-# A healthy appliance must not be taken for the failed one: it would lose its replication schema.
+# A healthy appliance must not be mistaken for the failed one: it would lose its replication schema.
 require:
   - expect: size(members) == 2
-    because: "${group.name} has ${size(group.members)} members, ${group.members.map(name, name)}, and this is for the primary and the failed appliance. Leave ${group.primary} and the failed appliance in the group, apply it and ask again"
+    because: "${group.name} has ${size(group.members)} members, ${group.members.map(name, name)}, but this runbook needs exactly two. Keep only ${group.primary} and the failed appliance in the group file, apply it and try again"
 prechecks:
-  # The slon of a former primary keeps trying to connect. That is no replication if this database has no Slony schema.
-  - name: No other appliance replicates from the primary
+  # The slon of a former primary keeps trying to connect. That does not count as replication if this database has no
+  # Slony schema.
+  - name: Check that no other appliance replicates from the primary
     on: old.appliance
     holds: later
     sql.query:
       connection: fdb
       sql: "select count(*) as others from pg_stat_activity where application_name like 'slon.node%' and exists (select 1 from pg_namespace where nspname = '_${vars.cluster}')"
       expect: rows[0].others == 0
-    refuse: "${group.name} is a healthy pair, with nothing to promote. Its role moves with \"baton switchover ${group.name}\""
+    refuse: "${group.name} is a healthy pair, with nothing to promote. To move the primary role, run \"baton switchover ${group.name}\""
     guard: replicates
-  - name: Table appliance knows both appliances
+  - name: Check that table appliance lists both appliances
     on: old.appliance
     sql.query:
       connection: fdb
       sql: "select count(*) as known from appliance where name in ($1, $2)"
       params: ["${group.others[0].appliance.name}", "${old.appliance.name}"]
       expect: rows[0].known == 2
-    refuse: Name the hosts of ${group.name} as table appliance does
+    refuse: Use the host names from table appliance in ${group.name}
 steps:
-  # An abort must not start it on the failed appliance, whose databases may take writes.
+  # An abort must not start dtService on the failed appliance, whose databases may accept writes.
   - together:
-      - name: Stop dtService on all service provider appliances, the primary one
+      - name: Stop dtService on the primary service provider appliance
         on: old.appliance
         service.stop: { name: dtService }
         timeout: 2m
         undo: { service.start: { name: dtService } }
-      - name: Stop dtService on all service provider appliances, the failed one
+      - name: Stop dtService on the failed service provider appliance
         on: others.appliance
         unreachable: skip
         service.stop: { name: dtService }
         timeout: 2m
 
-  - name: Take the failed appliance's address out of fdb.properties
+  - name: Remove the failed appliance's address from fdb.properties
     on: appliance
     unreachable: skip
     file.properties:
@@ -88,7 +91,7 @@ steps:
     slony.stop: {}
     timeout: 2m
 
-  # Beyond the vendor's page: what the failed appliance still holds alone is listed before its schema goes.
+  # Not in the vendor's procedure: list the failed appliance's unreplicated rows before its schema is dropped.
   - name: List the rows that only the failed appliance has
     on: others.appliance
     unreachable: skip
@@ -115,7 +118,7 @@ steps:
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
       evidence: "${lost}"
 
-  - name: Take the primary's capabilities from the failed appliance and give them to the new one
+  - name: Move the primary capabilities from the failed appliance to the new primary
     on: old.appliance
     sql.exec:
       connection: fdb
@@ -126,8 +129,8 @@ steps:
         sql: "select (select count(*) from appliance where name = $1 and capabilities & 192 = 0) = 1 and (select count(*) from appliance where name = $2 and capabilities & 192 = 192) = 1"
         params: ["${group.others[0].appliance.name}", "${old.appliance.name}"]
       repeatable: true
-  # Beyond: a wrong name would update no row and be no error.
-  - name: Exactly one appliance of the organisation holds the primary's capabilities
+  # Not in the vendor's procedure: a wrong name would update no row and raise no error.
+  - name: Verify that exactly one appliance of the organisation has the primary capabilities
     on: old.appliance
     sql.query:
       connection: fdb
@@ -139,13 +142,16 @@ steps:
     on: old.appliance
     service.start: { name: dtService }
     timeout: 10m
-  - name: ${item} answers on the new primary
+  - name: Check that ${item} responds on the new primary
     on: old.appliance
     for: [dtService]
     when: "item in vars.pages || item in vars.ports"
     service.running: { name: "${item}" }
     timeout: 3m
-  # The vendor now stops dtService on all but the primary. With two appliances and one of them failed there is none left.
+  # The vendor now stops dtService on all but the primary. With two appliances, one of them failed, there is nothing to
+  # stop.
+  # The vendor clicks "reinitialize slony" in the Service Center here. The slons start afterwards, because a slon that
+  # starts before its node exists retries only every ten seconds.
 
   # The vendor clicks "reinitialize slony" in the Service Center here. The slons start after it: one that runs before
   # its node exists sleeps ten seconds at a time.
@@ -160,21 +166,21 @@ steps:
     on: old.appliance
     slony.start: {}
 
-  - name: The vendor's verification query shows the new primary as master of set 1
+  - name: Verify with the vendor's query that the new primary is master of set 1
     on: old.appliance
     sql.query:
       connection: fdb
       sql: "SELECT a.set_id, a.set_comment, (SELECT last_value FROM _slony.sl_local_node_id) AS local_id, CASE WHEN a.set_origin = (SELECT last_value FROM _slony.sl_local_node_id)THEN TRUE ELSE FALSE END AS master_node from _slony.sl_set a;"
       expect: "size(rows) == 1 && rows[0].set_id == 1 && rows[0].set_comment == 'All tables and Sequences' && rows[0].local_id == 1 && rows[0].master_node"
-  # Beyond: that row is printed for an empty set too.
-  - name: The set holds every table and sequence
+  # Not in the vendor's procedure: the vendor's query also succeeds for an empty set.
+  - name: Verify that the set contains every table and sequence
     on: old.appliance
     slony.verify:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"
       origin: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
 
-  - name: dtService runs on all appliances except the failed one
+  - name: Ensure that dtService is running on all appliances except the failed one
     on: old.appliance
     service.start: { name: dtService }
     timeout: 10m

@@ -1,15 +1,16 @@
 # VMware Horizon DaaS, "Promote the Secondary Tenant Appliance to Primary": after enable-writes of the tenant's group.
 # A is the failed appliance, the group's other member; B is the one that is primary now. Hosts are named as in table appliance.
-# The capabilities are the service provider's business: they are changed in the fdb of its primary appliance.
+# The capabilities belong to the service provider: they are changed in the fdb of its primary appliance.
 runbook: promote
-description: Make the secondary tenant appliance the primary one for good
+description: Permanently promote the secondary tenant appliance to primary
 inputs:
-  provider: { type: string, required: true, description: "the host that is the service provider's primary appliance" }
+  provider: { type: string, required: true, description: "host name of the service provider's primary appliance" }
 vars:
   cluster: slony
   port: 5432
   slony_user: slony
-  # Services whose page is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443, path: /, status: 302 } }.
+  # Services whose health check is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443,
+  # path: /, status: 302 } }.
   pages: {}
   release: /usr/local/desktone/release/active
   properties: { fdb: conf/fdb.properties }
@@ -35,7 +36,7 @@ defaults:
         http:
           url: "${item in vars.pages ? vars.pages[item].scheme + '://' + host.address + ':' + string(vars.pages[item].port) + vars.pages[item].path : 'http://' + host.address + ':' + string(vars.ports[item]) + '/'}"
           status: "${item in vars.pages ? vars.pages[item].status : 200}"
-          # A page of its own certificate answers as well.
+          # Accept a self-signed certificate.
           verify: "${!(item in vars.pages) || vars.pages[item].scheme == 'http'}"
   slony.start:
     cluster: "${vars.cluster}"
@@ -49,22 +50,24 @@ defaults:
     databases: "${vars.databases}"
     server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
     watchdogs: "${vars.watchdogs}"
-    # For appliances that share a machine, as in a lab; else every slon of the host, as the vendor says.
+    # For appliances that share a machine, as in a lab. Otherwise every slon on the host is stopped, as the vendor
+    # specifies.
     arguments_contain: "${has(host.vars.only) ? host.vars.only : null}"
-# A healthy appliance must not be taken for the failed one: it would lose its replication schema.
+# A healthy appliance must not be mistaken for the failed one: it would lose its replication schema.
 require:
   - expect: size(members) == 2
-    because: "${group.name} has ${size(group.members)} members, ${group.members.map(name, name)}, and this is for the primary and the failed appliance. Leave ${group.primary} and the failed appliance in the group, apply it and ask again"
+    because: "${group.name} has ${size(group.members)} members, ${group.members.map(name, name)}, but this runbook needs exactly two. Keep only ${group.primary} and the failed appliance in the group file, apply it and try again"
 prechecks:
-  # The slon of a former primary keeps trying to connect. That is no replication if this database has no Slony schema.
-  - name: No other appliance replicates from the primary
+  # The slon of a former primary keeps trying to connect. That does not count as replication if this database has no
+  # Slony schema.
+  - name: Check that no other appliance replicates from the primary
     on: old.appliance
     holds: later
     sql.query:
       connection: fdb
       sql: "select count(*) as others from pg_stat_activity where application_name like 'slon.node%' and exists (select 1 from pg_namespace where nspname = '_${vars.cluster}')"
       expect: rows[0].others == 0
-    refuse: "${group.name} is a healthy pair, with nothing to promote. Its role moves with \"baton switchover ${group.name}\""
+    refuse: "${group.name} is a healthy pair, with nothing to promote. To move the primary role, run \"baton switchover ${group.name}\""
     guard: replicates
   - name: Check that ${input.provider} is the provider's primary and knows both appliances
     on: "host:${input.provider}"
@@ -74,7 +77,7 @@ prechecks:
       params: ["_${vars.cluster}", "${group.others[0].appliance.name}", "${old.appliance.name}", "${host.name}"]
       expect: "rows[0].role in ['origin', 'promoted'] && rows[0].tenant_appliances == 2"
     register: provider_state
-    refuse: "Give the provider's present primary as -i provider=HOST: \"baton status\" shows it. Hosts must be named as in table appliance"
+    refuse: "Specify the provider's current primary with -i provider=HOST: \"baton status\" shows it. Hosts must be named as in table appliance"
     guard: provider
   # A former primary that has returned is an origin too. It would accept the update, and lose it when it rejoins.
   - name: Check that no failover has replaced ${input.provider}
@@ -87,20 +90,20 @@ prechecks:
       params: ["_${vars.cluster}", "${group.others[0].appliance.name}", "${old.appliance.name}", "${host.name}"]
       expect: "rows[0].role != 'promoted' || '${host.name}' == '${input.provider}'"
 steps:
-  # An abort must not start it on the failed appliance, whose databases may take writes.
+  # An abort must not start dtService on the failed appliance, whose databases may accept writes.
   - together:
-      - name: Stop dtService on all tenant appliances in the organisation, the primary one
+      - name: Stop dtService on the primary tenant appliance
         on: old.appliance
         service.stop: { name: dtService }
         timeout: 2m
         undo: { service.start: { name: dtService } }
-      - name: Stop dtService on all tenant appliances in the organisation, the failed one
+      - name: Stop dtService on the failed tenant appliance
         on: others.appliance
         unreachable: skip
         service.stop: { name: dtService }
         timeout: 2m
 
-  - name: Take the failed appliance's address out of fdb.properties
+  - name: Remove the failed appliance's address from fdb.properties
     on: appliance
     unreachable: skip
     file.properties:
@@ -116,7 +119,7 @@ steps:
 
   # "If required, back up the database on the primary appliance and restore it": enable-writes has an input for that.
 
-  # Beyond the vendor's page: what the failed appliance still holds alone is listed before its schema goes.
+  # Not in the vendor's procedure: list the failed appliance's unreplicated rows before its schema is dropped.
   - name: List the rows that only the failed appliance has
     on: others.appliance
     unreachable: skip
@@ -143,7 +146,7 @@ steps:
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
       evidence: "${lost}"
 
-  - name: Take the primary's capabilities from the failed appliance and give them to the new one
+  - name: Move the primary capabilities from the failed appliance to the new primary
     on: "host:${input.provider}"
     sql.exec:
       connection: provider
@@ -154,7 +157,7 @@ steps:
         sql: "select (select count(*) from appliance where name = $1 and capabilities & 192 = 0) = 1 and (select count(*) from appliance where name = $2 and capabilities & 192 = 192) = 1"
         params: ["${group.others[0].appliance.name}", "${old.appliance.name}"]
       repeatable: true
-  - name: Exactly one appliance of the organisation holds the primary's capabilities
+  - name: Verify that exactly one appliance of the organisation has the primary capabilities
     on: "host:${input.provider}"
     sql.query:
       connection: provider
@@ -162,8 +165,8 @@ steps:
       params: ["${old.appliance.name}"]
       expect: "size(rows) == 1 && rows[0].name == '${old.appliance.name}'"
 
-  # The vendor starts the slons first and clicks "reinit slony" then, with "Fabric" selected. The other way round is
-  # faster and ends the same: a slon that runs before its node exists sleeps ten seconds at a time.
+  # The vendor starts the slons first and then clicks "reinit slony" with "Fabric" selected. The reverse order is faster
+  # and has the same result: a slon that starts before its node exists retries only every ten seconds.
   - name: Reinitialise slony with the new primary as node 1
     on: old.appliance
     slony.init:
@@ -175,13 +178,13 @@ steps:
     on: old.appliance
     slony.start: {}
 
-  - name: The vendor's verification query shows the new primary as master of set 1
+  - name: Verify with the vendor's query that the new primary is master of set 1
     on: old.appliance
     sql.query:
       connection: fdb
       sql: "SELECT a.set_id, a.set_comment, (SELECT last_value FROM _slony.sl_local_node_id) AS local_id, CASE WHEN a.set_origin = (SELECT last_value FROM _slony.sl_local_node_id) THEN TRUE ELSE FALSE END AS master_node from _slony.sl_set a;"
       expect: "size(rows) == 1 && rows[0].set_id == 1 && rows[0].set_comment == 'All tables and Sequences' && rows[0].local_id == 1 && rows[0].master_node"
-  - name: The sets hold every table and sequence
+  - name: Verify that the sets contain every table and sequence
     on: old.appliance
     slony.verify:
       cluster: "${vars.cluster}"
@@ -192,7 +195,7 @@ steps:
     on: old.appliance
     service.start: { name: dtService }
     timeout: 10m
-  - name: ${item} answers on the new primary
+  - name: Check that ${item} responds on the new primary
     on: old.appliance
     for: [dtService]
     when: "item in vars.pages || item in vars.ports"

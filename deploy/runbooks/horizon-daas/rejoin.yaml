@@ -1,15 +1,16 @@
 # VMware Horizon DaaS, "Restart the Primary Appliance": the old primary returns as a subscriber.
-# The vendor says "perform a slony reinitialization on both the EDB and AVDB"; a provider has fdb alone, a tenant all three.
+# The vendor says "perform a slony reinitialization on both the EDB and AVDB"; a provider has only fdb, a tenant all three.
 runbook: rejoin
-description: The old primary appliance returns as a standby; its data is replaced by the new primary's
+description: Rejoin the old primary appliance as a standby, replacing its data with the new primary's
 inputs:
-  member: { type: member, required: true, description: "the member that returns" }
+  member: { type: member, required: true, description: "the member to rejoin" }
 vars:
   cluster: slony
   port: 5432
   slony_user: slony
   services: [dtService, av-manager, diagnose]
-  # Services whose page is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443, path: /, status: 302 } }.
+  # Services whose health check is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443,
+  # path: /, status: 302 } }.
   pages: {}
   release: /usr/local/desktone/release/active
   properties: { fdb: conf/fdb.properties, edb: edb.properties, avdb: avdb.properties }
@@ -28,7 +29,7 @@ defaults:
         http:
           url: "${item in vars.pages ? vars.pages[item].scheme + '://' + host.address + ':' + string(vars.pages[item].port) + vars.pages[item].path : 'http://' + host.address + ':' + string(vars.ports[item]) + '/'}"
           status: "${item in vars.pages ? vars.pages[item].status : 200}"
-          # A page of its own certificate answers as well.
+          # Accept a self-signed certificate.
           verify: "${!(item in vars.pages) || vars.pages[item].scheme == 'http'}"
   slony.start:
     cluster: "${vars.cluster}"
@@ -42,44 +43,46 @@ defaults:
     databases: "${vars.databases}"
     server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
     watchdogs: "${vars.watchdogs}"
-    # For appliances that share a machine, as in a lab; else every slon of the host, as the vendor says.
+    # For appliances that share a machine, as in a lab. Otherwise every slon on the host is stopped, as the vendor
+    # specifies.
     arguments_contain: "${has(host.vars.only) ? host.vars.only : null}"
-# A healthy appliance must not be taken for the one that returns: it would lose its replication schema.
+# A healthy appliance must not be mistaken for the rejoining one: it would lose its replication schema.
 require:
   - expect: size(members) == 2
-    because: "${group.name} has ${size(group.members)} members, ${group.members.map(name, name)}, and this is for the primary and the appliance that returns. Leave ${group.primary} and the appliance that returns in the group, apply it and ask again"
+    because: "${group.name} has ${size(group.members)} members, ${group.members.map(name, name)}, but this runbook needs exactly two. Keep only ${group.primary} and the rejoining appliance in the group file, apply it and try again"
   - expect: input.member.name != group.primary
-    because: "${input.member.name} is the primary, and its data would be replaced; name the appliance that returns"
+    because: "${input.member.name} is the primary, and its data would be replaced; specify the appliance to rejoin"
 prechecks:
-  - name: The primary is origin of every database
+  - name: Check that the primary is the origin of every database
     on: old.appliance
     slony.origin:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
     refuse: Run "baton run ${group.name} promote" first, which makes the primary an origin
-  - name: ${item}.properties of both appliances lists the primary under ${vars.hosts_key}
+  - name: Check that ${item}.properties on both appliances lists the primary under ${vars.hosts_key}
     on: [old.appliance, input.member.appliance]
     for: "${vars.databases}"
     exec.check:
       argv: [/bin/grep, -E, "^[[:space:]]*${vars.hosts_key}[[:space:]=:]", "${host.vars.root}${vars.release}/${vars.properties[item]}"]
       expect: "output.contains('${old.appliance.address}')"
-    refuse: "Write into ${group.name} as hosts_key which key lists the servers, or correct the file"
+    refuse: "Set hosts_key in ${group.name} to the key that lists the servers, or correct the file"
     guard: properties
 steps:
-  # It may have come up by itself with everything that it ran before: nothing there may write.
-  - name: Stop ${item} on the appliance that returns
+  # The appliance may have started all its services at boot. None of them may write.
+  - name: Stop ${item} on the rejoining appliance
     on: input.member.appliance
     for: "${vars.services}"
     service.stop: { name: "${item}" }
     timeout: 2m
-  - name: Stop its slony daemons, and first what restarts them
+  - name: Stop the slony daemons and their watchdogs on the rejoining appliance
     on: input.member.appliance
     slony.stop: {}
     timeout: 2m
 
-  # Beyond the vendor's page: its replication log is the only record of what was lost, and the next steps destroy it.
-  - name: List the rows that only it has
+  # Not in the vendor's procedure: its replication log is the only record of the lost rows, and the next steps destroy
+  # it.
+  - name: List the rows that only the rejoining appliance has
     on: input.member.appliance
     when: has(facts.evidence)
     slony.lost_rows:
@@ -88,7 +91,7 @@ steps:
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
       evidence: "${facts.evidence}"
     register: lost
-  - name: A person has seen what is lost
+  - name: Confirm the list of lost rows
     when: "lost != null && lost.rows > 0"
     confirm: "${input.member.name} has rows that were never replicated: see \"baton lost-rows RUN\". They are saved as SQL and CSV. Its databases are dumped and then replaced."
   # The group has never failed over, or an operator has skipped the list.
@@ -103,7 +106,7 @@ steps:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
-      # Only what was listed above may go.
+      # Only the rows listed above may be discarded.
       evidence: "${lost}"
   - name: Drop the old replication schema without a list
     on: input.member.appliance
@@ -112,14 +115,14 @@ steps:
       cluster: "${vars.cluster}"
       databases: "${vars.databases}"
       server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
-  # Beyond: a slon that has been running alone looks for a new node only after ten seconds, and one that saw its provider
-  # die after sixty. Clients go on writing meanwhile.
+  # Not in the vendor's procedure: a slon without peers notices a new node only after ten seconds, or after sixty if its
+  # provider failed. Clients can keep writing meanwhile.
   - name: Stop the primary's slony daemons too, so that they start with the new paths
     on: old.appliance
     slony.stop: {}
     timeout: 2m
     undo: { slony.start: {} }
-  - name: Make it node 2 of the new primary's cluster
+  - name: Add the rejoining appliance as node 2 of the new primary's cluster
     on: old.appliance
     slony.join:
       cluster: "${vars.cluster}"
@@ -131,7 +134,7 @@ steps:
     on: [old.appliance, input.member.appliance]
     slony.start: {}
   # The action dumps each database first. It runs on the returning appliance, so that the dumps cannot fill the primary's disk.
-  - name: Subscribe it, and wait until the copy is complete
+  - name: Subscribe the rejoining appliance and wait for the initial copy
     on: input.member.appliance
     overwrites_data: true
     saved_to: a dump of each database in runs/${group.name}/saved of its agent's state directory
@@ -142,7 +145,7 @@ steps:
       subscriber: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
       primary: "${old.appliance.name}"
     timeout: 30m
-  - name: Replication is proven, with a fresh row across
+  - name: Verify replication with a test row
     on: old.appliance
     slony.verify:
       cluster: "${vars.cluster}"
@@ -150,14 +153,14 @@ steps:
       origin: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
       subscriber: { name: "${input.member.appliance.name}", address: "${input.member.appliance.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
 
-  # The new primary stays first in the lists; the one that returns is added behind it.
-  - name: Put the addresses in order in ${item}.properties
+  # The new primary stays first in the lists, followed by the rejoining appliance.
+  - name: Reorder the addresses in ${item}.properties
     on: [old.appliance, input.member.appliance]
     for: "${vars.databases}"
     file.properties:
       path: "${host.vars.root}${vars.release}/${vars.properties[item]}"
       set: "${ {vars.hosts_key: old.appliance.address + ',' + input.member.appliance.address} }"
-  - name: Point its diagnose service to the primary's databases
+  - name: Point the rejoining appliance's diagnose service to the primary's databases
     on: input.member.appliance
     when: "'diagnose' in vars.services"
     file.properties:
@@ -165,12 +168,12 @@ steps:
       set:
         db.jdbc.url: "jdbc:postgresql://${old.appliance.address}:${vars.port}/${vars.av_database}?${vars.jdbc_options}"
         db.fdb.jdbc.url: "jdbc:postgresql://${old.appliance.address}:${vars.port}/fdb?${vars.jdbc_options}"
-  - name: Start ${item} on the appliance that returned
+  - name: Start ${item} on the rejoining appliance
     on: input.member.appliance
     for: "${vars.services}"
     service.start: { name: "${item}" }
     timeout: 10m
-  - name: ${item} answers on the appliance that returned
+  - name: Check that ${item} responds on the rejoining appliance
     on: input.member.appliance
     for: "${vars.services}"
     when: "item in vars.pages || item in vars.ports"

@@ -1,7 +1,7 @@
-# VMware Horizon DaaS, planned: both appliances are alive and nothing may be lost. The vendor has no such procedure;
-# Slony-I has LOCK SET and MOVE SET.
+# VMware Horizon DaaS, planned switchover: both appliances are up and no data may be lost. The vendor has no such
+# procedure, so this uses Slony-I's LOCK SET and MOVE SET.
 runbook: switchover
-description: Move the primary role to the other appliance while both are alive; nothing is lost
+description: Move the primary role to the other appliance without data loss; both must be up
 kind: planned
 on_failure: rollback
 vars:
@@ -9,7 +9,8 @@ vars:
   port: 5432
   slony_user: slony
   services: [dtService, av-manager, diagnose]
-  # Services whose page is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443, path: /, status: 302 } }.
+  # Services whose health check is not http://ADDRESS:PORT/ with status 200: { dtService: { scheme: https, port: 443,
+  # path: /, status: 302 } }.
   pages: {}
   release: /usr/local/desktone/release/active
   properties: { fdb: conf/fdb.properties, edb: edb.properties, avdb: avdb.properties }
@@ -28,36 +29,36 @@ defaults:
         http:
           url: "${item in vars.pages ? vars.pages[item].scheme + '://' + host.address + ':' + string(vars.pages[item].port) + vars.pages[item].path : 'http://' + host.address + ':' + string(vars.ports[item]) + '/'}"
           status: "${item in vars.pages ? vars.pages[item].status : 200}"
-          # A page of its own certificate answers as well.
+          # Accept a self-signed certificate.
           verify: "${!(item in vars.pages) || vars.pages[item].scheme == 'http'}"
 prechecks:
   - together:
-      # What is waited for at the end, asked while everything still runs.
-      - name: ${item} answers on both appliances
+      # Run the final health checks in advance, while the services are still up.
+      - name: Check that ${item} responds on both appliances
         on: [old.appliance, new.appliance]
         for: "${vars.services}"
         when: "item in vars.pages || item in vars.ports"
         service.running: { name: "${item}" }
         timeout: 3m
-        refuse: "Correct ports or pages of ${group.name} if ${item} is well: it would be waited for in vain after the move. Else repair it"
+        refuse: "Correct ports or pages in ${group.name} if ${item} is healthy, because the same check runs after the switchover. Otherwise repair the service"
         guard: services
-      - name: ${item}.properties lists both appliances under ${vars.hosts_key}
+      - name: Check that ${item}.properties lists both appliances under ${vars.hosts_key}
         on: [old.appliance, new.appliance]
         for: "${vars.databases}"
         exec.check:
           argv: [/bin/grep, -E, "^[[:space:]]*${vars.hosts_key}[[:space:]=:]", "${host.vars.root}${vars.release}/${vars.properties[item]}"]
           expect: "output.contains('${old.appliance.address}') && output.contains('${new.appliance.address}')"
-        refuse: "Write into ${group.name} as hosts_key which key lists the servers, or correct the file"
+        refuse: "Set hosts_key in ${group.name} to the key that lists the servers, or correct the file"
         guard: properties
-      - name: The primary is origin of every database
+      - name: Check that the primary is the origin of every database
         on: old.appliance
         slony.origin:
           cluster: "${vars.cluster}"
           databases: "${vars.databases}"
           server: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
-        refuse: See how the databases replicate; they can be moved only from their origin
+        refuse: Check the replication state. A database can be switched over only from its origin
   # Also fails for a table or sequence outside the set, and for a column that the standby lacks.
-  - name: The standby has everything
+  - name: Check that the standby has caught up
     on: old.appliance
     slony.caught_up:
       cluster: "${vars.cluster}"
@@ -72,10 +73,10 @@ steps:
     timeout: 2m
     undo: { service.start: { name: "${item}" } }
 
-  # A file that is not there rolls the run back here, where the way back is still open. All are written at once, because
-  # nobody is served now.
+  # A missing file fails here, while the run can still be rolled back. The files are written in parallel to shorten the
+  # outage.
   - together:
-      - name: Put the addresses in order in ${item}.properties
+      - name: Reorder the addresses in ${item}.properties
         on: [old.appliance, new.appliance]
         for: "${vars.databases}"
         file.properties:
@@ -92,8 +93,8 @@ steps:
             db.fdb.jdbc.url: "jdbc:postgresql://${new.appliance.address}:${vars.port}/fdb?${vars.jdbc_options}"
         undo: { file.restore: { path: "${host.vars.root}${vars.diagnose}" } }
 
-  # Pre-check of both slons, LOCK SET, SYNC, MOVE SET; UNLOCK SET where it stops before the move. On the old primary:
-  # where the new one is lost in the middle, an abort still unlocks the databases.
+  # Checks both slons, then runs LOCK SET, SYNC and MOVE SET, or UNLOCK SET if it stops before the move. Runs on the old
+  # primary, so that an abort can still unlock the databases if the new primary is lost.
   - name: Move the origin of every database
     on: old.appliance
     slony.move_set:
@@ -110,21 +111,21 @@ steps:
         new_origin: { name: "${host.name}", address: "${host.address}", port: "${vars.port}", user: "${vars.slony_user}", password: "${secret('slony')}" }
   - role.transfer: { detach_old: false }
 
-  # All of them first: what one of them answers keeps no other from starting.
+  # Start all services before checking any, so that a failed check does not block the others.
   - name: Start ${item} on both appliances
     on: [new.appliance, old.appliance]
     for: "${vars.services}"
     service.start: { name: "${item}" }
     timeout: 10m
   - together:
-      - name: ${item} answers on both appliances again
+      - name: Check that ${item} responds again on both appliances
         on: [new.appliance, old.appliance]
         for: "${vars.services}"
         when: "item in vars.pages || item in vars.ports"
         service.running: { name: "${item}" }
         timeout: 3m
 
-  - name: Replication is proven in the new direction, with a fresh row across
+  - name: Verify replication in the new direction with a test row
     on: new.appliance
     slony.verify:
       cluster: "${vars.cluster}"

@@ -1,24 +1,25 @@
-# Lync Server 2013 / Skype for Business Server 2015: back from the backup data centre to the one that was lost, and log shipping
-# as it was. Nothing is lost: the last log of the backup's mgc is backed up after the last connection has ended, and the returning
-# site's mgc is backed up before it is replaced. What takes long comes before the active servers are cleared, or after they are set again.
+# Lync Server 2013 / Skype for Business Server 2015: fails back from the backup data centre to the recovered one, and
+# restores log shipping. No data is lost: the tail of the backup mgc's log is backed up after the last connection
+# closes, and the returning site's mgc is backed up before it is replaced. Slow steps run before the active servers are
+# cleared or after they are set again.
 runbook: failback
-description: mgc goes back to the data centre that was failed over from; log shipping goes to the backup data centre again
+description: Fail mgc back to the original data centre and restore log shipping to the backup data centre
 kind: planned
 on_failure: rollback
 inputs:
-  active_servers: { type: list, description: "the servers to make active; all of the site that takes over again without it" }
-  attempt: { type: integer, default: 1, description: "part of the backups' names: another number after an attempt that was aborted or rolled back" }
+  active_servers: { type: list, description: "the servers to make active; by default all servers of the returning site" }
+  attempt: { type: integer, default: 1, description: "part of the backup file names; use a new number after an aborted or rolled-back attempt" }
   discard_old_database: { type: boolean, default: false, description: "replace the returning site's mgc without a backup of it; needs --accept-data-loss" }
 vars:
   database: mgc
   compliance_database: mgccomp
   modules: [SkypeForBusiness]
-  # Before the pool's FQDN in its identity. The cmdlets' own pages have "PersistentChatServer:".
+  # Prefix of the pool's FQDN in its identity. The cmdlet reference uses "PersistentChatServer:".
   pool_prefix: 'service:'
   chat_port: 5041
-  # The instance's name, as in RTC; the default instance without one.
+  # The instance name, such as RTC. Empty for the default instance.
   sql_instance: ''
-  # For Install-CsMirrorDatabase, where the member has none of its own.
+  # Share for Install-CsMirrorDatabase, if the member does not set its own.
   mirror_share: ''
   near: {}
   every: 15m
@@ -28,18 +29,18 @@ require:
   - expect: "input.active_servers == null || size(input.active_servers) > 0"
     because: the list of active servers is empty
   - expect: "input.active_servers == null || input.active_servers.all(s, s in new.hosts.chat.map(h, h.name) || (new.site in vars.near && s in hosts && (hosts[s].member == null ? hosts[s].site : group.members[hosts[s].member].site) in vars.near[new.site]))"
-    because: "all active servers must be in ${new.site}, where the primary database will be, or near it; in ${new.site} are ${new.hosts.chat.map(h, h.name)}"
+    because: "all active servers must be in ${new.site}, where the primary database will be, or near it; the servers in ${new.site} are ${new.hosts.chat.map(h, h.name)}"
   - expect: "!('mirror' in new.hosts) || 'mirror_share' in new.vars || vars.mirror_share != ''"
-    because: "the mirror in ${new.site} is made through a share, and none is named: put mirror_share under vars of member ${new.name}"
+    because: "creating the mirror in ${new.site} requires a share: set mirror_share under vars of member ${new.name}"
 prechecks:
-  - name: The backup's mgc is online
+  - name: Check that the backup mgc is online
     on: old.database
     sql.query:
       connection: sql
       sql: SELECT state_desc FROM sys.databases WHERE name = @P1
       params: ["${vars.database}"]
       expect: "size(rows) == 1 && rows[0].state_desc == 'ONLINE'"
-  - name: SQL Server runs again where mgc goes back to
+  - name: Check that SQL Server is running at the returning site
     on: new.database
     sql.query:
       connection: sql
@@ -49,12 +50,13 @@ prechecks:
       expect: "size(rows) >= 1 && rows.all(row, row.state_desc != 'RECOVERING')"
       wait: true
     register: there
-  - name: Baton's login is sysadmin on both SQL Servers, as log shipping wants it
+  - name: Check that Baton's login is sysadmin on both SQL Servers, as log shipping requires
     on: [old.database, new.database]
     sql.query: { connection: sql, sql: SELECT IS_SRVROLEMEMBER('sysadmin') AS sysadmin, expect: "rows[0].sysadmin == 1" }
-    refuse: Add the login of the connection sql to the role sysadmin there
-  # A site that only lost its power comes back with its old mirroring, and a mirrored database cannot be restored (3104).
-  - name: The mgc that is replaced is not mirrored any more
+    refuse: Add the login of the "sql" connection to the sysadmin role on that server
+  # After a mere power failure the site comes back with its old mirroring, and a mirrored database cannot be restored
+  # (error 3104).
+  - name: Check that the old mgc is no longer mirrored
     on: new.database
     sql.query:
       connection: sql
@@ -87,22 +89,22 @@ prechecks:
       params: ["${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}.bak"]
       expect: size(rows) == 0
     refuse: Backups are never overwritten. Start this again with -i attempt=${input.attempt + 1}
-  - name: Log shipping that is left there writes where it will be set up to write
+  - name: Check that any remaining log shipping uses the configured backup directory and share
     on: new.database
     sql.query:
       connection: sql
       sql: SELECT backup_directory, backup_share FROM msdb.dbo.log_shipping_primary_databases WHERE primary_database = @P1 AND (backup_directory <> @P2 OR backup_share <> @P3)
       params: ["${vars.database}", "${'backup_directory' in host.vars ? host.vars.backup_directory : vars.share}", "${vars.share}"]
       expect: size(rows) == 0
-    refuse: "Put what is there into the group file (vars.share, and backup_directory of ${new.database.name}), or remove it there with sp_delete_log_shipping_primary_database"
-  - name: SQL Server Agent runs on both sides, for the jobs of log shipping
+    refuse: "Put the existing paths in the group file (vars.share, and backup_directory of ${new.database.name}), or remove the old configuration with sp_delete_log_shipping_primary_database"
+  - name: Check that SQL Server Agent is running at both sites for the log shipping jobs
     on: [old.database, new.database]
     sql.query:
       connection: sql
       sql: SELECT servicename, status_desc FROM sys.dm_server_services WHERE servicename LIKE 'SQL Server Agent%'
       expect: "rows.all(row, row.status_desc == 'Running')"
-    refuse: Start the service SQL Server Agent there, then start this again
-  - name: See how the compliance databases stand, which do not move
+    refuse: Start the SQL Server Agent service on that server, then start this again
+  - name: Read the state of the compliance databases, which do not move
     on: [old.database, new.database]
     sql.query:
       connection: sql
@@ -112,14 +114,14 @@ prechecks:
       expect: "rows.all(row, row.state_desc != 'RECOVERING')"
       wait: true
     register: compliance
-  - name: A person knows what is replaced
-    confirm: "The mgc of ${new.site} is replaced by that of ${old.site}: whatever only ${new.site} has ${input.discard_old_database ? 'is lost' : 'remains only in a backup on the share'}. Users are without Persistent Chat for the last log backup and its restore. The compliance databases ${vars.compliance_database} stay where they are."
-  - name: A person will set up log shipping from the mirror too
+  - name: Confirm that the old mgc will be replaced
+    confirm: "The mgc of ${new.site} is replaced by that of ${old.site}: data that only ${new.site} has ${input.discard_old_database ? 'is lost' : 'remains only in a backup on the share'}. Users are without Persistent Chat for the last log backup and its restore. The compliance databases ${vars.compliance_database} stay where they are."
+  - name: Confirm that log shipping from the mirror will be set up manually
     when: "'mirror' in new.hosts"
-    confirm: "Log shipping is set up from ${new.database.name} alone. When this run has ended, somebody sets it up from its mirror ${new.mirror.name} too, or it ends with the first failover inside ${new.site}."
+    confirm: "Log shipping is set up only from ${new.database.name}. After this run, set it up from the mirror ${new.mirror.name} too, or it will stop at the first failover inside ${new.site}."
 steps:
-  # On both sides: a site that was cut off may still have the topology of the day on which it was lost.
-  - name: The Management Shell answers, and the pool is failed over
+  # Check both sites: a site that was cut off may still have an outdated topology.
+  - name: Check that the Management Shell responds and the pool is failed over
     on: [old.tools, new.tools]
     exec.powershell:
       shell: "${vars.shell}"
@@ -128,8 +130,8 @@ steps:
       get: { cmdlet: Get-CsPersistentChatState, parameters: { Identity: "${vars.pool_prefix}${vars.pool}" } }
       expect: result.PoolState == 'FailedOver'
 
-  # While users chat.
-  - name: Back up the backup's mgc to the share
+  # Users can still chat during this step.
+  - name: Back up the backup site's mgc to the share
     on: old.database
     mssql.backup:
       connection: sql
@@ -169,12 +171,12 @@ steps:
       path: "${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}-replaced-tail.diverged"
       kind: tail
     timeout: 1h
-  # A server that was installed anew has no mgc.
-  - name: End all connections to the old mgc
+  # A reinstalled server has no mgc.
+  - name: Close all connections to the old mgc
     when: there == null || size(there.rows) > 1
     on: new.database
     mssql.kill_connections: { connection: sql, database: "${vars.database}" }
-  - name: Restore it over the old mgc, which is not saved
+  - name: Restore the full backup over the old mgc without saving it
     when: input.discard_old_database
     overwrites_data: true
     on: new.database
@@ -185,7 +187,7 @@ steps:
       then: norecovery
       replace: true
     timeout: 4h
-  - name: Restore it where it goes back to, ready for the last of its log
+  - name: Restore the full backup at the returning site without recovery
     when: "!input.discard_old_database"
     overwrites_data: true
     saved_to: "${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}-replaced.bak and -replaced-tail.diverged (or those of an earlier attempt)"
@@ -197,7 +199,7 @@ steps:
       then: norecovery
       replace: true
     timeout: 4h
-  - name: Break the mirroring of the backup's ${item}
+  - name: Remove mirroring from the backup site's ${item}
     when: "'mirror' in old.hosts"
     on: new.tools
     for: ["${vars.database}", "${vars.compliance_database}"]
@@ -213,31 +215,32 @@ steps:
           : {'DatabaseType': item == vars.database ? 'PersistentChat' : 'PersistentChatCompliance',
           'SqlServerFqdn': old.database.name, 'DropExistingDatabasesOnMirror': true, 'Confirm': false,
           'SqlInstanceName': vars.sql_instance}}
-      # Of all databases: Lync Server 2013 takes no type of Persistent Chat here.
+      # Query all databases: Lync Server 2013 does not accept a Persistent Chat database type here.
       get: { cmdlet: Get-CsDatabaseMirrorState, parameters: { PoolFqdn: "${vars.pool}" } }
       expect: "('DatabaseName' in result ? [result] : result).all(d, d.DatabaseName != '${item}' || d.StateOnMirror == 'DatabaseInaccessibleOrMirroringNotEnabled')"
     timeout: 1h
   - together:
-      # The cmdlet may mean the pool's other pair of servers; the instance knows.
-      - name: The backup's databases are not mirrored any more (else run ALTER DATABASE … SET PARTNER OFF there)
+      # The cmdlet may have acted on the pool's other pair of servers, so query the instance itself.
+      - name: Check that the backup site's databases are no longer mirrored (if they are, run ALTER DATABASE … SET PARTNER OFF)
         on: old.database
-        # Users still chat, and a retry saves repeating the full backup and its restore.
+        # Users can still chat, and a retry avoids repeating the full backup and its restore.
         on_failure: halt
         sql.query:
           connection: sql
           sql: SELECT d.name, m.mirroring_partner_name FROM sys.database_mirroring m JOIN sys.databases d ON d.database_id = m.database_id WHERE d.name IN (@P1, @P2) AND m.mirroring_guid IS NOT NULL
           params: ["${vars.database}", "${vars.compliance_database}"]
           expect: size(rows) == 0
-      # The last log would not go on from the full backup, and users would be out when that is found.
-      - name: Nobody else has backed up its log since (else stop that job, and begin again with -i attempt=2)
+      # Another log backup would break the chain from the full backup, which would otherwise show only during the
+      # outage.
+      - name: Check that no other job has backed up the log since (if one has, stop it and rerun with -i attempt=2)
         on: old.database
         sql.query:
           connection: sql
           sql: SELECT later.backup_finish_date, later.user_name FROM msdb.dbo.backupset later JOIN msdb.dbo.backupset whole ON whole.database_name = later.database_name JOIN msdb.dbo.backupmediafamily media ON media.media_set_id = whole.media_set_id WHERE later.database_name = @P1 AND media.physical_device_name = @P2 AND later.type = 'L' AND later.is_copy_only = 0 AND later.last_lsn > whole.last_lsn
           params: ["${vars.database}", "${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}.bak"]
           expect: size(rows) == 0
-      # The failover may have chosen some of them, and an abort makes the same ones active again.
-      - name: See which servers are active
+      # The failover may have activated only some servers, and an abort reactivates the same ones.
+      - name: Read the list of active servers
         on: old.tools
         on_failure: continue
         exec.powershell:
@@ -248,8 +251,9 @@ steps:
           expect: result != null
         register: active
 
-  # Users are without Persistent Chat from here until the active servers are set. Some versions do not show who is active: there it
-  # is done all the same. By the backup's shell: an abort must set them again, also if the other site is lost once more.
+  # Persistent Chat is down from here until the active servers are set. Some versions do not report the active servers,
+  # and the cmdlet then runs anyway. Uses the backup site's shell, so that an abort can set them again even if the other
+  # site is lost again.
   - name: Clear the active servers
     on: old.tools
     exec.powershell:
@@ -271,8 +275,9 @@ steps:
         get: { cmdlet: Get-CsService, parameters: { PersistentChatServer: true, PoolFqdn: "${vars.pool}" } }
         expect: "${active != null && has(active.ActiveServers) && active.ActiveServers != null && size(active.ActiveServers) > 0 ? active.ActiveServers.map(a, string(a)) : old.hosts.chat.map(h, h.name)}.all(s, result.ActiveServers.exists(a, string(a).matches('(?i)^' + s + '$')))"
         repeatable: true
-  # Beyond the page: what was written since the backup began. It ends the sessions, and leaves this mgc restoring: nobody can write any more.
-  - name: Back up the last of its log, after which nobody can write to it
+  # Not in the vendor's procedure: captures the writes since the full backup began. Closes the sessions and leaves this
+  # mgc in RESTORING, so that it accepts no more writes.
+  - name: Back up the tail of the log, which blocks further writes
     on: old.database
     mssql.backup:
       connection: sql
@@ -282,7 +287,7 @@ steps:
     timeout: 1h
     undo:
       mssql.log_shipping.recover: { connection: sql, database: "${vars.database}" }
-  - name: Restore it where it goes back to, with replace and recovery
+  - name: Restore mgc at the returning site with replace and recovery
     on: new.database
     mssql.restore:
       connection: sql
@@ -295,8 +300,8 @@ steps:
     register: restored
     timeout: 4h
   - role.rejoined: { member: "${new.name}" }
-  - role.transfer: { detach_old: true, because: "log shipping to it is being set up" }
-  # First the state: active servers open the database that it names.
+  - role.transfer: { detach_old: true, because: "log shipping to this member is being set up" }
+  # Set the pool state first: it determines which database the active servers open.
   - name: Bring the pool back to its normal state
     on: new.tools
     exec.powershell:
@@ -307,7 +312,7 @@ steps:
         parameters: { Identity: "${vars.pool_prefix}${vars.pool}", PoolState: Normal, Confirm: false }
       get: { cmdlet: Get-CsPersistentChatState, parameters: { Identity: "${vars.pool_prefix}${vars.pool}" } }
       expect: result.PoolState == 'Normal'
-  # No identity: it would be that of the one collection of active servers, and is never a pool's.
+  # No Identity parameter: it would identify the single collection of active servers, never a pool.
   - name: Set the active servers
     on: new.tools
     exec.powershell:
@@ -321,13 +326,14 @@ steps:
       get: { cmdlet: Get-CsService, parameters: { PersistentChatServer: true, PoolFqdn: "${vars.pool}" } }
       expect: "size(result.ActiveServers) == ${input.active_servers == null ? size(new.hosts.chat) : size(input.active_servers)} && ${input.active_servers == null ? new.hosts.chat.map(h, h.name) : input.active_servers}.all(s, result.ActiveServers.exists(a, string(a).matches('(?i)^' + s + '$')))"
       repeatable: true
-  - name: The chat server at ${item} answers, of the primary's data centre
+  - name: Wait for the chat server at ${item} in the primary's data centre
     on: new.tools
     for: "${new.hosts.chat.map(h, h.address)}"
     wait.tcp: { host: "${item}", port: "${vars.chat_port}" }
     timeout: 5m
 
-  # Users are back. The mirror comes before log shipping, whose backups would break the chain that it is made from.
+  # The outage is over. Create the mirror before log shipping, whose backups would break the log chain that the mirror
+  # needs.
   - name: Mirror the primary inside its own data centre
     when: "'mirror' in new.hosts"
     on: new.tools
@@ -343,7 +349,7 @@ steps:
           : {'DatabaseType': 'PersistentChat', 'SqlServerFqdn': new.database.name, 'DropExistingDatabasesOnMirror': true,
           'FileShare': 'mirror_share' in new.vars ? new.vars.mirror_share : vars.mirror_share, 'Confirm': false,
           'SqlInstanceName': vars.sql_instance}}
-      # Of all databases: Lync Server 2013 takes no type of Persistent Chat here.
+      # Query all databases: Lync Server 2013 does not accept a Persistent Chat database type here.
       get: { cmdlet: Get-CsDatabaseMirrorState, parameters: { PoolFqdn: "${vars.pool}" } }
       expect: "('DatabaseName' in result ? [result] : result).exists(d, d.DatabaseName == '${vars.database}' && d.StateOnPrimary == 'Principal' && d.StateOnMirror == 'Mirror')"
     timeout: 1h
@@ -355,7 +361,7 @@ steps:
       database: "${vars.database}"
       path: "${vars.share}${vars.separator}secondary-${group.epoch}-${input.attempt}.bak"
     timeout: 4h
-  - name: Restore it on the secondary without recovery
+  - name: Restore mgc on the secondary without recovery
     overwrites_data: true
     saved_to: "${vars.share}${vars.separator}failback-${group.epoch}-${input.attempt}.bak and -tail.bak"
     depends_on_earlier_steps: true
@@ -390,8 +396,8 @@ steps:
       every: "${vars.every}"
       retention: "${vars.retention}"
 
-  # The schedules would do the same within three periods; nobody wants to wait for them to see whether it works. A job that its schedule
-  # has just started cannot be started (22022), and does the same.
+  # Start the jobs now instead of waiting up to three periods for their schedules. If a schedule has just started a job,
+  # starting it fails (error 22022), which is harmless.
   - name: Start the backup job
     on: new.database
     sql.exec:
@@ -400,7 +406,7 @@ steps:
         - { sql: "EXEC msdb.dbo.sp_start_job @job_name = @P1", params: ["LSBackup_${vars.database}"] }
       repeatable: true
     on_failure: continue
-  - name: A log backup of the new primary was written
+  - name: Wait for a log backup of the new primary
     on: new.database
     sql.query:
       connection: sql
@@ -426,7 +432,7 @@ steps:
         - { sql: "EXEC msdb.dbo.sp_start_job @job_name = @P1", params: ["LSRestore_${new.database.vars.instance}_${vars.database}"] }
       repeatable: true
     on_failure: continue
-  # Ends at a failed job too, so that the next step can report it.
+  # Also returns on a failed job, so that the next step can report it.
   - name: Wait for the copy and restore jobs
     on: old.database
     sql.query:
@@ -441,7 +447,7 @@ steps:
       expect: size(rows) > 0
       wait: true
     timeout: 50m
-  - name: A fresh log has arrived at the secondary by log shipping
+  - name: Verify that the secondary has restored a new log backup
     on: old.database
     sql.query:
       connection: sql
@@ -452,7 +458,7 @@ steps:
         FROM msdb.dbo.log_shipping_secondary_databases s WHERE secondary_database = @P1
       params: ["${vars.database}"]
       expect: "size(rows) == 1 && rows[0].last_restored_file != null"
-  - name: The compliance databases mgccomp did not move and are as they were
+  - name: Verify that the compliance databases mgccomp are unchanged
     on: [old.database, new.database]
     sql.query:
       connection: sql

@@ -1,22 +1,22 @@
 # Lync Server 2013 / Skype for Business Server 2015, "To fail over Persistent Chat Server": the primary's data centre is lost,
 # and the backup data centre's copy of mgc, kept by log shipping, becomes the primary.
 runbook: failover
-description: The backup data centre's mgc takes over from a data centre whose Persistent Chat services are gone
+description: Fail over to the backup data centre's mgc after the primary's Persistent Chat services are lost
 kind: forced
 inputs:
-  active_servers: { type: list, description: "the servers to make active; all of the new site without it" }
+  active_servers: { type: list, description: "the servers to make active; by default all servers of the new site" }
   use_recovered_copy: { type: boolean, default: false, description: "serve a backup mgc that was recovered by hand as it is, without applying any log backup" }
 vars:
   database: mgc
   compliance_database: mgccomp
   modules: [SkypeForBusiness]
-  # Before the pool's FQDN in its identity. The cmdlets' own pages have "PersistentChatServer:".
+  # Prefix of the pool's FQDN in its identity. The cmdlet reference uses "PersistentChatServer:".
   pool_prefix: 'service:'
   chat_port: 5041
   sql_port: 1433
-  # The instance's name, as in RTC; the default instance without one.
+  # The instance name, such as RTC. Empty for the default instance.
   sql_instance: ''
-  # For Install-CsMirrorDatabase, where the member has none of its own.
+  # Share for Install-CsMirrorDatabase, if the member does not set its own.
   mirror_share: ''
   # Site → sites with a low latency/high bandwidth connection to it: { dallas: [austin] }.
   near: {}
@@ -24,35 +24,35 @@ vars:
   retention: 72h
 target:
   - expect: candidate.site != old.site
-    because: "log shipping goes to another data centre; ${candidate.name} is in ${candidate.site}, as ${old.name} is. Inside a site the mirror takes over: Invoke-CsDatabaseFailover"
+    because: "log shipping goes to another data centre; ${candidate.name} is in ${candidate.site}, the same site as ${old.name}. To fail over to the mirror inside a site, use Invoke-CsDatabaseFailover"
 require:
   - expect: "input.active_servers == null || size(input.active_servers) > 0"
     because: the list of active servers is empty
   - expect: "input.active_servers == null || input.active_servers.all(s, s in new.hosts.chat.map(h, h.name) || (new.site in vars.near && s in hosts && (hosts[s].member == null ? hosts[s].site : group.members[hosts[s].member].site) in vars.near[new.site]))"
-    because: "all active servers must be in ${new.site}, where the new primary database is, or near it; in ${new.site} are ${new.hosts.chat.map(h, h.name)}"
+    because: "all active servers must be in ${new.site}, where the new primary database is, or near it; the servers in ${new.site} are ${new.hosts.chat.map(h, h.name)}"
   - expect: "!('mirror' in new.hosts) || 'mirror_share' in new.vars || vars.mirror_share != ''"
-    because: "the mirror in ${new.site} is made through a share, and none is named: put mirror_share under vars of member ${new.name}"
+    because: "creating the mirror in ${new.site} requires a share: set mirror_share under vars of member ${new.name}"
 prechecks:
-  - name: The Persistent Chat services of the primary's data centre are completely unavailable
+  - name: Check that the Persistent Chat services of the primary's data centre are completely unavailable
     on: old.chat
     coordinators.unreachable: { tcp: ["${host.address}:${vars.chat_port}"], from: 2 }
     guard: services-answer
-  - name: Its SQL Servers of mgc are down too (where one answers, Invoke-CsDatabaseFailover loses nothing)
+  - name: Check that the primary site's SQL Servers are down too (if one responds, Invoke-CsDatabaseFailover loses no data)
     coordinators.unreachable:
       tcp: "${(old.hosts.database + ('mirror' in old.hosts ? old.hosts.mirror : [])).map(h, h.address + ':' + string(vars.sql_port))}"
       from: 2
     guard: databases-answer
-  - name: A person knows that the compliance database mgccomp is not failed over
-    confirm: "The compliance database ${vars.compliance_database} is NOT failed over: it is transient, and what its adapter has not processed stays in ${old.site}. The adapter's output is looked after."
-  - name: A person has failed over what Persistent Chat needs
-    confirm: "Users reach Persistent Chat through a Front End pool, and its state is in the Central Management store. What of them was in ${old.site} has been failed over: the store by Invoke-CsManagementServerFailover, then the pool by Invoke-CsPoolFailOver."
-  # Its procedures take nobody else, and the first of them comes after the questions.
-  - name: Baton's login is sysadmin on the backup's SQL Server, as log shipping wants it
+  - name: Confirm that the compliance database mgccomp is not failed over
+    confirm: "The compliance database ${vars.compliance_database} is NOT failed over: it is transient, and data that its adapter has not processed stays in ${old.site}. Confirm that the adapter's output is taken care of."
+  - name: Confirm that the Central Management store and Front End pool are failed over
+    confirm: "Persistent Chat depends on a Front End pool and the Central Management store. Confirm that those in ${old.site} have been failed over: the store with Invoke-CsManagementServerFailover, then the pool with Invoke-CsPoolFailOver."
+  # The log shipping procedures require sysadmin, and the first of them runs only after the prompts.
+  - name: Check that Baton's login is sysadmin on the backup SQL Server, as log shipping requires
     on: new.database
     sql.query: { connection: sql, sql: SELECT IS_SRVROLEMEMBER('sysadmin') AS sysadmin, expect: "rows[0].sysadmin == 1" }
     refuse: >-
       Start SQL Server on ${new.database.name}, or restart it if it hangs.
-      If it responds, add the login of the connection sql to the role sysadmin there
+      If it responds, add the login of the "sql" connection to the sysadmin role on that server
   # After a disaster test, for example. Such a copy has no log backup left to apply, and so looks complete.
   - name: Check that the backup mgc was not recovered by hand
     when: "!input.use_recovered_copy"
@@ -65,7 +65,7 @@ prechecks:
     refuse: >-
       Restore ${vars.database} on ${new.database.name} from a full backup WITH NORECOVERY, then start this again. To serve a recovered
       copy as it is, without the primary's later changes, add -i use_recovered_copy=true
-  # The input leaves out the log backups, which would lose data on a copy that can still take them.
+  # use_recovered_copy skips the log backups, which would lose data on a copy that can still apply them.
   - name: Check that the backup mgc is already recovered
     when: input.use_recovered_copy
     on: new.database
@@ -75,8 +75,8 @@ prechecks:
       params: ["${vars.database}"]
       expect: "size(rows) == 1 && rows[0].state_desc == 'ONLINE' && !rows[0].is_in_standby"
     refuse: Start this again without use_recovered_copy, so that the remaining log backups are applied
-  # An aborted failover may have removed it already: the run goes on.
-  - name: The backup mgc is shipped to, and waits for more of its log
+  # An aborted failover may already have removed log shipping, so the run continues on failure.
+  - name: Check that the backup mgc is a log shipping secondary that can apply more logs
     when: "!input.use_recovered_copy"
     on: new.database
     on_failure: continue
@@ -85,12 +85,12 @@ prechecks:
       sql: SELECT d.state_desc, d.is_in_standby FROM sys.databases d JOIN msdb.dbo.log_shipping_secondary_databases s ON s.secondary_database = d.name WHERE d.name = @P1
       params: ["${vars.database}"]
       expect: "size(rows) == 1 && (rows[0].state_desc == 'RESTORING' || rows[0].is_in_standby)"
-  - name: See where the backup mgc stands
+  - name: Read the log shipping state of the backup mgc
     on: new.database
     mssql.log_shipping.state: { connection: sql, database: "${vars.database}" }
     register: state
     keep: log_shipping
-  - name: See how the compliance database mgccomp stands, which is not failed over
+  - name: Read the state of the compliance database mgccomp, which is not failed over
     on: new.database
     sql.query:
       connection: sql
@@ -101,8 +101,8 @@ prechecks:
       wait: true
     register: compliance
 steps:
-  # Before anything is changed, with the very shell, store and names that are needed after the point of no return.
-  - name: The Management Shell answers, and the store knows the pool
+  # Before any change, test the shell, store and names that are needed after the point of no return.
+  - name: Check that the Management Shell responds and the store lists the pool
     on: new.tools
     exec.powershell:
       shell: "${vars.shell}"
@@ -121,21 +121,21 @@ steps:
       source_may_be_down: true
     register: copied
     timeout: 1h
-  - name: A person has seen what is missing, because the share is down
+  - name: Confirm the loss of uncopied backups because the share is down
     when: "copied != null && copied.source_down != null"
-    confirm: "The backup share ${vars.share} cannot be read, so what was not copied is lost: see the step before. Go on without it?"
+    confirm: "The backup share ${vars.share} cannot be read, so the backups that were not copied are lost: see the previous step. Continue without them?"
   # No undo: log shipping cannot be set up on a recovered database.
   - name: Remove log shipping from the recovered mgc
     when: input.use_recovered_copy
     on: new.database
     mssql.log_shipping.remove: { connection: sql, database: "${vars.database}" }
-  # It erases what it knew: directories and last files are kept first.
+  # Removal erases the configuration, so the directories and last file names are saved first.
   - name: Remove log shipping from the backup mgc
     when: "!input.use_recovered_copy"
     on: new.database
     mssql.log_shipping.remove: { connection: sql, database: "${vars.database}" }
     register: shipping
-    # As it was, and by the group file only where that is not known.
+    # Restore the previous configuration. Fall back to the group file if it is unknown.
     undo:
       mssql.log_shipping.secondary:
         connection: sql
@@ -146,19 +146,19 @@ steps:
         destination: "${state == null || state.shipping == null ? host.vars.received : state.shipping.destination}"
         every: "${vars.every}"
         retention: "${state == null || state.shipping == null || state.shipping.retention_minutes == null ? vars.retention : string(state.shipping.retention_minutes) + 'm'}"
-  # The chain is proven before the first RESTORE: a missing file stops this with nothing restored.
+  # The log chain is verified before the first RESTORE, so a missing file fails the step with nothing restored.
   - name: Apply any unapplied log backups, in sequence
     when: "!input.use_recovered_copy"
     on: new.database
     mssql.log_shipping.apply: { connection: sql, database: "${vars.database}", directory: "${host.vars.received}" }
     register: applied
     timeout: 4h
-  - name: End all connections to mgc
+  - name: Close all connections to mgc
     on: new.database
     mssql.kill_connections: { connection: sql, database: "${vars.database}" }
 
-  # From here on no further log can be applied: there is no way back but a failback.
-  - role.transfer: { because: "its mgc is no longer shipped from; the way back is \"baton run ${group.name} failback\"" }
+  # No further log can be applied after this point. Only a failback reverses it.
+  - role.transfer: { because: "log shipping from its mgc has stopped; to fail back, run \"baton run ${group.name} failback\"" }
   - name: Bring the backup mgc online
     on: new.database
     mssql.log_shipping.recover: { connection: sql, database: "${vars.database}" }
@@ -174,8 +174,8 @@ steps:
         parameters: { Identity: "${vars.pool_prefix}${vars.pool}", PoolState: FailedOver, Confirm: false }
       get: { cmdlet: Get-CsPersistentChatState, parameters: { Identity: "${vars.pool_prefix}${vars.pool}" } }
       expect: result.PoolState == 'FailedOver'
-  # No identity: it would be that of the one collection of active servers, and is never a pool's. Some versions do not show
-  # who is active: there it is set all the same.
+  # No Identity parameter: it would identify the single collection of active servers, never a pool. Some versions do not
+  # report the active servers, and the cmdlet then runs anyway.
   - name: Set the active servers
     on: new.tools
     exec.powershell:
@@ -189,12 +189,12 @@ steps:
       get: { cmdlet: Get-CsService, parameters: { PersistentChatServer: true, PoolFqdn: "${vars.pool}" } }
       expect: "size(result.ActiveServers) == ${input.active_servers == null ? size(new.hosts.chat) : size(input.active_servers)} && ${input.active_servers == null ? new.hosts.chat.map(h, h.name) : input.active_servers}.all(s, result.ActiveServers.exists(a, string(a).matches('(?i)^' + s + '$')))"
       repeatable: true
-  - name: The chat server at ${item} answers, of the new primary's data centre
+  - name: Wait for the chat server at ${item} in the new primary's data centre
     on: new.tools
     for: "${new.hosts.chat.map(h, h.address)}"
     wait.tcp: { host: "${item}", port: "${vars.chat_port}" }
     timeout: 5m
-  - name: The compliance database mgccomp was not failed over and is as it was
+  - name: Verify that the compliance database mgccomp is unchanged
     on: new.database
     sql.query:
       connection: sql
@@ -204,7 +204,7 @@ steps:
       # An instance that has just started recovers its databases first.
       wait: true
 
-  # Users are back. Not the mirror that the primary had: its own, inside the backup data centre.
+  # The outage is over. This creates a new mirror inside the backup data centre; the old primary's mirror is not used.
   - name: Mirror the new primary inside its own data centre
     when: "'mirror' in new.hosts"
     on: new.tools
@@ -220,7 +220,7 @@ steps:
           : {'DatabaseType': 'PersistentChat', 'SqlServerFqdn': new.database.name, 'DropExistingDatabasesOnMirror': true,
           'FileShare': 'mirror_share' in new.vars ? new.vars.mirror_share : vars.mirror_share, 'Confirm': false,
           'SqlInstanceName': vars.sql_instance}}
-      # Of all databases: Lync Server 2013 takes no type of Persistent Chat here.
+      # Query all databases: Lync Server 2013 does not accept a Persistent Chat database type here.
       get: { cmdlet: Get-CsDatabaseMirrorState, parameters: { PoolFqdn: "${vars.pool}" } }
       expect: "('DatabaseName' in result ? [result] : result).exists(d, d.DatabaseName == '${vars.database}' && d.StateOnPrimary == 'Principal' && d.StateOnMirror == 'Mirror')"
     timeout: 1h

@@ -1,12 +1,12 @@
-# A Persistent Chat pool that is stretched over two data centres. Copy this file, put in your own names and addresses, and
-# apply it. Hosts are named by their FQDN, as the pool's topology names them.
+# A Persistent Chat pool stretched over two data centres. Copy this file, fill in your own names and addresses, and
+# apply it. Name hosts by their FQDN, as in the pool's topology.
 group: persistent-chat
 description: Persistent Chat pool of Atlanta and Dallas
 product: persistent-chat
 primary: atlanta
 members:
-  # Without a mirror in a data centre leave "mirror" out. "tools" is a server with the Management Shell. mirror_share is for
-  # Install-CsMirrorDatabase: a share of the same site, since the other one may be lost.
+  # Omit "mirror" if a data centre has none. "tools" is a server with the Management Shell. mirror_share is for
+  # Install-CsMirrorDatabase: use a share at the same site, since the other site may be lost.
   atlanta:
     site: atlanta
     vars: { mirror_share: '\\atl-files.litwareinc.com\mirroring' }
@@ -24,8 +24,8 @@ members:
       chat: [dal-chat-1.litwareinc.com, dal-chat-2.litwareinc.com]
       tools: dal-tools.litwareinc.com
 hosts:
-  # instance: what SELECT @@SERVERNAME says. received: where its copy job puts the log backups. backup_directory: where its backup
-  # job writes, if that is a local folder behind the share.
+  # instance: the result of SELECT @@SERVERNAME. received: where the copy job puts log backups. backup_directory: where the backup
+  # job writes, if that is a local directory behind the share.
   atl-sql-1.litwareinc.com:
     address: 10.1.0.11
     vars: { instance: ATL-SQL-1, received: 'D:\LogShipping\mgc' }
@@ -42,7 +42,7 @@ hosts:
   dal-tools.litwareinc.com: { address: 10.2.0.31 }
 vars:
   pool: atl-cs-001.litwareinc.com
-  # The share of the log backups, as every SQL Server and every agent sees it.
+  # The share for log backups. Every SQL Server and every agent must be able to access this path.
   share: '\\files.litwareinc.com\logshipping\mgc'
   separator: '\'
   every: 15m

@@ -1,13 +1,14 @@
-# The primary has failed. A standby takes over if it is proven that no acknowledged commit is missing there: the old server has
-# given all that it had, or each commit had waited for the standbys. Otherwise the run is rolled back before the role moves.
+# The primary has failed. A standby is promoted only with proof that it has every acknowledged commit: either the old
+# server has sent all its WAL, or replication was synchronous. Otherwise the run is rolled back before the role moves.
 runbook: failover
-description: Replace a primary that has failed, without loss
+description: Replace a failed primary without data loss
 kind: forced
-# Four steps ask whether commits have waited for the standbys since the last promotion. facts.waited is the proof, and in groups of
-# an earlier version facts.synchronous. It proves nothing if it has a role, since a promotion has replaced it. Nor does it if it
-# names the present primary as a standby, or another host as the primary, since the role has moved.
+# Four steps check whether replication has been synchronous since the last promotion. The proof is facts.waited, or
+# facts.synchronous in groups from an earlier version. It is invalid if it has a role, because a promotion has replaced
+# it. It is also invalid if it names the current primary as a standby, or another host as the primary, because the role
+# has moved.
 steps:
-  - name: The old server stops taking writes, if its host can be reached
+  - name: Stop the old primary, if its host is reachable
     on: old.database
     unreachable: skip
     on_failure: continue
@@ -39,7 +40,7 @@ steps:
     undo:
       - pg.start: { server: "${vars.server}", role: standby }
       - pg.promote: { server: "${vars.server}", proof: "${rest != null ? rest : stopped}" }
-  # It replays its log first, which takes minutes on a large server. There is no other proof, and so no reason to hurry.
+  # WAL replay comes first and takes minutes on a large server. There is no other proof, so the timeout is long.
   - name: Start the old server as a standby, so that it sends the rest of its WAL
     when: >-
       complete == null
@@ -55,7 +56,7 @@ steps:
     undo:
       - pg.start: { server: "${vars.server}", role: standby }
       - pg.promote: { server: "${vars.server}", proof: "${rest != null ? rest : stopped}" }
-  - name: The new primary has every commit that was acknowledged
+  - name: Check that the new primary has every acknowledged commit
     when: complete == null
     on: new.database
     on_failure: rollback
@@ -70,7 +71,7 @@ steps:
         && (!has(one.host) || one.host == old.database.name))
         ? (has(facts.waited) ? facts.waited : facts.synchronous) : null}
   - role.transfer: {}
-  - name: The new primary takes writes
+  - name: Promote the new primary
     on: new.database
     pg.promote:
       server: "${vars.server}"
@@ -83,7 +84,7 @@ steps:
         && (!has(one.host) || one.host == old.database.name))
         ? (has(facts.waited) ? facts.waited : facts.synchronous) : null}
     keep: waited
-  - name: The other standbys follow it
+  - name: Point the other standbys to the new primary
     on: others.database
     unreachable: skip
     on_failure: continue

@@ -1,7 +1,8 @@
-# Nothing proves that a standby has every commit, and you cannot wait for the old primary. What it had not sent is lost.
-# Take the standby that has the most: baton plan tells how far each is.
+# For when no standby is proven to have every commit and you cannot wait for the old primary. Unreplicated commits are
+# lost.
+# Choose the most advanced standby: baton plan shows each WAL position.
 runbook: force
-description: Replace a primary that is lost, and with it the commits that no standby has received
+description: Replace a lost primary, losing the commits that no standby has received
 kind: forced
 prechecks:
   - name: Check that the new primary is running
@@ -17,18 +18,18 @@ prechecks:
     timeout: 10s
     pg.state: { server: "${vars.server}" }
 steps:
-  - name: The old server stops taking writes, if its host can be reached
+  - name: Stop the old primary, if its host is reachable
     on: old.database
     unreachable: skip
     on_failure: continue
     timeout: 10s
     pg.stop: { server: "${vars.server}", checkpoint: false }
   - role.transfer: {}
-  - name: The new primary takes writes, with what it has
+  - name: Promote the new primary, allowing data loss
     on: new.database
     pg.force_promote: { server: "${vars.server}", accept_data_loss: "${accepted_data_loss}" }
     keep: waited
-  - name: The other standbys follow it
+  - name: Point the other standbys to the new primary
     on: others.database
     unreachable: skip
     on_failure: continue

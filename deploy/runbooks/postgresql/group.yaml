@@ -1,12 +1,12 @@
-# PostgreSQL with streaming replication. Copy it, put in your names, then:
+# PostgreSQL with streaming replication. Copy this file, fill in your own names, then run:
 #   baton check group.yaml
 #   baton apply group.yaml --reason "first definition"
 #   baton plan orders switchover
-# Nothing is restarted, and no file of the servers is changed. docs/postgresql.md says what must be true before.
+# This restarts nothing and changes no server files. docs/postgresql.md lists the prerequisites.
 group: orders
-description: PostgreSQL of the order desk
+description: PostgreSQL for the orders application
 product: postgresql
-# Who takes writes today.
+# The current primary.
 primary: a1
 members:
   a1: { site: east, hosts: { database: pg1 } }
@@ -15,43 +15,45 @@ hosts:
   pg1: { address: 10.0.0.11 }
   pg2: { address: 10.0.0.12 }
 vars:
-  # As pg_lsclusters shows it. Without Debian's tools: { data: /var/lib/pgsql/15/data, service: postgresql-15 }
+  # As listed by pg_lsclusters. Without Debian's tools: { data: /var/lib/pgsql/15/data, service: postgresql-15 }
   server: 15/main
   port: 5432
-  # The role with REPLICATION by which standbys log in. Its password is the secret "replication" on every host.
+  # The REPLICATION role that standbys log in with. Its password is the secret "replication" on every host.
   # Options such as sslmode are in each server's own primary_conninfo: see "Encrypted replication" in docs/postgresql.md.
   replicator: repl
-  # What a package manager is told by the runbook patch. Debian's packages restart their server themselves.
+  # The package manager command for the patch runbook. Debian's packages restart the server themselves.
   patch: [/usr/bin/apt-get, install, -y, --only-upgrade, postgresql-15]
 components:
-  # A server runs on every host. Only the primary takes writes: everywhere else the agent stops one that does.
+  # A server runs on every host, but only the primary may accept writes. On other hosts the agent stops a writable
+  # server.
   writes:
     on: database
     exclusive: true
     every: 1s
-    # Its postmaster, by the directory that it was started with. A death is noticed at once.
-    # The program of EDB Postgres Advanced Server is edb-postgres.
+    # Identifies the postmaster by its data directory. A crash is detected immediately.
+    # For EDB Postgres Advanced Server, the program is edb-postgres.
     probe: { process: { program: postgres, arguments_contain: postgresql/15/main } }
     stop: { pg.stop: { server: "${vars.server}", checkpoint: false } }
-  # A server that hangs lives, and answers nobody.
+  # Detects a hung server, whose process is alive but does not respond.
   answers:
     on: database
     every: 2s
     timeout: 4s
-    # Each question leaves a line in the server's log unless pg_hba.conf knows this role, database and address.
+    # Each probe adds a line to the server log unless pg_hba.conf allows this role, database and address.
     probe:
       command:
         argv: [/usr/lib/postgresql/15/bin/pg_isready, -q, -t, "3", -h, "${host.address}", "--port=${vars.port}", -U, "${vars.replicator}", -d, postgres]
 samples:
-  # How "baton status" knows that somebody else has promoted a standby, and the runbook force what would be lost.
+  # Lets "baton status" detect a standby promoted outside Baton, and the force runbook estimate data loss.
   replication:
     on: database
     action: { pg.state: { server: "${vars.server}" } }
     primary: role == 'primary'
-# A primary that no coordinator confirms for 5 s stops taking writes.
+# The primary stops accepting writes if no coordinator renews its lease for 5 s.
 lease: { lasts: 5s, stop_within: 2s }
-# "observe" records what it would have done, and does nothing. Write "on" after some days in which that was right.
-# With more than two members add "to".
+# "observe" only records the failovers that it would have started. Change it to "on" after a few days of correct
+# decisions.
+# With more than two members, add "to".
 automatic:
   mode: observe
   any: [writes, answers]

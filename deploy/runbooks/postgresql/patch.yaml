@@ -1,22 +1,22 @@
-# A new minor version: first on the standbys, one after the other, then on the primary once another one has taken its role.
+# Minor version upgrade: the standbys first, one at a time, then the old primary after a switchover.
 runbook: patch
-description: Install a minor version everywhere, with one short switchover
+description: Install a minor version on all servers, with one short switchover
 on_failure: rollback
 prechecks:
-  - name: The new primary follows, and is close behind
+  - name: Check that the new primary is streaming with low lag
     on: new.database
     pg.ready: { server: "${vars.server}" }
-    refuse: Look at "baton status ${group.name}"
+    refuse: Check "baton status ${group.name}"
 steps:
-  - name: Install it on the standbys
+  - name: Install the update on the standbys
     on: [new.database, others.database]
     parallel: 1
     timeout: 30m
     exec.run: { argv: "${vars.patch}", environment: { DEBIAN_FRONTEND: noninteractive }, repeatable: true }
-  - name: Each follows again
+  - name: Start the updated standbys
     on: [new.database, others.database]
     pg.start: { server: "${vars.server}", role: standby }
-  - name: The new primary is close behind
+  - name: Wait for the new primary to catch up
     on: new.database
     timeout: 5m
     retry: { attempts: 20, delay: 5s }
@@ -32,29 +32,29 @@ steps:
     pg.ready:
       server: "${vars.server}"
       proof: { system: "${position.system}", timeline: "${position.timeline}", wal: "${position.wal}" }
-  - name: The old primary stops, once its standbys have everything
+  - name: Stop the old primary after it has sent all WAL
     on: old.database
     timeout: 2m
     pg.stop: { server: "${vars.server}" }
     register: stopped
     undo: { pg.start: { server: "${vars.server}", role: primary } }
-  - name: The new primary has all of it
+  - name: Check that the new primary has received all WAL
     on: new.database
     timeout: 10s
     pg.ready: { server: "${vars.server}", proof: "${stopped}" }
   - role.transfer: {}
-  - name: The new primary takes writes
+  - name: Promote the new primary
     on: new.database
     pg.promote: { server: "${vars.server}", proof: "${stopped}" }
     keep: waited
-  - name: The others follow it
+  - name: Point the other servers to the new primary
     on: [old.database, others.database]
     unreachable: skip
     pg.follow:
       server: "${vars.server}"
       name: "${host.name}"
       upstream: { host: "${new.database.address}", port: "${vars.port}", user: "${vars.replicator}", password: "${secret('replication')}" }
-  - name: Install it on the old primary
+  - name: Install the update on the old primary
     on: old.database
     timeout: 30m
     exec.run: { argv: "${vars.patch}", environment: { DEBIAN_FRONTEND: noninteractive }, repeatable: true }
@@ -66,8 +66,8 @@ steps:
     timeout: 10s
     pg.state: { server: "${vars.server}" }
     register: servers
-  # Commits do not wait for delayed standbys.
-  - name: Commits wait for the standbys again
+  # Delayed standbys are excluded from synchronous replication.
+  - name: Re-enable synchronous replication
     when: has(facts.synchronous) && size(facts.synchronous.standbys) > 0
     on: new.database
     pg.synchronous:

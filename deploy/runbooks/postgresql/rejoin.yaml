@@ -1,18 +1,19 @@
-# A server comes back as a standby, by the least that does it: as it is, else rewound, else as a new copy of the primary.
-# What only this server has is gone afterwards, but for the directory that a copy leaves beside the data.
+# Rejoins a server as a standby with the least invasive method that works: follow, then pg_rewind, then a new base
+# backup.
+# Data that only this server has is lost, except that a base backup keeps the old data directory next to the new one.
 runbook: rejoin
-description: Make a server a standby of the primary again
+description: Rejoin a server as a standby of the primary
 inputs:
-  member: { type: member, required: true, description: the member that comes back }
-  at_worst: { type: choice, choices: [follow, rewind, copy], default: copy, description: "what may be done to its data: follow (nothing), rewind, copy" }
+  member: { type: member, required: true, description: the member to rejoin }
+  at_worst: { type: choice, choices: [follow, rewind, copy], default: copy, description: "the most invasive method allowed: follow (data unchanged), rewind (pg_rewind) or copy (new base backup)" }
 require:
   - expect: input.member.name != group.primary
-    because: "${input.member.name} is primary, and cannot follow itself"
+    because: "${input.member.name} is the primary and cannot follow itself"
 steps:
-  - name: It takes no writes
+  - name: Stop the rejoining server if it accepts writes
     on: input.member.database
     pg.stop: { server: "${vars.server}", checkpoint: false }
-  - name: It follows the primary
+  - name: Make the server a standby of the primary
     on: input.member.database
     timeout: 24h
     overwrites_data: input.at_worst != 'follow'
@@ -31,9 +32,9 @@ steps:
     timeout: 10s
     pg.state: { server: "${vars.server}" }
     register: servers
-  # The failover has ended that. While another standby is still away it stays so.
-  # Commits do not wait for delayed or cascading standbys.
-  - name: Commits wait for the standbys again
+  # The failover turned synchronous replication off. It stays off while another standby is down.
+  # Delayed and cascading standbys are excluded.
+  - name: Re-enable synchronous replication
     when: has(facts.synchronous) && size(facts.synchronous.standbys) > 0
     on: old.database
     on_failure: continue

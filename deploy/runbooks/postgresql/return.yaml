@@ -1,36 +1,37 @@
-# The role has moved, and the new primary could not be promoted: its disk is full, say. The server that was stopped for it takes
-# the role back. Nothing is lost, since nobody has taken writes in between: both are on the timeline on which it was stopped.
+# For when the role has moved but the new primary could not be promoted, for example because its disk is full. The old
+# primary takes the role back. No data is lost, since neither server has accepted writes meanwhile: both are still on
+# the same timeline.
 runbook: return
-description: Give the role back to the server that was stopped for a switchover
+description: Return the primary role to the server that was stopped for a switchover
 kind: planned
 on_failure: rollback
 prechecks:
-  - name: The new primary has never taken writes
+  - name: Check that the new primary was never promoted
     on: old.database
     holds: later
     pg.state: { server: "${vars.server}", expect: "role == 'standby' || role == 'ended'" }
-    refuse: "${old.name} takes writes, or has taken some: use switchover or failover"
-  - name: The server that takes the role back was stopped in order
+    refuse: "${old.name} accepts or has accepted writes: use switchover or failover"
+  - name: Check that the returning server was shut down cleanly
     on: new.database
     holds: later
     pg.state: { server: "${vars.server}", expect: role == 'stopped' }
-    refuse: "${new.name} was not stopped in order, and may lack commits: use failover"
+    refuse: "${new.name} was not shut down cleanly and may lack commits: use failover"
 steps:
-  - name: A promotion that is still under way ends
+  - name: Stop any promotion in progress
     on: old.database
     pg.stop: { server: "${vars.server}", checkpoint: false }
-  - name: Where the server stands that takes the role back
+  - name: Read the timeline of the returning server
     on: new.database
     pg.state: { server: "${vars.server}", expect: role == 'stopped' }
     register: stopped
-  - name: Nobody has gone on from there
+  - name: Check that no new timeline was started
     on: old.database
     pg.state: { server: "${vars.server}", expect: "(role == 'standby' || role == 'ended') && timeline == ${stopped.timeline}" }
   - role.transfer: {}
-  - name: It takes writes again
+  - name: Start the returning server as primary
     on: new.database
     pg.start: { server: "${vars.server}", role: primary }
-  - name: The others follow it
+  - name: Point the other servers to the new primary
     on: [old.database, others.database]
     unreachable: skip
     on_failure: continue

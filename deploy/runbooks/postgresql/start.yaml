@@ -1,36 +1,38 @@
-# The primary was stopped: by its agent when no coordinator could be reached, by a power cut, by a person. It takes writes again.
+# Restarts a primary that was stopped by a power failure, by an operator, or by its agent when no coordinator was
+# reachable.
 runbook: start
-description: Start the primary where the role is
+description: Start PostgreSQL on the member that has the primary role
 steps:
-  - name: What the server is now
+  - name: Read the server state
     on: old.database
     on_failure: continue
     pg.state: { server: "${vars.server}" }
     register: found
-  # Its agent had stopped it, and a boot or a person has started it since: then it only answers, and nobody takes writes.
-  - name: One that only answers says how far its log goes
+  # If the agent stopped the server and a reboot or an operator has started it since, it is read-only and no server
+  # accepts writes.
+  - name: Read the final WAL position of the read-only server
     when: found != null && (found.role == 'standby' || found.role == 'ended')
     on: old.database
     on_failure: continue
     timeout: 1h
     pg.start: { server: "${vars.server}", role: standby }
     register: own
-  - name: No other server has more
+  - name: Check that no other server is ahead
     when: own != null
     on: others.database
     unreachable: skip
     pg.state: { server: "${vars.server}", expect: "role != 'primary' && timeline <= ${own.timeline} && (wal == null || wal <= ${own.wal})" }
-  # First: if the primary were lost right after its promotion, a failover would go by a proof that is none any more.
-  - name: What was known of commits that waited counts no more
+  # Do this first: if the primary were lost right after its promotion, a failover would rely on an outdated proof.
+  - name: Invalidate the proof of synchronous replication
     when: own != null
     on: old.database
     pg.state: { server: "${vars.server}" }
     keep: waited
-  - name: It is promoted, since it was the last to take writes
+  - name: Promote the server, which was the last primary
     when: own != null
     on: old.database
     pg.promote: { server: "${vars.server}", proof: "${own}" }
-  - name: The primary takes writes
+  - name: Start the primary
     on: old.database
     timeout: 1h
     pg.start: { server: "${vars.server}", role: primary }
@@ -42,9 +44,9 @@ steps:
     timeout: 10s
     pg.state: { server: "${vars.server}" }
     register: servers
-  # The promotion has ended that. While a standby is still away it stays so: see the runbook synchronous.
-  # Commits do not wait for delayed or cascading standbys.
-  - name: Commits wait for the standbys again
+  # The promotion turned synchronous replication off. It stays off while a standby is down: see the synchronous runbook.
+  # Delayed and cascading standbys are excluded.
+  - name: Re-enable synchronous replication
     when: own != null && has(facts.synchronous) && size(facts.synchronous.standbys) > 0
     on: old.database
     retry: { attempts: 3, delay: 5s }

@@ -1,33 +1,33 @@
-# As switchover, to another site. Standbys of both sites follow the new primary.
+# Like switchover, but to another site. The standbys of both sites follow the new primary.
 runbook: switch-site
-description: Move the primary to a standby of another site, without loss
+description: Switch over to a standby at another site without data loss
 on_failure: rollback
 target:
   - expect: candidate.site != old.site
-    because: "${candidate.name} is in ${candidate.site}, as the primary is"
+    because: "${candidate.name} is in ${candidate.site}, the same site as the primary"
     guard: same-site
 prechecks:
-  - name: The new primary follows, and is close behind
+  - name: Check that the new primary is streaming with low lag
     on: new.database
     pg.ready: { server: "${vars.server}" }
-    refuse: Look at "baton status ${group.name}"; a standby that does not follow comes back with "baton run ${group.name} rejoin -i member=${new.name}"
+    refuse: Check "baton status ${group.name}". If the standby is not replicating, run "baton run ${group.name} rejoin -i member=${new.name}"
 steps:
-  - name: The old primary stops, once its standbys have everything
+  - name: Stop the old primary after it has sent all WAL
     on: old.database
     timeout: 2m
     pg.stop: { server: "${vars.server}" }
     register: stopped
     undo: { pg.start: { server: "${vars.server}", role: primary } }
-  - name: The new primary has all of it
+  - name: Check that the new primary has received all WAL
     on: new.database
     timeout: 10s
     pg.ready: { server: "${vars.server}", proof: "${stopped}" }
   - role.transfer: {}
-  - name: The new primary takes writes
+  - name: Promote the new primary
     on: new.database
     pg.promote: { server: "${vars.server}", proof: "${stopped}" }
     keep: waited
-  - name: The others follow it
+  - name: Point the other servers to the new primary
     on: [old.database, others.database]
     unreachable: skip
     pg.follow:
@@ -42,8 +42,8 @@ steps:
     timeout: 10s
     pg.state: { server: "${vars.server}" }
     register: servers
-  # Commits do not wait for delayed standbys.
-  - name: Commits wait for the standbys again
+  # Delayed standbys are excluded from synchronous replication.
+  - name: Re-enable synchronous replication
     when: has(facts.synchronous) && size(facts.synchronous.standbys) > 0
     on: new.database
     pg.synchronous:

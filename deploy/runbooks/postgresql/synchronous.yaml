@@ -1,14 +1,15 @@
-# With it each commit waits until all standbys have it, and any of them can take over when the primary is lost with its host.
-# While a standby is away commits wait: switch it off for that time.
+# With synchronous replication, each commit waits for all standbys, so any of them can take over if the primary's host
+# is lost.
+# Commits block while a standby is down: turn it off for that time.
 runbook: synchronous
-description: Make commits wait for the standbys, or not
+description: Turn synchronous replication on or off
 inputs:
-  on: { type: boolean, default: true, description: whether commits wait }
-# The group keeps two facts. "synchronous" is what you want, and stays. "waited" is the proof for a failover, and every promotion
-# ends it.
+  on: { type: boolean, default: true, description: whether replication is synchronous }
+# The group stores two facts. "synchronous" is the desired setting and persists. "waited" is the proof for a failover,
+# and every promotion invalidates it.
 steps:
-  # First: if the primary were lost between the two, a failover would go by a proof that is none any more.
-  - name: What was known of commits that waited counts no more
+  # Do this first: if the primary were lost between the two steps, a failover would rely on an outdated proof.
+  - name: Invalidate the proof of synchronous replication
     when: "!input.on"
     on: old.database
     pg.state: { server: "${vars.server}" }
@@ -21,8 +22,8 @@ steps:
     timeout: 10s
     pg.state: { server: "${vars.server}" }
     register: servers
-  # Commits do not wait for delayed or cascading standbys.
-  - name: "Commits wait for ${input.on ? 'the standbys' : 'nobody'}"
+  # Delayed and cascading standbys are excluded from synchronous replication.
+  - name: "Turn synchronous replication ${input.on ? 'on' : 'off'}"
     on: old.database
     pg.synchronous:
       server: "${vars.server}"
@@ -32,7 +33,7 @@ steps:
         || servers[name].streaming && !servers[old.database.name].standbys.exists(direct, direct.name == servers[name].name))))}
     register: enabled
     keep: synchronous
-  - name: From now on that is a proof
+  - name: Record the proof of synchronous replication
     when: input.on
     on: old.database
     pg.synchronous: { server: "${vars.server}", standbys: "${enabled.standbys}" }

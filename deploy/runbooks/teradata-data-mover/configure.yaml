@@ -1,37 +1,37 @@
-# Teradata Data Mover, "Failover Process" (20.01), after "dmcluster config": services are stopped and restarted in active mode on the
-# primary servers, secondary components are stopped, and from then on the active ones are watched. Run it once the group is applied,
-# and again whenever nobody is sure what runs where. It moves nothing and copies nothing.
+# Teradata Data Mover, "Failover Process" (20.01), after "dmcluster config": restarts the services in active mode on the
+# primary servers, stops the secondary components, and starts monitoring the active ones. Run it after applying the
+# group, and whenever the state of the services is unclear. It moves no role and copies no data.
 runbook: configure
-description: Restart Data Mover on the primary servers, stop it on the secondary ones, and watch it
+description: Restart Data Mover on the primary servers, stop it on the secondary servers, and start monitoring
 kind: maintenance
 vars:
-  # A file in which the epoch is noted for the site's own records, where the group names one. Data Mover does not read it.
+  # Optional file in which the epoch is recorded for the site's own use. Data Mover does not read it.
   daemon_properties: ""
-  # What carries the active repository's changes to the other one. A group without it has its sync service alone.
+  # Logical replication from the active repository to the standby. Without it, the group uses only its sync service.
   replication: { connection: repository, subscription: "", slot: "", publication: "", behind_max: 0 }
-  # A program on the daemon's host that says what runs, and what it says where nothing does.
+  # A command on the daemon's host that lists running jobs, and the condition that means none are running.
   jobs: { argv: [], expect: "" }
-  # Whether agents of both sides work for whichever daemon is active.
+  # Whether the agents of both sides serve whichever daemon is active.
   shared_agents: false
-  # Both brokers, as the settings of daemon and agents name them, and where these are.
+  # Both brokers as named in the daemon and agent settings, and the paths of those settings files.
   brokers: []
   settings: { daemon: "", agent: "" }
   # The servers on which dmcluster's own monitor may run.
   monitors: []
 require:
-  # While failed over the repository of the original side is old, and synchronization would go the wrong way.
+  # After a failover the original repository is stale, and synchronization would run in the wrong direction.
   - expect: group.primary == vars.home
-    because: "${group.primary} is active, and not ${vars.home}: switch back first (baton run ${group.name} switchback)"
+    because: "${group.primary} is active instead of ${vars.home}: switch back first (baton run ${group.name} switchback)"
 prechecks:
-  - name: The repository answers on the primary server
+  - name: Check that the repository responds on the primary server
     on: old.repository
     sql.query: { connection: repository, sql: select 1 as one, expect: "rows[0].one == 1" }
     refuse: Start the repository on ${old.repository.name}, then start this again
-  - name: The repository answers on the secondary server
+  - name: Check that the repository responds on the secondary server
     on: others.repository
     sql.query: { connection: repository, sql: select 1 as one, expect: "rows[0].one == 1" }
-    refuse: Start the repository there, then start this again
-  - name: Baton may switch the subscription of the secondary repository
+    refuse: Start the repository on the secondary server, then start this again
+  - name: Check that Baton may alter the secondary repository's subscription
     when: vars.replication.subscription != ''
     on: others.repository
     sql.query:
@@ -42,9 +42,9 @@ prechecks:
       params: ["${vars.replication.subscription}", "${vars.replication.slot}", "${vars.replication.publication}"]
       expect: size(rows) == 1 && rows[0].allowed && rows[0].named
     refuse: >-
-      Write into vars.replication what "select subname, subslotname, subpublications from pg_subscription" says in the secondary
-      repository, and let its connection log in as the subscription's owner
-  - name: Baton may renew what the primary repository publishes
+      Set vars.replication to the result of "select subname, subslotname, subpublications from pg_subscription" in the secondary
+      repository, and make its connection log in as the subscription's owner
+  - name: Check that Baton may alter the primary repository's publication
     when: vars.replication.subscription != ''
     on: old.repository
     sql.query:
@@ -55,10 +55,10 @@ prechecks:
       params: ["${vars.replication.publication}"]
       expect: rows[0].allowed && rows[0].published
     refuse: >-
-      Let the connection of vars.replication log in as the publication's owner, who may replicate. If the publication is gone, set up
-      replication as on the first day, by dmcluster
-  # Without it nothing is sent, and that would be seen when Data Mover has been restarted.
-  - name: The primary repository keeps a slot for the secondary one
+      Make the vars.replication connection log in as the publication's owner, with the REPLICATION attribute. If the publication is missing,
+      set up replication again with dmcluster
+  # Without the slot nothing is replicated, which would otherwise show only after Data Mover has restarted.
+  - name: Check that the primary repository has a replication slot for the secondary
     when: vars.replication.subscription != ''
     on: old.repository
     sql.query:
@@ -66,39 +66,39 @@ prechecks:
       sql: select slot_name from pg_replication_slots where slot_name = $1
       params: ["${vars.replication.slot}"]
       expect: size(rows) == 1
-    refuse: Set up replication as on the first day, by dmcluster
-  - name: No job runs
+    refuse: Set up replication again with dmcluster
+  - name: Check that no job is running
     when: size(vars.jobs.argv) > 0
     on: old.daemon
     exec.check: { argv: "${vars.jobs.argv}", expect: "${vars.jobs.expect}" }
-    refuse: Let the jobs end, or stop them. They end with the agents that they run on
+    refuse: Wait for the jobs to finish, or stop them. Stopping the agents would terminate them
     guard: jobs
-  # An agent that knows one broker alone goes on calling it when it is dead.
-  - name: The settings of both daemons name both brokers
+  # An agent configured with only one broker keeps connecting to it after it has failed.
+  - name: Check that both daemons are configured with both brokers
     when: size(vars.brokers) > 0
     on: daemon
     exec.check:
       argv: [/bin/grep, -E, "^[[:space:]]*broker[.]url", "${has(host.vars.settings) ? host.vars.settings : vars.settings.daemon}"]
       expect: "${vars.brokers}.all(name, output.contains(name))"
-    refuse: Write both brokers into broker.url, and restart the daemon
-  - name: The settings of all agents name both brokers
+    refuse: List both brokers in broker.url, and restart the daemon
+  - name: Check that all agents are configured with both brokers
     when: size(vars.brokers) > 0
     on: agent
     unreachable: skip
     exec.check:
       argv: [/bin/grep, -E, "^[[:space:]]*broker[.]url", "${has(host.vars.settings) ? host.vars.settings : vars.settings.agent}"]
       expect: "${vars.brokers}.all(name, output.contains(name))"
-    refuse: Write both brokers into broker.url, and restart the agent
-  - name: dmcluster does not watch the servers from one of them
+    refuse: List both brokers in broker.url, and restart the agent
+  - name: Check that dmcluster's monitor is not running on the Data Mover servers
     on: [daemon, agent]
     unreachable: skip
     process.running: { arguments_contain: DMFailover.jar, running: false }
-    refuse: Stop dmcluster's monitor. Only one of the two may decide
-  - name: dmcluster does not watch the servers from ${item}
+    refuse: Stop dmcluster's monitor. Baton and dmcluster must not both control failover
+  - name: Check that dmcluster's monitor is not running on ${item}
     for: "${vars.monitors}"
     on: "host:${item}"
     process.running: { arguments_contain: DMFailover.jar, running: false }
-    refuse: Stop dmcluster's monitor. Only one of the two may decide
+    refuse: Stop dmcluster's monitor. Baton and dmcluster must not both control failover
 steps:
   - together:
       - name: Stop the REST service on the secondary server
@@ -119,17 +119,17 @@ steps:
         when: vars.dsa
         on: others.daemon
         service.stop: { name: "${vars.services.dsa}", manager: "${vars.managers.components}" }
-      - name: Synchronization does not run on the secondary server
+      - name: Stop synchronization on the secondary server
         on: others.repository
         service.stop: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" }
-  - name: Note that the secondary server is standby
+  - name: Record that the secondary server is standby
     when: vars.daemon_properties != ''
     on: others.daemon
     file.properties:
       path: "${has(host.vars.daemon_properties) ? host.vars.daemon_properties : vars.daemon_properties}"
       set: { cluster.mode: standby }
 
-  # An abort undoes the last one first, so that each finds what it looks for when it starts.
+  # An abort undoes steps in reverse order, so each service starts after its dependencies.
   - together:
       - name: Stop the REST service on the primary server
         on: old.rest
@@ -153,14 +153,14 @@ steps:
         on: old.activemq
         service.stop: { name: "${vars.services.activemq}", manager: "${vars.managers.components}" }
         undo: { service.start: { name: "${vars.services.activemq}", manager: "${vars.managers.components}" } }
-  - name: Note that the primary server is active, and the epoch
+  - name: Record the epoch and that the primary server is active
     when: vars.daemon_properties != ''
     on: old.daemon
     file.properties:
       path: "${has(host.vars.daemon_properties) ? host.vars.daemon_properties : vars.daemon_properties}"
       set: { cluster.mode: active, cluster.epoch: "${string(group.epoch)}" }
 
-  # Daemon and agents look for ActiveMQ when they start, and the REST service for the daemon.
+  # The daemon and agents need ActiveMQ at startup, and the REST service needs the daemon.
   - name: Start ActiveMQ on the primary server
     on: old.activemq
     retry: { attempts: 5, delay: 2s }
@@ -168,7 +168,7 @@ steps:
       name: "${vars.services.activemq}"
       manager: "${vars.managers.components}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.activemq}" } }, within: 2m }
-  # One agent that does not start is no reason to stay down: the daemon works with those that do, and the record says which did not.
+  # A failed agent does not block the start: the daemon uses the others, and the run records the failure.
   - together:
       - name: Start the bundled DSA on the primary server
         when: vars.dsa
@@ -198,11 +198,11 @@ steps:
       name: "${vars.services.rest}"
       manager: "${vars.managers.components}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.rest}" } }, within: 2m }
-  - name: Synchronization runs, from the primary server to the secondary one
+  - name: Start synchronization from the primary server to the secondary
     on: old.repository
     retry: { attempts: 5, delay: 2s }
     service.start: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" }
-  - name: The subscription of the secondary repository is enabled
+  - name: Enable the secondary repository's subscription
     when: vars.replication.subscription != ''
     on: others.repository
     retry: { attempts: 5, delay: 2s }
@@ -226,22 +226,22 @@ steps:
       expect: size(rows) == 1 && rows[0].active && rows[0].confirmed
       wait: true
     timeout: 10m
-  # What was started may have been stopped since: an agent that is started again and hears no coordinator for a second stops what is
-  # exclusive. Where it still runs nothing happens.
+  # The services may have been stopped since: a restarted Baton agent that reaches no coordinator within a second stops
+  # exclusive components. Services that are still running are not affected.
   - together:
-      - name: ActiveMQ still runs, or is started again
+      - name: Ensure that ActiveMQ is still running
         on: old.activemq
         retry: { attempts: 5, delay: 2s }
         service.start:
           name: "${vars.services.activemq}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.activemq}" } }, within: 2m }
-      - name: The bundled DSA still runs, or is started again
+      - name: Ensure that the bundled DSA is still running
         when: vars.dsa
         on: old.daemon
         retry: { attempts: 5, delay: 2s }
         service.start: { name: "${vars.services.dsa}", manager: "${vars.managers.components}" }
-      - name: The agents still run, or are started again
+      - name: Ensure that the agents are still running
         on: old.agent
         unreachable: skip
         on_failure: continue
@@ -250,23 +250,23 @@ steps:
           name: "${vars.services.agent}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.agent}" } }, within: 2m }
-      - name: The Data Mover daemon still runs, or is started again
+      - name: Ensure that the Data Mover daemon is still running
         on: old.daemon
         retry: { attempts: 5, delay: 2s }
         service.start:
           name: "${vars.services.daemon}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.daemon}" } }, within: 2m }
-      - name: The REST service still answers, or is started again
+      - name: Ensure that the REST service is still running
         on: old.rest
         retry: { attempts: 5, delay: 2s }
         service.start:
           name: "${vars.services.rest}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.rest}" } }, within: 2m }
-      - name: Synchronization still runs, or is started again
+      - name: Ensure that synchronization is still running
         on: old.repository
         retry: { attempts: 5, delay: 2s }
         service.start: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" }
-  # Where an earlier failover had left the group limited and somebody went back by hand.
+  # In case an earlier failover left the group limited and an operator switched back manually.
   - automatic.rearm: {}

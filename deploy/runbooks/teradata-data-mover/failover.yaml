@@ -1,17 +1,20 @@
-# Teradata Data Mover, "Failover Process" (20.01): the active daemon, REST service, repository, ActiveMQ, or all agents are unavailable.
-# Baton starts it by itself (the group's "automatic"); by hand: baton failover GROUP --reason "…". Nobody is asked anything.
-# A server that nobody reaches is left out of the stops: its own agent stops what is exclusive when the lease ends, and the role moves
-# only when that has certainly happened. What the repositories had not synchronized stays behind on the old side; switchback keeps it.
+# Teradata Data Mover, "Failover Process" (20.01): the active daemon, REST service, repository, ActiveMQ, or all agents
+# are unavailable.
+# Baton starts it automatically (see "automatic" in the group). To start it manually: baton failover GROUP --reason "…".
+# It has no prompts.
+# Unreachable servers are skipped: their agents stop exclusive components when the lease expires, and the role moves
+# only after that. Unreplicated data stays in the old repository, and switchback saves it.
 runbook: failover
 description: Stop Data Mover on the primary servers and start it on the secondary ones
 kind: forced
 vars:
-  # A file in which the epoch is noted for the site's own records, where the group names one. Data Mover does not read it.
+  # Optional file in which the epoch is recorded for the site's own use. Data Mover does not read it.
   daemon_properties: ""
-  # What carries the active repository's changes to the other one. A group without it has its sync service alone.
+  # Logical replication from the active repository to the standby. Without it, the group uses only its sync service.
   replication: { connection: repository, subscription: "", slot: "", publication: "", behind_max: 0 }
 prechecks:
-  # An accepted loss of data gets past an unfit secondary repository. In these two states it could not serve at all.
+  # Accepting data loss overrides the readiness check of the secondary repository. In these two states it could not
+  # serve at all.
   - name: Check that the secondary repository is running
     when: accepted_data_loss
     on: new.repository
@@ -35,8 +38,8 @@ prechecks:
       End the session that holds the lock on ${new.repository.name} first:
       select pg_terminate_backend(unnest(pg_blocking_pids(pid))) from pg_stat_subscription
     guard: lock
-  # Stopping the one side is of no use where the other cannot start.
-  - name: The repository answers on the secondary server
+  # Do not stop the primary side if the secondary cannot start.
+  - name: Check that the repository responds on the secondary server
     on: new.repository
     sql.query: { connection: repository, sql: select 1 as one, expect: "rows[0].one == 1", wait: true }
     timeout: 1m
@@ -50,8 +53,8 @@ prechecks:
         where subname = $1 and subdbid = (select oid from pg_database where datname = current_database())
       params: ["${vars.replication.subscription}"]
       expect: rows.all(row, row.allowed)
-  # The group's replication sample decides whether the secondary repository is ready. The remaining prechecks see less, and are the
-  # only protection of a group without that sample.
+  # The group's replication sample decides whether the secondary repository is ready. The remaining prechecks detect
+  # less, and are the only protection for a group without that sample.
   - name: Check that the subscription is enabled and its initial copy is complete
     when: vars.replication.subscription != '' && !accepted_data_loss
     on: new.repository
@@ -63,7 +66,7 @@ prechecks:
         from pg_subscription one where subname = $1 and subdbid = (select oid from pg_database where datname = current_database())
       params: ["${vars.replication.subscription}"]
       expect: size(rows) == 1 && rows[0].enabled && rows[0].copying == 0
-  - name: Read the replication lag, if the primary repository still answers
+  - name: Read the replication lag, if the primary repository responds
     when: vars.replication.subscription != ''
     on: old.repository
     unreachable: skip
@@ -85,7 +88,7 @@ prechecks:
       params: ["${unsent.rows[0].behind}"]
       expect: rows[0].behind >= 0 && rows[0].behind <= ${vars.replication.behind_max}
 steps:
-  # An abort undoes the last one first, so that each finds what it looks for when it starts.
+  # An abort undoes steps in reverse order, so each service starts after its dependencies.
   - together:
       - name: Stop the REST service on the primary server
         on: old.rest
@@ -123,7 +126,7 @@ steps:
         retry: { attempts: 3, delay: 1s }
         service.stop: { name: "${vars.services.activemq}", manager: "${vars.managers.components}" }
         undo: { service.start: { name: "${vars.services.activemq}", manager: "${vars.managers.components}" } }
-  # Only what it lacks is lost. Where nobody fetches it there is nothing to wait for.
+  # Minimises data loss. If no subscriber is connected, there is nothing to wait for.
   - name: Wait for the secondary repository to apply the remaining changes
     when: unsent != null && unsent.rows[0].active
     on: old.repository
@@ -136,16 +139,16 @@ steps:
       params: ["${vars.replication.slot}"]
       expect: size(rows) == 1 && rows[0].behind <= 0
       wait: true
-  # From here on the old repository must not be written into the new one.
+  # From here on, changes in the old repository must not be replicated to the new one.
   - together:
-      - name: The synchronization service is disabled
+      - name: Stop the synchronization service
         on: old.repository
         unreachable: skip
         timeout: 1m
         retry: { attempts: 3, delay: 1s }
         service.stop: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" }
         undo: { service.start: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" } }
-      - name: The subscription of the secondary repository is disabled
+      - name: Disable the secondary repository's subscription
         when: vars.replication.subscription != ''
         on: new.repository
         retry: { attempts: 3, delay: 1s }
@@ -196,7 +199,7 @@ steps:
             used.attname, used.seqmin, used.seqmax, used.seq, case when used.ascends then '>=' else '<=' end);
             end loop; end $do$
       repeatable: true
-  - name: Note that the primary server is standby
+  - name: Record that the primary server is standby
     when: vars.daemon_properties != ''
     on: old.daemon
     unreachable: skip
@@ -206,21 +209,22 @@ steps:
     undo:
       file.restore: { path: "${has(host.vars.daemon_properties) ? host.vars.daemon_properties : vars.daemon_properties}" }
 
-  # In a group with a lease this waits until the old side has released it, or it has certainly run out.
+  # In a group with a lease, this waits until the old side has released the lease or it has expired.
   - role.transfer:
       detach_old: true
       because: >-
         failed over from ${old.name}: repositories are no longer synchronized until switchback${vars.dsa ? ', and DSA jobs fail until
         the client handlers of source and target systems have the broker ' + new.activemq.name : ''}
 
-  # The epoch that the transfer has just made.
-  - name: Note that the secondary server is active, and the epoch
+  # The epoch created by the role transfer.
+  - name: Record the epoch and that the secondary server is active
     when: vars.daemon_properties != ''
     on: new.daemon
     file.properties:
       path: "${has(host.vars.daemon_properties) ? host.vars.daemon_properties : vars.daemon_properties}"
       set: { cluster.mode: active, cluster.epoch: "${string(group.epoch + 1)}" }
-  # A start is tried again: where no coordinator answers just after the role has come, the agent stops what it may not yet let run.
+  # Starts are retried: if no coordinator responds right after the role transfer, the agent stops components that it may
+  # not run yet.
   - name: Start ActiveMQ on the secondary server
     on: new.activemq
     retry: { attempts: 5, delay: 2s }
@@ -228,7 +232,7 @@ steps:
       name: "${vars.services.activemq}"
       manager: "${vars.managers.components}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.activemq}" } }, within: 2m }
-  # One agent that does not start is no reason to stay down: the daemon works with those that do, and the record says which did not.
+  # A failed agent does not block the start: the daemon uses the others, and the run records the failure.
   - together:
       - name: Start the bundled DSA on the secondary server
         when: vars.dsa
@@ -258,22 +262,22 @@ steps:
       name: "${vars.services.rest}"
       manager: "${vars.managers.components}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.rest}" } }, within: 2m }
-  # What was started may have been stopped since: an agent that is started again and hears no coordinator for a second stops what is
-  # exclusive. Where it still runs nothing happens.
+  # The services may have been stopped since: a restarted Baton agent that reaches no coordinator within a second stops
+  # exclusive components. Services that are still running are not affected.
   - together:
-      - name: ActiveMQ still runs, or is started again
+      - name: Ensure that ActiveMQ is still running
         on: new.activemq
         retry: { attempts: 5, delay: 2s }
         service.start:
           name: "${vars.services.activemq}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.activemq}" } }, within: 2m }
-      - name: The bundled DSA still runs, or is started again
+      - name: Ensure that the bundled DSA is still running
         when: vars.dsa
         on: new.daemon
         retry: { attempts: 5, delay: 2s }
         service.start: { name: "${vars.services.dsa}", manager: "${vars.managers.components}" }
-      - name: The agents still run, or are started again
+      - name: Ensure that the agents are still running
         on: new.agent
         unreachable: skip
         on_failure: continue
@@ -282,14 +286,14 @@ steps:
           name: "${vars.services.agent}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.agent}" } }, within: 2m }
-      - name: The Data Mover daemon still runs, or is started again
+      - name: Ensure that the Data Mover daemon is still running
         on: new.daemon
         retry: { attempts: 5, delay: 2s }
         service.start:
           name: "${vars.services.daemon}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.daemon}" } }, within: 2m }
-      - name: The REST service still answers, or is started again
+      - name: Ensure that the REST service is still running
         on: new.rest
         retry: { attempts: 5, delay: 2s }
         service.start:

@@ -1,8 +1,9 @@
-# Teradata Data Mover on primary and secondary servers, with automatic failover. Copy it, put in your names, then:
+# Teradata Data Mover on primary and secondary servers, with automatic failover. Copy this file, fill in your own names,
+# then run:
 #   baton check group.yaml
 #   baton apply group.yaml --reason "first definition"
 #   baton run dm configure --reason "first start"
-# It fails over by itself only when you write so: see automatic, below.
+# Automatic failover is off until you enable it: see "automatic" below.
 group: dm
 description: Teradata Data Mover
 product: teradata-data-mover
@@ -24,43 +25,46 @@ hosts:
   dmb2: { address: 10.2.0.22 }
   dmb3: { address: 10.2.0.23 }
 vars:
-  # The member of the original active state: where switchback goes.
+  # The originally active member, which is the target of switchback.
   home: primary
   # Whether the bundled DSA is used.
   dsa: true
-  # Whether agents of both sides work for whichever daemon is active, as the vendor sets them up. If not, write false, and
-  # "exclusive: true" to the component agents, below.
+  # Whether the agents of both sides serve whichever daemon is active, as in the vendor's setup. If not, set this to
+  # false and add "exclusive: true" to the agents component below.
   shared_agents: true
-  # Both brokers, as broker.url of daemon and agents names them, and where these settings are.
+  # Both brokers as named in broker.url of the daemon and agents, and the paths of those settings files.
   brokers: [dm1, dm2]
   settings: { daemon: /etc/opt/teradata/datamover/daemon.properties, agent: /etc/opt/teradata/datamover/agent.properties }
-  # The servers from which dmcluster's own monitor would watch, if they have one of Baton's agents: list them under hosts too.
+  # The servers on which dmcluster's own monitor could run, if they have a Baton agent. List them under hosts too.
   monitors: []
-  # A program on the daemon's host that says what runs, and what it says where nothing does. Without it nobody looks for running jobs
-  # before a planned stop. Data Mover lists them at https://localhost:1443/datamover/executingJobs, for example to
+  # A command on the daemon's host that lists running jobs, and the condition that means none are running. Without it, a
+  # planned stop does not check for jobs. Data Mover lists them at https://localhost:1443/datamover/executingJobs, for
+  # example with
   #   [/usr/bin/curl, --silent, --fail, --insecure, --header, "Accept: application/vnd.com.teradata.datamover-v1.0+json", URL]
   jobs: { argv: [], expect: "" }
-  # Each service as its host's service manager knows it. sync is the service that watches the synchronization of the repositories, and
-  # runs on the active side alone.
+  # Service names in each host's service manager. sync is the service that monitors repository synchronization, and runs
+  # only on the active side.
   services: { daemon: dmdaemon, rest: dmrest, agent: dmagent, activemq: activemq, dsa: dsc, sync: dmsync }
-  # PostgreSQL's logical replication between the repositories, which dmcluster has set up. The secondary one knows the names:
+  # PostgreSQL logical replication between the repositories, as set up by dmcluster. To find the names, run on the
+  # secondary:
   #   select subname, subslotname, subpublications from pg_subscription
-  # behind_max: bytes of log that it may lack for a failover to begin without a person.
+  # behind_max: the maximum replication lag, in bytes of WAL, at which a failover starts without an operator.
   replication: { connection: replication, subscription: datamover_sub, slot: datamover_sub, publication: datamover_pub, behind_max: 33554432 }
-  # How services are started, stopped and asked: "auto" is the host's service manager (the "manager" of service.start in
-  # docs/actions.md).
+  # How services are started, stopped and queried. "auto" uses the host's service manager (see "manager" of
+  # service.start in docs/actions.md).
   managers: { components: auto, sync: auto }
   ports: { daemon: 25168, rest: 1443, agent: 25268, activemq: 61616, repository: 5432 }
-  # The repository's database and its owner; switchback copies it with these programs, into this directory of the repository's host.
+  # The repository's database and its owner. switchback copies it with these programs into this directory on the
+  # repository's host.
   repository: { database: datamover, user: datamover, sslmode: verify-ca, ca_file: /etc/baton/repository-ca.pem }
   programs: { pg_dump: /usr/bin/pg_dump, pg_restore: /usr/bin/pg_restore }
   copies: /var/lib/baton/data-mover
 connections:
   repository: { host: "${host.address}", port: 5432, database: datamover, user: datamover, password: "${secret('data-mover-repository')}", tls: verify, ca_file: /etc/baton/repository-ca.pem }
-  # Who may switch replication: the owner of subscription and publication, mostly the superuser.
+  # The role that may alter replication: the owner of the subscription and the publication, usually the superuser.
   replication: { host: "${host.address}", port: 5432, database: datamover, user: postgres, password: "${secret('data-mover-replication')}", tls: verify, ca_file: /etc/baton/repository-ca.pem }
-# What is watched. Exclusive: must not run on the side that is not active; the agent there stops it, also by hand started, also
-# without a network. The repository runs on both sides and is not exclusive.
+# The monitored components. An exclusive component must not run on the inactive side: the agent there stops it, even if
+# it was started manually or the network is down. The repository runs on both sides and is not exclusive.
 components:
   daemon:
     on: daemon
@@ -82,7 +86,7 @@ components:
   agents:
     on: agent
     probe: { service: { name: "${vars.services.agent}", manager: "${vars.managers.components}" } }
-  # Take it out where vars.dsa is false.
+  # Remove this component if vars.dsa is false.
   dsa:
     on: daemon
     probe: { service: { name: "${vars.services.dsa}", manager: "${vars.managers.components}" } }
@@ -93,7 +97,7 @@ components:
     exclusive: true
     # The vendor's procedure leaves it off after a failover.
     alert_when: group.primary == vars.home
-# Baton does not fail over by itself unless this sample shows that the secondary repository is ready.
+# Baton fails over automatically only if this sample shows that the secondary repository is ready.
 samples:
   replication:
     on: repository
@@ -104,15 +108,16 @@ samples:
         publication: "${vars.replication.publication}"
         subscription: "${vars.replication.subscription}"
         slot: "${vars.replication.slot}"
-        # Tables that are left out of the publication on purpose, as schema.table. Any other makes the secondary not ready.
+        # Tables that are deliberately not published, as schema.table. Any other unpublished table makes the secondary
+        # not ready.
         ignore_tables: []
 runbooks:
   configure: configure.yaml
   failover: failover.yaml
   switchback: switchback.yaml
-# The vendor's condition: one of the main components, or all agents. "observe" records what it would have done, and does nothing.
-# Write "on" after a day on which "baton status dm" showed every component as healthy and judged nothing: a probe that asks the wrong
-# port or page finds a dead service where all is well.
+# The vendor's failover condition: any main component fails, or all agents do. "observe" only records the failovers that
+# it would have started. Change it to "on" after a day on which "baton status dm" showed every component healthy and no
+# failure was detected: a probe with the wrong port or URL reports a healthy service as down.
 automatic:
   mode: observe
   any: [daemon, rest, repository, activemq]

@@ -1,25 +1,26 @@
-# Teradata Data Mover, "Failover Process" (20.01): "the cluster must be manually switched back to bring the cluster back to the original
-# active state". The page does not say how. Here: the copy is tried, the active side is stopped, its repository is copied to the original
-# side and compared, and only then does the role move. Data Mover is down for as long as the second copy takes; nothing that was
-# acknowledged on the active side is lost. If a step fails before the role moves, the run starts the active side again.
-# What the original repository had that the other never got is kept in EPOCH-kept.dump before it is written over.
+# Teradata Data Mover, "Failover Process" (20.01): "the cluster must be manually switched back to bring the cluster back
+# to the original active state". The page does not say how. This runbook tests the copy, stops the active side, copies
+# its repository to the original side, compares both, and only then moves the role. Data Mover is down during the second
+# copy. No write acknowledged on the active side is lost. If a step fails before the role moves, the run restarts the
+# active side.
+# Unreplicated data in the original repository is saved in EPOCH-kept.dump before it is overwritten.
 runbook: switchback
 description: Copy the repository back, compare it, and return Data Mover to its original servers
 kind: planned
 on_failure: rollback
 target:
   - expect: candidate.name == vars.home
-    because: the original active state is ${vars.home}, and ${candidate.name} is not
+    because: switchback returns to the originally active member ${vars.home}, not to ${candidate.name}
 vars:
-  # What carries the active repository's changes to the other one. A group without it has its sync service alone.
+  # Logical replication from the active repository to the standby. Without it, the group uses only its sync service.
   replication: { connection: repository, subscription: "", slot: "", publication: "", behind_max: 0 }
-  # A file in which the epoch is noted for the site's own records, where the group names one. Data Mover does not read it.
+  # Optional file in which the epoch is recorded for the site's own use. Data Mover does not read it.
   daemon_properties: ""
-  # A program on the daemon's host that says what runs, and what it says where nothing does.
+  # A command on the daemon's host that lists running jobs, and the condition that means none are running.
   jobs: { argv: [], expect: "" }
-  # Whether agents of both sides work for whichever daemon is active.
+  # Whether the agents of both sides serve whichever daemon is active.
   shared_agents: false
-  # Every table of the repository: how many, their rows, and a checksum that does not depend on the order of the rows.
+  # Summarises all tables of the repository: table count, row count, and a checksum that does not depend on row order.
   contents: >-
     select count(*) as tables, coalesce(sum(rows), 0)::bigint as rows,
     coalesce(md5(string_agg(name || ' ' || rows || ' ' || checksum, ',' order by name collate "C")), 'empty') as checksum from (select name,
@@ -28,15 +29,15 @@ vars:
     coalesce(sum(hashtextextended(t::text, 0)::numeric), 0) as checksum from %I.%I t', table_schema, table_name), false, false, '') as seen
     from information_schema.tables where table_type = 'BASE TABLE' and table_schema not in ('pg_catalog', 'information_schema')) one) every
 prechecks:
-  - name: The repository answers on the active server
+  - name: Check that the repository responds on the active server
     on: old.repository
     sql.query: { connection: repository, sql: select 1 as one, expect: "rows[0].one == 1" }
     refuse: Start the repository on ${old.repository.name}, then start this again
-  - name: The repository answers on the original server
+  - name: Check that the repository responds on the original server
     on: new.repository
     sql.query: { connection: repository, sql: select 1 as one, expect: "rows[0].one == 1" }
     refuse: Start the repository on ${new.repository.name}, then start this again
-  - name: Baton may switch the subscription of the secondary repository
+  - name: Check that Baton may alter the secondary repository's subscription
     when: vars.replication.subscription != ''
     on: old.repository
     sql.query:
@@ -47,9 +48,9 @@ prechecks:
       params: ["${vars.replication.subscription}", "${vars.replication.slot}", "${vars.replication.publication}"]
       expect: size(rows) == 1 && rows[0].allowed && rows[0].named
     refuse: >-
-      Write into vars.replication what "select subname, subslotname, subpublications from pg_subscription" says in the secondary
-      repository, and let its connection log in as the subscription's owner
-  - name: Baton may renew what the primary repository publishes
+      Set vars.replication to the result of "select subname, subslotname, subpublications from pg_subscription" in the secondary
+      repository, and make its connection log in as the subscription's owner
+  - name: Check that Baton may alter the primary repository's publication
     when: vars.replication.subscription != ''
     on: new.repository
     sql.query:
@@ -60,15 +61,15 @@ prechecks:
       params: ["${vars.replication.publication}"]
       expect: rows[0].allowed && rows[0].published
     refuse: >-
-      Let the connection of vars.replication log in as the publication's owner, who may replicate. If the publication is gone, set up
-      replication as on the first day, by dmcluster
-  - name: No job runs
+      Make the vars.replication connection log in as the publication's owner, with the REPLICATION attribute. If the publication is missing,
+      set up replication again with dmcluster
+  - name: Check that no job is running
     when: size(vars.jobs.argv) > 0
     on: old.daemon
     exec.check: { argv: "${vars.jobs.argv}", expect: "${vars.jobs.expect}" }
-    refuse: Let the jobs end, or stop them. They end with the agents that they run on
+    refuse: Wait for the jobs to finish, or stop them. Stopping the agents would terminate them
     guard: jobs
-  - name: Every table of the original repository may be replaced
+  - name: Check that Baton may replace every table of the original repository
     on: new.repository
     sql.query:
       connection: repository
@@ -76,36 +77,36 @@ prechecks:
         select count(*) as others from pg_tables where schemaname not in ('pg_catalog', 'information_schema')
         and not pg_has_role(tableowner, 'USAGE')
       expect: rows[0].others == 0
-    refuse: Give the tables of the repository on ${new.repository.name} to the user of its connection
+    refuse: Make the connection's user the owner of the repository's tables on ${new.repository.name}
 steps:
-  # Their agents have seen to it already; a copy that somebody writes into is no copy.
+  # The Baton agents should have stopped these already. Nothing may write to the repository while it is replaced.
   - together:
-      - name: Nothing runs on the original servers, the REST service
+      - name: Stop the REST service on the original server
         on: new.rest
         service.stop: { name: "${vars.services.rest}", manager: "${vars.managers.components}" }
-      - name: Nothing runs on the original servers, the Data Mover daemon
+      - name: Stop the Data Mover daemon on the original server
         on: new.daemon
         service.stop: { name: "${vars.services.daemon}", manager: "${vars.managers.components}" }
-      - name: Nothing runs on the original servers, the agents
+      - name: Stop the agents on the original servers
         when: "!vars.shared_agents"
         on: new.agent
         unreachable: skip
         service.stop: { name: "${vars.services.agent}", manager: "${vars.managers.components}" }
-      - name: Nothing runs on the original servers, ActiveMQ
+      - name: Stop ActiveMQ on the original server
         on: new.activemq
         service.stop: { name: "${vars.services.activemq}", manager: "${vars.managers.components}" }
-      - name: Nothing runs on the original servers, the bundled DSA
+      - name: Stop the bundled DSA on the original server
         when: vars.dsa
         on: new.daemon
         service.stop: { name: "${vars.services.dsa}", manager: "${vars.managers.components}" }
   - together:
-      - name: Synchronization does not run, on the original server
+      - name: Stop synchronization on the original server
         on: new.repository
         service.stop: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" }
-      - name: Synchronization does not run, on the active server
+      - name: Stop synchronization on the active server
         on: old.repository
         service.stop: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" }
-      - name: The subscription of the secondary repository is disabled
+      - name: Disable the secondary repository's subscription
         when: vars.replication.subscription != ''
         on: old.repository
         retry: { attempts: 3, delay: 1s }
@@ -114,15 +115,15 @@ steps:
           statements: [{ sql: 'alter subscription "${vars.replication.subscription}" disable' }]
           unless: { sql: select not exists (select 1 from pg_subscription where subname = $1 and subenabled), params: ["${vars.replication.subscription}"] }
 
-  # Under a passing name first, then in its place unless one is there: a second attempt must not write over what the first one kept.
-  - name: Save the repository of the original server as it was left
+  # Dump to a temporary name, then rename unless the target exists: a second attempt must not overwrite the first dump.
+  - name: Dump the original server's repository
     on: new.repository
     exec.run:
       argv: ["${vars.programs.pg_dump}", --no-password, --host, "${host.address}", --port, "${string(vars.ports.repository)}", --username, "${vars.repository.user}", --format, custom, --file, "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-kept.part", "${vars.repository.database}"]
       environment: { PGPASSWORD: "${secret('data-mover-repository')}", PGCONNECT_TIMEOUT: "10", PGSSLMODE: "${vars.repository.sslmode}", PGSSLROOTCERT: "${vars.repository.ca_file}" }
       repeatable: true
     timeout: 1h
-  - name: Keep it
+  - name: Rename the dump to its final name
     on: new.repository
     exec.run:
       argv: [/bin/mv, --no-clobber, "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-kept.part", "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-kept.dump"]
@@ -135,17 +136,17 @@ steps:
       environment: { LC_ALL: C }
       expect: exit_code == 0 || stderr.contains('No such file')
       repeatable: true
-  # What can go wrong with it goes wrong now: room, rights, versions.
-  - name: Try the copy while Data Mover still works
+  # Detects problems with disk space, permissions or versions before the outage.
+  - name: Test the dump while Data Mover is still running
     on: new.repository
     exec.run:
       argv: ["${vars.programs.pg_dump}", --no-password, --host, "${old.repository.address}", --port, "${string(vars.ports.repository)}", --username, "${vars.repository.user}", --no-publications, --no-subscriptions, --format, custom, --file, "${has(host.vars.copies) ? host.vars.copies : vars.copies}/${group.epoch}-active.dump", "${vars.repository.database}"]
       environment: { PGPASSWORD: "${secret('data-mover-repository')}", PGCONNECT_TIMEOUT: "10", PGSSLMODE: "${vars.repository.sslmode}", PGSSLROOTCERT: "${vars.repository.ca_file}" }
       repeatable: true
     timeout: 4h
-  # A missing role, extension or right stops pg_restore here, and not when everything is down. Nobody uses this repository, and what it
-  # held is kept.
-  - name: Try to restore the copy while Data Mover still works
+  # A missing role, extension or privilege fails pg_restore here instead of during the outage. This repository is
+  # unused, and its data has been saved.
+  - name: Test the restore while Data Mover is still running
     on: new.repository
     overwrites_data: true
     saved_to: "${group.epoch}-kept.dump in the directory vars.copies of ${new.repository.name}"
@@ -154,7 +155,7 @@ steps:
       environment: { PGPASSWORD: "${secret('data-mover-repository')}", PGCONNECT_TIMEOUT: "10", PGSSLMODE: "${vars.repository.sslmode}", PGSSLROOTCERT: "${vars.repository.ca_file}", PGOPTIONS: "-c lock_timeout=60s" }
       repeatable: true
     timeout: 4h
-  - name: The contents of both repositories can be read for the comparison
+  - name: Test the checksum query on both repositories
     on: [old.repository, new.repository]
     sql.query: { connection: repository, sql: "${vars.contents}", expect: "size(rows) == 1 && rows[0].tables > 0" }
     timeout: 1h
@@ -192,9 +193,9 @@ steps:
       environment: { PGPASSWORD: "${secret('data-mover-repository')}", PGCONNECT_TIMEOUT: "10", PGSSLMODE: "${vars.repository.sslmode}", PGSSLROOTCERT: "${vars.repository.ca_file}" }
       repeatable: true
     timeout: 4h
-  # Whole or not at all. Whoever holds a table open for more than a minute makes it fail, and it says so.
+  # Runs in a single transaction. Fails with a lock timeout if a session locks a table for more than a minute.
   - together:
-      - name: Put the copy in the place of the original server's repository
+      - name: Restore the copy over the original server's repository
         on: new.repository
         overwrites_data: true
         saved_to: "${group.epoch}-kept.dump in the directory vars.copies of ${new.repository.name}"
@@ -203,12 +204,12 @@ steps:
           environment: { PGPASSWORD: "${secret('data-mover-repository')}", PGCONNECT_TIMEOUT: "10", PGSSLMODE: "${vars.repository.sslmode}", PGSSLROOTCERT: "${vars.repository.ca_file}", PGOPTIONS: "-c lock_timeout=60s" }
           repeatable: true
         timeout: 4h
-      - name: What the repository of the active server holds, tables, rows and checksum
+      - name: Read the table count, row count and checksum of the active repository
         on: old.repository
         sql.query: { connection: repository, sql: "${vars.contents}", expect: "size(rows) == 1 && rows[0].tables > 0" }
         timeout: 1h
         register: active
-      - name: Which tables the secondary repository subscribes to
+      - name: List the tables that the secondary repository subscribes to
         when: vars.replication.subscription != ''
         on: old.repository
         sql.query:
@@ -219,16 +220,16 @@ steps:
             join pg_namespace on pg_namespace.oid = relnamespace where subname = $1
           params: ["${vars.replication.subscription}"]
         register: subscribed
-  - name: The repository of the original server holds the same
+  - name: Verify that the original repository matches the active one
     on: new.repository
     sql.query:
       connection: repository
       sql: "${vars.contents}"
       expect: "rows[0].tables == ${active.rows[0].tables} && rows[0].rows == ${active.rows[0].rows} && rows[0].checksum == '${active.rows[0].checksum}'"
     timeout: 1h
-  # Restoring has taken the tables out of the publication, and what it has written must not be sent: the other side has it. So the list of
-  # tables comes from there, and the slot begins anew.
-  - name: The primary repository publishes them again
+  # The restore removed the tables from the publication, and its writes must not be replicated because the other side
+  # has them. So the table list comes from the subscriber, and the slot is recreated.
+  - name: Add the tables to the primary repository's publication again
     when: vars.replication.subscription != ''
     on: new.repository
     sql.exec:
@@ -244,7 +245,7 @@ steps:
             execute format('alter publication %I add table %s', current_setting('baton.publication'), one);
             end if; end loop; end $do$
       repeatable: true
-  - name: The primary repository sends what it takes from here on
+  - name: Recreate the replication slot on the primary repository
     when: vars.replication.subscription != ''
     on: new.repository
     retry: { attempts: 5, delay: 2s }
@@ -254,10 +255,10 @@ steps:
         - { sql: select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = $1, params: ["${vars.replication.slot}"] }
         - { sql: "select pg_create_logical_replication_slot($1, 'pgoutput')", params: ["${vars.replication.slot}"] }
       repeatable: true
-  - name: The original side is a good standby again
+  - name: Mark the original side as rejoined
     role.rejoined: { member: "${new.name}" }
 
-  - name: Note that the secondary server is standby
+  - name: Record that the secondary server is standby
     when: vars.daemon_properties != ''
     on: old.daemon
     file.properties:
@@ -267,13 +268,14 @@ steps:
       file.restore: { path: "${has(host.vars.daemon_properties) ? host.vars.daemon_properties : vars.daemon_properties}" }
   - role.transfer: { detach_old: false }
 
-  - name: Note that the primary server is active, and the epoch
+  - name: Record the epoch and that the primary server is active
     when: vars.daemon_properties != ''
     on: new.daemon
     file.properties:
       path: "${has(host.vars.daemon_properties) ? host.vars.daemon_properties : vars.daemon_properties}"
       set: { cluster.mode: active, cluster.epoch: "${string(group.epoch + 1)}" }
-  # A start is tried again: where no coordinator answers just after the role has come, the agent stops what it may not yet let run.
+  # Starts are retried: if no coordinator responds right after the role transfer, the agent stops components that it may
+  # not run yet.
   - name: Start ActiveMQ on the primary server
     on: new.activemq
     retry: { attempts: 5, delay: 2s }
@@ -281,7 +283,7 @@ steps:
       name: "${vars.services.activemq}"
       manager: "${vars.managers.components}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.activemq}" } }, within: 2m }
-  # One agent that does not start is no reason to stay down: the daemon works with those that do, and the record says which did not.
+  # A failed agent does not block the start: the daemon uses the others, and the run records the failure.
   - together:
       - name: Start the bundled DSA on the primary server
         when: vars.dsa
@@ -311,11 +313,11 @@ steps:
       name: "${vars.services.rest}"
       manager: "${vars.managers.components}"
       ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.rest}" } }, within: 2m }
-  - name: Synchronization runs again, from the primary server to the secondary one
+  - name: Restart synchronization from the primary server to the secondary
     on: new.repository
     retry: { attempts: 5, delay: 2s }
     service.start: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" }
-  - name: The subscription of the secondary repository is enabled
+  - name: Enable the secondary repository's subscription
     when: vars.replication.subscription != ''
     on: old.repository
     retry: { attempts: 5, delay: 2s }
@@ -339,22 +341,22 @@ steps:
       expect: size(rows) == 1 && rows[0].active && rows[0].confirmed
       wait: true
     timeout: 10m
-  # What was started may have been stopped since: an agent that is started again and hears no coordinator for a second stops what is
-  # exclusive. Where it still runs nothing happens.
+  # The services may have been stopped since: a restarted Baton agent that reaches no coordinator within a second stops
+  # exclusive components. Services that are still running are not affected.
   - together:
-      - name: ActiveMQ still runs, or is started again
+      - name: Ensure that ActiveMQ is still running
         on: new.activemq
         retry: { attempts: 5, delay: 2s }
         service.start:
           name: "${vars.services.activemq}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.activemq}" } }, within: 2m }
-      - name: The bundled DSA still runs, or is started again
+      - name: Ensure that the bundled DSA is still running
         when: vars.dsa
         on: new.daemon
         retry: { attempts: 5, delay: 2s }
         service.start: { name: "${vars.services.dsa}", manager: "${vars.managers.components}" }
-      - name: The agents still run, or are started again
+      - name: Ensure that the agents are still running
         on: new.agent
         unreachable: skip
         on_failure: continue
@@ -363,23 +365,23 @@ steps:
           name: "${vars.services.agent}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.agent}" } }, within: 2m }
-      - name: The Data Mover daemon still runs, or is started again
+      - name: Ensure that the Data Mover daemon is still running
         on: new.daemon
         retry: { attempts: 5, delay: 2s }
         service.start:
           name: "${vars.services.daemon}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.daemon}" } }, within: 2m }
-      - name: The REST service still answers, or is started again
+      - name: Ensure that the REST service is still running
         on: new.rest
         retry: { attempts: 5, delay: 2s }
         service.start:
           name: "${vars.services.rest}"
           manager: "${vars.managers.components}"
           ready: { probe: { tcp: { host: "${host.address}", port: "${vars.ports.rest}" } }, within: 2m }
-      - name: Synchronization still runs, or is started again
+      - name: Ensure that synchronization is still running
         on: new.repository
         retry: { attempts: 5, delay: 2s }
         service.start: { name: "${vars.services.sync}", manager: "${vars.managers.sync}" }
-  # The original active state: from here on Baton fails over by itself again.
+  # The original active state is restored, so automatic failover is enabled again.
   - automatic.rearm: {}

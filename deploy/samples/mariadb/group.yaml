@@ -5,7 +5,7 @@ members:
   db1: { hosts: { db: h1 } }
   db2: { hosts: { db: h2 } }
 hosts: { h1: { address: 10.0.0.11 }, h2: { address: 10.0.0.12 } }
-# A rejoin writes the primary's dump here, and saves the member's own data beside it.
+# A rejoin writes the primary's dump here, and saves the member's own data next to it.
 vars: { dump: /var/lib/mariadb-copy/rejoin.sql }
 components:
   # Both servers run. Only the primary accepts writes.

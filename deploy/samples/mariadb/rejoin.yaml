@@ -1,8 +1,8 @@
 # Makes a member a replica again. Its databases are saved to a file, and then replaced by the primary's.
 runbook: rejoin
-inputs: { member: { type: member, required: true, description: the member that comes back } }
+inputs: { member: { type: member, required: true, description: the member to rejoin } }
 require:
-  - { expect: input.member.name != group.primary, because: "${input.member.name} is primary, and cannot follow itself" }
+  - { expect: input.member.name != group.primary, because: "${input.member.name} is the primary and cannot follow itself" }
 defaults:
   exec.run: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: { MYSQL_PWD: "${secret('mariadb')}" }, repeatable: true }
   exec.check: { argv: [/usr/bin/mariadb, -h, "${host.address}", -u, baton], environment: { MYSQL_PWD: "${secret('mariadb')}" } }
@@ -30,9 +30,9 @@ steps:
         --routines, --events, --single-transaction, --max-allowed-packet=1G, "--result-file=${vars.dump}.saved-${time.output}"]
       environment: { MYSQL_PWD: "${secret('mariadb')}" }
       repeatable: true
-  # Without --abort-source-on-error the client goes on after an error in the dump, and exits with 0.
+  # Without --abort-source-on-error the client continues after an error in the dump, and exits with 0.
   # The primary may have tables that only innodb_strict_mode = 0 accepts.
-  - name: Replace its data with the primary's dump
+  - name: Replace the member's data with the primary's dump
     on: input.member.db
     timeout: 4h
     overwrites_data: true
@@ -56,12 +56,12 @@ steps:
         CHANGE MASTER TO MASTER_HOST='${old.db.address}', MASTER_USER='baton', MASTER_PASSWORD='${secret('mariadb')}',
           MASTER_CONNECT_RETRY=2, MASTER_USE_GTID=slave_pos;
         START SLAVE;
-  - name: Wait until it has caught up
+  - name: Wait until the member has caught up
     on: input.member.db
     timeout: 1h
     wait.until: { argv: [-e, 'SHOW SLAVE STATUS\G'], expect: "output.contains('Slave_IO_Running: Yes') && output.matches('Seconds_Behind_Master: [0-9][^0-9]')" }
   # The same query on the member and then on the primary: the number of columns, and a checksum of their names.
-  - name: Verify that it has the primary's tables
+  - name: Verify that the member has the primary's tables
     on: input.member.db
     timeout: 1m
     wait.until:

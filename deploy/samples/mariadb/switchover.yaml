@@ -18,8 +18,8 @@ steps:
     on: old.db
     exec.run: { argv: [-e, SET lock_wait_timeout = 5; SET GLOBAL read_only = 1] }
     undo: { exec.run: { argv: [-e, SET GLOBAL read_only = 0] } }
-  - { name: Read its last GTID, on: old.db, exec.check: { argv: [-Ne, SELECT @@gtid_binlog_pos] }, register: last }
-  - name: Wait until the replica has applied it
+  - { name: Read the old primary's last GTID, on: old.db, exec.check: { argv: [-Ne, SELECT @@gtid_binlog_pos] }, register: last }
+  - name: Wait until the replica has applied that GTID
     on: new.db
     exec.check: { argv: [-Ne, "SELECT MASTER_GTID_WAIT('${last.output}', 30)"], expect: output == '0' }
   - role.transfer: {}

@@ -8,16 +8,16 @@ hosts:
   redis1: { address: 10.0.0.11 }
   redis2: { address: 10.0.0.12 }
 components:
-  # Redis runs on both hosts. Only the primary takes writes.
+  # Redis runs on both hosts. Only the primary accepts writes.
   writes:
     on: redis
     exclusive: true
-    # A write that changes nothing, since nobody has this key. A replica refuses it.
+    # A write with no effect, since the key does not exist. A replica rejects it.
     probe:
       command:
         argv: [/usr/bin/redis-cli, -e, DEL, baton-probe]
         environment: { REDISCLI_AUTH: "${secret('redis')}" }
-        # These answers prove that nothing takes writes. A refused password proves nothing.
+        # These errors prove that the server accepts no writes. An authentication failure proves nothing.
         stopped: stderr.matches('READONLY|NOREPLICAS|Connection refused')
     stop:
       exec.run:
@@ -41,6 +41,6 @@ samples:
     reason: "lines[0] == 'slave' ? 'its replication link is in state ' + lines[3] : 'it is not a replica; run the rejoin runbook'"
     position: "lines[0] == 'master' ? int(lines[1]) : lines[3] == 'connected' ? int(lines[4]) : null"
 runbooks: { switchover: switchover.yaml, failover: failover.yaml, rejoin: rejoin.yaml }
-# Leave these two lines out until the rehearsals have gone well.
+# Omit these two lines until your drills have succeeded.
 lease: 15s
 automatic: { mode: observe, any: [writes], for: 10s, runbook: failover }

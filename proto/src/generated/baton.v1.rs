@@ -70,8 +70,8 @@ pub mod to_agent {
         Assign(super::Assign),
         #[prost(message, tag = "11")]
         DeedsKept(super::DeedsKept),
-        /// As assign, but for groups that it does not name: of those the host goes by what it was told last. Where the leader cannot read the
-        /// file of one. An agent that does not know this message goes by what it was told last of all of them.
+        /// Like assign, but groups that are not listed keep their previous assignment. Used when the leader cannot parse a
+        /// group's file. An older agent ignores this message and keeps all its previous assignments.
         #[prost(message, tag = "12")]
         Amend(super::Assign),
     }
@@ -89,7 +89,7 @@ pub struct TaskId {
     #[prost(uint32, tag = "4")]
     pub attempt: u32,
 }
-/// What an order must carry; an agent refuses anything older than what it has acknowledged.
+/// The fencing token of an order. An agent rejects tokens older than the one that it has acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Fence {
     #[prost(uint64, tag = "1")]
@@ -103,7 +103,7 @@ pub struct Fence {
 pub struct Hello {
     #[prost(string, tag = "1")]
     pub version: ::prost::alloc::string::String,
-    /// Changes with each start of the agent's process.
+    /// Changes each time the agent process starts.
     #[prost(string, tag = "2")]
     pub boot: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -114,11 +114,11 @@ pub struct Welcome {
     /// The coordinator's name.
     #[prost(string, tag = "1")]
     pub coordinator: ::prost::alloc::string::String,
-    /// Between heartbeats of the agent, in milliseconds.
+    /// The agent's heartbeat interval, in milliseconds.
     #[prost(uint64, tag = "2")]
     pub heartbeat_ms: u64,
 }
-/// "I lead": sent by a leader on every session before any order, and persisted by the agent. Answered by Acknowledged.
+/// Leader announcement. Sent on every session before any order, and persisted by the agent. Answered by Acknowledged.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reign {
     #[prost(uint64, tag = "1")]
@@ -127,10 +127,10 @@ pub struct Reign {
     pub generation: u64,
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    /// Open runs that concern this host: their fence marks are raised to these.
+    /// Unfinished runs that involve this host. Their fences are advanced to these values.
     #[prost(message, repeated, tag = "4")]
     pub marks: ::prost::alloc::vec::Vec<RunMark>,
-    /// Runs that are over: orders of runs of the group numbered up to this are refused, even after the journal is pruned.
+    /// Low-water marks of finished runs. Their orders are rejected even after the journal is pruned.
     #[prost(message, repeated, tag = "5")]
     pub floors: ::prost::alloc::vec::Vec<RunFloor>,
     /// The random id of the cluster. An agent refuses another cluster of the same generation. Empty for clusters that predate ids.
@@ -152,7 +152,7 @@ pub struct RunFloor {
     #[prost(uint64, tag = "2")]
     pub number: u64,
 }
-/// Raise the fence of one run, and end its tasks with an older fence. Answered by Acknowledged.
+/// Advances the fence of one run and cancels its tasks that have an older fence. Answered by Acknowledged.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Raise {
     #[prost(uint64, tag = "1")]
@@ -162,7 +162,7 @@ pub struct Raise {
     #[prost(string, tag = "3")]
     pub run: ::prost::alloc::string::String,
 }
-/// Answers Reign and Raise, once what they said is on disk.
+/// The response to Reign and Raise, sent once the change is on disk.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Acknowledged {
     #[prost(uint64, tag = "1")]
@@ -171,10 +171,10 @@ pub struct Acknowledged {
     pub generation: u64,
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    /// For Raise: the run's mark now.
+    /// For Raise: the run's current fence index.
     #[prost(uint64, tag = "4")]
     pub index: u64,
-    /// For Reign: every task in the journal that is not forgotten. Finished ones are sent again as Finished.
+    /// For Reign: all tasks still in the journal. Finished ones are resent as Finished.
     #[prost(message, repeated, tag = "5")]
     pub open_tasks: ::prost::alloc::vec::Vec<TaskId>,
 }
@@ -192,13 +192,13 @@ pub struct Execute {
     #[prost(uint64, tag = "5")]
     pub timeout_ms: u64,
 }
-/// The order is in the journal, on disk.
+/// The order has been durably written to the agent's journal.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Accepted {
     #[prost(message, optional, tag = "1")]
     pub task: ::core::option::Option<TaskId>,
 }
-/// The order was not admitted (its fence is stale, its run is over). Nothing was done.
+/// The order was rejected, for example because its fence is stale or its run has finished. Nothing was executed.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Declined {
     #[prost(message, optional, tag = "1")]
@@ -214,10 +214,10 @@ pub struct Declined {
 pub struct Progress {
     #[prost(message, optional, tag = "1")]
     pub task: ::core::option::Option<TaskId>,
-    /// One line, for a person.
+    /// A one-line, human-readable progress message.
     #[prost(string, tag = "2")]
     pub note: ::prost::alloc::string::String,
-    /// 0..=100, or above where it is not known.
+    /// 0 to 100; a larger value means unknown.
     #[prost(uint32, tag = "3")]
     pub percent: u32,
 }
@@ -231,7 +231,7 @@ pub struct Finished {
     #[prost(bytes = "bytes", tag = "3")]
     pub report: ::prost::bytes::Bytes,
 }
-/// The outcome is committed: the journal may forget the task.
+/// The task's outcome is committed, so the agent may remove it from its journal.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Forget {
     #[prost(message, optional, tag = "1")]
@@ -241,26 +241,27 @@ pub struct Forget {
 pub struct Heartbeat {
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
-    /// The sender's monotonic clock, one that counts sleep.
+    /// The sender's monotonic clock, including time in suspend.
     #[prost(uint64, tag = "2")]
     pub sent_monotonic_ms: u64,
-    /// model::assignment::Tenure as JSON, a list: where this host stands with each group that it was assigned. Empty: with none.
+    /// A JSON list of model::assignment::Tenure: this host's role and lease state in each assigned group. Empty if it has
+    /// no groups.
     #[prost(bytes = "bytes", tag = "3")]
     pub tenures: ::prost::bytes::Bytes,
-    /// When the certificate ends that this host would show now, in seconds since 1970. 0: an older agent does not say it.
+    /// The expiry time of this host's current certificate, in Unix seconds. 0 from older agents.
     #[prost(uint64, tag = "4")]
     pub certificate_ends_unix_s: u64,
-    /// The host's memory in bytes, and what programs can still have of it. 0: an older agent does not say it.
+    /// The host's total and available memory in bytes. 0 from older agents.
     #[prost(uint64, tag = "5")]
     pub memory_bytes: u64,
     #[prost(uint64, tag = "6")]
     pub memory_free_bytes: u64,
     #[prost(uint32, tag = "7")]
     pub processors: u32,
-    /// Programs that were at work or waited for it, on average over the last minute, in hundredths.
+    /// The one-minute load average, multiplied by 100.
     #[prost(uint32, tag = "8")]
     pub load_hundredths: u32,
-    /// The coordinators with which this host has a session now, by name. Empty: an older agent does not say it.
+    /// The names of the coordinators that this host is connected to. Empty from older agents.
     #[prost(string, repeated, tag = "9")]
     pub hears: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Older agents do not send it.
@@ -306,39 +307,43 @@ pub struct HeartbeatReply {
     pub sequence: u64,
     #[prost(uint64, tag = "2")]
     pub sent_monotonic_ms: u64,
-    /// Set by a leader that had its leadership confirmed by a majority after this heartbeat had come. Without it nothing is renewed.
+    /// Set by a leader whose leadership was confirmed by a quorum after this heartbeat arrived. Without it, no lease is
+    /// renewed.
     #[prost(uint64, tag = "3")]
     pub confirmed_term: u64,
-    /// Leases that are renewed, counted from the moment at which the heartbeat was sent.
+    /// Renewed leases, measured from the time at which the heartbeat was sent.
     #[prost(message, repeated, tag = "4")]
     pub renewals: ::prost::alloc::vec::Vec<Renewal>,
-    /// Sent by every coordinator, whether it leads or not. An older one sends none.
+    /// Sent by every coordinator, leader or not. Older coordinators omit it.
     #[prost(message, optional, tag = "5")]
     pub confirmation: ::core::option::Option<Confirmation>,
-    /// Where all coordinators are, HOST:PORT; empty where no majority stood lately behind what this one knows.
+    /// The HOST:PORT addresses of all coordinators. Empty if this coordinator's state was not recently confirmed by a
+    /// quorum.
     #[prost(string, repeated, tag = "6")]
     pub coordinators: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Coordinators whose certificates are revoked where they were made before that second, since 1970. Their agents go by what most say.
+    /// Revocation times of coordinators, in Unix seconds: certificates issued earlier are revoked. Agents follow what the
+    /// majority reports.
     #[prost(map = "string, uint64", tag = "7")]
     pub revoked: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
-    /// Those of them whose revocation has an ID. Only certificates with that ID are accepted, whenever they were made.
+    /// The revocation IDs of those coordinators, where present. Only certificates with that ID are accepted, regardless of
+    /// issue time.
     #[prost(map = "string, string", tag = "8")]
     pub revocation_ids: ::std::collections::HashMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
 }
-/// What a coordinator confirms of a host's last heartbeat.
+/// A coordinator's confirmation of the epochs in a host's last heartbeat.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Confirmation {
-    /// The groups whose epoch the host has right: none has changed its primary since. Empty where no majority is known.
+    /// The groups for which the host's epoch is current, so the primary has not changed. Empty without a known quorum.
     #[prost(string, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// How long before this answer a majority of the coordinators last stood behind that.
+    /// How long before this reply a quorum of coordinators last confirmed that state.
     #[prost(uint64, tag = "2")]
     pub majority_ago_ms: u64,
 }
-/// The lease of one group: the member of this host is primary, in that epoch, by the assignment of that index.
+/// A lease renewal for one group: this host's member is primary in this epoch, under the assignment with this index.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Renewal {
     #[prost(string, tag = "1")]
@@ -350,9 +355,9 @@ pub struct Renewal {
     #[prost(uint64, tag = "4")]
     pub lasts_ms: u64,
 }
-/// What this host is to its groups, all of them: groups that are missing are no longer its own. Sent by a leader whose reign was
-/// acknowledged, at the beginning and at each change, before any order that follows from the change. On the agent's disk before it
-/// is answered by Assigned. An index below one that was seen is refused.
+/// The host's complete list of group assignments; it leaves any group not listed. Sent by an acknowledged leader
+/// initially and on every change, before any order that depends on the change. The agent persists it before replying
+/// with Assigned, and rejects an index lower than one that it has seen.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Assign {
     #[prost(uint64, tag = "1")]
@@ -378,20 +383,21 @@ pub struct Assigned {
     #[prost(uint64, tag = "4")]
     pub index: u64,
 }
-/// model::assignment::Seen as JSON, a list: what was seen of components. All of them when a session begins and after Assign, then what
-/// has changed, and all of them at least every ten seconds. To every coordinator.
+/// Probe results, as a JSON list of model::assignment::Seen. Sent to every coordinator: in full at session start, after
+/// Assign and at least every ten seconds, and otherwise only the changes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Probed {
     #[prost(bytes = "bytes", tag = "1")]
     pub seen: ::prost::bytes::Bytes,
 }
-/// model::assignment::Deed as JSON, a list: what this host did on its own account, kept until DeedsKept.
+/// The agent's own interventions, as a JSON list of model::assignment::Deed. The agent keeps them until it receives
+/// DeedsKept.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Deeds {
     #[prost(bytes = "bytes", tag = "1")]
     pub deeds: ::prost::bytes::Bytes,
 }
-/// Deeds up to this number are in the log.
+/// Acknowledges that interventions up to this number are in the Raft log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeedsKept {
     #[prost(uint64, tag = "1")]
@@ -413,15 +419,15 @@ pub struct Observe {
 pub struct Observed {
     #[prost(uint64, tag = "1")]
     pub request: u64,
-    /// model::outcome::Observation as JSON, or empty where `fault` is set.
+    /// model::outcome::Observation as JSON. Empty if `fault` is set.
     #[prost(bytes = "bytes", tag = "2")]
     pub observation: ::prost::bytes::Bytes,
     /// model::outcome::Fault as JSON.
     #[prost(bytes = "bytes", tag = "3")]
     pub fault: ::prost::bytes::Bytes,
 }
-/// What an action that changes nothing finds: a group's samples. Not journalled; subject to the agent's policy. An agent that
-/// does not know this message does not answer.
+/// Runs a read-only action for one of a group's samples. Not journaled; subject to the agent's policy. Older agents do
+/// not respond.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sample {
     #[prost(uint64, tag = "1")]
@@ -438,14 +444,14 @@ pub struct Sample {
 pub struct Sampled {
     #[prost(uint64, tag = "1")]
     pub request: u64,
-    /// The action's data as JSON, or empty where `fault` is set.
+    /// The action's result as JSON. Empty if `fault` is set.
     #[prost(bytes = "bytes", tag = "2")]
     pub data: ::prost::bytes::Bytes,
     /// model::outcome::Fault as JSON.
     #[prost(bytes = "bytes", tag = "3")]
     pub fault: ::prost::bytes::Bytes,
 }
-/// A task's file on the host: full output, lost rows.
+/// Requests a task's file from the host, such as its full output or lost rows.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadFile {
     #[prost(uint64, tag = "1")]
@@ -463,7 +469,7 @@ pub struct FilePart {
     pub content: ::prost::bytes::Bytes,
     #[prost(bool, tag = "3")]
     pub last: bool,
-    /// model::outcome::Fault as JSON, where it cannot be read.
+    /// model::outcome::Fault as JSON, if the file cannot be read.
     #[prost(bytes = "bytes", tag = "4")]
     pub fault: ::prost::bytes::Bytes,
 }
@@ -558,7 +564,8 @@ pub mod agent_sessions_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// The agent's host is taken from its certificate. The first message up is Hello; the first down is Welcome.
+        /// The agent's host name is taken from its certificate. The agent sends Hello first, and the coordinator replies with
+        /// Welcome.
         pub async fn session(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::FromAgent>,
@@ -604,7 +611,8 @@ pub mod agent_sessions_server {
             >
             + std::marker::Send
             + 'static;
-        /// The agent's host is taken from its certificate. The first message up is Hello; the first down is Welcome.
+        /// The agent's host name is taken from its certificate. The agent sends Hello first, and the coordinator replies with
+        /// Welcome.
         async fn session(
             &self,
             request: tonic::Request<tonic::Streaming<super::FromAgent>>,
@@ -774,22 +782,22 @@ pub mod agent_sessions_server {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskRequest {
-    /// Absent where the asker needs no other certificate, and only wants to know of a new authority.
+    /// Absent if the caller needs no new certificate and only checks for a CA rotation.
     #[prost(message, optional, tag = "1")]
     pub request: ::core::option::Option<CertificateRequest>,
-    /// The authorities that the asker trusts, by the SHA-256 of their certificates. The first one has signed its own certificate.
+    /// The SHA-256 fingerprints of the CAs that the caller trusts, starting with the issuer of its certificate.
     #[prost(string, repeated, tag = "2")]
     pub authorities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AskReply {
-    /// PEM. Empty while it waits for the authority.
+    /// The certificate (PEM). Empty while the request is pending.
     #[prost(string, tag = "1")]
     pub certificate: ::prost::alloc::string::String,
-    /// Why there will be none.
+    /// Why the CA rejected the request.
     #[prost(string, tag = "2")]
     pub refusal: ::prost::alloc::string::String,
-    /// As in SignRequest.
+    /// The CA rotation record, as in SignRequest.
     #[prost(bytes = "bytes", tag = "3")]
     pub succession: ::prost::bytes::Bytes,
 }
@@ -797,10 +805,10 @@ pub struct AskReply {
 pub struct SignRequest {
     #[prost(message, repeated, tag = "1")]
     pub answers: ::prost::alloc::vec::Vec<CertificateAnswer>,
-    /// For everybody who asks: that one authority takes the place of another, as JSON, signed by both. Empty: none does.
+    /// The CA rotation record to relay to all callers, as JSON signed by both CAs. Empty if there is no rotation.
     #[prost(bytes = "bytes", tag = "2")]
     pub succession: ::prost::bytes::Bytes,
-    /// Whether the answer is to say who trusts which authorities.
+    /// Whether the reply should list the CAs that each identity trusts.
     #[prost(bool, tag = "3")]
     pub survey: bool,
 }
@@ -813,28 +821,28 @@ pub struct SignReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Trust {
-    /// As in baton://agent/db1.
+    /// The identity URI, such as baton://agent/db1.
     #[prost(string, tag = "1")]
     pub identity: ::prost::alloc::string::String,
-    /// As in AskRequest.
+    /// The fingerprints of the trusted CAs, as in AskRequest.
     #[prost(string, repeated, tag = "2")]
     pub authorities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertificateRequest {
-    /// What the asker has now, DER: a certificate, or an invitation.
+    /// The requester's current certificate or invitation (DER).
     #[prost(bytes = "bytes", tag = "1")]
     pub certificate: ::prost::bytes::Bytes,
-    /// PKCS #10 in DER, of the new key.
+    /// The PKCS #10 request (DER) for the new key.
     #[prost(bytes = "bytes", tag = "2")]
     pub request: ::prost::bytes::Bytes,
-    /// Over `request`, by the key of `certificate`: nobody on the way can put another key in its place.
+    /// A signature over `request` with the key of `certificate`, so that a relay cannot substitute another key.
     #[prost(bytes = "bytes", tag = "3")]
     pub signature: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertificateAnswer {
-    /// The PKCS #10 that it answers.
+    /// The PKCS #10 request that this responds to.
     #[prost(bytes = "bytes", tag = "1")]
     pub request: ::prost::bytes::Bytes,
     #[prost(string, tag = "2")]
@@ -933,7 +941,7 @@ pub mod certificates_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// From whoever the certificate is for: leaves a request, or finds its answer. Asked again until there is one.
+        /// Called by the requester to submit a request or fetch its result. Polled until there is a result.
         pub async fn ask(
             &mut self,
             request: impl tonic::IntoRequest<super::AskRequest>,
@@ -954,7 +962,7 @@ pub mod certificates_client {
             req.extensions_mut().insert(GrpcMethod::new("baton.v1.Certificates", "Ask"));
             self.inner.unary(req, path, codec).await
         }
-        /// From the authority's machine, as an admin: brings answers, and takes what waits.
+        /// Called from the CA host with an admin certificate to deliver results and fetch pending requests.
         pub async fn sign(
             &mut self,
             request: impl tonic::IntoRequest<super::SignRequest>,
@@ -991,12 +999,12 @@ pub mod certificates_server {
     /// Generated trait containing gRPC methods that should be implemented for use with CertificatesServer.
     #[async_trait]
     pub trait Certificates: std::marker::Send + std::marker::Sync + 'static {
-        /// From whoever the certificate is for: leaves a request, or finds its answer. Asked again until there is one.
+        /// Called by the requester to submit a request or fetch its result. Polled until there is a result.
         async fn ask(
             &self,
             request: tonic::Request<super::AskRequest>,
         ) -> std::result::Result<tonic::Response<super::AskReply>, tonic::Status>;
-        /// From the authority's machine, as an admin: brings answers, and takes what waits.
+        /// Called from the CA host with an admin certificate to deliver results and fetch pending requests.
         async fn sign(
             &self,
             request: tonic::Request<super::SignRequest>,
@@ -1204,8 +1212,8 @@ pub mod certificates_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// Who speaks to whom. The receiver refuses what is not meant for it: an address that now belongs
-/// to another node, or to another installation, must not corrupt either.
+/// The sender and intended receiver. The receiver rejects misdirected messages, so that an address reused by another
+/// node or installation cannot corrupt either.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftRoute {
     #[prost(uint32, tag = "1")]
@@ -1216,13 +1224,14 @@ pub struct RaftRoute {
     pub from: u64,
     #[prost(uint64, tag = "4")]
     pub to: u64,
-    /// The caller's disk: sixteen random bytes, made with its log. Empty: an older version does not say it.
+    /// The caller's disk ID: 16 random bytes generated with its log. Empty from older versions.
     #[prost(bytes = "bytes", tag = "5")]
     pub from_disk: ::prost::bytes::Bytes,
-    /// The receiver's disk, as the caller remembers it. Only older versions send and check it.
+    /// The receiver's disk ID as known to the caller. Only older versions send and check it.
     #[prost(bytes = "bytes", tag = "6")]
     pub to_disk: ::prost::bytes::Bytes,
-    /// Which cluster's history the caller's log is: two clusters may have one name. Empty where it has none.
+    /// Identifies the cluster history that the caller's log belongs to, because two clusters may share a name. Empty if it
+    /// has none.
     #[prost(bytes = "bytes", tag = "7")]
     pub lineage: ::prost::bytes::Bytes,
     /// The caller has found that the receiver lacks entries that it acknowledged. The receiver records this and stops taking part.
@@ -1235,13 +1244,14 @@ pub struct RaftRequest {
     pub route: ::core::option::Option<RaftRoute>,
     #[prost(bytes = "bytes", tag = "2")]
     pub payload: ::prost::bytes::Bytes,
-    /// Of an append: how long ago the leader last knew that a majority follows it; 2^64 - 1 where it never did. An older leader says 0.
+    /// For Append: how long ago the leader last confirmed a quorum; 2^64 - 1 if never. Older leaders send 0.
     #[prost(uint64, tag = "3")]
     pub majority_ago_ms: u64,
-    /// What the receiver's last reply to this caller said as `answered_ms`: this was sent after it. Zero where there was none.
+    /// Echoes `answered_ms` from the receiver's last reply to this caller, proving that this request was sent later. 0 if
+    /// there was no reply.
     #[prost(uint64, tag = "4")]
     pub answered_ms: u64,
-    /// Of an append: which disk each coordinator has, as the leader knows it. Only older versions send and read it.
+    /// For Append: the disk ID of each coordinator, as known to the leader. Only older versions send and read it.
     #[prost(bytes = "bytes", tag = "5")]
     pub disks: ::prost::bytes::Bytes,
 }
@@ -1249,10 +1259,10 @@ pub struct RaftRequest {
 pub struct RaftReply {
     #[prost(bytes = "bytes", tag = "1")]
     pub payload: ::prost::bytes::Bytes,
-    /// When it was sent, by a clock that only the sender of the reply reads. Never zero; an older one does not say it.
+    /// The send time of this reply, by a clock that only its sender interprets. Never 0, except from older versions.
     #[prost(uint64, tag = "2")]
     pub answered_ms: u64,
-    /// The disk of whoever replies, as in RaftRoute.
+    /// The responder's disk ID, as in RaftRoute.
     #[prost(bytes = "bytes", tag = "3")]
     pub disk: ::prost::bytes::Bytes,
 }
@@ -1374,7 +1384,7 @@ pub mod raft_peer_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Replicate entries, or prove to be alive (no entries).
+        /// Replicates log entries, or acts as a heartbeat if there are none.
         pub async fn append(
             &mut self,
             request: impl tonic::IntoRequest<super::RaftRequest>,
@@ -1492,7 +1502,7 @@ pub mod raft_peer_server {
     /// Generated trait containing gRPC methods that should be implemented for use with RaftPeerServer.
     #[async_trait]
     pub trait RaftPeer: std::marker::Send + std::marker::Sync + 'static {
-        /// Replicate entries, or prove to be alive (no entries).
+        /// Replicates log entries, or acts as a heartbeat if there are none.
         async fn append(
             &self,
             request: tonic::Request<super::RaftRequest>,
@@ -1884,7 +1894,7 @@ pub struct PlanRequest {
     pub group: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub runbook: ::prost::alloc::string::String,
-    /// Target member; may be empty where there is only one other.
+    /// The target member. May be empty if there is only one other member.
     #[prost(string, tag = "3")]
     pub to: ::prost::alloc::string::String,
     /// input name -> JSON value
@@ -1901,13 +1911,13 @@ pub struct PlanRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Ask every host what would change.
+    /// Whether to run a dry run on every host.
     #[prost(bool, tag = "7")]
     pub observe: bool,
-    /// The plan as it runs where an operator accepts that data may be lost. No acceptance itself: that goes with the start.
+    /// Plans the run as if data loss were accepted. The acceptance itself is sent with the start.
     #[prost(bool, tag = "8")]
     pub accept_data_loss: bool,
-    /// As it would be made at this time, which decides whether a window is open; 0: now. A start does not look at it.
+    /// Plans as of this time, which determines whether a maintenance window is open; 0 means now. Ignored by Start.
     #[prost(uint64, tag = "9")]
     pub at_unix_ms: u64,
 }
@@ -1925,13 +1935,13 @@ pub struct StartRequest {
     pub plan: ::core::option::Option<PlanRequest>,
     #[prost(string, tag = "3")]
     pub digest: ::prost::alloc::string::String,
-    /// The plan that was shown (JSON), so that a refusal can say what differs now.
+    /// The plan that was shown (JSON), so that a rejection can describe what has changed.
     #[prost(bytes = "bytes", tag = "4")]
     pub shown: ::prost::bytes::Bytes,
-    /// What the operator typed to accept, for this one run, that data may be lost: the group's name. Empty: nothing is accepted.
+    /// The group name that the operator typed to accept data loss for this run. Empty if data loss is not accepted.
     #[prost(string, tag = "5")]
     pub accepted_data_loss: ::prost::alloc::string::String,
-    /// The data-loss bill that was shown (JSON): a worse one is refused.
+    /// The data-loss estimate that was shown (JSON). The start is rejected if the current estimate is worse.
     #[prost(bytes = "bytes", tag = "6")]
     pub shown_bill: ::prost::bytes::Bytes,
 }
@@ -1939,7 +1949,7 @@ pub struct StartRequest {
 pub struct StartReply {
     #[prost(string, tag = "1")]
     pub run: ::prost::alloc::string::String,
-    /// The data-loss bill that the run started with (JSON); empty where nothing can be lost.
+    /// The data-loss estimate at the start of the run (JSON). Empty if no data can be lost.
     #[prost(bytes = "bytes", tag = "2")]
     pub bill: ::prost::bytes::Bytes,
 }
@@ -1952,26 +1962,28 @@ pub struct ActRequest {
     /// retry | skip | resume | abort | confirm | approve | override | lost | primary | auto | remove | revoke | notify | book | unbook | drill
     #[prost(string, tag = "3")]
     pub verb: ::prost::alloc::string::String,
-    /// step, and host where one task is meant
+    /// The step, and the host if the command applies to a single task.
     #[prost(string, tag = "4")]
     pub step: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub host: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub reason: ::prost::alloc::string::String,
-    /// for `lost` and `primary`: the group and member; for `remove`, `auto`, `unbook` and `drill`: the group; for `revoke`, as the member: whose certificates, as in agent/db1
+    /// `lost` and `primary` use group and member. `remove`, `auto`, `unbook` and `drill` use group. `revoke` puts the
+    /// certificate subject, such as agent/db1, in member.
     #[prost(string, tag = "7")]
     pub group: ::prost::alloc::string::String,
     #[prost(string, tag = "8")]
     pub member: ::prost::alloc::string::String,
-    /// for `override`; for `auto`: pause, resume or rearm; for `drill`: start or put-off; for `lost`: anyway, of a standby whose agents are on the line; for
-    /// `notify`: the channel that is sent a test
+    /// For `override`: the guard. For `auto`: pause, resume or rearm. For `drill`: start or put-off. For `lost`: anyway,
+    /// if the standby's agents are still connected. For `notify`: the channel to test.
     #[prost(string, tag = "9")]
     pub guard: ::prost::alloc::string::String,
-    /// for `book`: what was shown, as for a start, with the time in its plan
+    /// For `book`: the start request, with the scheduled time in its plan.
     #[prost(message, optional, tag = "10")]
     pub start: ::core::option::Option<StartRequest>,
-    /// for `revoke`: the revocation's ID, which later certificates must carry. Empty: revoke by time. `guard` may be anyway
+    /// For `revoke`: the revocation ID that later certificates must carry. If empty, revokes by time. `guard` may be set
+    /// to anyway.
     #[prost(string, tag = "11")]
     pub revocation_id: ::prost::alloc::string::String,
 }
@@ -2034,26 +2046,28 @@ pub struct ClusterRequest {
     /// transfer | status | add | replace | remove | force-quorum | recover
     #[prost(string, tag = "1")]
     pub verb: ::prost::alloc::string::String,
-    /// for `transfer`: who is to lead; for `force-quorum`: who goes on alone
+    /// For `transfer`: the new leader. For `force-quorum`: the surviving coordinator.
     #[prost(string, tag = "2")]
     pub to: ::prost::alloc::string::String,
-    /// for `add` and `remove`: which coordinators; for `replace`: which one, and by whom; for `force-quorum`: who is gone
+    /// For `add` and `remove`: the coordinators. For `replace`: the old one and its replacement. For `force-quorum`: the
+    /// lost ones.
     #[prost(string, repeated, tag = "3")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
-    /// Only say what would be done. Without it the next step is done; the request is repeated until nothing is left to do.
+    /// Only describes the change. Otherwise one step is performed, and the client repeats the request until the change is
+    /// complete.
     #[prost(bool, tag = "5")]
     pub dry_run: bool,
-    /// for `remove`: so many votes are enough, although fewer coordinators may fail then
+    /// For `remove`: the number of voters that the operator accepts, despite reduced fault tolerance.
     #[prost(uint32, tag = "6")]
     pub down_to: u32,
     #[prost(string, tag = "7")]
     pub request_id: ::prost::alloc::string::String,
-    /// for `force-quorum` and `recover`: so many hosts cannot tell whether they hear one that is gone
+    /// For `force-quorum` and `recover`: the number of hosts that cannot confirm that the lost coordinators are down.
     #[prost(uint32, tag = "8")]
     pub unheard: u32,
-    /// for `force-quorum` and `recover`: the cluster's name, as somebody has typed it
+    /// For `force-quorum` and `recover`: the cluster name that the operator typed as confirmation.
     #[prost(string, tag = "9")]
     pub typed: ::prost::alloc::string::String,
 }
@@ -2187,7 +2201,7 @@ pub mod operator_client {
             req.extensions_mut().insert(GrpcMethod::new("baton.v1.Operator", "Plan"));
             self.inner.unary(req, path, codec).await
         }
-        /// Start what was shown: refused if the digest no longer holds.
+        /// Starts the plan that was shown. Rejected if its digest no longer matches.
         pub async fn start(
             &mut self,
             request: impl tonic::IntoRequest<super::StartRequest>,
@@ -2206,7 +2220,7 @@ pub mod operator_client {
             req.extensions_mut().insert(GrpcMethod::new("baton.v1.Operator", "Start"));
             self.inner.unary(req, path, codec).await
         }
-        /// An operator's word on a run: retry, skip, resume, abort, confirm, approve.
+        /// Sends an operator command to a run: retry, skip, resume, abort, confirm, approve.
         pub async fn act(
             &mut self,
             request: impl tonic::IntoRequest<super::ActRequest>,
@@ -2225,7 +2239,7 @@ pub mod operator_client {
             req.extensions_mut().insert(GrpcMethod::new("baton.v1.Operator", "Act"));
             self.inner.unary(req, path, codec).await
         }
-        /// The run's view now and after each change, until it ends.
+        /// Streams the run's view now and after each change, until the run finishes.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRequest>,
@@ -2328,7 +2342,7 @@ pub mod operator_client {
             req.extensions_mut().insert(GrpcMethod::new("baton.v1.Operator", "Cluster"));
             self.inner.unary(req, path, codec).await
         }
-        /// All that the coordinators know, as the file that a later cluster can begin with.
+        /// Streams a backup of the coordinators' state, from which a new cluster can be restored.
         pub async fn backup(
             &mut self,
             request: impl tonic::IntoRequest<super::BackupRequest>,
@@ -2374,12 +2388,12 @@ pub mod operator_server {
             &self,
             request: tonic::Request<super::PlanRequest>,
         ) -> std::result::Result<tonic::Response<super::PlanReply>, tonic::Status>;
-        /// Start what was shown: refused if the digest no longer holds.
+        /// Starts the plan that was shown. Rejected if its digest no longer matches.
         async fn start(
             &self,
             request: tonic::Request<super::StartRequest>,
         ) -> std::result::Result<tonic::Response<super::StartReply>, tonic::Status>;
-        /// An operator's word on a run: retry, skip, resume, abort, confirm, approve.
+        /// Sends an operator command to a run: retry, skip, resume, abort, confirm, approve.
         async fn act(
             &self,
             request: tonic::Request<super::ActRequest>,
@@ -2390,7 +2404,7 @@ pub mod operator_server {
             >
             + std::marker::Send
             + 'static;
-        /// The run's view now and after each change, until it ends.
+        /// Streams the run's view now and after each change, until the run finishes.
         async fn watch(
             &self,
             request: tonic::Request<super::WatchRequest>,
@@ -2427,7 +2441,7 @@ pub mod operator_server {
             >
             + std::marker::Send
             + 'static;
-        /// All that the coordinators know, as the file that a later cluster can begin with.
+        /// Streams a backup of the coordinators' state, from which a new cluster can be restored.
         async fn backup(
             &self,
             request: tonic::Request<super::BackupRequest>,
@@ -2998,25 +3012,26 @@ pub struct ReachedRequest {
 pub struct ReachedReply {
     #[prost(string, repeated, tag = "1")]
     pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What its clock shows: milliseconds since 1970. A window opens by most coordinators' clocks, never by one.
+    /// This coordinator's clock, in Unix milliseconds. A maintenance window opens only by a majority of clocks.
     #[prost(uint64, tag = "2")]
     pub now_unix_ms: u64,
-    /// What agents last said of components, of the hosts above: HOST to model::assignment::Seen as JSON, a list.
+    /// The latest probe results of those hosts: a map from host to a JSON list of model::assignment::Seen.
     #[prost(map = "string, bytes", tag = "3")]
     pub seen: ::std::collections::HashMap<
         ::prost::alloc::string::String,
         ::prost::bytes::Bytes,
     >,
-    /// It has been up long enough for every agent to have come back: before that, a host that is missing says nothing.
+    /// Whether the coordinator has been up long enough for all agents to reconnect. Until then, a missing host means
+    /// nothing.
     #[prost(bool, tag = "4")]
     pub settled: bool,
-    /// What it knows of the log's entries: engine::level. 0 is the first version, which does not say it.
+    /// The highest feature level that it supports (engine::level). 0 from the first version.
     #[prost(uint32, tag = "5")]
     pub level: u32,
-    /// When the certificate ends that it would show now, in seconds since 1970. 0: an older version does not say it.
+    /// The expiry time of its current certificate, in Unix seconds. 0 from older versions.
     #[prost(uint64, tag = "6")]
     pub certificate_ends_unix_s: u64,
-    /// The authorities that it trusts, as in AskRequest. Empty from an older version.
+    /// The CAs that it trusts, as in AskRequest. Empty from older versions.
     #[prost(string, repeated, tag = "7")]
     pub authorities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The index of the last entry applied to its state, and the digest of all changes up to there. Older versions send neither.
@@ -3030,7 +3045,7 @@ pub struct TryConnectionsRequest {
     /// HOST:PORT, at most 64.
     #[prost(string, repeated, tag = "1")]
     pub endpoints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Of each connection.
+    /// The timeout of each connection attempt.
     #[prost(uint64, tag = "2")]
     pub timeout_ms: u64,
 }
@@ -3067,7 +3082,7 @@ pub mod tried_connection {
         Unspecified = 0,
         Made = 1,
         NotMade = 2,
-        /// This coordinator's own trouble, as an unknown name: it proves nothing.
+        /// A local error on this coordinator, such as a DNS failure. The result is inconclusive.
         CannotTell = 3,
     }
     impl Result {
@@ -3102,16 +3117,16 @@ pub struct Greeting {
     /// Its Raft node id.
     #[prost(uint64, tag = "2")]
     pub number: u64,
-    /// HOST:PORT, as its own file has it.
+    /// The HOST:PORT from its own configuration file.
     #[prost(string, tag = "3")]
     pub address: ::prost::alloc::string::String,
-    /// As in RaftRoute.
+    /// Its disk ID, as in RaftRoute.
     #[prost(bytes = "bytes", tag = "4")]
     pub disk: ::prost::bytes::Bytes,
-    /// It has no log yet: it waits to be taken into a cluster.
+    /// It has no Raft log yet and is waiting to join a cluster.
     #[prost(bool, tag = "5")]
     pub empty: bool,
-    /// What it knows of the log's entries: engine::level.
+    /// The highest feature level that it supports (engine::level).
     #[prost(uint32, tag = "6")]
     pub level: u32,
     #[prost(string, tag = "7")]
@@ -3119,22 +3134,22 @@ pub struct Greeting {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadAuditTrailRequest {
-    /// The number of the first line that is wanted.
+    /// The number of the first line to return.
     #[prost(uint64, tag = "1")]
     pub from: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadAuditTrailReply {
-    /// The lines that this coordinator has from there on, as far as they fit into one reply. Empty at the end.
+    /// As many lines from that position as fit in one reply. Empty at the end of the trail.
     #[prost(string, repeated, tag = "1")]
     pub lines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The number of the line after them.
+    /// The line number at which the next request should start.
     #[prost(uint64, tag = "2")]
     pub next: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TryChannelRequest {
-    /// The file of notices, as the leader has it.
+    /// The leader's copy of the notifications file.
     #[prost(string, tag = "1")]
     pub notices: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
@@ -3142,7 +3157,7 @@ pub struct TryChannelRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TryChannelReply {
-    /// Why the channel did not take it: model::outcome::Fault as JSON. Empty where it did.
+    /// The delivery error, as model::outcome::Fault in JSON. Empty on success.
     #[prost(bytes = "bytes", tag = "1")]
     pub fault: ::prost::bytes::Bytes,
 }
@@ -3237,7 +3252,7 @@ pub mod coordinators_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Which hosts have a session with this coordinator now: no verdict on a host without a majority.
+        /// Lists the hosts currently connected to this coordinator. A host is only declared unreachable by a majority.
         pub async fn reached(
             &mut self,
             request: impl tonic::IntoRequest<super::ReachedRequest>,
@@ -3259,7 +3274,8 @@ pub mod coordinators_client {
                 .insert(GrpcMethod::new("baton.v1.Coordinators", "Reached"));
             self.inner.unary(req, path, codec).await
         }
-        /// Connects to each endpoint and hangs up: what this coordinator can reach of a service that should be down.
+        /// Tries to connect to each endpoint, to check whether a service that should be down is reachable from this
+        /// coordinator.
         pub async fn try_connections(
             &mut self,
             request: impl tonic::IntoRequest<super::TryConnectionsRequest>,
@@ -3284,7 +3300,7 @@ pub mod coordinators_client {
                 .insert(GrpcMethod::new("baton.v1.Coordinators", "TryConnections"));
             self.inner.unary(req, path, codec).await
         }
-        /// Says who the caller is, where it wants to be called, and what it has; answers with the same. Its name is in its certificate.
+        /// Peer announcement: both sides exchange their ID, address and state. The name is taken from the certificate.
         pub async fn greet(
             &mut self,
             request: impl tonic::IntoRequest<super::Greeting>,
@@ -3306,7 +3322,7 @@ pub mod coordinators_client {
                 .insert(GrpcMethod::new("baton.v1.Coordinators", "Greet"));
             self.inner.unary(req, path, codec).await
         }
-        /// Sends a test to a channel of notices: this coordinator may lead next, and would send from here.
+        /// Sends a test notification from this coordinator, which would send real ones if it became leader.
         pub async fn try_channel(
             &mut self,
             request: impl tonic::IntoRequest<super::TryChannelRequest>,
@@ -3371,12 +3387,13 @@ pub mod coordinators_server {
     /// Generated trait containing gRPC methods that should be implemented for use with CoordinatorsServer.
     #[async_trait]
     pub trait Coordinators: std::marker::Send + std::marker::Sync + 'static {
-        /// Which hosts have a session with this coordinator now: no verdict on a host without a majority.
+        /// Lists the hosts currently connected to this coordinator. A host is only declared unreachable by a majority.
         async fn reached(
             &self,
             request: tonic::Request<super::ReachedRequest>,
         ) -> std::result::Result<tonic::Response<super::ReachedReply>, tonic::Status>;
-        /// Connects to each endpoint and hangs up: what this coordinator can reach of a service that should be down.
+        /// Tries to connect to each endpoint, to check whether a service that should be down is reachable from this
+        /// coordinator.
         async fn try_connections(
             &self,
             request: tonic::Request<super::TryConnectionsRequest>,
@@ -3384,12 +3401,12 @@ pub mod coordinators_server {
             tonic::Response<super::TryConnectionsReply>,
             tonic::Status,
         >;
-        /// Says who the caller is, where it wants to be called, and what it has; answers with the same. Its name is in its certificate.
+        /// Peer announcement: both sides exchange their ID, address and state. The name is taken from the certificate.
         async fn greet(
             &self,
             request: tonic::Request<super::Greeting>,
         ) -> std::result::Result<tonic::Response<super::Greeting>, tonic::Status>;
-        /// Sends a test to a channel of notices: this coordinator may lead next, and would send from here.
+        /// Sends a test notification from this coordinator, which would send real ones if it became leader.
         async fn try_channel(
             &self,
             request: tonic::Request<super::TryChannelRequest>,

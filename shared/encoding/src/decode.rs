@@ -1,70 +1,78 @@
-//! From a file's bytes to its text: UTF-8, or UTF-16 that begins with a byte order mark.
+//! Decodes a file's bytes as UTF-8, or as UTF-16 with a byte order mark.
 
 use std::borrow::Cow;
 
-/// What to do about a [`Foreign`] file.
+/// The remedy for an [`EncodingError`].
 pub const REMEDY: &str = "save the file as UTF-8";
 
-/// Why a file's bytes cannot be read as text, and where.
+/// The cause and position of a failure to decode a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Foreign {
-    /// From 1.
+pub struct EncodingError {
+    /// 1-based line number.
     pub line: usize,
-    /// From 1, in characters.
+    /// 1-based column, in characters.
     pub column: usize,
-    /// What is wrong there, for people.
-    pub what: String,
+    /// Human-readable description of the problem.
+    pub message: String,
 }
 
-/// UTF-8 is returned as it is, with its byte order mark, so that it still equals what was stored from the same file before.
-pub fn decode(bytes: Vec<u8>) -> Result<String, Foreign> {
-    let begun = |what: &str| Foreign { line: 1, column: 1, what: what.to_owned() };
+/// Decodes a file's bytes as text. UTF-8 is returned unchanged, including its byte order mark, so that it still equals
+/// a stored copy of the file.
+pub fn decode(bytes: Vec<u8>) -> Result<String, EncodingError> {
+    let error_at_start = |message: &str| EncodingError { line: 1, column: 1, message: message.to_owned() };
     match bytes.as_slice() {
-        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Err(begun("the file is saved as UTF-32")),
-        [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // In UTF-16, every other byte of plain letters is 0.
-        [0, 1..=255, ..] | [1..=255, 0, ..] => Err(begun("the file is saved as UTF-16 without a byte order mark")),
-        _ => String::from_utf8(bytes).map_err(|error| foreign(error.as_bytes(), error.utf8_error().valid_up_to())),
+        [0xFF, 0xFE, 0, 0, ..] | [0, 0, 0xFE, 0xFF, ..] => Err(error_at_start("the file is saved as UTF-32")),
+        [0xFF, 0xFE, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
+        [0xFE, 0xFF, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
+        // In UTF-16, every other byte of ASCII text is 0.
+        [0, 1..=255, ..] | [1..=255, 0, ..] => {
+            Err(error_at_start("the file is saved as UTF-16 without a byte order mark"))
+        }
+        _ => String::from_utf8(bytes)
+            .map_err(|error| invalid_utf8_error(error.as_bytes(), error.utf8_error().valid_up_to())),
     }
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, Foreign> {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
     let (units, rest) = bytes.as_chunks::<2>();
     let text: String = char::decode_utf16(units.iter().map(|pair| unit(*pair))).map_while(Result::ok).collect();
     if rest.is_empty() && text.encode_utf16().count() == units.len() {
         return Ok(text);
     }
-    let (line, column) = end_of(&text);
-    Err(Foreign { line, column, what: "the file begins as UTF-16, and goes on otherwise".to_owned() })
+    let (line, column) = end_position(&text);
+    Err(EncodingError {
+        line,
+        column,
+        message: "the file starts with a UTF-16 byte order mark but contains invalid UTF-16".to_owned(),
+    })
 }
 
-/// `valid` is the number of bytes before the first one that is not UTF-8.
-fn foreign(bytes: &[u8], valid: usize) -> Foreign {
-    let (line, column) = end_of(&String::from_utf8_lossy(&bytes[..valid]));
+/// Builds the error for invalid UTF-8. `valid` is the number of valid bytes before the error.
+fn invalid_utf8_error(bytes: &[u8], valid: usize) -> EncodingError {
+    let (line, column) = end_position(&String::from_utf8_lossy(&bytes[..valid]));
     let byte = bytes[valid];
-    let meant = windows_1252(byte).map_or_else(String::new, |letter| format!(", in Windows-1252 {letter:?}"));
-    Foreign { line, column, what: format!("a letter is not saved as UTF-8 (byte 0x{byte:02X}{meant})") }
+    let hint = windows_1252(byte).map_or_else(String::new, |character| format!(", in Windows-1252 {character:?}"));
+    EncodingError { line, column, message: format!("the file is not valid UTF-8 (byte 0x{byte:02X}{hint})") }
 }
 
-/// The letter that most editors mean by a byte above ASCII in a file that is not UTF-8.
+/// Decodes a non-ASCII byte as Windows-1252, the most common legacy encoding in editors.
 fn windows_1252(byte: u8) -> Option<char> {
     const FROM_80: &str = "€?‚ƒ„…†‡ˆ‰Š‹Œ?Ž??‘’“”•–—˜™š›œ?žŸ";
     match byte {
-        0x80..=0x9F => FROM_80.chars().nth(usize::from(byte - 0x80)).filter(|letter| *letter != '?'),
+        0x80..=0x9F => FROM_80.chars().nth(usize::from(byte - 0x80)).filter(|character| *character != '?'),
         _ => Some(char::from(byte)),
     }
 }
 
-/// The line and the column right behind this text.
-fn end_of(text: &str) -> (usize, usize) {
-    let text = line_feeds(text.trim_start_matches('\u{feff}'));
+/// Returns the line and column just past the end of `text`.
+fn end_position(text: &str) -> (usize, usize) {
+    let text = normalize_line_endings(text.trim_start_matches('\u{feff}'));
     let last = text.rsplit('\n').next().unwrap_or_default();
     (text.matches('\n').count() + 1, last.chars().count() + 1)
 }
 
-/// Replaces each carriage return that stands alone, the line end of old Macs, by a line feed. Every offset stays the same.
-pub fn line_feeds(text: &str) -> Cow<'_, str> {
+/// Replaces each lone carriage return (the classic Mac OS line ending) with a line feed. Byte offsets are preserved.
+pub fn normalize_line_endings(text: &str) -> Cow<'_, str> {
     if !text.split("\r\n").any(|line| line.contains('\r')) {
         return Cow::Borrowed(text);
     }
@@ -78,13 +86,13 @@ mod tests {
 
     const TEXT: &str = "ort: Köln\nzahl: 1 €\n";
 
-    /// UTF-16 with a byte order mark, as PowerShell's `>` writes it; `order` is the order of its bytes.
+    /// Encodes `text` as UTF-16 with a byte order mark, like PowerShell's `>`. `order` sets the byte order.
     fn utf16(text: &str, order: fn(u16) -> [u8; 2]) -> Vec<u8> {
         std::iter::once(0xFEFF).chain(text.encode_utf16()).flat_map(order).collect()
     }
 
     #[test]
-    fn what_a_file_marks_is_read_and_what_is_utf_8_stays_as_it_is() {
+    fn utf8_and_utf16_with_bom_are_decoded() {
         let marked = format!("\u{feff}{TEXT}");
         for (bytes, text) in [
             (TEXT.as_bytes().to_vec(), TEXT),
@@ -100,30 +108,30 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_its_place_and_its_letter() {
+    fn invalid_encoding_error_reports_position_and_byte() {
         let unmarked = utf16(TEXT, u16::to_le_bytes).split_off(2);
         let mut cut = utf16(TEXT, u16::to_le_bytes);
         cut.pop();
         let mut half_a_pair = utf16("a\nb", u16::to_le_bytes);
         half_a_pair.extend([0x00, 0xD8]);
-        for (bytes, place, what) in [
+        for (bytes, position, message) in [
             (b"ort: K\xF6ln\n".to_vec(), (1, 7), "(byte 0xF6, in Windows-1252 'ö')"),
             (b"\xEF\xBB\xBFa\r\nb\rc \x80".to_vec(), (3, 3), "(byte 0x80, in Windows-1252 '€')"),
             ("a: ö\nb: ".bytes().chain([0x81]).collect(), (2, 4), "(byte 0x81)"),
             (unmarked, (1, 1), "UTF-16 without a byte order mark"),
-            (cut, (2, 10), "begins as UTF-16"),
-            (half_a_pair, (2, 2), "begins as UTF-16"),
+            (cut, (2, 10), "contains invalid UTF-16"),
+            (half_a_pair, (2, 2), "contains invalid UTF-16"),
             (vec![0xFF, 0xFE, 0, 0, b'a', 0, 0, 0], (1, 1), "UTF-32"),
         ] {
-            let foreign = decode(bytes).expect_err(what);
-            assert_eq!((foreign.line, foreign.column), place, "{foreign:?}");
-            assert!(foreign.what.contains(what), "{foreign:?}");
+            let error = decode(bytes).expect_err(message);
+            assert_eq!((error.line, error.column), position, "{error:?}");
+            assert!(error.message.contains(message), "{error:?}");
         }
     }
 
     #[test]
-    fn carriage_returns_that_stand_alone_end_lines() {
-        assert_eq!(line_feeds("a\r\nb\rc\nd\r"), "a\r\nb\nc\nd\n");
-        assert!(matches!(line_feeds("a\r\nb\n"), Cow::Borrowed(_)));
+    fn lone_carriage_returns_become_line_feeds() {
+        assert_eq!(normalize_line_endings("a\r\nb\rc\nd\r"), "a\r\nb\nc\nd\n");
+        assert!(matches!(normalize_line_endings("a\r\nb\n"), Cow::Borrowed(_)));
     }
 }

@@ -1,9 +1,11 @@
-//! Text files as people save them: decodes their bytes, and names characters that look like others.
+//! Decodes user-edited text files, identifies invisible or lookalike Unicode characters, and shortens text.
 //!
-//! An encoding is never guessed. A file that does not show its encoding is refused, with the place.
+//! The encoding is never guessed. A file with an unrecognized encoding is rejected, with the position of the error.
 
 mod decode;
 mod lookalike;
+mod text;
 
-pub use decode::{Foreign, REMEDY, decode, line_feeds};
-pub use lookalike::{explained, name_of, remedy, unmeant};
+pub use decode::{EncodingError, REMEDY, decode, normalize_line_endings};
+pub use lookalike::{find_stray_character, hint_for_message, name_of, remedy};
+pub use text::{join_truncated, to_hex, truncate_bytes, truncate_chars, truncate_list};

@@ -1,6 +1,6 @@
-//! An access file, which limits what operators may do, as `baton apply` takes it.
+//! The access file given to `baton apply`, which restricts what operators may do.
 //!
-//! It never gives anybody more than their certificate does.
+//! It never grants more than an operator's certificate does.
 
 use std::collections::BTreeMap;
 
@@ -9,83 +9,85 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupName, HostName, OperatorName, RunbookName};
 
-/// An access file.
+/// An access file: permissions per operator.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Access {
-    /// The rights of each person or program, by the name in its certificate.
+pub struct AccessRules {
+    /// The permissions of each user or program, keyed by the name in its certificate.
     #[serde(rename = "access")]
-    pub operators: BTreeMap<OperatorName, Right>,
-    /// The most that everybody else may do. Without it, their certificates decide.
+    pub operators: BTreeMap<OperatorName, OperatorPermissions>,
+    /// The highest role for operators not listed. By default, their certificates decide.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub others: Option<Role>,
+    pub others: Option<OperatorRole>,
 }
 
-/// The most that one person or program may do.
+/// The maximum permissions of a user or program.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Right {
-    pub role: Role,
-    /// The groups that may be seen and used; `*` stands for any letters. Without it: every group.
+#[schemars(rename = "Right")]
+pub struct OperatorPermissions {
+    pub role: OperatorRole,
+    /// The groups that the operator may view and use; `*` is a wildcard. Default: all groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub groups: Option<Vec<Pattern>>,
-    /// The only hosts that these groups may use. Without it: every host that no other group uses.
+    pub groups: Option<Vec<WildcardNamePattern>>,
+    /// The hosts that these groups may use. Default: any host that no other group uses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hosts: Option<Vec<Pattern>>,
-    /// The runbooks that may be started and steered. Without it: every runbook.
+    pub hosts: Option<Vec<WildcardNamePattern>>,
+    /// The runbooks that the operator may start and control. Default: all runbooks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub runbooks: Option<Vec<Pattern>>,
-    /// False for a script: it answers no question, approves nothing and accepts no loss of data.
-    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    pub runbooks: Option<Vec<WildcardNamePattern>>,
+    /// Set to false for a script, which then cannot answer prompts, approve runs or accept data loss.
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub person: bool,
-    /// Another name of the same person, who cannot approve what they have started themselves.
+    /// Another identity of the same person, so that they cannot approve their own runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub same_as: Option<OperatorName>,
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
-fn is_yes(flag: &bool) -> bool {
+fn is_true(flag: &bool) -> bool {
     *flag
 }
 
-/// The roles of certificates. Each includes those before it.
+/// Certificate roles. Each role includes the permissions of the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Role {
+#[schemars(rename = "Role")]
+pub enum OperatorRole {
     Viewer,
     Operator,
     Approver,
     Admin,
 }
 
-impl Role {
+impl OperatorRole {
     pub fn as_str(self) -> &'static str {
         match self {
-            Role::Viewer => "viewer",
-            Role::Operator => "operator",
-            Role::Approver => "approver",
-            Role::Admin => "admin",
+            OperatorRole::Viewer => "viewer",
+            OperatorRole::Operator => "operator",
+            OperatorRole::Approver => "approver",
+            OperatorRole::Admin => "admin",
         }
     }
 }
 
-/// A name in which `*` stands for any letters, or for none.
+/// A name pattern in which `*` matches zero or more characters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Pattern(String);
+pub struct WildcardNamePattern(String);
 
-/// Why a pattern was refused.
+/// A name pattern that is empty or contains invalid characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} fits no name: names have letters, digits, '-', '_' and '.', and '*' stands for any of them")]
-pub struct InvalidPattern(pub String);
+#[error("invalid name pattern {0:?}: use letters, digits, '-', '_', '.' and the wildcard '*'")]
+pub struct InvalidNamePattern(pub String);
 
-impl Pattern {
+impl WildcardNamePattern {
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    pub fn fits(&self, name: &str) -> bool {
+    pub fn matches(&self, name: &str) -> bool {
         let mut parts = self.0.split('*');
         let first = parts.next().unwrap_or_default();
         let Some(mut rest) = name.strip_prefix(first) else { return false };
@@ -98,21 +100,21 @@ impl Pattern {
     }
 }
 
-impl TryFrom<String> for Pattern {
-    type Error = InvalidPattern;
-    fn try_from(text: String) -> Result<Self, InvalidPattern> {
+impl TryFrom<String> for WildcardNamePattern {
+    type Error = InvalidNamePattern;
+    fn try_from(text: String) -> Result<Self, InvalidNamePattern> {
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '*');
-        if !text.is_empty() && text.chars().all(allowed) { Ok(Self(text)) } else { Err(InvalidPattern(text)) }
+        if !text.is_empty() && text.chars().all(allowed) { Ok(Self(text)) } else { Err(InvalidNamePattern(text)) }
     }
 }
 
-impl From<Pattern> for String {
-    fn from(pattern: Pattern) -> String {
+impl From<WildcardNamePattern> for String {
+    fn from(pattern: WildcardNamePattern) -> String {
         pattern.0
     }
 }
 
-impl JsonSchema for Pattern {
+impl JsonSchema for WildcardNamePattern {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "Pattern".into()
     }
@@ -121,32 +123,33 @@ impl JsonSchema for Pattern {
     }
 }
 
-impl Access {
-    /// None if only the certificate counts.
-    pub fn right_of(&self, who: &str) -> Option<Right> {
-        let of_all = |role| Right { role, groups: None, hosts: None, runbooks: None, person: true, same_as: None };
-        self.operators.get(who).cloned().or_else(|| self.others.map(of_all))
+impl AccessRules {
+    /// The operator's permissions, or `None` if only the certificate applies.
+    pub fn permissions_of(&self, operator: &str) -> Option<OperatorPermissions> {
+        let unrestricted =
+            |role| OperatorPermissions { role, groups: None, hosts: None, runbooks: None, person: true, same_as: None };
+        self.operators.get(operator).cloned().or_else(|| self.others.map(unrestricted))
     }
 
-    /// One name for all certificates of a person.
-    pub fn person<'a>(&'a self, who: &'a str) -> &'a str {
-        let other = self.operators.get(who).and_then(|right| right.same_as.as_ref());
-        other.map_or(who, OperatorName::as_str)
+    /// The canonical name of a person who may hold several certificates.
+    pub fn person<'a>(&'a self, operator: &'a str) -> &'a str {
+        let other = self.operators.get(operator).and_then(|permissions| permissions.same_as.as_ref());
+        other.map_or(operator, OperatorName::as_str)
     }
 }
 
-impl Right {
+impl OperatorPermissions {
     pub fn has_group(&self, group: &GroupName) -> bool {
-        self.groups.as_ref().is_none_or(|groups| groups.iter().any(|pattern| pattern.fits(group.as_str())))
+        self.groups.as_ref().is_none_or(|groups| groups.iter().any(|pattern| pattern.matches(group.as_str())))
     }
 
-    /// Whether `hosts` names this host. False without that key.
+    /// Whether `hosts` matches this host. False if `hosts` is not set.
     pub fn grants_host(&self, host: &HostName) -> bool {
-        self.hosts.iter().flatten().any(|pattern| pattern.fits(host.as_str()))
+        self.hosts.iter().flatten().any(|pattern| pattern.matches(host.as_str()))
     }
 
     pub fn has_runbook(&self, runbook: &RunbookName) -> bool {
-        self.runbooks.as_ref().is_none_or(|runbooks| runbooks.iter().any(|pattern| pattern.fits(runbook.as_str())))
+        self.runbooks.as_ref().is_none_or(|runbooks| runbooks.iter().any(|pattern| pattern.matches(runbook.as_str())))
     }
 }
 
@@ -155,8 +158,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_any_letters() {
-        let fits = |pattern: &str, name: &str| Pattern::try_from(pattern.to_owned()).expect(pattern).fits(name);
+    fn name_pattern_wildcard_matches_any_characters() {
+        let fits =
+            |pattern: &str, name: &str| WildcardNamePattern::try_from(pattern.to_owned()).expect(pattern).matches(name);
         for (pattern, name) in
             [("pom", "pom"), ("*", "pom"), ("dm*", "dm"), ("dm*", "dm-2"), ("*-test", "a-test"), ("a*b*c", "a-b-b-c")]
         {
@@ -166,7 +170,7 @@ mod tests {
             assert!(!fits(pattern, name), "{pattern} {name}");
         }
         for wrong in ["", "dm?", "[ab]*", "a b"] {
-            assert!(Pattern::try_from(wrong.to_owned()).is_err(), "{wrong:?}");
+            assert!(WildcardNamePattern::try_from(wrong.to_owned()).is_err(), "{wrong:?}");
         }
     }
 }

@@ -1,102 +1,106 @@
-//! What an agent is told about its host's groups, and what it reports about them. It keeps its assignments on its own
-//! disk, and follows them without a network too.
+//! The group assignments that an agent receives and the status it reports back. The agent persists its assignments and
+//! follows them even when disconnected.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    fence::Fence,
+    fence::FencingToken,
     group::{ComponentProbe, Lease},
     ids::{ComponentName, Epoch, GroupName, MemberName},
     outcome::Fault,
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
 };
 
-/// The most groups of one host.
+/// Maximum number of groups per host.
 pub const GROUPS_MAX: usize = 256;
-/// Interventions in one message; the agent sends the oldest first, and more once these are kept.
+/// Maximum interventions per message. The agent sends the oldest first, and the rest once those are stored.
 pub const INTERVENTIONS_MAX: usize = 64;
-/// The greatest length of an agent's text about one component or intervention.
-pub const WORDS_BYTES_MAX: usize = 1024;
+/// Maximum length of the text in which an agent describes a component's state or an action that it took on its own.
+pub const DESCRIPTION_BYTES_MAX: usize = 1024;
 
-/// A host's assignments, as of an index of the log.
+/// A host's role assignments for its groups, as of a Raft log index.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Assigning {
+pub struct RoleAssignmentList {
     pub request: u64,
-    pub fence: Fence,
-    pub assignments: Vec<Assignment>,
-    /// The list is complete: the host has left every group that is not in it. Otherwise, its other assignments still hold.
-    pub is_whole: bool,
+    pub fence: FencingToken,
+    pub assignments: Vec<RoleAssignment>,
+    /// If true, the host has left every group that is not listed. Otherwise its role assignments for those groups
+    /// remain valid.
+    pub is_complete: bool,
 }
 
-/// One group on one host. Resolved: nothing is left to look up.
+/// A host's role in one group, with the components and lease that the agent must manage. All templates are resolved.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Assignment {
+pub struct RoleAssignment {
     pub group: GroupName,
     pub epoch: Epoch,
-    /// The index of the log up to which this is true. An older one is refused.
+    /// The Raft log index that this role assignment reflects. The agent rejects an older role assignment.
     pub index: u64,
-    /// The member that this host belongs to; none where it is shared.
+    /// The member that this host belongs to; `None` for a shared host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
-    pub part: Part,
-    /// The host is yielding to a forced run: a component that outlasts `stop_within` is killed. Older agents ignore it.
+    pub part: HostRole,
+    /// The host is releasing the role for a forced run: a component still running after `stop_within` is killed. Older
+    /// agents ignore this field.
     #[serde(default, skip_serializing_if = "is_false")]
     pub forced: bool,
-    /// The group's lease, if it has one. Standbys get it too, because they must not follow old orders either.
+    /// The group's lease, if any. Standbys receive it too, because they must also reject stale task orders.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
-    pub components: Vec<Watched>,
+    pub components: Vec<AssignedComponent>,
 }
 
-/// The host's part in the group now.
+/// A host's current role in a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Part {
-    /// The host is of the primary member. With a lease it serves only while that lives.
+pub enum HostRole {
+    /// The host belongs to the primary member. If the group has a lease, it serves only while the lease is valid.
     Primary,
-    /// The host is of the primary member, which is about to lose the role: it has no lease any more, and
-    /// exclusive components are stopped.
+    /// The host belongs to the primary member, which is about to lose the role: it no longer has a lease, and exclusive
+    /// components are stopped.
     Yielding,
-    /// The host is of another member: exclusive components must not run.
+    /// The host belongs to a standby member: exclusive components must not run.
     Standby,
-    /// The host is of no member.
+    /// The host belongs to no member.
     Shared,
 }
 
-impl Part {
-    /// Exclusive components may run here.
+impl HostRole {
+    /// Whether exclusive components may run on this host.
     pub fn may_serve(self) -> bool {
-        matches!(self, Part::Primary | Part::Shared)
+        matches!(self, HostRole::Primary | HostRole::Shared)
     }
 }
 
-/// A component on this host.
+/// A component that the agent monitors on this host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Watched {
+pub struct AssignedComponent {
     pub component: ComponentName,
-    /// The probe, or why there is none here: a template without a value.
+    /// The probe, or the error from resolving it, such as a template variable without a value.
     #[serde(flatten, with = "asked")]
     pub probe: Result<ComponentProbe, Fault>,
-    pub every: Span,
-    pub timeout: Span,
+    pub every: TimeSpan,
+    pub timeout: TimeSpan,
     pub checks: u32,
     pub exclusive: bool,
-    /// The action that stops it, where there is one.
+    /// The action that stops the component, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stop: Option<Stop>,
+    pub stop: Option<StopAction>,
 }
 
-/// A probe as agents of every version read it. The proof that a component is stopped is written beside the command. An older agent
-/// would refuse a command with a key that it does not know, and everything else in the message. It goes by the exit code instead.
+/// Serializes a probe so that all agent versions can parse it.
+///
+/// The `stopped` expression is placed next to the command, because older agents reject unknown keys inside it. They use
+/// the exit code instead.
 mod asked {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     use crate::{group::ComponentProbe, outcome::Fault};
 
     #[derive(Serialize, Deserialize)]
-    struct Written {
+    struct SerializedProbe {
         probe: Result<ComponentProbe, Fault>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         stopped: Option<String>,
@@ -108,11 +112,11 @@ mod asked {
             Ok(ComponentProbe::Command(command)) => command.stopped.take(),
             _ => None,
         };
-        Written { probe, stopped }.serialize(serializer)
+        SerializedProbe { probe, stopped }.serialize(serializer)
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Result<ComponentProbe, Fault>, D::Error> {
-        let Written { mut probe, stopped } = Written::deserialize(deserializer)?;
+        let SerializedProbe { mut probe, stopped } = SerializedProbe::deserialize(deserializer)?;
         if let Ok(ComponentProbe::Command(command)) = &mut probe {
             command.stopped = stopped;
         }
@@ -120,77 +124,78 @@ mod asked {
     }
 }
 
-/// An action by name, with its parameters.
+/// The name and parameters of the action that stops a component.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Stop {
+pub struct StopAction {
     pub action: String,
     pub params: Value,
 }
 
-/// What an agent last saw of a component.
+/// An agent's latest probe result for a component.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seen {
+pub struct ComponentProbeResult {
     pub group: GroupName,
     pub component: ComponentName,
-    pub health: Health,
-    /// By the host's clock: when this health began.
+    pub health: ComponentHealth,
+    /// When the component entered this health state, by the host's clock.
     pub since: Moment,
-    /// By the host's clock: when it was asked last.
+    /// When the component was last probed, by the host's clock.
     pub at: Moment,
-    /// In its own words: `active (running)`, `connection refused`.
+    /// The probe's own description, e.g. `active (running)` or `connection refused`.
     pub what: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Health {
-    /// It answers as it should.
+pub enum ComponentHealth {
+    /// The probe succeeds.
     Healthy,
-    /// It does not, as often in a row as its `checks` say, or its process died.
+    /// The probe failed `checks` times in a row, or the process died.
     Failed,
-    /// It failed less often than that, or it was not asked yet, or it cannot be asked.
+    /// The probe has failed fewer than `checks` times, has not run yet, or cannot run.
     Unknown,
-    /// It does not run, and must not: it is exclusive and the role is elsewhere.
+    /// Stopped as expected: the component is exclusive and this host is not primary.
     Stopped,
-    /// It runs although it must not; it is being stopped.
+    /// Running on a host where it must not run; the agent is stopping it.
     Intruding,
 }
 
-impl Health {
+impl ComponentHealth {
     pub fn as_str(self) -> &'static str {
         match self {
-            Health::Healthy => "healthy",
-            Health::Failed => "failed",
-            Health::Unknown => "unknown",
-            Health::Stopped => "stopped",
-            Health::Intruding => "runs where the role is not",
+            ComponentHealth::Healthy => "healthy",
+            ComponentHealth::Failed => "failed",
+            ComponentHealth::Unknown => "unknown",
+            ComponentHealth::Stopped => "stopped",
+            ComponentHealth::Intruding => "runs where the role is not",
         }
     }
 }
 
-/// A host's state in a group, at the moment of a heartbeat.
+/// A host's lease state for one group, sent with each heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseReport {
     pub group: GroupName,
     pub epoch: Epoch,
-    /// The index of the assignment that the host follows.
+    /// The Raft log index of the role assignment that the host follows.
     pub index: u64,
-    /// What is left of its lease; zero where it holds none.
-    pub lease_left: Span,
-    /// Under this assignment exclusive components may not run, and all of them were seen stopped since it came.
+    /// Remaining lease time; zero if the host holds no lease.
+    pub lease_left: TimeSpan,
+    /// True if the host's role assignment forbids exclusive components, and all of them have been seen stopped since it
+    /// arrived.
     pub quiet: bool,
-    /// Why this agent could not stop exclusive components when the lease expires: its silence then proves nothing.
-    /// Older agents never send it.
+    /// Why this agent could not stop exclusive components on lease expiry. If set, an unreachable host cannot be
+    /// assumed fenced. Not sent by older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unable: Option<String>,
-    /// Which exclusive components start with this host, whoever is primary, and what to do about it. Older agents never send it.
+    /// Lists exclusive components that start at boot regardless of role, with a remedy. Not sent by older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starts_at_boot: Option<String>,
-    /// This agent does not know yet whether it could stop exclusive components: it has just started, or was just told
-    /// of one. Its silence then proves nothing new, and what was known before still holds. Older agents never send it.
+    /// The agent has not yet checked whether it can stop exclusive components, because it just started or was just
+    /// assigned one. The earlier result still applies if the host becomes unreachable. Not sent by older agents.
     #[serde(default, skip_serializing_if = "is_false")]
     pub untried: bool,
-    /// Which systems of this host are older than its agent supports. Older agents never send it.
+    /// Software on this host that is older than the agent supports. Not sent by older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outdated: Option<String>,
     /// Why the agent refused to reload its policy file. Older agents never send it.
@@ -202,27 +207,26 @@ fn is_false(value: &bool) -> bool {
     !value
 }
 
-/// The renewal of a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Renewal {
+pub struct LeaseRenewalMessage {
     pub group: GroupName,
     pub epoch: Epoch,
     pub index: u64,
-    pub lasts: Span,
+    pub lasts: TimeSpan,
 }
 
-/// Something that an agent did by itself. It reports it until a coordinator has it.
+/// An action that an agent took on its own. The agent resends it until a coordinator has stored it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Intervention {
-    /// Rises with each intervention of this host, and is never used again.
+pub struct AgentIntervention {
+    /// Per-host sequence number, never reused.
     pub number: u64,
     pub group: GroupName,
     pub component: Option<ComponentName>,
-    /// By the host's clock.
+    /// When it happened, by the host's clock.
     pub at: Moment,
-    /// A sentence: "stopped daemon: it ran on dm2, which is not primary".
+    /// A description, e.g. "stopped daemon: it ran on dm2, which is not primary".
     pub what: String,
-    /// It failed, and somebody must look.
+    /// The intervention failed and needs attention.
     pub failed: bool,
 }
 
@@ -233,13 +237,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_proves_that_it_is_stopped_stands_where_an_older_agent_does_not_look() {
+    fn stopped_expression_is_serialized_outside_probe_for_older_agents() {
         let command = json!({ "argv": ["/bin/ask"], "environment": {}, "user": null, "directory": null });
         let written = json!({
             "component": "writes", "probe": { "Ok": { "command": command } }, "stopped": "exit_code == 3",
             "every": "5s", "timeout": "5s", "checks": 3, "exclusive": true,
         });
-        let watched: Watched = serde_json::from_value(written.clone()).expect("it is read");
+        let watched: AssignedComponent = serde_json::from_value(written.clone()).expect("it is read");
         let Ok(ComponentProbe::Command(command)) = &watched.probe else { panic!("{watched:?}") };
         assert_eq!(command.stopped.as_deref(), Some("exit_code == 3"));
         assert_eq!(serde_json::to_value(&watched).expect("it is written"), written);

@@ -1,7 +1,7 @@
-//! The audit trail: short lines that say who changed what, each with the digest of the one before.
+//! The audit trail: a hash chain of short records of who changed what.
 //!
-//! Coordinators write it, and whoever keeps a copy can check it without them. A line is never rewritten: its
-//! digest covers its exact bytes.
+//! Coordinators write it, and a copy can be verified offline. Records are never rewritten, because a record's digest
+//! covers its exact bytes.
 
 use std::{fmt, str::FromStr};
 
@@ -10,128 +10,134 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 
-/// One change.
+/// An audit record of one change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Line {
-    /// From 1, without a gap.
+pub struct AuditRecord {
+    /// 1-based sequence number, without gaps.
     pub line: u64,
-    /// In UTC, as in `2026-11-21T02:59:46.120Z`.
+    /// UTC timestamp, e.g. `2026-11-21T02:59:46.120Z`.
     pub at: String,
     pub who: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
     pub what: String,
-    /// The index of its entry in the coordinators' log.
+    /// The index of the corresponding Raft log entry.
     pub entry: u64,
-    /// Covers that whole entry and everything before it, reports of hosts included.
+    /// Digest of that Raft log entry and all earlier ones, including host reports.
     pub log: Digest,
-    /// The digest of the line before.
+    /// The digest of the previous record.
     pub before: Digest,
 }
 
-impl Line {
-    /// As it stands in a file, without the line's end.
+impl AuditRecord {
+    /// The record as written to a file, without the trailing newline.
     pub fn text(&self) -> String {
         serde_json::to_string(self).expect("numbers and strings")
     }
 
-    /// The head of a trail that ends with this line.
-    pub fn head(&self) -> Head {
-        Head { lines: self.line, digest: Digest::of_bytes(self.text().as_bytes()) }
+    /// The head of a trail that ends with this record.
+    pub fn head(&self) -> AuditChainHead {
+        AuditChainHead { lines: self.line, digest: Digest::of_bytes(self.text().as_bytes()) }
     }
 }
 
-/// The number of lines in a trail, and the digest of the last one. Kept where no coordinator can change it, it proves
-/// that nothing up to there was changed.
+/// The number of lines in an audit trail and the digest of the last line. A copy kept outside the coordinators proves
+/// that the trail up to that line is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Head {
+pub struct AuditChainHead {
     pub lines: u64,
     pub digest: Digest,
 }
 
-/// `18223:3f2a…`: one word, to be copied.
-impl fmt::Display for Head {
+/// Formats as `18223:3f2a…`, a single token that is easy to copy.
+impl fmt::Display for AuditChainHead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&format!("{}:{}", self.lines, self.digest))
     }
 }
 
-/// Text that is no head.
+/// A string that cannot be parsed as an audit head.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not what \"baton audit head\" prints: a number, ':' and 64 hexadecimal digits")]
-pub struct InvalidHead(pub String);
+#[error(
+    "invalid audit head {0:?}: expected a number, ':' and 64 hexadecimal digits, as printed by \"baton audit head\""
+)]
+pub struct InvalidAuditHead(pub String);
 
-impl FromStr for Head {
-    type Err = InvalidHead;
+impl FromStr for AuditChainHead {
+    type Err = InvalidAuditHead;
 
-    fn from_str(text: &str) -> Result<Self, InvalidHead> {
-        let wrong = || InvalidHead(text.to_owned());
-        let (lines, digest) = text.trim().split_once(':').ok_or_else(wrong)?;
+    fn from_str(text: &str) -> Result<Self, InvalidAuditHead> {
+        let invalid = || InvalidAuditHead(text.to_owned());
+        let (lines, digest) = text.trim().split_once(':').ok_or_else(invalid)?;
         let digest = digest.to_ascii_lowercase();
-        let is_whole = digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_valid = digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit());
         let lines: Option<u64> = lines.parse().ok();
-        let lines = lines.filter(|_| is_whole).ok_or_else(wrong)?;
+        let lines = lines.filter(|_| is_valid).ok_or_else(invalid)?;
         Ok(Self { lines, digest: Digest(digest) })
     }
 }
 
-/// The fields that tie a line to its neighbours. Its digest covers all others too.
+/// The fields that chain a record to its predecessor. The record's digest also covers all other fields.
 #[derive(Deserialize)]
-struct Link {
+struct AuditChainLink {
     line: u64,
     before: Digest,
 }
 
-/// The number of a line; none where the text is no line.
-pub fn number(line: &str) -> Option<u64> {
-    serde_json::from_str(line).ok().map(|link: Link| link.line)
+/// The sequence number of a record; `None` if the text is not an audit record.
+pub fn record_number(line: &str) -> Option<u64> {
+    serde_json::from_str(line).ok().map(|link: AuditChainLink| link.line)
 }
 
-/// Why a trail is not whole, or not the one that was noted.
+/// Why an audit trail is corrupt or does not match the saved head.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Broken {
-    #[error("what stands after line {after} is no line of an audit trail")]
-    Foreign { after: u64 },
-    #[error("lines are missing from {first} to {last}")]
+pub enum AuditTrailError {
+    #[error("the text after line {after} is not an audit record")]
+    InvalidRecord { after: u64 },
+    #[error("lines {first} to {last} are missing")]
     Missing { first: u64, last: u64 },
-    #[error("line {line} stands after line {after}")]
+    #[error("line {line} is out of order: it follows line {after}")]
     Misplaced { line: u64, after: u64 },
-    #[error("line {line} does not follow from the one before it: one of the two was changed")]
+    #[error("hash mismatch at line {line}: it or the previous line was modified")]
     Changed { line: u64 },
-    #[error("line {line} is another one than was noted")]
-    NotAsNoted { line: u64 },
-    #[error("it has no line {noted}, which was noted: it goes from {first} to {last}")]
-    Lacking { noted: u64, first: u64, last: u64 },
-    #[error("it is empty")]
+    #[error("line {line} does not match the saved audit head")]
+    HeadMismatch { line: u64 },
+    #[error("the saved audit head refers to line {noted}, but the trail covers only lines {first} to {last}")]
+    HeadOutOfRange { noted: u64, first: u64, last: u64 },
+    #[error("the audit trail is empty")]
     Empty,
 }
 
-/// Goes through a trail, from its oldest line to its newest.
+/// Verifies an audit trail from its oldest record to its newest.
 #[derive(Debug, Default)]
-pub struct Check {
-    noted: Option<Head>,
+pub struct AuditTrailVerifier {
+    trusted: Option<AuditChainHead>,
     first: Option<u64>,
-    last: Option<Head>,
+    last: Option<AuditChainHead>,
 }
 
-impl Check {
-    /// `noted` is an earlier head that was kept elsewhere. Without it, nobody can tell whether the last lines
-    /// were removed or rewritten.
-    pub fn new(noted: Option<Head>) -> Self {
-        Self { noted, first: None, last: None }
+impl AuditTrailVerifier {
+    /// Creates a verifier. `trusted` is an earlier head of the trail that was stored elsewhere. Without it, removing or
+    /// rewriting the last records cannot be detected.
+    pub fn new(trusted: Option<AuditChainHead>) -> Self {
+        Self { trusted, first: None, last: None }
     }
 
-    /// The next line, without its end. After an error it goes on from this line.
-    pub fn read(&mut self, line: &[u8]) -> Result<(), Broken> {
+    /// Verifies the next line, given without its newline. After an error, verification resumes from this line.
+    pub fn read(&mut self, line: &[u8]) -> Result<(), AuditTrailError> {
         let after = self.last.as_ref().map_or(0, |last| last.lines);
-        let Ok(link) = serde_json::from_slice::<Link>(line) else { return Err(Broken::Foreign { after }) };
-        let head = Head { lines: link.line, digest: Digest::of_bytes(line) };
-        let noted = self.noted.as_ref().filter(|noted| noted.lines == head.lines);
+        let Ok(link) = serde_json::from_slice::<AuditChainLink>(line) else {
+            return Err(AuditTrailError::InvalidRecord { after });
+        };
+        let head = AuditChainHead { lines: link.line, digest: Digest::of_bytes(line) };
+        let trusted = self.trusted.as_ref().filter(|trusted| trusted.lines == head.lines);
         let found = match &self.last {
-            Some(_) if link.line <= after => Err(Broken::Misplaced { line: link.line, after }),
-            Some(_) if link.line > after + 1 => Err(Broken::Missing { first: after + 1, last: link.line - 1 }),
-            Some(last) if link.before != last.digest => Err(Broken::Changed { line: link.line }),
-            _ if noted.is_some_and(|noted| *noted != head) => Err(Broken::NotAsNoted { line: link.line }),
+            Some(_) if link.line <= after => Err(AuditTrailError::Misplaced { line: link.line, after }),
+            Some(_) if link.line > after + 1 => Err(AuditTrailError::Missing { first: after + 1, last: link.line - 1 }),
+            Some(last) if link.before != last.digest => Err(AuditTrailError::Changed { line: link.line }),
+            _ if trusted.is_some_and(|trusted| *trusted != head) => {
+                Err(AuditTrailError::HeadMismatch { line: link.line })
+            }
             _ => Ok(()),
         };
         self.first = self.first.or(Some(link.line));
@@ -139,12 +145,12 @@ impl Check {
         found
     }
 
-    /// After the last line: the first one's number, and the head.
-    pub fn end(self) -> Result<(u64, Head), Broken> {
-        let (Some(first), Some(last)) = (self.first, self.last) else { return Err(Broken::Empty) };
-        match self.noted {
-            Some(noted) if !(first..=last.lines).contains(&noted.lines) => {
-                Err(Broken::Lacking { noted: noted.lines, first, last: last.lines })
+    /// Completes verification and returns the first line number and the head.
+    pub fn finish(self) -> Result<(u64, AuditChainHead), AuditTrailError> {
+        let (Some(first), Some(last)) = (self.first, self.last) else { return Err(AuditTrailError::Empty) };
+        match self.trusted {
+            Some(trusted) if !(first..=last.lines).contains(&trusted.lines) => {
+                Err(AuditTrailError::HeadOutOfRange { noted: trusted.lines, first, last: last.lines })
             }
             _ => Ok((first, last)),
         }
@@ -155,11 +161,11 @@ impl Check {
 mod tests {
     use super::*;
 
-    /// So many lines, each with its end.
+    /// Builds a valid trail with this many records.
     fn trail(lines: u64) -> Vec<String> {
         let mut before = Digest::of_bytes(b"");
         let line = |number| {
-            let line = Line {
+            let line = AuditRecord {
                 line: number,
                 at: "2026-11-21T02:59:46.120Z".to_owned(),
                 who: "ana".to_owned(),
@@ -175,51 +181,57 @@ mod tests {
         (1..=lines).map(line).collect()
     }
 
-    fn check(lines: &[String], noted: Option<&Head>) -> Result<(u64, Head), Broken> {
-        let mut check = Check::new(noted.cloned());
+    fn check(lines: &[String], trusted: Option<&AuditChainHead>) -> Result<(u64, AuditChainHead), AuditTrailError> {
+        let mut check = AuditTrailVerifier::new(trusted.cloned());
         lines.iter().try_for_each(|line| check.read(line.as_bytes()))?;
-        check.end()
+        check.finish()
     }
 
     #[test]
-    fn whatever_is_done_to_a_trail_is_found_and_what_only_a_noted_head_shows_is_found_with_it() {
-        let whole = trail(6);
-        let (first, head) = check(&whole, None).expect("it is whole");
+    fn audit_trail_tampering_is_detected() {
+        let intact = trail(6);
+        let (first, head) = check(&intact, None).expect("the trail is intact");
         assert_eq!((first, head.lines), (1, 6));
         let changed = |change: fn(&mut Vec<String>)| {
-            let mut lines = whole.clone();
+            let mut lines = intact.clone();
             change(&mut lines);
             (check(&lines, None).err(), check(&lines, Some(&head)).err())
         };
-        let both = |broken: Broken| (Some(broken.clone()), Some(broken));
+        let both = |error: AuditTrailError| (Some(error.clone()), Some(error));
         assert_eq!(changed(|_| {}), (None, None));
-        let a_byte = |lines: &mut Vec<String>| lines[2] = lines[2].replace("pom-3", "pom-8");
-        assert_eq!(changed(a_byte), both(Broken::Changed { line: 4 }));
-        assert_eq!(changed(|lines| drop(lines.remove(2))), both(Broken::Missing { first: 3, last: 3 }));
-        assert_eq!(changed(|lines| lines.swap(2, 3)), both(Broken::Missing { first: 3, last: 3 }));
-        assert_eq!(changed(|lines| lines.insert(3, lines[1].clone())), both(Broken::Misplaced { line: 2, after: 3 }));
-        assert_eq!(changed(|lines| lines[3].truncate(20)), both(Broken::Foreign { after: 3 }));
-        assert_eq!(changed(Vec::clear), both(Broken::Empty));
-        let cut_off = Broken::Lacking { noted: 6, first: 1, last: 5 };
+        let change_one_byte = |lines: &mut Vec<String>| lines[2] = lines[2].replace("pom-3", "pom-8");
+        assert_eq!(changed(change_one_byte), both(AuditTrailError::Changed { line: 4 }));
+        assert_eq!(changed(|lines| drop(lines.remove(2))), both(AuditTrailError::Missing { first: 3, last: 3 }));
+        assert_eq!(changed(|lines| lines.swap(2, 3)), both(AuditTrailError::Missing { first: 3, last: 3 }));
+        assert_eq!(
+            changed(|lines| lines.insert(3, lines[1].clone())),
+            both(AuditTrailError::Misplaced { line: 2, after: 3 })
+        );
+        assert_eq!(changed(|lines| lines[3].truncate(20)), both(AuditTrailError::InvalidRecord { after: 3 }));
+        assert_eq!(changed(Vec::clear), both(AuditTrailError::Empty));
+        let cut_off = AuditTrailError::HeadOutOfRange { noted: 6, first: 1, last: 5 };
         assert_eq!(changed(|lines| lines.truncate(5)), (None, Some(cut_off)));
-        let the_last = |lines: &mut Vec<String>| lines[5] = lines[5].replace("pom-6", "pom-8");
-        assert_eq!(changed(the_last), (None, Some(Broken::NotAsNoted { line: 6 })));
-        let anew =
+        let change_last = |lines: &mut Vec<String>| lines[5] = lines[5].replace("pom-6", "pom-8");
+        assert_eq!(changed(change_last), (None, Some(AuditTrailError::HeadMismatch { line: 6 })));
+        let rewrite_all =
             |lines: &mut Vec<String>| *lines = trail(7).into_iter().map(|line| line.replace("ana", "eva")).collect();
-        assert_eq!(changed(anew), both(Broken::Changed { line: 2 }));
-        // An export may begin anywhere.
-        assert_eq!(check(&whole[3..], Some(&head)).expect("it is whole"), (4, head.clone()));
-        let early = Head { lines: 2, ..head };
-        assert_eq!(check(&whole[3..], Some(&early)), Err(Broken::Lacking { noted: 2, first: 4, last: 6 }));
+        assert_eq!(changed(rewrite_all), both(AuditTrailError::Changed { line: 2 }));
+        // An export may start at any line.
+        assert_eq!(check(&intact[3..], Some(&head)).expect("the trail is intact"), (4, head.clone()));
+        let early = AuditChainHead { lines: 2, ..head };
+        assert_eq!(
+            check(&intact[3..], Some(&early)),
+            Err(AuditTrailError::HeadOutOfRange { noted: 2, first: 4, last: 6 })
+        );
     }
 
     #[test]
-    fn every_single_byte_of_a_trail_counts() {
-        let whole = trail(3);
-        let (_, head) = check(&whole, None).expect("it is whole");
-        for (number, line) in whole.iter().enumerate() {
+    fn changing_any_byte_of_audit_trail_is_detected() {
+        let intact = trail(3);
+        let (_, head) = check(&intact, None).expect("the trail is intact");
+        for (number, line) in intact.iter().enumerate() {
             for (at, byte) in line.bytes().enumerate() {
-                let mut lines = whole.clone();
+                let mut lines = intact.clone();
                 lines[number].replace_range(at..=at, if byte == b'7' { "8" } else { "7" });
                 assert!(check(&lines, Some(&head)).is_err(), "byte {at} of {}", lines[number]);
             }
@@ -227,14 +239,14 @@ mod tests {
     }
 
     #[test]
-    fn a_head_is_read_as_it_was_printed() {
-        let head = Head { lines: 18_223, digest: Digest::of_bytes(b"a line") };
+    fn audit_head_round_trips_through_text() {
+        let head = AuditChainHead { lines: 18_223, digest: Digest::of_bytes(b"a line") };
         let printed = head.to_string();
-        assert_eq!(printed.parse::<Head>(), Ok(head.clone()));
-        assert_eq!(format!(" {}\n", printed.to_uppercase()).parse::<Head>(), Ok(head));
+        assert_eq!(printed.parse::<AuditChainHead>(), Ok(head.clone()));
+        assert_eq!(format!(" {}\n", printed.to_uppercase()).parse::<AuditChainHead>(), Ok(head));
         let (short, long) = (&printed[..20], format!("{printed}0"));
-        for wrong in ["", "18223", short, long.as_str(), &printed[6..], "x:y"] {
-            assert_eq!(wrong.parse::<Head>(), Err(InvalidHead(wrong.to_owned())));
+        for invalid in ["", "18223", short, long.as_str(), &printed[6..], "x:y"] {
+            assert_eq!(invalid.parse::<AuditChainHead>(), Err(InvalidAuditHead(invalid.to_owned())));
         }
     }
 }

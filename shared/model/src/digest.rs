@@ -1,7 +1,8 @@
-//! SHA-256 over a value's canonical JSON: how a plan says exactly what it was made from.
+//! SHA-256 of a value's canonical JSON. Plans use it to identify their exact inputs.
 
 use std::fmt;
 
+use baton_encoding::to_hex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::Digest as _;
@@ -13,7 +14,7 @@ pub struct Digest(pub String);
 
 impl Digest {
     pub fn of_bytes(bytes: &[u8]) -> Self {
-        Self(sha2::Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect())
+        Self(to_hex(&sha2::Sha256::digest(bytes)))
     }
 
     /// The digest of a value's JSON. Replicated types hold ordered maps only, so the text is canonical.
@@ -21,7 +22,7 @@ impl Digest {
         Self::of_bytes(&serde_json::to_vec(value).expect("model types have string keys and no failing serializers"))
     }
 
-    /// The first twelve characters: enough for a person to compare.
+    /// The first twelve characters, for display.
     pub fn short(&self) -> &str {
         self.0.get(..12).unwrap_or(&self.0)
     }

@@ -1,61 +1,62 @@
-//! What is kept of a run after the run itself was forgotten. It is enough for a year's report on how often a role
-//! moved, and what that cost.
+//! The summary retained after a run is pruned. It is sufficient for a yearly report on role changes, downtime and data
+//! loss.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    bill::Acceptance,
+    data_loss::DataLossAcceptance,
     ids::{MemberName, RunbookName},
     outage::Outage,
-    plan::Kind,
+    plan::RunbookKind,
     runbook::ADOPT,
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
 };
 
-/// About 250 bytes.
+/// The summary of a finished run, about 250 bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct EndedRun {
+pub struct FinishedRunSummary {
     /// The run's number in its group.
     pub number: u64,
     pub runbook: RunbookName,
-    pub kind: Kind,
+    pub kind: RunbookKind,
     pub started: Moment,
     pub ended: Moment,
-    pub end: End,
+    pub end: RunResult,
     /// The run was a drill.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
-    /// The member that became primary; none if the role stayed.
+    /// The member that became primary; absent if the role did not move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<MemberName>,
-    /// None if it was not measured.
+    /// The downtime; absent if it was not measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
-    /// See [`loss`].
+    /// The maximum time span of commits that the run lost. `None` if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub loss: Option<Span>,
+    pub loss: Option<TimeSpan>,
 }
 
-impl EndedRun {
-    /// Whether the run has shown that the role can move. An adoption has not: it only records a move that somebody else made.
-    pub fn is_practice(&self) -> bool {
-        self.moved_to.is_some() && self.end == End::Succeeded && self.runbook.as_str() != ADOPT
+impl FinishedRunSummary {
+    /// Whether the run demonstrated that the role can move. An adoption does not: it only records a move made outside
+    /// Baton.
+    pub fn is_successful_transfer(&self) -> bool {
+        self.moved_to.is_some() && self.end == RunResult::Succeeded && self.runbook.as_str() != ADOPT
     }
 }
 
-/// How it ended.
+/// How a run finished.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum End {
+pub enum RunResult {
     Succeeded,
     Aborted,
     RolledBack,
 }
 
-/// How often a runbook has ended which way.
+/// The number of runs of a runbook, by result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Ends {
+pub struct RunResultCounts {
     #[serde(default, skip_serializing_if = "is_zero")]
     pub succeeded: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -68,22 +69,22 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl Ends {
-    pub fn count(&mut self, end: End) {
+impl RunResultCounts {
+    pub fn count(&mut self, end: RunResult) {
         let number = match end {
-            End::Succeeded => &mut self.succeeded,
-            End::Aborted => &mut self.aborted,
-            End::RolledBack => &mut self.rolled_back,
+            RunResult::Succeeded => &mut self.succeeded,
+            RunResult::Aborted => &mut self.aborted,
+            RunResult::RolledBack => &mut self.rolled_back,
         };
         *number += 1;
     }
 }
 
-/// The longest time whose commits may be lost when the role has moved; none if it is unknown.
-pub fn loss(kind: Kind, accepted: Option<&Acceptance>) -> Option<Span> {
+/// The maximum time span of commits lost by moving the role; `None` if unknown.
+pub fn loss(kind: RunbookKind, accepted: Option<&DataLossAcceptance>) -> Option<TimeSpan> {
     match (kind, accepted) {
-        // Such a run has no action that can lose data.
-        (Kind::Planned | Kind::Maintenance, _) => Some(Span(0)),
-        (Kind::Forced, accepted) => accepted?.bill.at_most(),
+        // Planned and maintenance runs cannot contain an action that loses data.
+        (RunbookKind::Planned | RunbookKind::Maintenance, _) => Some(TimeSpan(0)),
+        (RunbookKind::Forced, accepted) => accepted?.bill.max_loss(),
     }
 }

@@ -1,8 +1,8 @@
-//! The one expression language: CEL, over `group`, `old`, `new`, `host`, `input`, `vars`, `facts`, `item` and what steps registered.
+//! CEL expressions over `group`, `old`, `new`, `host`, `input`, `vars`, `facts`, `item` and values registered by steps.
 //!
-//! Planner, engine and agent must evaluate alike. So there is no clock and no randomness, and maps are walked in the
-//! order of their keys. Text, nesting and result are limited. A value that comes out of an expression is data and is
-//! never evaluated, whatever it looks like.
+//! Evaluation must be deterministic across planner, engine and agent: there is no clock or randomness, and maps are
+//! iterated in key order. Source length, nesting and result size are limited. An expression's result is data and is
+//! never evaluated again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +10,7 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
+use baton_encoding::truncate_chars;
 use cel::{
     Context, Env, IdedExpr,
     common::ast::{CallExpr, EntryExpr, Expr},
@@ -17,7 +18,7 @@ use cel::{
 use serde_json::Value;
 
 mod explain;
-mod known;
+mod cache;
 mod number;
 mod quoted;
 mod renderer;
@@ -25,63 +26,102 @@ mod template;
 mod value;
 
 pub(crate) use explain::RESERVED;
-pub use quoted::keep_quoted;
-pub use renderer::Renderer;
-pub use template::{Rendered, Template, escape, render};
+pub use quoted::escape_quoted_values;
+pub use renderer::TemplateRenderer;
+pub use template::{RenderedValue, StringTemplate, escape, render};
 
-/// What an expression can see: root variables by name.
-pub type Scope = BTreeMap<String, Value>;
+/// The root variables available to an expression, by name.
+pub type ExpressionScope = BTreeMap<String, Value>;
 
-/// Longest expression; a longer one belongs into a step's `register` or a group's variable.
+/// Maximum length of an expression, in bytes. Longer logic should be split up with a step's `register` or a group
+/// variable.
 pub const EXPRESSION_BYTES_MAX: usize = 2048;
-/// Deepest nesting of brackets, and of `? :`. CEL's parser takes about 170 KiB of stack for each in a debug build, and threads have 2 MiB.
+/// Maximum nesting of brackets and `? :`. In a debug build the CEL parser uses about 170 KiB of stack per level, and
+/// threads have 2 MiB.
 const DEPTH_MAX: u16 = 6;
-/// Most operators and fields. CEL's parser recurses for each of a chain: 900 overflowed the 2 MiB stack of a thread.
-const LINKS_MAX: usize = 96;
-/// Deepest tree: bounds the interpreter's stack.
-const TREE_MAX: usize = 24;
-/// Nested `map`, `filter`, `all`, `exists`: bounds the time to the square of a list's length.
+/// Maximum number of operators and field accesses. The CEL parser recurses for each, and 900 overflowed a 2 MiB stack.
+const OPERATORS_MAX: usize = 96;
+/// Maximum syntax tree depth, which bounds the interpreter's stack.
+const TREE_DEPTH_MAX: usize = 24;
+/// Maximum nesting of `map`, `filter`, `all` and `exists`, which keeps evaluation at most quadratic in the list length.
 const LOOPS_MAX: usize = 2;
-/// Largest result, as JSON.
+/// Maximum size of a result, as JSON.
 pub const RESULT_BYTES_MAX: usize = 64 * 1024;
-/// Wraps every range of a loop, so that maps are walked in the order of their keys.
+/// Name of the internal function that is wrapped around the collection of each loop, so that maps are iterated in key
+/// order.
 const ORDERED: &str = "__ordered";
 
-/// CEL's own functions. Made once: every evaluation needs all of them.
+/// The CEL standard library, built once and shared by all evaluations.
 static LIBRARY: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib()));
 
-/// Why an expression was not understood or has no value.
+/// A failure to parse or evaluate an expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExpressionError {
-    /// The text is not an expression.
+    /// The text is not a valid expression.
     #[error("{expression:?} is not an expression: {reason}")]
-    Syntax { expression: String, reason: String },
-    /// A variable or field is not there. `there` lists what is.
+    Syntax { expression: String, reason: ExpressionErrorReason },
+    /// A template has `${` without `}`.
+    #[error("{expression:?} is not an expression: the closing }} is missing (a literal ${{ is written $${{)")]
+    UnclosedBrace { expression: String },
+    /// A template uses `secret(…)` inside a larger expression.
+    #[error(
+        "{expression:?} is not an expression: a secret is never part of an expression; write ${{secret('name')}} with nothing else between the braces"
+    )]
+    EmbeddedSecret { expression: String },
+    /// A variable or field does not exist. `there` lists the available ones.
     #[error("{expression:?}: there is no {missing}; {there}")]
     Missing { expression: String, missing: String, there: String },
-    /// The expression has no value over this scope.
+    /// Evaluation failed in this scope.
     #[error("{expression:?}: {reason}")]
-    Evaluation { expression: String, reason: String },
+    Evaluation { expression: String, reason: ExpressionErrorReason },
+}
+
+/// The cause of an [`ExpressionError`].
+///
+/// The engine stores this text in halt reasons. Rewording it needs a feature level, and a variant of its own.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ExpressionErrorReason {
+    #[error("use {expected:?} instead of {found:?}")]
+    WrongOperator { found: String, expected: &'static str },
+    #[error("{0:?} is a reserved word and cannot be used as a name")]
+    ReservedWord(String),
+    #[error("unexpected end of input")]
+    UnexpectedEnd,
+    #[error("syntax error at {0:?}")]
+    UnexpectedText(String),
+    #[error("list index out of range")]
+    IndexOutOfRange,
+    #[error("the value is {0} and cannot be inserted into a string")]
+    NotText(&'static str),
+    #[error("the result {0} is not a finite number")]
+    NotFinite(String),
+    #[error("secrets cannot be evaluated; write ${{secret('name')}} on its own")]
+    SecretEvaluated,
+    #[error("{0}")]
+    Other(String),
 }
 
 impl ExpressionError {
-    /// The beginning of the expression that it is about, as it is written.
+    /// The source of the failing expression, possibly truncated.
     pub fn expression(&self) -> &str {
-        let (Self::Syntax { expression, .. } | Self::Missing { expression, .. } | Self::Evaluation { expression, .. }) =
-            self;
+        let (Self::Syntax { expression, .. }
+        | Self::UnclosedBrace { expression }
+        | Self::EmbeddedSecret { expression }
+        | Self::Missing { expression, .. }
+        | Self::Evaluation { expression, .. }) = self;
         expression.trim_end_matches('…')
     }
 }
 
 /// A parsed expression, which is cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Expression(Arc<Parsed>);
+pub struct Expression(Arc<ParsedExpression>);
 
 #[derive(Debug)]
-struct Parsed {
+struct ParsedExpression {
     source: String,
     tree: IdedExpr,
-    /// Every plain path that it reads, and whether only its presence is asked for.
+    /// Each static path that the expression reads, and whether it is only tested for presence.
     paths: Vec<(Vec<String>, bool)>,
     mentions_secret: bool,
 }
@@ -102,36 +142,38 @@ impl Expression {
     /// Parses the text between `${` and `}`, or of `when`, `expect`, `for`.
     pub fn parse(source: &str) -> Result<Self, ExpressionError> {
         let source = source.trim();
-        known::find(source).map_or_else(|| Self::read(source).inspect(known::keep), Ok)
+        cache::find(source).map_or_else(|| Self::parse_uncached(source).inspect(cache::insert), Ok)
     }
 
-    fn read(source: &str) -> Result<Self, ExpressionError> {
-        let wrong = |reason: &str| ExpressionError::Syntax { expression: shortened(source), reason: reason.to_owned() };
+    fn parse_uncached(source: &str) -> Result<Self, ExpressionError> {
+        let invalid = |reason| ExpressionError::Syntax { expression: truncate_source(source), reason };
+        let error = |reason: &str| invalid(ExpressionErrorReason::Other(reason.to_owned()));
         if source.is_empty() {
-            return Err(wrong("it is empty"));
+            return Err(error("it is empty"));
         }
         if source.len() > EXPRESSION_BYTES_MAX {
-            return Err(wrong(&format!("it is {} bytes long; at most {EXPRESSION_BYTES_MAX}", source.len())));
+            return Err(error(&format!("it is {} bytes long; at most {EXPRESSION_BYTES_MAX}", source.len())));
         }
         if nesting(source) > usize::from(DEPTH_MAX) {
-            return Err(wrong(&format!("brackets are nested deeper than {DEPTH_MAX}")));
+            return Err(error(&format!("brackets are nested deeper than {DEPTH_MAX}")));
         }
-        if links(source) > LINKS_MAX {
-            return Err(wrong(&format!("it holds more than {LINKS_MAX} operators and fields")));
+        if count_operators(source) > OPERATORS_MAX {
+            return Err(error(&format!("it holds more than {OPERATORS_MAX} operators and fields")));
         }
         let mut tree = cel::parser::Parser::new()
             .max_recursion_depth(DEPTH_MAX + 2)
             .parse(source)
-            .map_err(|errors| wrong(&explain::syntax(source, &errors)))?;
-        // `a + a + a …` nests without a bracket, and the interpreter recurses
-        if height(&tree) > TREE_MAX {
-            return Err(wrong(&format!("it chains more than {TREE_MAX} operators or fields")));
+            .map_err(|errors| invalid(explain::describe_syntax_error(source, &errors)))?;
+        // Limit the depth of the syntax tree too. A chain like `a + a + a …` nests without brackets, and could overflow
+        // the recursive interpreter's stack.
+        if height(&tree) > TREE_DEPTH_MAX {
+            return Err(error(&format!("it chains more than {TREE_DEPTH_MAX} operators or fields")));
         }
         if let Some(unknown) = unknown_function(&tree) {
-            return Err(wrong(&unknown));
+            return Err(error(&unknown));
         }
         if order_loops(&mut tree) > LOOPS_MAX {
-            return Err(wrong(&format!("map, filter, all and exists are nested deeper than {LOOPS_MAX}")));
+            return Err(error(&format!("map, filter, all and exists are nested deeper than {LOOPS_MAX}")));
         }
         Ok(Self::new(source, tree))
     }
@@ -140,11 +182,12 @@ impl Expression {
         let mut paths = Vec::new();
         collect_paths(&tree, &mut Vec::new(), &mut |path, is_tested| paths.push((path, is_tested)));
         let mentions_secret = tree.references().has_function("secret");
-        Self(Arc::new(Parsed { source: source.to_owned(), tree, paths, mentions_secret }))
+        Self(Arc::new(ParsedExpression { source: source.to_owned(), tree, paths, mentions_secret }))
     }
 
-    /// Reads text as a number where it stands beside a number. Databases return exact numbers as text.
-    pub fn reading_numbers(self) -> Self {
+    /// Coerces numeric strings to numbers when they are combined with a number. Databases return exact numerics as
+    /// text.
+    pub fn with_numeric_coercion(self) -> Self {
         let mut tree = self.0.tree.clone();
         number::wrap(&mut tree);
         Self::new(&self.0.source, tree)
@@ -154,7 +197,8 @@ impl Expression {
         &self.0.source
     }
 
-    /// The root variables it reads: `vars` for `vars.port + 1`. Names bound by `map`, `filter` and their like are not among them.
+    /// The root variables that the expression reads: `vars` for `vars.port + 1`. Excludes loop variables of `map`,
+    /// `filter` and similar macros.
     pub fn references(&self) -> BTreeSet<String> {
         self.roots().into_iter().map(str::to_owned).collect()
     }
@@ -163,25 +207,26 @@ impl Expression {
         self.0.paths.iter().filter_map(|(path, _)| path.first()).map(String::as_str).collect()
     }
 
-    /// The paths it reads, as far as they are plain: `["vars", "port"]` for `vars.port + 1`.
+    /// The static paths that the expression reads: `["vars", "port"]` for `vars.port + 1`.
     pub fn paths(&self) -> BTreeSet<Vec<String>> {
         self.0.paths.iter().map(|(path, _)| path.clone()).collect()
     }
 
-    /// Like [`Expression::paths`], without those whose absence is asked for: by `has(…)` or `'key' in map`.
+    /// Like [`Expression::paths`], excluding paths guarded by `has(…)` or `'key' in map`.
     pub fn required_paths(&self) -> BTreeSet<Vec<String>> {
         let (tested, read): (Vec<_>, Vec<_>) = self.0.paths.iter().partition(|(_, is_tested)| *is_tested);
         let is_tested = |path: &[String]| tested.iter().any(|(tested, _)| path.starts_with(tested));
         read.into_iter().map(|(path, _)| path).filter(|path| !is_tested(path)).cloned().collect()
     }
 
-    /// Whether it reads one of these roots (`found`) or paths (`input.member`), or a value that contains one.
+    /// Whether the expression reads any of `names`, or a value that contains one. A name is a root variable such as
+    /// `found`, or a path such as `input.member`.
     pub fn reads(&self, names: &BTreeSet<String>) -> bool {
         let is_along = |name: &String, path: &[String]| name.split('.').zip(path).all(|(one, other)| one == other);
         !names.is_empty() && self.0.paths.iter().any(|(path, _)| names.iter().any(|name| is_along(name, path)))
     }
 
-    /// The name, if this is `secret('name')` and nothing else.
+    /// The secret's name, if the whole expression is `secret('name')`.
     pub fn secret(&self) -> Option<&str> {
         let Expr::Call(call) = &self.0.tree.expr else { return None };
         match (call.func_name.as_str(), &call.target, call.args.as_slice()) {
@@ -193,73 +238,75 @@ impl Expression {
         }
     }
 
-    /// `secret(…)` occurs in it.
+    /// Whether `secret(…)` occurs anywhere in the expression.
     pub fn mentions_secret(&self) -> bool {
         self.0.mentions_secret
     }
 
-    /// Its value over `scope`. Integers stay integers.
-    pub fn evaluate(&self, scope: &Scope) -> Result<Value, ExpressionError> {
+    /// Evaluates the expression in `scope`. Integers stay integers.
+    pub fn evaluate(&self, scope: &ExpressionScope) -> Result<Value, ExpressionError> {
         if self.mentions_secret() {
-            return Err(self.fails("a secret is never evaluated; it can only stand alone in ${secret('name')}"));
+            return Err(self.evaluation_error(ExpressionErrorReason::SecretEvaluated));
         }
-        let mut context = functions();
+        let mut context = base_context();
         for name in self.roots() {
             match scope.get(name) {
                 Some(found) => context.add_variable_from_value(name, value::from_json(found)),
                 None => return Err(explain::missing_root(self.source(), name, scope)),
             }
         }
-        self.value_in(&context).map_err(|wrong| match wrong {
-            Wrong::Evaluation(error) => explain::evaluation(self.source(), &self.paths(), scope, &error),
-            Wrong::Result(reason) => self.fails(&reason),
+        self.evaluate_in(&context).map_err(|make_error| match make_error {
+            ExpressionEvaluationFailure::Evaluation(error) => {
+                explain::evaluation_error(self.source(), &self.paths(), scope, &error)
+            }
+            ExpressionEvaluationFailure::Result(reason) => self.evaluation_error(reason),
         })
     }
 
-    /// Its value over variables that were converted before.
-    fn value_in(&self, context: &Context<'_, '_>) -> Result<Value, Wrong> {
-        let result = cel::Value::resolve(&self.0.tree, context).map_err(|error| Wrong::Evaluation(Box::new(error)))?;
-        let mut room = RESULT_BYTES_MAX;
-        value::to_json(&result, &mut room).map_err(Wrong::Result)
+    /// Evaluates against a context whose variables are already converted to CEL values.
+    fn evaluate_in(&self, context: &Context<'_, '_>) -> Result<Value, ExpressionEvaluationFailure> {
+        let result = cel::Value::resolve(&self.0.tree, context)
+            .map_err(|error| ExpressionEvaluationFailure::Evaluation(Box::new(error)))?;
+        let mut budget = RESULT_BYTES_MAX;
+        value::to_json(&result, &mut budget).map_err(ExpressionEvaluationFailure::Result)
     }
 
-    /// Its value, which must be true or false.
-    pub fn holds(&self, scope: &Scope) -> Result<bool, ExpressionError> {
+    /// Evaluates the expression as a condition. The result must be a boolean.
+    pub fn holds(&self, scope: &ExpressionScope) -> Result<bool, ExpressionError> {
         match self.evaluate(scope)? {
             Value::Bool(holds) => Ok(holds),
-            other => Err(self.fails(&format!("is {}; a condition must be true or false", explain::kind(&other)))),
+            other => Err(self.evaluation_error(ExpressionErrorReason::Other(format!(
+                "the value is {}; a condition must be true or false",
+                explain::type_name(&other)
+            )))),
         }
     }
 
-    fn fails(&self, reason: &str) -> ExpressionError {
-        ExpressionError::Evaluation { expression: shortened(self.source()), reason: reason.to_owned() }
+    fn evaluation_error(&self, reason: ExpressionErrorReason) -> ExpressionError {
+        ExpressionError::Evaluation { expression: truncate_source(self.source()), reason }
     }
 }
 
-/// Why there is no value.
-enum Wrong {
+enum ExpressionEvaluationFailure {
     Evaluation(Box<cel::ExecutionError>),
-    /// There is a value, but JSON cannot hold it.
-    Result(String),
+    /// The result cannot be represented as JSON.
+    Result(ExpressionErrorReason),
 }
 
-/// What every expression can call.
-fn functions<'p, 'v>() -> Context<'p, 'v> {
+/// A context with the functions available to all expressions.
+fn base_context<'p, 'v>() -> Context<'p, 'v> {
     let mut context = Context::with_env(Arc::clone(&LIBRARY));
     context.add_function(ORDERED, value::ordered).expect("no overload of CEL has this name");
-    context.add_function(number::NAME, number::of).expect("no overload of CEL has this name");
+    context.add_function(number::NAME, number::coerce_to_number).expect("no overload of CEL has this name");
     context
 }
 
-/// The beginning of an expression, for messages.
-fn shortened(source: &str) -> String {
-    match source.char_indices().nth(120) {
-        None => source.to_owned(),
-        Some((end, _)) => format!("{}…", &source[..end]),
-    }
+/// Truncates an expression for use in messages.
+fn truncate_source(source: &str) -> String {
+    truncate_chars(source, 120)
 }
 
-/// An upper bound of the nesting, before the parser recurses into it.
+/// An upper bound on nesting depth, computed before the recursive parser runs.
 fn nesting(source: &str) -> usize {
     let (mut depth, mut deepest) = (0usize, 0);
     let mut run = 0usize;
@@ -269,14 +316,14 @@ fn nesting(source: &str) -> usize {
             b')' | b']' | b'}' => depth = depth.saturating_sub(1),
             _ => {}
         }
-        // a row of `!` or `-` nests too
+        // A sequence of `!` or `-` also nests.
         run = if matches!(byte, b'!' | b'-') { run + 1 } else { 0 };
         deepest = deepest.max(depth + run);
     }
     deepest
 }
 
-/// Functions of CEL that a runbook may call; operators begin with `_`, `!`, `-` or `@`.
+/// The CEL functions that a runbook may call. Operators start with `_`, `!`, `-` or `@`.
 const FUNCTIONS: &[&str] = &[
     "size",
     "contains",
@@ -301,7 +348,9 @@ fn unknown_function(tree: &IdedExpr) -> Option<String> {
     let mut names: Vec<_> = references.functions();
     names.sort_unstable();
     let name = names.into_iter().find(|name| {
-        name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && is_word(name) && !FUNCTIONS.contains(name)
+        name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+            && is_identifier(name)
+            && !FUNCTIONS.contains(name)
     })?;
     let known = FUNCTIONS
         .iter()
@@ -311,20 +360,21 @@ fn unknown_function(tree: &IdedExpr) -> Option<String> {
     Some(format!("there is no function {name}(); there are {}", known.collect::<Vec<_>>().join(", ")))
 }
 
-/// Operators are `_+_`, `_[_]`, `_?_:_`, `!_`, `-_`, `@in`: none is a word.
-fn is_word(name: &str) -> bool {
+/// Distinguishes function names from operators such as `_+_`, `_[_]`, `_?_:_`, `!_`, `-_` and `@in`.
+fn is_identifier(name: &str) -> bool {
     !name.is_empty()
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
         && name.chars().any(|c| c.is_ascii_alphabetic())
 }
 
-/// An upper bound of operators and fields. Those inside strings count too, because only the parser knows where a string ends.
-fn links(source: &str) -> usize {
+/// An upper bound on the number of operators and field accesses. Punctuation inside strings counts too, because only
+/// the parser knows where a string ends.
+fn count_operators(source: &str) -> usize {
     let operator = |c: char| c.is_ascii_punctuation() && !matches!(c, '_' | '\'' | '"' | '\\' | ')' | ']' | '}');
     let mut before = ' ';
     let mut count = 0;
     for c in source.chars() {
-        // && || == != <= >= are one each
+        // Count `&&`, `||`, `==`, `!=`, `<=` and `>=` as one operator each.
         let second = matches!((before, c), ('&', '&') | ('|', '|') | ('=' | '!' | '<' | '>', '='));
         count += usize::from(operator(c) && !second);
         before = if second { ' ' } else { c };
@@ -332,16 +382,16 @@ fn links(source: &str) -> usize {
     count
 }
 
-/// How deep the tree is, found without recursion.
+/// The depth of the tree, computed iteratively.
 fn height(tree: &IdedExpr) -> usize {
-    let mut open = vec![(tree, 1)];
+    let mut pending = vec![(tree, 1)];
     let mut highest = 0;
-    while let Some((tree, depth)) = open.pop() {
+    while let Some((tree, depth)) = pending.pop() {
         highest = highest.max(depth);
-        let mut push = |inner| open.push((inner, depth + 1));
+        let mut push = |inner| pending.push((inner, depth + 1));
         let entries = match &tree.expr {
             Expr::Map(map) => &map.entries[..],
-            Expr::Struct(made) => &made.entries[..],
+            Expr::Struct(structure) => &structure.entries[..],
             _ => &[],
         };
         for entry in entries {
@@ -368,7 +418,7 @@ fn height(tree: &IdedExpr) -> usize {
     highest
 }
 
-/// Wraps every loop's range in [`ORDERED`] and tells how deep loops are nested.
+/// Wraps every loop range in [`ORDERED`] and returns the loop nesting depth.
 fn order_loops(tree: &mut IdedExpr) -> usize {
     match &mut tree.expr {
         Expr::Comprehension(comprehension) => {
@@ -394,7 +444,9 @@ fn order_loops(tree: &mut IdedExpr) -> usize {
         Expr::List(list) => list.elements.iter_mut().map(order_loops).max().unwrap_or(0),
         Expr::Select(select) => order_loops(&mut select.operand),
         Expr::Map(map) => map.entries.iter_mut().map(|entry| order_entry(&mut entry.expr)).max().unwrap_or(0),
-        Expr::Struct(made) => made.entries.iter_mut().map(|entry| order_entry(&mut entry.expr)).max().unwrap_or(0),
+        Expr::Struct(structure) => {
+            structure.entries.iter_mut().map(|entry| order_entry(&mut entry.expr)).max().unwrap_or(0)
+        }
         Expr::Unspecified | Expr::Ident(_) | Expr::Literal(_) => 0,
     }
 }
@@ -406,70 +458,71 @@ fn order_entry(entry: &mut EntryExpr) -> usize {
     }
 }
 
-/// Tells `seen` every path that is read, and whether only its presence is asked for. `bound` are the loops' own variables.
-fn collect_paths(tree: &IdedExpr, bound: &mut Vec<String>, seen: &mut impl FnMut(Vec<String>, bool)) {
-    if let Some((path, test)) = plain_path(tree) {
+/// Calls `visit` with each path that is read and whether it is only tested for presence. `bound` holds the loop
+/// variables in scope.
+fn collect_paths(tree: &IdedExpr, bound: &mut Vec<String>, visit: &mut impl FnMut(Vec<String>, bool)) {
+    if let Some((path, test)) = static_path(tree) {
         if !path[0].starts_with('@') && !bound.contains(&path[0]) {
-            seen(path, test);
+            visit(path, test);
         }
         return;
     }
     match &tree.expr {
         Expr::Comprehension(comprehension) => {
-            collect_paths(&comprehension.iter_range, bound, seen);
-            collect_paths(&comprehension.accu_init, bound, seen);
+            collect_paths(&comprehension.iter_range, bound, visit);
+            collect_paths(&comprehension.accu_init, bound, visit);
             let outer = bound.len();
             bound.push(comprehension.iter_var.clone());
             bound.extend(comprehension.iter_var2.clone());
             bound.push(comprehension.accu_var.clone());
             for part in [&comprehension.loop_cond, &comprehension.loop_step, &comprehension.result] {
-                collect_paths(part, bound, seen);
+                collect_paths(part, bound, visit);
             }
             bound.truncate(outer);
         }
         Expr::Call(call) => {
-            // `'key' in a.b` asks whether a.b.key is there
+            // `'key' in a.b` tests for the presence of `a.b.key`.
             if let ("@in", [key, map]) = (call.func_name.as_str(), call.args.as_slice())
-                && let (Some(key), Some((mut path, _))) = (literal_text(key), plain_path(map))
+                && let (Some(key), Some((mut path, _))) = (literal_text(key), static_path(map))
                 && !bound.contains(&path[0])
             {
                 path.push(key);
-                seen(path, true);
+                visit(path, true);
             }
             for part in call.target.as_deref().into_iter().chain(&call.args) {
-                collect_paths(part, bound, seen);
+                collect_paths(part, bound, visit);
             }
         }
-        Expr::List(list) => list.elements.iter().for_each(|element| collect_paths(element, bound, seen)),
-        Expr::Select(select) => collect_paths(&select.operand, bound, seen),
-        Expr::Map(map) => map.entries.iter().for_each(|entry| collect_entry(&entry.expr, bound, seen)),
-        Expr::Struct(made) => made.entries.iter().for_each(|entry| collect_entry(&entry.expr, bound, seen)),
+        Expr::List(list) => list.elements.iter().for_each(|element| collect_paths(element, bound, visit)),
+        Expr::Select(select) => collect_paths(&select.operand, bound, visit),
+        Expr::Map(map) => map.entries.iter().for_each(|entry| collect_entry(&entry.expr, bound, visit)),
+        Expr::Struct(structure) => structure.entries.iter().for_each(|entry| collect_entry(&entry.expr, bound, visit)),
         Expr::Unspecified | Expr::Ident(_) | Expr::Literal(_) => {}
     }
 }
 
-fn collect_entry(entry: &EntryExpr, bound: &mut Vec<String>, seen: &mut impl FnMut(Vec<String>, bool)) {
+fn collect_entry(entry: &EntryExpr, bound: &mut Vec<String>, visit: &mut impl FnMut(Vec<String>, bool)) {
     match entry {
-        EntryExpr::StructField(field) => collect_paths(&field.value, bound, seen),
+        EntryExpr::StructField(field) => collect_paths(&field.value, bound, visit),
         EntryExpr::MapEntry(entry) => {
-            collect_paths(&entry.key, bound, seen);
-            collect_paths(&entry.value, bound, seen);
+            collect_paths(&entry.key, bound, visit);
+            collect_paths(&entry.value, bound, visit);
         }
     }
 }
 
-/// `a.b['c']` as its segments, and whether it stands in `has(…)`.
-fn plain_path(tree: &IdedExpr) -> Option<(Vec<String>, bool)> {
+/// Splits `a.b['c']` into segments, and reports whether it is inside `has(…)`.
+fn static_path(tree: &IdedExpr) -> Option<(Vec<String>, bool)> {
     match &tree.expr {
         Expr::Ident(name) => Some((vec![name.clone()], false)),
         Expr::Select(select) => {
-            let (mut path, _) = plain_path(&select.operand)?;
+            let (mut path, _) = static_path(&select.operand)?;
             path.push(select.field.clone());
             Some((path, select.test))
         }
         Expr::Call(call) if call.func_name == "_[_]" => match call.args.as_slice() {
             [map, key] => {
-                let (mut path, _) = plain_path(map)?;
+                let (mut path, _) = static_path(map)?;
                 path.push(literal_text(key)?);
                 Some((path, false))
             }

@@ -1,21 +1,23 @@
-//! The fence of an order, by which agents refuse a stale one.
+//! Fencing tokens, which let agents reject stale orders.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An order's authority. Agents compare it with the highest one that they have seen, and never go by the order of arrival.
+/// The fencing token of a task order. Agents compare it with the highest token they have seen, and never rely on the
+/// sequence in which messages arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Fence {
-    /// Raised only when the cluster begins anew. After that, an old majority can never give orders again.
+pub struct FencingToken {
+    /// The cluster generation. Only disaster recovery increments it, after which agents reject all task orders from the
+    /// old quorum.
     pub generation: u64,
-    /// The Raft term of the leader that sends.
+    /// The Raft term of the sending leader.
     pub term: u64,
-    /// The log index of the entry that made the task due.
+    /// The index of the Raft log entry that triggered the task.
     pub index: u64,
 }
 
-impl fmt::Display for Fence {
+impl fmt::Display for FencingToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}.{}", self.generation, self.term, self.index)
     }
@@ -34,7 +36,7 @@ impl fmt::Display for LeaderTerm {
     }
 }
 
-impl Fence {
+impl FencingToken {
     pub fn leader_term(&self) -> LeaderTerm {
         LeaderTerm { generation: self.generation, term: self.term }
     }

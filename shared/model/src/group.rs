@@ -1,6 +1,6 @@
-//! A group: what fails over together, and the rules about it. Decoded and valid; nothing is left to check but names of runbooks.
+//! A group: the hosts that fail over together, and their policies. Fully validated, except for runbook names.
 //!
-//! Only a group names a customer's hosts, so that everybody can use a product's runbooks unchanged.
+//! Only the group file names site-specific hosts, so that a product's runbooks can be reused unchanged.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,23 +18,31 @@ mod component;
 mod drills;
 mod fencing;
 mod lease;
-mod likeness;
+mod comparison;
 mod objective;
-mod proof;
+mod stop_verification;
 mod ready;
 mod sample;
 mod window;
 
-pub use automatic::{Automatic, AutomaticFile, Condition, Mode, Policy, TwoPrimaries};
-pub use component::{COMPONENTS_MAX, CommandProbe, Component, ComponentProbe, ServiceProbe, jitter};
-pub use drills::Drills;
-pub use fencing::Gap;
-pub use lease::{AGENT_BACK, ASKED_TIMES, FIRST_WORD, LASTS_MAX, LASTS_MIN, LATENESS, Lease, at_slowest, least};
-pub use likeness::{Likeness, Only};
-pub use objective::Objective;
-pub use ready::{LOOKS_EVERY_MAX, LOOKS_EVERY_MIN, LookMode, Looks};
-pub use sample::{SAMPLE_BYTES_MAX, SAMPLED_MAX, Sample};
-pub use window::{Day, TimeOfDay, TimeZoneName, Window};
+pub use automatic::{
+    AutomaticFailoverSetting, FailoverCondition, FailoverPolicy, FailoverPolicyMode, RawAutomaticFailover,
+    SplitBrainAcceptance,
+};
+pub use comparison::{DriftReportingMode, HostComparison};
+pub use component::{COMPONENTS_MAX, CommandProbe, ComponentProbe, MonitoredComponent, ServiceProbe, jitter};
+pub use drills::DrillSchedule;
+pub use fencing::GroupConfigIssue;
+pub use lease::{
+    AGENT_RECONNECT_TIME, FIRST_MESSAGE_TIMEOUT, LASTS_MAX, LASTS_MIN, Lease, RENEWALS_PER_LEASE, STOP_DELAY_MAX,
+    minimum_duration, with_clock_drift,
+};
+pub use objective::RecoveryObjective;
+pub use ready::{
+    READINESS_INTERVAL_MAX, READINESS_INTERVAL_MIN, RunbookReadinessCheckMode, RunbookReadinessCheckSchedule,
+};
+pub use sample::{HostSampleDefinition, SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX};
+pub use window::{DayOfWeek, MaintenanceWindow, TimeOfDay, TimeZoneName};
 
 /// A group file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -45,114 +53,118 @@ pub struct Group {
     pub name: GroupName,
     #[serde(default)]
     pub description: String,
-    /// The product whose runbooks it uses, as in `horizon-daas`.
+    /// The product whose runbooks the group uses, e.g. `horizon-daas`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub product: Option<String>,
-    /// The alternatives that can hold the primary role; at least one.
-    pub members: BTreeMap<MemberName, Member>,
-    /// Who holds the role when the group is first defined. Afterwards the replicated state says.
+    /// The members that can hold the primary role. At least one is required.
+    pub members: BTreeMap<MemberName, GroupMember>,
+    /// The initial primary. Once the group is defined, the coordinators track the primary.
     pub primary: MemberName,
-    /// Hosts outside any member, by what they are to the group.
+    /// Shared hosts that belong to no member, by host role.
     #[serde(default)]
-    pub roles: BTreeMap<HostRole, Hosts>,
+    pub roles: BTreeMap<HostRole, HostNameList>,
     /// Every host of the group.
-    pub hosts: BTreeMap<HostName, Host>,
-    /// Variables for runbooks, before their own defaults.
+    pub hosts: BTreeMap<HostName, HostDefinition>,
+    /// Variables for runbooks. They override the runbooks' defaults.
     #[serde(default)]
     pub vars: BTreeMap<String, Value>,
-    /// Database connections by name: [`crate::action::sql::Connection`], strings templated over `host`, `vars`, `group`, `old`, `new`.
+    /// Database connections by name (see [`crate::action::sql::Connection`]). Strings may use templates over `host`,
+    /// `vars`, `group`, `old` and `new`.
     #[serde(default)]
     pub connections: BTreeMap<String, Value>,
-    /// What can be probed.
+    /// The components to monitor.
     #[serde(default)]
-    pub components: BTreeMap<ComponentName, Component>,
-    /// Questions that hosts are asked while they live, so that the answers are known when they can no longer be asked.
+    pub components: BTreeMap<ComponentName, MonitoredComponent>,
+    /// Queries run regularly on hosts, so that their last results are available after a host fails.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub samples: BTreeMap<SampleName, Sample>,
-    /// What should be the same on all hosts, so that a difference is seen before one takes over.
+    pub samples: BTreeMap<SampleName, HostSampleDefinition>,
+    /// Settings that should match on all hosts, so that configuration drift is detected before a failover.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub alike: BTreeMap<SampleName, Likeness>,
-    /// How often Baton checks whether the runbooks could run. Without it: every 15m.
+    pub alike: BTreeMap<SampleName, HostComparison>,
+    /// How often Baton checks that the runbooks are ready to run. Default: every 15m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ready: Option<Looks>,
-    /// What was promised to those who use the group. Reports compare each move of the role with it.
+    pub ready: Option<RunbookReadinessCheckSchedule>,
+    /// The group's recovery objectives (RTO and RPO). Reports compare each role change with them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub objective: Option<Objective>,
-    /// When the role moves there and back to show that it can.
+    pub objective: Option<RecoveryObjective>,
+    /// The schedule for failover drills.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drills: Option<Drills>,
+    pub drills: Option<DrillSchedule>,
     /// Maintenance windows by name.
     #[serde(default)]
-    pub windows: BTreeMap<String, Window>,
-    /// The group's runbooks: a name of its own for each, and the file, relative to the group's file.
+    pub windows: BTreeMap<String, MaintenanceWindow>,
+    /// The group's runbooks, as name → file path relative to the group file.
     #[serde(default)]
     pub runbooks: BTreeMap<RunbookName, String>,
-    /// Failover without a person.
+    /// The automatic failover policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub automatic: Option<Automatic>,
-    /// The primary stops its exclusive components when it has not been confirmed for this long.
+    pub automatic: Option<AutomaticFailoverSetting>,
+    /// The primary stops its exclusive components if the coordinators have not renewed its lease for this long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Lease>,
 }
 
-/// One alternative that can hold the group's primary role.
+/// A set of hosts that can hold the group's primary role.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Member {
-    /// The place it stands in. Without it: its hosts' own.
+#[schemars(rename = "Member")]
+pub struct GroupMember {
+    /// The member's site. Default: the site of its hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteName>,
-    /// What each of its hosts is: `database: db1` or `database: [db1, db2]`.
-    pub hosts: BTreeMap<HostRole, Hosts>,
-    /// Variables that runbooks see as `old.vars` and `new.vars`.
+    /// The member's hosts by host role: `database: db1` or `database: [db1, db2]`.
+    pub hosts: BTreeMap<HostRole, HostNameList>,
+    /// Variables available to runbooks as `old.vars` and `new.vars`.
     #[serde(default)]
     pub vars: BTreeMap<String, Value>,
 }
 
-/// A machine with an agent.
+/// A machine that runs an agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Host {
-    /// The place it stands in.
+#[schemars(rename = "Host")]
+pub struct HostDefinition {
+    /// The host's site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteName>,
-    /// What others reach it by: an address or a name.
+    /// The IP address or host name at which other hosts reach it.
     pub address: String,
-    /// Variables that runbooks see as `host.vars`.
+    /// Variables available to runbooks as `host.vars`.
     #[serde(default)]
     pub vars: BTreeMap<String, Value>,
 }
 
-/// One host or several, in the order they are written. Serialized as a list.
+/// One or more hosts, in the order given. Serialized as a list.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(from = "OneOrMany", into = "Vec<HostName>")]
-#[schemars(with = "OneOrMany")]
-pub struct Hosts(pub Vec<HostName>);
+#[serde(from = "OneOrManyHosts", into = "Vec<HostName>")]
+#[schemars(with = "OneOrManyHosts")]
+#[schemars(rename = "Hosts")]
+pub struct HostNameList(pub Vec<HostName>);
 
-/// How [`Hosts`] may be written.
+/// A single host name, or a list of host names.
 #[derive(Deserialize, JsonSchema)]
 #[serde(untagged)]
-enum OneOrMany {
+enum OneOrManyHosts {
     One(HostName),
     Many(Vec<HostName>),
 }
 
-impl From<OneOrMany> for Hosts {
-    fn from(written: OneOrMany) -> Self {
+impl From<OneOrManyHosts> for HostNameList {
+    fn from(written: OneOrManyHosts) -> Self {
         match written {
-            OneOrMany::One(host) => Self(vec![host]),
-            OneOrMany::Many(hosts) => Self(hosts),
+            OneOrManyHosts::One(host) => Self(vec![host]),
+            OneOrManyHosts::Many(hosts) => Self(hosts),
         }
     }
 }
 
-impl From<Hosts> for Vec<HostName> {
-    fn from(hosts: Hosts) -> Self {
+impl From<HostNameList> for Vec<HostName> {
+    fn from(hosts: HostNameList) -> Self {
         hosts.0
     }
 }
 
-impl fmt::Display for Hosts {
+impl fmt::Display for HostNameList {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<&str> = self.0.iter().map(HostName::as_str).collect();
         f.pad(&names.join(", "))
@@ -160,21 +172,22 @@ impl fmt::Display for Hosts {
 }
 
 impl Group {
-    /// The component whose probes measure downtime: the objective's, else the first exclusive one that always runs, else
-    /// the first of a member.
+    /// Returns the component whose probes measure downtime. This is the component named in `objective`, if any.
+    /// Otherwise it is the first exclusive component without `alert_when`, or the first component on a member.
     pub fn served_by(&self) -> Option<&ComponentName> {
-        let of_members = self.components.iter().filter(|(_, one)| !self.roles.contains_key(&one.on));
-        let default =
-            of_members.min_by_key(|(_, one)| (one.alert_when.is_some(), !one.exclusive)).map(|(name, _)| name);
+        let of_members = self.components.iter().filter(|(_, component)| !self.roles.contains_key(&component.on));
+        let default = of_members
+            .min_by_key(|(_, component)| (component.alert_when.is_some(), !component.exclusive))
+            .map(|(name, _)| name);
         self.objective.as_ref().map(|objective| &objective.served_by).or(default)
     }
 
-    /// The member's hosts of that role, in the order they are written; none where the member or the role is unknown.
+    /// The member's hosts with that role, in file order. Empty if the member or role is unknown.
     pub fn hosts_of(&self, member: &MemberName, role: &HostRole) -> &[HostName] {
         self.members.get(member).and_then(|member| member.hosts.get(role)).map_or(&[], |hosts| &hosts.0)
     }
 
-    /// The shared role's hosts or, where it is not shared, every member's hosts of that role, each once.
+    /// All hosts with that role, shared or in any member, without duplicates.
     pub fn hosts_with_role(&self, role: &HostRole) -> Vec<&HostName> {
         let shared = self.roles.get(role).into_iter();
         let of_members = self.members.values().filter_map(|member| member.hosts.get(role));
@@ -182,28 +195,27 @@ impl Group {
         shared.chain(of_members).flat_map(|hosts| &hosts.0).filter(|host| seen.insert(*host)).collect()
     }
 
-    /// Every host of the group.
     pub fn all_hosts(&self) -> impl Iterator<Item = &HostName> {
         self.hosts.keys()
     }
 
-    /// Every role that a shared list or a member names.
+    /// All host roles, shared or in any member.
     pub fn all_roles(&self) -> BTreeSet<&HostRole> {
         self.roles.keys().chain(self.member_roles()).collect()
     }
 
-    /// Every role that some member names: what `old.`, `new.` and `others.` can select.
+    /// The host roles used by members, which `old.`, `new.` and `others.` can select.
     pub fn member_roles(&self) -> impl Iterator<Item = &HostRole> {
         self.members.values().flat_map(|member| member.hosts.keys())
     }
 
     /// The member that a host belongs to, if it is not shared.
     pub fn member_of(&self, host: &HostName) -> Option<&MemberName> {
-        let holds = |member: &Member| member.hosts.values().any(|hosts| hosts.0.contains(host));
+        let holds = |member: &GroupMember| member.hosts.values().any(|hosts| hosts.0.contains(host));
         self.members.iter().find(|(_, member)| holds(member)).map(|(name, _)| name)
     }
 
-    /// The place of a member: its own, or else that of its first host.
+    /// A member's site, or else the site of its first host.
     pub fn site_of(&self, member: &MemberName) -> Option<&SiteName> {
         let member = self.members.get(member)?;
         let of_hosts =

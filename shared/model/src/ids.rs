@@ -1,28 +1,30 @@
-//! Names and numbers, each with a type of its own, so that a host is never passed where a group is wanted.
+//! Newtypes for names and numbers, so that a host name cannot be passed where a group name is expected.
 
 use std::{fmt, str::FromStr};
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
-/// Why a name was refused.
+/// A name with an invalid length or characters.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{value:?} is not a {kind} name: 1 to 63 {letters}, digits, '-', '_' or '.', beginning with a letter or digit",
-    letters = if of_certificates(kind) { "lower-case letters" } else { "letters" }
+    "{value:?} is not a valid {kind} name: use 1 to 63 {letters}, digits, '-', '_' or '.', starting with a \
+     letter or digit",
+    letters = if is_certificate_name(kind) { "lower-case letters" } else { "letters" }
 )]
 pub struct InvalidName {
     pub kind: &'static str,
     pub value: String,
 }
 
-/// Names in certificates are in lower case: a host `DB1` could never connect.
-fn of_certificates(kind: &str) -> bool {
+/// Whether names of this kind appear in certificates. Such names must be lower case: a host named `DB1` could never
+/// connect.
+fn is_certificate_name(kind: &str) -> bool {
     matches!(kind, "host" | "operator")
 }
 
 fn check_name(kind: &'static str, value: &str) -> Result<(), InvalidName> {
-    let lower_only = of_certificates(kind);
+    let lower_only = is_certificate_name(kind);
     let plain = |c: char| c.is_ascii_alphanumeric() && !(lower_only && c.is_ascii_uppercase());
     let begins = value.chars().next().is_some_and(plain);
     let allowed = value.chars().all(|c| plain(c) || matches!(c, '-' | '_' | '.'));
@@ -37,7 +39,7 @@ macro_rules! name {
         pub struct $type(String);
 
         impl $type {
-            /// Checks and wraps; the only way to make one.
+            /// Validates the name. This is the only constructor.
             pub fn new(value: impl Into<String>) -> Result<Self, InvalidName> {
                 let value = value.into();
                 check_name($kind, &value)?;
@@ -85,30 +87,30 @@ macro_rules! name {
     };
 }
 
-name!(/// A place that fails as a whole.
+name!(/// The name of a site: a failure domain such as a data center.
     SiteName, "site");
-name!(/// A machine with an agent; the name in its certificate.
+name!(/// The name of a machine with an agent, as in its certificate.
     HostName, "host");
-name!(/// A person or a program that operates; the name in its certificate.
+name!(/// The name of a user or program that operates Baton, as in its certificate.
     OperatorName, "operator");
-name!(/// What fails over together.
+name!(/// The name of a group of hosts that fail over together.
     GroupName, "group");
-name!(/// One alternative that can hold a group's primary role.
+name!(/// The name of a member, which can hold a group's primary role.
     MemberName, "member");
-name!(/// What a host is to its group: `database`, `appliance`, `pom-aux`.
+name!(/// A host's function in its group: `database`, `appliance`, `pom-aux`.
     HostRole, "host role");
-name!(/// Something of a group that can be probed.
+name!(/// The name of a monitored component.
     ComponentName, "component");
-name!(/// A written procedure.
+name!(/// The name of a runbook.
     RunbookName, "runbook");
-name!(/// Something that hosts are asked again and again.
+name!(/// The name of a periodic query on hosts.
     SampleName, "sample");
-name!(/// Where notices go.
+name!(/// The name of a notification channel.
     ChannelName, "channel");
-name!(/// What an installation is called in its notices.
+name!(/// The name that identifies an installation in its notifications.
     WatchName, "watch");
 
-/// Counts the changes of a group's primary: the fencing token. The first definition is epoch 1.
+/// A fencing token incremented on each change of a group's primary. A new group starts at epoch 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
@@ -119,7 +121,7 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// One execution of a plan: `pom-17`. Numbers grow by one per group and are never used again.
+/// Identifies a run, e.g. `pom-17`. Numbers are sequential per group and never reused.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct RunId {
@@ -133,9 +135,9 @@ impl fmt::Display for RunId {
     }
 }
 
-/// Why a run's name was refused.
+/// A string that is not a valid run id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not the name of a run: a group's name, '-', a number, as in pom-17")]
+#[error("{0:?} is not a valid run id: expected a group name, '-' and a number, such as pom-17")]
 pub struct InvalidRunId(pub String);
 
 impl FromStr for RunId {
@@ -169,14 +171,14 @@ impl JsonSchema for RunId {
     }
 }
 
-/// Names a step inside its plan: `p1` (a precheck), `4`, `4.2` (second of a `together` block), `5[edb]` (one turn of a `for`),
-/// `4/undo` (its undo). Unique in the plan.
+/// Identifies a step within its plan: `p1` (a precheck), `4`, `4.2` (second step of a `together` block), `5[edb]` (one
+/// iteration of a `for`), `4/undo` (its undo).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct StepId(pub String);
 
 impl StepId {
-    /// Whether the step is a precheck, which changes nothing.
+    /// Whether the step is a precheck, which is read-only.
     pub fn is_precheck(&self) -> bool {
         self.0.strip_prefix('p').is_some_and(|number| number.starts_with(|c: char| c.is_ascii_digit()))
     }
@@ -188,14 +190,14 @@ impl fmt::Display for StepId {
     }
 }
 
-/// One performance of a step on one host. An agent never performs the same id twice.
-/// An operator's or an automatic retry is a new attempt, so a new id.
+/// One execution of a step on one host. An agent never executes the same id twice; a manual or automatic retry is a new
+/// attempt with a new id.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct TaskId {
     pub run: RunId,
     pub step: StepId,
     pub host: HostName,
-    /// From 1.
+    /// 1-based attempt number.
     pub attempt: u32,
 }
 
@@ -210,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_precheck_is_known_by_its_step() {
+    fn precheck_is_recognized_by_step_id() {
         for (step, is) in
             [("p1", true), ("p12.2", true), ("p3[edb]", true), ("4", false), ("5[p1]", false), ("4/undo", false)]
         {
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn run_id_keeps_dashes_of_the_group() {
+    fn run_id_preserves_dashes_in_group_name() {
         let id: RunId = "desktone-org1000-12".parse().expect("a run's name");
         assert_eq!(id.group.as_str(), "desktone-org1000");
         assert_eq!(id.number, 12);
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_could_leave_their_place_are_refused() {
+    fn unsafe_or_malformed_host_names_are_rejected() {
         for bad in ["", "-a", "../x", "a b", "a/b", "ä", "DB1", &"x".repeat(64)] {
             assert!(HostName::new(bad).is_err(), "{bad:?}");
         }

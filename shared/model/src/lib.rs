@@ -1,7 +1,7 @@
-//! The types that everything else works with: ids, fences, groups, runbooks, plans, orders, reports.
+//! The core data model: ids, fences, groups, runbooks, plans, orders and reports.
 //!
-//! Pure. This crate knows no runtime, no wire, no clock, no randomness and no files, so that every decision made over
-//! these types can be tested by calling a function. Read in this order:
+//! This crate is pure: it has no async runtime, network, clock, randomness or file access, so every decision over these
+//! types can be tested with a function call.
 
 pub mod access;
 pub mod action;
@@ -9,16 +9,18 @@ pub mod assignment;
 pub mod audit;
 pub mod author;
 pub mod backup;
-pub mod bill;
-pub mod check;
+pub mod data_loss;
+pub mod lint;
 pub mod diagnostic;
 pub mod digest;
 pub mod ended_run;
+pub mod error_code;
 pub mod expression;
 pub mod fence;
 pub mod group;
+pub mod history;
 pub mod ids;
-pub mod likeness;
+pub mod config_drift;
 pub mod order;
 pub mod outage;
 pub mod outcome;
@@ -36,5 +38,5 @@ pub mod time;
 pub mod yaml;
 
 pub mod view;
-pub mod matter;
-pub mod notices;
+pub mod alert;
+pub mod notifications;

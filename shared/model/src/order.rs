@@ -1,19 +1,19 @@
-//! What the coordinator asks of an agent.
+//! Orders: the commands that a coordinator sends to an agent.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{fence::Fence, ids::TaskId, time::Span};
+use crate::{fence::FencingToken, ids::TaskId, time::TimeSpan};
 
-/// A fenced command to perform one task.
+/// A task order: a command from the leader that tells an agent to perform one task. It carries a fencing token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Order {
+pub struct TaskOrder {
     pub task: TaskId,
-    pub fence: Fence,
-    /// `service.stop`; see [`crate::action`].
+    pub fence: FencingToken,
+    /// The action's name, e.g. `service.stop`; see [`crate::action`].
     pub action: String,
-    /// The action's parameters, every value resolved but secrets.
+    /// The action's parameters, with all values resolved except secrets.
     pub params: Value,
-    /// The agent ends the task (killing its process group, cancelling its query) after this long.
-    pub timeout: Span,
+    /// After this time the agent aborts the task by killing its process group or cancelling its query.
+    pub timeout: TimeSpan,
 }

@@ -1,62 +1,67 @@
-//! How a task ended, and what an observation said.
+//! Task outcomes, observations, output and errors.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::time::Moment;
+use crate::{
+    error_code::{self, ErrorCodeClass},
+    time::Moment,
+};
 
-/// What `observe` answers. It has no side effects.
+/// The result of `observe`, which compares the current and desired state without side effects.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "observed")]
-pub enum Observation {
-    /// The desired state is already true here.
+pub enum DryRunObservation {
+    /// The host is already in the desired state.
     InPlace { note: String },
-    /// What acting would change, for a person: a diff, a statement, a state.
+    /// A description of what the action would change: a diff, a statement or a state.
     Differs { change: String },
-    /// The state cannot be seen from outside; says why.
+    /// The state cannot be observed, for the given reason.
     CannotTell { why: String },
 }
 
-/// How a task ended.
+/// The result of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum TaskOutcome {
     Unchanged,
     Changed,
     Failed,
     Refused,
-    /// Nobody can tell whether the effect happened.
+    /// It is unknown whether the action took effect.
     Unknown,
 }
 
-impl Outcome {
-    /// The desired state holds.
+impl TaskOutcome {
+    /// Whether the host is in the desired state.
     pub fn is_success(self) -> bool {
-        matches!(self, Outcome::Unchanged | Outcome::Changed)
+        matches!(self, TaskOutcome::Unchanged | TaskOutcome::Changed)
     }
     pub fn as_str(self) -> &'static str {
         match self {
-            Outcome::Unchanged => "unchanged",
-            Outcome::Changed => "changed",
-            Outcome::Failed => "failed",
-            Outcome::Refused => "refused",
-            Outcome::Unknown => "unknown",
+            TaskOutcome::Unchanged => "unchanged",
+            TaskOutcome::Changed => "changed",
+            TaskOutcome::Failed => "failed",
+            TaskOutcome::Refused => "refused",
+            TaskOutcome::Unknown => "unknown",
         }
     }
 }
 
-/// At most this much of a task's output goes into the log: [`OUTPUT_HEAD_BYTES`] of its beginning and the rest from its end.
+/// Maximum size of a task's output in the Raft log. Longer output keeps its first [`OUTPUT_HEAD_BYTES`] bytes and its
+/// end.
 pub const OUTPUT_BYTES_MAX: usize = 16 * 1024;
 pub const OUTPUT_HEAD_BYTES: usize = 6 * 1024;
-/// At most this much structured data per task goes into the log.
+/// Maximum structured data per task stored in the Raft log.
 pub const DATA_BYTES_MAX: usize = 16 * 1024;
 
-/// Output bounded to [`OUTPUT_BYTES_MAX`], head and tail kept. All of it (bounded too) stays in a file on the host.
+/// The head and tail of a task's output, limited to [`OUTPUT_BYTES_MAX`]. A file on the host has the full output, up to
+/// its own limit.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Output {
+pub struct TaskOutput {
     pub head: String,
-    /// Bytes left out between head and tail.
+    /// Number of bytes omitted between head and tail.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub omitted_bytes: u64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -67,14 +72,14 @@ fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
-impl Output {
+impl TaskOutput {
     /// Keeps head and tail of `text` within the bound, cutting at character boundaries.
     pub fn bounded(text: &str) -> Self {
         if text.len() <= OUTPUT_BYTES_MAX {
             return Self { head: text.to_owned(), omitted_bytes: 0, tail: String::new() };
         }
-        let head_end = floor_boundary(text, OUTPUT_HEAD_BYTES);
-        let tail_start = ceil_boundary(text, text.len() - (OUTPUT_BYTES_MAX - OUTPUT_HEAD_BYTES));
+        let head_end = text.floor_char_boundary(OUTPUT_HEAD_BYTES);
+        let tail_start = text.ceil_char_boundary(text.len() - (OUTPUT_BYTES_MAX - OUTPUT_HEAD_BYTES));
         Self {
             head: text[..head_end].to_owned(),
             omitted_bytes: (tail_start - head_end) as u64,
@@ -84,33 +89,19 @@ impl Output {
     pub fn is_empty(&self) -> bool {
         self.head.is_empty() && self.tail.is_empty()
     }
-    /// Keeps the last `bytes` alone: the end tells most.
+    /// Keeps only the last `bytes`, which are usually the most informative.
     pub fn keep_last(&mut self, bytes: usize) {
         let last = if self.tail.is_empty() { &self.head } else { &self.tail };
-        let tail = last[ceil_boundary(last, last.len().saturating_sub(bytes))..].to_owned();
+        let tail = last[last.ceil_char_boundary(last.len().saturating_sub(bytes))..].to_owned();
         self.omitted_bytes += (self.head.len() + self.tail.len() - tail.len()) as u64;
         self.head.clear();
         self.tail = tail;
     }
 }
 
-fn floor_boundary(text: &str, mut at: usize) -> usize {
-    while !text.is_char_boundary(at) {
-        at -= 1;
-    }
-    at
-}
-
-fn ceil_boundary(text: &str, mut at: usize) -> usize {
-    while !text.is_char_boundary(at) {
-        at += 1;
-    }
-    at
-}
-
-/// An error as an operator meets it: a code, the fact with the value seen, and the next thing to do.
+/// An operator-facing error: a code, a message with the observed value, and a remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
-#[error("{code} {}{}", ended(message), if remedy.is_empty() { String::new() } else { format!(" {remedy}") })]
+#[error("{code} {}{}", with_final_period(message), if remedy.is_empty() { String::new() } else { format!(" {remedy}") })]
 pub struct Fault {
     /// `BTN-NNNN`, documented under docs/errors.
     pub code: String,
@@ -119,8 +110,8 @@ pub struct Fault {
     pub remedy: String,
 }
 
-/// The message with a full stop, if it does not end otherwise.
-fn ended(message: &str) -> String {
+/// Appends a period unless the message already ends with punctuation.
+fn with_final_period(message: &str) -> String {
     let ends = message.ends_with(['.', '?', '!', ':', '\n']);
     if ends { message.to_owned() } else { format!("{message}.") }
 }
@@ -131,65 +122,62 @@ impl Fault {
     }
 
     /// The host had no session with the leading coordinator.
-    pub fn is_out_of_reach(&self) -> bool {
-        self.code == "BTN-0140"
+    pub fn is_unreachable(&self) -> bool {
+        self.code == error_code::HOST_UNREACHABLE
     }
-    /// The host gave no answer, so the fault says nothing about what was asked.
-    pub fn is_silence(&self) -> bool {
-        self.is_out_of_reach() || self.code == "BTN-0141"
+    /// The host did not respond, so the fault says nothing about the request itself.
+    pub fn is_no_response(&self) -> bool {
+        self.is_unreachable() || self.code == error_code::HOST_TIMED_OUT
     }
-    /// The agent had too many requests to answer this one.
+    /// The agent was overloaded and rejected the request.
     pub fn is_busy(&self) -> bool {
-        self.code == "BTN-0438"
+        self.code == error_code::AGENT_BUSY
     }
-    /// A program is missing, or may not be executed.
+    /// A program is missing or not executable.
     pub fn is_unstartable_program(&self) -> bool {
-        self.code == "BTN-0441"
+        self.code == error_code::PROGRAM_NOT_STARTED
     }
     /// The database server is too old for the action.
     pub fn is_unsupported(&self) -> bool {
-        self.code == "BTN-0479"
+        self.code == error_code::SERVER_TOO_OLD
     }
-    /// The host's policy does not allow the action, or a secret of it is missing there. Nothing was tried.
+    /// The host's policy forbids the action, or a required secret is missing on the host. Nothing was executed.
     pub fn is_refusal(&self) -> bool {
-        matches!(self.number(), Some(400..=429 | 844))
+        ErrorCodeClass::RejectedByHost.contains(&self.code)
     }
-    /// A refusal that no earlier step of a run can change. Such a step can make a path that is missing.
-    pub fn is_lasting_refusal(&self) -> bool {
-        matches!(self.number(), Some(401..=407 | 410 | 420..=429 | 844))
-    }
-
-    fn number(&self) -> Option<u16> {
-        self.code.strip_prefix("BTN-")?.parse().ok()
+    /// Whether the host refused the action for a reason that no earlier step could resolve. A missing path is not such
+    /// a reason, because a step could create it.
+    pub fn is_permanent_refusal(&self) -> bool {
+        ErrorCodeClass::PermanentlyRejectedByHost.contains(&self.code)
     }
 }
 
-/// An agent's report on a task that has ended. Committed to the log as it is.
+/// An agent's report on a finished task. It is committed to the Raft log unchanged.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Report {
-    pub outcome: Outcome,
-    /// One line for a person: what was found and what was done.
+pub struct TaskReport {
+    pub outcome: TaskOutcome,
+    /// A one-line summary of what was found and done.
     pub summary: String,
     /// Set unless the outcome is a success.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
-    #[serde(default, skip_serializing_if = "Output::is_empty")]
-    pub output: Output,
-    /// What `register` gives to later steps; at most [`DATA_BYTES_MAX`] as JSON.
+    #[serde(default, skip_serializing_if = "TaskOutput::is_empty")]
+    pub output: TaskOutput,
+    /// The value that `register` passes to later steps; at most [`DATA_BYTES_MAX`] as JSON.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub data: Value,
     /// Files on the host that can be fetched on demand (lost rows, full output).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub attachments: Vec<Attachment>,
-    /// The host's clock.
+    pub attachments: Vec<TaskAttachment>,
+    /// The start time, by the host's clock.
     pub started: Moment,
     pub ended: Moment,
 }
 
 /// A file on the host that belongs to a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Attachment {
-    /// `output.txt`, `lost-rows-fdb.csv`: a plain name.
+pub struct TaskAttachment {
+    /// A file name without a directory, e.g. `output.txt` or `lost-rows-fdb.csv`.
     pub name: String,
     pub bytes: u64,
     pub sha256: String,
@@ -200,9 +188,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_output_keeps_head_and_tail_within_the_bound() {
+    fn long_task_output_is_truncated_to_head_and_tail() {
         let text: String = (0..5000).map(|n| format!("line {n} é\n")).collect();
-        let output = Output::bounded(&text);
+        let output = TaskOutput::bounded(&text);
         assert!(output.head.starts_with("line 0 "));
         assert!(output.tail.ends_with("line 4999 é\n"));
         assert!(output.head.len() + output.tail.len() <= OUTPUT_BYTES_MAX);
@@ -216,10 +204,11 @@ mod tests {
         assert_eq!(last, once);
     }
 
-    /// The policy's refusal of a PostgreSQL server has a number of its own range.
+    /// Includes the host policy refusal for a PostgreSQL server, whose error code is outside the usual range for
+    /// refusals.
     #[test]
-    fn what_a_host_refuses_is_told_from_what_failed_there() {
-        for (code, refusal, lasting) in [
+    fn host_refusals_are_distinguished_from_failures_by_code() {
+        for (code, refusal, permanent) in [
             ("BTN-0403", true, true),
             ("BTN-0420", true, true),
             ("BTN-0844", true, true),
@@ -229,7 +218,7 @@ mod tests {
             ("403", false, false),
         ] {
             let fault = Fault::new(code, "no", "");
-            assert_eq!((fault.is_refusal(), fault.is_lasting_refusal()), (refusal, lasting), "{code}");
+            assert_eq!((fault.is_refusal(), fault.is_permanent_refusal()), (refusal, permanent), "{code}");
         }
     }
 }

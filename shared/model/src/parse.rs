@@ -1,15 +1,18 @@
-//! From a file's text to a group or a runbook, or to everything that is wrong with it.
+//! Parses a file into a group or runbook, or reports all of its errors.
 //!
-//! The shape (keys, types, names) is read by the types' own JSON Schemas, so that what is checked, what is published for
-//! editors and what is decoded cannot drift apart. What a schema cannot say is checked on the same tree, with its positions.
+//! The structure (keys, types, names) is validated against the types' own JSON Schemas, so validation, the schemas
+//! published for editors and decoding cannot diverge. Rules that a schema cannot express are checked on the same YAML
+//! tree, with positions.
+
+use baton_encoding::join_truncated;
 
 use crate::{
-    access::Access,
-    diagnostic::{Diagnostic, code, settle},
+    access::AccessRules,
+    diagnostic::{ConfigDiagnostic, code, sort_and_limit},
     group::Group,
-    notices::Notices,
+    notifications::NotificationConfig,
     runbook::Runbook,
-    yaml::{self, Position},
+    yaml::{self, SourcePosition},
 };
 
 mod access;
@@ -19,35 +22,35 @@ mod defaults;
 mod expectation;
 mod group;
 pub(crate) mod names;
-mod notices;
+mod notifications;
 pub(crate) mod rules;
 mod runbook;
 mod sample;
-mod shape;
+mod schema_check;
 mod step;
 
-use names::Uses;
+use names::CrossFileReferences;
 
 /// Reads a group file. `path` is for messages only.
-pub fn parse_group(path: &str, text: &str) -> Result<Group, Vec<Diagnostic>> {
+pub fn parse_group(path: &str, text: &str) -> Result<Group, Vec<ConfigDiagnostic>> {
     let (group, _, faults) = read_group(path, text);
-    group.filter(|_| faults.is_empty()).ok_or_else(|| settle(faults))
+    group.filter(|_| faults.is_empty()).ok_or_else(|| sort_and_limit(faults))
 }
 
 /// Reads a runbook file. `path` is for messages only.
-pub fn parse_runbook(path: &str, text: &str) -> Result<Runbook, Vec<Diagnostic>> {
+pub fn parse_runbook(path: &str, text: &str) -> Result<Runbook, Vec<ConfigDiagnostic>> {
     let (runbook, _, faults) = read_runbook(path, text);
-    runbook.filter(|_| faults.is_empty()).ok_or_else(|| settle(faults))
+    runbook.filter(|_| faults.is_empty()).ok_or_else(|| sort_and_limit(faults))
 }
 
 /// Reads an access file. `path` is for messages only.
-pub fn parse_access(path: &str, text: &str) -> Result<Access, Vec<Diagnostic>> {
+pub fn parse_access(path: &str, text: &str) -> Result<AccessRules, Vec<ConfigDiagnostic>> {
     let (access, faults) = read_access(path, text);
-    access.filter(|_| faults.is_empty()).ok_or_else(|| settle(faults))
+    access.filter(|_| faults.is_empty()).ok_or_else(|| sort_and_limit(faults))
 }
 
-pub(crate) fn read_access(path: &str, text: &str) -> (Option<Access>, Vec<Diagnostic>) {
-    let mut faults = Faults::new(path);
+pub(crate) fn read_access(path: &str, text: &str) -> (Option<AccessRules>, Vec<ConfigDiagnostic>) {
+    let mut faults = DiagnosticSink::new(path);
     let access = match yaml::parse(path, text) {
         Ok(root) => access::read(&root, &mut faults),
         Err(found) => return (None, found),
@@ -55,16 +58,17 @@ pub(crate) fn read_access(path: &str, text: &str) -> (Option<Access>, Vec<Diagno
     (access, faults.list)
 }
 
-/// Reads a file of notices. `path` is for messages only.
-pub fn parse_notices(path: &str, text: &str) -> Result<Notices, Vec<Diagnostic>> {
+/// Reads a notification file. `path` is for messages only.
+pub fn parse_notices(path: &str, text: &str) -> Result<NotificationConfig, Vec<ConfigDiagnostic>> {
     let (notices, _, faults) = read_notices(path, text);
-    notices.filter(|_| faults.is_empty()).ok_or_else(|| settle(faults))
+    notices.filter(|_| faults.is_empty()).ok_or_else(|| sort_and_limit(faults))
 }
 
-/// A group, where its parts stand, and its faults. A group with faults may still come out, for checks across files.
-pub(crate) fn read_group(path: &str, text: &str) -> (Option<Group>, Uses, Vec<Diagnostic>) {
-    let mut faults = Faults::new(path);
-    let mut uses = Uses::default();
+/// Returns the group, the positions of the names it uses, and its errors. A group with errors may still be returned,
+/// for cross-file checks.
+pub(crate) fn read_group(path: &str, text: &str) -> (Option<Group>, CrossFileReferences, Vec<ConfigDiagnostic>) {
+    let mut faults = DiagnosticSink::new(path);
+    let mut uses = CrossFileReferences::default();
     let group = match yaml::parse(path, text) {
         Ok(root) => group::read(&root, &mut uses, &mut faults),
         Err(found) => {
@@ -72,14 +76,14 @@ pub(crate) fn read_group(path: &str, text: &str) -> (Option<Group>, Uses, Vec<Di
             None
         }
     };
-    uses.doubts = faults.doubts;
+    uses.warnings = faults.warnings;
     (group, uses, faults.list)
 }
 
-/// A runbook, the names it uses, and its faults.
-pub(crate) fn read_runbook(path: &str, text: &str) -> (Option<Runbook>, Uses, Vec<Diagnostic>) {
-    let mut faults = Faults::new(path);
-    let mut uses = Uses::default();
+/// Returns the runbook, the names it uses, and its errors.
+pub(crate) fn read_runbook(path: &str, text: &str) -> (Option<Runbook>, CrossFileReferences, Vec<ConfigDiagnostic>) {
+    let mut faults = DiagnosticSink::new(path);
+    let mut uses = CrossFileReferences::default();
     let runbook = match yaml::parse(path, text) {
         Ok(root) => runbook::read(&root, text, &mut uses, &mut faults),
         Err(found) => {
@@ -87,85 +91,84 @@ pub(crate) fn read_runbook(path: &str, text: &str) -> (Option<Runbook>, Uses, Ve
             None
         }
     };
-    uses.doubts = faults.doubts;
+    uses.warnings = faults.warnings;
     (runbook, uses, faults.list)
 }
 
-/// A file of notices, the names it uses, and its faults.
-pub(crate) fn read_notices(path: &str, text: &str) -> (Option<Notices>, Uses, Vec<Diagnostic>) {
-    let mut faults = Faults::new(path);
-    let mut uses = Uses::default();
+/// Returns the notification configuration, the names it uses, and its errors.
+pub(crate) fn read_notices(
+    path: &str,
+    text: &str,
+) -> (Option<NotificationConfig>, CrossFileReferences, Vec<ConfigDiagnostic>) {
+    let mut faults = DiagnosticSink::new(path);
+    let mut uses = CrossFileReferences::default();
     let notices = match yaml::parse(path, text) {
-        Ok(root) => notices::read(&root, &mut uses, &mut faults),
+        Ok(root) => notifications::read(&root, &mut uses, &mut faults),
         Err(found) => {
             faults.list = found;
             None
         }
     };
-    uses.doubts = faults.doubts;
+    uses.warnings = faults.warnings;
     (notices, uses, faults.list)
 }
 
-/// The faults of one file, as they are found.
-pub(crate) struct Faults<'a> {
+/// Collects the errors and warnings of one file.
+pub(crate) struct DiagnosticSink<'a> {
     file: &'a str,
-    pub(crate) list: Vec<Diagnostic>,
-    /// Warnings about values that are not what they look like.
-    pub(crate) doubts: Vec<Diagnostic>,
+    pub(crate) list: Vec<ConfigDiagnostic>,
+    /// Warnings about misleading values.
+    pub(crate) warnings: Vec<ConfigDiagnostic>,
 }
 
-impl<'a> Faults<'a> {
+impl<'a> DiagnosticSink<'a> {
     pub(crate) fn new(file: &'a str) -> Self {
-        Self { file, list: Vec::new(), doubts: Vec::new() }
+        Self { file, list: Vec::new(), warnings: Vec::new() }
     }
 
     pub(crate) fn add(
         &mut self,
-        at: Position,
+        at: SourcePosition,
         code: &'static str,
         message: impl Into<String>,
         remedy: impl Into<String>,
     ) {
         let (message, mut remedy): (String, String) = (message.into(), remedy.into());
-        if let Some(unseen) = baton_encoding::explained(&message) {
-            remedy = if remedy.is_empty() { unseen } else { format!("{remedy}; {unseen}") };
+        if let Some(hint) = baton_encoding::hint_for_message(&message) {
+            remedy = if remedy.is_empty() { hint } else { format!("{remedy}; {hint}") };
         }
-        self.list.push(self.told(at, code, message, remedy));
+        self.list.push(self.diagnostic(at, code, message, remedy));
     }
 
-    /// Adds a warning, which refuses nothing.
-    pub(crate) fn doubt(&mut self, at: Position, code: &'static str, message: String, remedy: String) {
-        self.doubts.push(self.told(at, code, message, remedy));
+    /// Adds a warning, which does not reject the file.
+    pub(crate) fn warn(&mut self, at: SourcePosition, code: &'static str, message: String, remedy: String) {
+        self.warnings.push(self.diagnostic(at, code, message, remedy));
     }
 
-    fn told(&self, at: Position, code: &'static str, message: String, remedy: String) -> Diagnostic {
-        Diagnostic { file: self.file.to_owned(), line: at.line, column: at.column, code, message, remedy }
+    fn diagnostic(&self, at: SourcePosition, code: &'static str, message: String, remedy: String) -> ConfigDiagnostic {
+        ConfigDiagnostic { file: self.file.to_owned(), line: at.line, column: at.column, code, message, remedy }
     }
 
-    /// A name that is nowhere defined, with the nearest that is, or all.
+    /// Reports an undefined name, suggesting the closest known name or listing all of them.
     pub(crate) fn unknown_name<'n>(
         &mut self,
-        at: Position,
+        at: SourcePosition,
         message: impl Into<String>,
         written: &str,
         known: impl IntoIterator<Item = &'n str>,
-        nothing: &str,
+        fallback_remedy: &str,
     ) {
         let known: Vec<&str> = known.into_iter().collect();
-        let remedy = match crate::diagnostic::nearest(written, known.iter().copied()) {
+        let remedy = match crate::diagnostic::closest_name(written, known.iter().copied()) {
             Some(name) => format!("did you mean {name:?}?"),
-            None if known.is_empty() => nothing.to_owned(),
-            None => format!("there are {}", listed(&known)),
+            None if known.is_empty() => fallback_remedy.to_owned(),
+            None => format!("there are {}", format_names(&known)),
         };
         self.add(at, code::UNKNOWN_NAME, message, remedy);
     }
 }
 
-/// At most fifteen names.
-pub(crate) fn listed(names: &[&str]) -> String {
-    match names.len() {
-        0 => "none".to_owned(),
-        1..=15 => names.join(", "),
-        more => format!("{} and {} more", names[..15].join(", "), more - 15),
-    }
+/// Joins up to fifteen names for a message.
+pub(crate) fn format_names(names: &[&str]) -> String {
+    if names.is_empty() { "none".to_owned() } else { join_truncated(names, 15) }
 }

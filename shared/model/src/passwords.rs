@@ -1,40 +1,44 @@
-//! Finds passwords by the words before them: on command lines, in scripts and in files around a change.
+//! Masks passwords in command lines, scripts and file diffs, based on the keywords that precede them.
 //!
-//! No value is known here, unlike in the agent's redactor. So rather too much is hidden than too little.
+//! Unlike the agent's redactor, this module does not know the secret values, so it errs on the side of masking too
+//! much.
 
 use std::{borrow::Cow, sync::LazyLock};
 
 use regex::Regex;
 
-/// Stands in the place of a value.
+/// The placeholder for a masked value.
 pub const HIDDEN: &str = "[hidden]";
 
-/// Parts of names that mean a password.
+/// Substrings of key names that indicate a password.
 const NAMES: &str =
     r"passw|passphrase|passcode|pwd|secret|token|credential|requirepass|masterauth|(?:private|api|access)[ ._-]?key";
 
-/// The first group is a name with everything between it and its value. `pass` alone counts only before a sign, because
-/// `proxy_pass http://…` is nginx's. What the redactor has put there is no name.
+/// Matches a password key such as `password=`. Capture group 1 is the key and everything up to its value.
+///
+/// The word `pass` matches only before a separator, which excludes nginx's `proxy_pass http://…`. A `[secret NAME]`
+/// placeholder is not treated as a key.
 static NAMED: LazyLock<Regex> = LazyLock::new(|| {
     let rest = r#"["']?[ \t]*"#;
     let name = format!(r#"(?:(?:{NAMES})[\w.-]*{rest}[=:>]*|(?:\b|_)pass{rest}[=:>]+)[ \t]*["']?"#);
     let named = format!(r"(?i)\[secret [\w.-]+\]|({name})");
     Regex::new(&named).expect("the pattern is fixed and a test uses it")
 });
-/// The same, but only with a sign, as in `password=…`: texts between programs and people are full of the words alone.
+/// Matches a password key only if `=` or `:` follows it, because words such as "password" are common in ordinary
+/// messages.
 static ASSIGNED: LazyLock<Regex> = LazyLock::new(|| {
     let named = format!(r#"(?i)(?:(?:{NAMES})[\w.-]*|(?:\b|_)pass)["']?\s*[=:]\s*"#);
     Regex::new(&named).expect("the pattern is fixed and a test uses it")
 });
-/// `scheme://user:password@host`.
+/// Matches the password in a URL of the form `scheme://user:password@host`.
 static IN_URL: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r#"(://[^\s:/@"']*:)[^\s/"']+@"#).expect("the pattern is fixed and a test uses it"));
-/// Where the value of a connection string ends: at the next name.
+/// Matches the next key in a connection string, which ends the current value.
 static NEXT: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\s+[\w.-]+\s*=").expect("the pattern is fixed and a test uses it"));
 
-/// Programs whose option for the password has a name that does not say so. The password is the rest of the
-/// argument, or the next one.
+/// Programs and their password options whose names do not reveal that they take a password. The password is either
+/// attached to the option or is the next argument.
 const OPTIONS: &[(&str, &[&str])] = &[
     ("-a", &["redis-cli", "valkey-cli"]),
     ("-p", &["mysql", "mysqldump", "mysqladmin", "mariadb", "mariadb-dump", "mariadb-admin", "sshpass"]),
@@ -43,126 +47,127 @@ const OPTIONS: &[(&str, &[&str])] = &[
     ("-w", &["ldapsearch", "ldapmodify", "ldapadd", "ldapwhoami"]),
 ];
 
-/// Whether something of this name is a password.
-pub fn is_named(name: &str) -> bool {
+/// Whether this key name indicates a password.
+pub fn is_password_key(name: &str) -> bool {
     ASSIGNED.is_match(&format!("{name}="))
 }
 
-/// A command line without its passwords.
-pub fn in_arguments(arguments: &[String]) -> String {
-    let program = arguments.first().map(|program| name_of(program)).unwrap_or_default();
+/// Joins the arguments into a command line, with passwords masked.
+pub fn mask_arguments(arguments: &[String]) -> String {
+    let program = arguments.first().map(|program| program_name(program)).unwrap_or_default();
     let option = OPTIONS.iter().find(|(_, programs)| programs.contains(&program.as_str())).map(|(option, _)| *option);
     let mut is_next = false;
-    let mut shown = Vec::with_capacity(arguments.len());
+    let mut masked = Vec::with_capacity(arguments.len());
     for (number, argument) in arguments.iter().enumerate() {
         if std::mem::take(&mut is_next) && !argument.starts_with('-') {
-            shown.push(HIDDEN.to_owned());
+            masked.push(HIDDEN.to_owned());
             continue;
         }
         match option.filter(|_| number > 0).and_then(|option| argument.strip_prefix(option)) {
             Some("") => is_next = true,
             Some(_) => {
-                shown.push(format!("{}{HIDDEN}", option.unwrap_or_default()));
+                masked.push(format!("{}{HIDDEN}", option.unwrap_or_default()));
                 continue;
             }
-            None => is_next = argument.starts_with('-') && !argument.contains(['=', ':', ' ']) && is_named(argument),
+            None => {
+                is_next = argument.starts_with('-') && !argument.contains(['=', ':', ' ']) && is_password_key(argument)
+            }
         }
-        shown.push(in_argument(argument));
+        masked.push(mask_argument(argument));
     }
-    shown.join(" ")
+    masked.join(" ")
 }
 
-/// A program's name without its folder: also `sqlcmd` for `C:\Tools\SQLCMD.EXE`.
-fn name_of(program: &str) -> String {
+/// Returns a program's normalized base name, such as `sqlcmd` for `C:\Tools\SQLCMD.EXE`.
+fn program_name(program: &str) -> String {
     let name = program.rsplit(['/', '\\']).next().unwrap_or(program).to_lowercase();
     name.trim_end_matches(".exe").to_owned()
 }
 
-/// The same for a command line that somebody else has joined, so that the ends of its arguments are unknown.
-pub fn in_line(command: &str) -> String {
-    let arguments: Vec<String> = in_argument(command).split_whitespace().map(str::to_owned).collect();
-    in_arguments(&arguments)
+/// Masks passwords in a command line that is already joined, so that its argument boundaries are unknown.
+pub fn mask_command_line(command: &str) -> String {
+    let arguments: Vec<String> = mask_argument(command).split_whitespace().map(str::to_owned).collect();
+    mask_arguments(&arguments)
 }
 
-/// A program's statements, such as SQL, without their passwords. It goes line by line, so that the text
-/// beside a password can be read.
-pub fn in_script(text: &str) -> String {
-    text.split('\n').map(in_argument).collect::<Vec<_>>().join("\n")
+/// Masks passwords in a script, such as SQL. Works line by line, so that the surrounding text stays readable.
+pub fn mask_script(text: &str) -> String {
+    text.split('\n').map(mask_argument).collect::<Vec<_>>().join("\n")
 }
 
-fn in_argument(argument: &str) -> String {
+fn mask_argument(argument: &str) -> String {
     let argument = without_url_passwords(argument);
-    let mut shown = String::with_capacity(argument.len());
+    let mut masked = String::with_capacity(argument.len());
     let mut rest = &*argument;
     while let Some(named) = ASSIGNED.find(rest) {
         let (before, value) = rest.split_at(named.end());
-        shown.push_str(before);
+        masked.push_str(before);
         let end = match value.chars().next() {
             None => 0,
             Some(quote @ ('\'' | '"')) => value[1..].find(quote).map_or(value.len(), |at| at + 2),
             Some(_) => NEXT.find(value).map_or(value.len(), |next| next.start()),
         };
         if end > 0 {
-            shown.push_str(HIDDEN);
+            masked.push_str(HIDDEN);
         }
         rest = &value[end..];
     }
-    shown.push_str(rest);
-    shown
+    masked.push_str(rest);
+    masked
 }
 
 fn without_url_passwords(text: &str) -> Cow<'_, str> {
     IN_URL.replace_all(text, format!("${{1}}{HIDDEN}@"))
 }
 
-/// A file's text. Behind the name of a password, the rest of the line is hidden, and what continues it on the next lines.
-pub fn in_text(text: &str) -> String {
-    // Most files have none, and some are large.
+/// Masks passwords in file content: the rest of the line after a password key, and any continuation lines.
+pub fn mask_file_content(text: &str) -> String {
+    // Fast path: most files contain no password, and some are large.
     if !NAMED.is_match(text) && !IN_URL.is_match(text) {
         return text.to_owned();
     }
-    let mut shown = String::with_capacity(text.len());
-    let mut below = Below::Nothing;
+    let mut masked = String::with_capacity(text.len());
+    let mut continuation = PasswordValueContinuation::Nothing;
     for whole in text.split_inclusive('\n') {
         let line = whole.trim_end_matches(['\n', '\r']);
-        if below.covers(line) {
-            shown.push_str(&line[..indent(line)]);
-            shown.push_str(if line.trim().is_empty() { "" } else { HIDDEN });
+        if continuation.covers(line) {
+            masked.push_str(&line[..indent(line)]);
+            masked.push_str(if line.trim().is_empty() { "" } else { HIDDEN });
         } else {
-            // URLs come first, because a password in one may look like the name of one.
+            // Mask URLs first, because a password in a URL may itself look like a password key.
             let line = without_url_passwords(line);
             match NAMED.captures_iter(&line).find_map(|found| found.get(1)) {
                 Some(named) => {
                     let value = &line[named.end()..];
-                    below = Below::of(&line, named.as_str(), value.trim());
-                    shown.push_str(&line[..named.end()]);
-                    shown.push_str(if value.trim().is_empty() { value } else { HIDDEN });
+                    continuation = PasswordValueContinuation::of(&line, named.as_str(), value.trim());
+                    masked.push_str(&line[..named.end()]);
+                    masked.push_str(if value.trim().is_empty() { value } else { HIDDEN });
                 }
-                None => shown.push_str(&line),
+                None => masked.push_str(&line),
             }
         }
-        shown.push_str(&whole[line.len()..]);
+        masked.push_str(&whole[line.len()..]);
     }
-    shown
+    masked
 }
 
 fn indent(line: &str) -> usize {
     line.len() - line.trim_start().len()
 }
 
-/// How a value goes on below the line with its name.
+/// How a password value continues on the lines after its key.
 #[derive(Debug, Clone, Copy)]
-enum Below {
+enum PasswordValueContinuation {
     Nothing,
-    /// On the next line, whose end says whether it goes on.
+    /// The value continues on the next line, and on further lines as long as each ends in a backslash.
     Continued,
-    /// In lines with a deeper indent, as in YAML.
+    /// The value continues on all lines that are indented by more than this amount, as in YAML.
     Within(usize),
-    /// Up to a line with this in it.
+    /// The value continues up to the line that contains this closing marker.
     Until(&'static str),
 }
 
-impl Below {
+impl PasswordValueContinuation {
     fn of(line: &str, named: &str, value: &str) -> Self {
         if line.contains("-----BEGIN") {
             return Self::Until("-----END");
@@ -170,11 +175,11 @@ impl Below {
         if line.ends_with('\\') {
             return Self::Continued;
         }
-        // A tag that is closed further down.
+        // The key is an XML tag that is not closed on this line, so the value continues until the closing tag.
         if value.is_empty() && named.trim_end().ends_with('>') && line.contains('<') && !line.contains("</") {
             return Self::Until("</");
         }
-        // No value yet, or a block of YAML.
+        // If the value is empty or starts a YAML block scalar, it continues on the more deeply indented lines below.
         if value.is_empty() || value.starts_with(['|', '>']) { Self::Within(indent(line)) } else { Self::Nothing }
     }
 
@@ -198,11 +203,11 @@ mod tests {
     use super::*;
 
     fn arguments(line: &[&str]) -> String {
-        in_arguments(&line.iter().map(|argument| (*argument).to_owned()).collect::<Vec<_>>())
+        mask_arguments(&line.iter().map(|argument| (*argument).to_owned()).collect::<Vec<_>>())
     }
 
     #[test]
-    fn a_command_line_shows_what_it_is_and_no_password() {
+    fn passwords_in_command_lines_are_masked() {
         let lines: &[(&[&str], &str)] = &[
             (
                 &["./slon", "slony", "dbname=fdb user=slony password=hunter2 port=5432"],
@@ -226,25 +231,25 @@ mod tests {
             (&["mkdir", "-p", "/srv/a"], "mkdir -p /srv/a"),
             (&["nginx", "-g", "daemon off;"], "nginx -g daemon off;"),
         ];
-        for (line, shown) in lines {
-            assert_eq!(arguments(line), *shown);
+        for (line, masked) in lines {
+            assert_eq!(arguments(line), *masked);
         }
-        for (line, shown) in [
+        for (line, masked) in [
             ("slon slony \"dbname=fdb password=hunter2 port=1\"", "slon slony \"dbname=fdb password=[hidden] port=1\""),
             ("tool --password hunter2 start", "tool --password [hidden] start"),
         ] {
-            assert_eq!(in_line(line), shown);
+            assert_eq!(mask_command_line(line), masked);
         }
     }
 
     #[test]
-    fn a_script_is_read_but_for_its_passwords() {
+    fn script_masking_hides_only_the_password() {
         let script = "STOP SLAVE;\nCHANGE MASTER TO MASTER_PASSWORD='hunter2', MASTER_PORT=3306; START SLAVE";
-        assert_eq!(in_script(script), script.replace("'hunter2'", HIDDEN));
+        assert_eq!(mask_script(script), script.replace("'hunter2'", HIDDEN));
     }
 
     #[test]
-    fn a_files_lines_show_no_password_wherever_it_stands() {
+    fn passwords_are_masked_in_common_file_formats() {
         for line in [
             "password=hunter2",
             "db.password = hunter2",
@@ -272,16 +277,16 @@ mod tests {
         ] {
             for end in ["\n", "\r\n"] {
                 let text = format!("first=1\n{line}\nlast=2\n").replace('\n', end);
-                let shown = in_text(&text);
-                assert!(!shown.contains("hunter2"), "{shown}");
-                assert!(shown.starts_with("first=1") && shown.ends_with(&format!("{end}last=2{end}")), "{shown}");
-                assert_eq!(shown.matches('\n').count(), text.matches('\n').count());
+                let masked = mask_file_content(&text);
+                assert!(!masked.contains("hunter2"), "{masked}");
+                assert!(masked.starts_with("first=1") && masked.ends_with(&format!("{end}last=2{end}")), "{masked}");
+                assert_eq!(masked.matches('\n').count(), text.matches('\n').count());
             }
         }
     }
 
     #[test]
-    fn what_is_no_password_is_shown() {
+    fn text_without_passwords_is_not_masked() {
         for text in [
             "proxy_pass http://10.0.0.1:80;\nupstream db;\n",
             "mail.pwd=\nhost=a\n",
@@ -290,7 +295,7 @@ mod tests {
             "<password></password>\nnext\n",
             "url=[secret db-token]/x\n",
         ] {
-            assert_eq!(in_text(text).replace(HIDDEN, ""), text.replace("</password>", ""), "{text}");
+            assert_eq!(mask_file_content(text).replace(HIDDEN, ""), text.replace("</password>", ""), "{text}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! A plan: a runbook bound to a group as it is now, with nothing left to decide but what earlier steps register.
+//! Execution plans. A plan is a runbook resolved against a group's current state. Only values that depend on the
+//! results of earlier steps remain unresolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use crate::{
     action::loses_data,
     digest::Digest,
     ids::{Epoch, GroupName, HostName, MemberName, RunbookName, StepId},
-    time::Span,
+    time::TimeSpan,
 };
 
 mod data_loss;
@@ -18,144 +19,156 @@ mod skipped;
 mod stdin;
 mod window;
 
-pub use data_loss::{DataOwner, OverwrittenData};
-pub use skipped::{SkippedTask, SkippedWork};
-pub use stdin::Stdin;
-pub use window::{OPENINGS_MAX, Opening, StepWindow};
+pub use data_loss::{OverwrittenData, OverwrittenDataOwner};
+pub use skipped::{SkippedHostTasks, SkippedTask};
+pub use stdin::PlannedCommandStdin;
+pub use window::{MaintenanceWindowOccurrence, OPENINGS_MAX, StepMaintenanceWindow};
 
-/// A runbook's kind. Each has commands of its own, so that planned work can never turn into a forced failover.
+/// The kind of a runbook. Each kind has its own commands, so a planned operation can never become a forced failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
-    /// The role moves with both sides alive; nothing may be lost.
+pub enum RunbookKind {
+    /// Switchover: both sides are up and no data may be lost.
     Planned,
-    /// The role moves although the old side is lost; data may be lost.
+    /// Failover: the old primary is unavailable and data may be lost.
     Forced,
-    /// The role stays.
+    /// The primary does not change.
     Maintenance,
 }
 
-/// The plan that is shown. If its digest still holds, exactly this runs.
+/// The execution plan shown to the operator before a run. The plan's digest is compared at start, so that exactly the
+/// plan that was shown runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Plan {
+pub struct ExecutionPlan {
     pub group: GroupName,
     pub runbook: RunbookName,
-    pub kind: Kind,
+    pub kind: RunbookKind,
     pub description: String,
-    /// Why the operator asks; from `--reason`.
+    /// The operator's reason, from `--reason`.
     pub reason: String,
-    /// Primary when the plan was made.
+    /// The primary at planning time.
     pub old: MemberName,
-    /// The target of the role, where the runbook moves it.
+    /// The new primary, if the runbook transfers the role.
     pub new: Option<MemberName>,
     pub epoch: Epoch,
-    /// The group definition's revision the plan was made from.
+    /// The revision of the group definition used for planning.
     pub group_revision: u64,
     pub runbook_digest: Digest,
     pub inputs: BTreeMap<String, Value>,
-    /// Guards that the operator overrode for this run, with the reason.
+    /// Safety checks that the operator overrode for this run, each with a reason.
     pub overrides: BTreeMap<String, String>,
-    /// Some step can lose what the old primary had acknowledged: starting it takes an operator's acceptance.
+    /// A step may lose writes that the old primary acknowledged. An operator must accept this to start the run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loses_data: bool,
-    /// What expressions that had to wait can read: `group`, `old`, `new`, `vars`, `input`, `facts`, `hosts`.
+    /// The variables for expressions that are evaluated during the run: `group`, `old`, `new`, `vars`, `input`, `facts`
+    /// and `hosts`.
     pub scope: BTreeMap<String, Value>,
-    /// In order; all steps of one stage run together.
-    pub stages: Vec<Stage>,
+    /// Stages run in order. The steps within a stage run in parallel.
+    pub stages: Vec<PlanStage>,
 }
 
-impl Plan {
-    /// Covers everything that the plan was made from, and everything that it will do.
+impl ExecutionPlan {
+    /// A digest over all of the plan's inputs and steps.
     pub fn digest(&self) -> Digest {
         Digest::of(self)
     }
-    pub fn steps(&self) -> impl Iterator<Item = &Step> {
+    pub fn steps(&self) -> impl Iterator<Item = &PlanStep> {
         self.stages.iter().flat_map(|stage| &stage.steps)
     }
-    /// Every task that a host may be ordered to do, those that undo a step included.
-    pub fn tasks(&self) -> impl Iterator<Item = &Task> {
+    /// All host tasks in the plan, including undo tasks.
+    pub fn tasks(&self) -> impl Iterator<Item = &PlannedTask> {
         self.steps().flat_map(|step| step.tasks().iter().chain(&step.undo))
     }
-    /// The hosts that would take over although data may be lost.
+    /// The hosts that would be promoted despite possible data loss.
     pub fn losing_hosts(&self) -> BTreeSet<HostName> {
         self.tasks().filter(|task| loses_data(&task.action)).map(|task| task.host.clone()).collect()
     }
-    /// Whether a step always records, before the role moves, that the member has rejoined.
+    /// Whether a step without a `when` condition marks `member` as a valid standby again before the primary role is
+    /// transferred.
     pub fn rejoins_before_transfer(&self, member: &MemberName) -> bool {
-        let before = self.steps().take_while(|step| !matches!(step.work, Work::Transfer { .. }));
+        let before = self.steps().take_while(|step| !matches!(step.work, StepOperation::Transfer { .. }));
         before
-            .filter(|step| step.condition == Condition::Always)
-            .any(|step| matches!(&step.work, Work::Rejoin { member: back } if back == member))
+            .filter(|step| step.condition == StepCondition::Always)
+            .any(|step| matches!(&step.work, StepOperation::Rejoin { member: back } if back == member))
     }
-    /// Steps after the move of the role that begin under no condition, and halt the run if they fail. Nothing undoes
-    /// the move then. None if the role stays.
-    pub fn halting_after_transfer(&self) -> impl Iterator<Item = &Step> {
-        let behind = self.transfer_stage().map_or(self.stages.len(), |transfer| transfer + 1);
-        let steps = self.stages.iter().skip(behind).flat_map(|stage| &stage.steps);
-        steps.filter(|step| step.on_failure != OnFailure::Continue && step.condition == Condition::Always)
+    /// Returns the unconditional steps that come after the primary role transfer and halt the run if they fail. The
+    /// transfer can no longer be undone when they run. Empty if the plan has no transfer.
+    pub fn halting_after_transfer(&self) -> impl Iterator<Item = &PlanStep> {
+        let first_after = self.transfer_stage().map_or(self.stages.len(), |transfer| transfer + 1);
+        let steps = self.stages.iter().skip(first_after).flat_map(|stage| &stage.steps);
+        steps.filter(|step| step.on_failure != StepFailurePolicy::Continue && step.condition == StepCondition::Always)
     }
-    /// Whether the step can still be undone. True for every step of a plan that leaves the role in place.
-    pub fn is_before_transfer(&self, step: &Step) -> bool {
-        self.steps().take_while(|other| !matches!(other.work, Work::Transfer { .. })).any(|other| other.id == step.id)
+    /// Whether the step comes before the primary role transfer and can therefore be undone. Always true if the plan has
+    /// no transfer.
+    pub fn is_before_transfer(&self, step: &PlanStep) -> bool {
+        self.steps()
+            .take_while(|other| !matches!(other.work, StepOperation::Transfer { .. }))
+            .any(|other| other.id == step.id)
     }
     /// The index of the stage that transfers the role, if there is one.
     pub fn transfer_stage(&self) -> Option<usize> {
-        self.stages.iter().position(|stage| stage.steps.iter().any(|step| matches!(step.work, Work::Transfer { .. })))
+        self.stages
+            .iter()
+            .position(|stage| stage.steps.iter().any(|step| matches!(step.work, StepOperation::Transfer { .. })))
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Stage {
-    /// Prechecks come first and change nothing.
+pub struct PlanStage {
+    /// Whether this stage consists of prechecks, which are read-only and run before all other stages.
     pub precheck: bool,
-    pub steps: Vec<Step>,
+    pub steps: Vec<PlanStep>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Step {
+pub struct PlanStep {
     pub id: StepId,
     pub name: String,
-    pub work: Work,
-    pub condition: Condition,
+    pub work: StepOperation,
+    pub condition: StepCondition,
     /// The timeout of each task.
-    pub timeout: Span,
-    pub retry: Retry,
-    pub on_failure: OnFailure,
-    pub unreachable: Unreachable,
-    /// How many hosts do it at once; all without it.
+    pub timeout: TimeSpan,
+    pub retry: RetryPolicy,
+    pub on_failure: StepFailurePolicy,
+    pub unreachable: UnreachableHostPolicy,
+    /// Maximum number of hosts that run the step concurrently. Unlimited if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parallel: Option<u32>,
-    /// Later steps see the reports' data under this name: a map host → data, or the data itself where there is one host.
+    /// The variable name under which later steps can read this step's result. The variable maps each host to its
+    /// result, or holds the result directly if the step runs on one host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub register: Option<String>,
-    /// The group keeps the data under this name beyond the run, as `facts.NAME`.
+    /// Stores the result data in the group as `facts.NAME`, so that it outlives the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<String>,
-    /// The item of a `for` that this step was made for. Expressions that had to wait see it as `item`.
+    /// The element of the `for` list that this step was generated for. Expressions evaluated during the run read it as
+    /// `item`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<Value>,
-    /// The step, and with it all of its stage, begins only while this window is open.
+    /// The step, and therefore its whole stage, starts only while this maintenance window is open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub window: Option<StepWindow>,
-    /// A precheck that must hold before there is a run.
+    pub window: Option<StepMaintenanceWindow>,
+    /// Set for a precheck that must pass before the run is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refusal: Option<Refusal>,
-    /// What `abort` does about this step before the role has moved.
+    pub refusal: Option<BlockingPrecheck>,
+    /// The tasks that `abort` runs to undo this step, if the role has not been transferred yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub undo: Vec<Task>,
-    /// Set if the runbook declares that the step destroys the data of the member on which it runs. From level 7 on.
+    pub undo: Vec<PlannedTask>,
+    /// Set if the runbook declares that the step destroys the data of the member it runs on. Added in cluster feature
+    /// level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub overwrite: Option<Overwrite>,
-    /// An earlier step provides what this one needs, so a failing dry run predicts nothing. From level 7 on.
+    pub overwrite: Option<DataOverwriteDeclaration>,
+    /// Whether the step relies on changes made by earlier steps. If so, its failure in a dry run is not meaningful.
+    /// Added in cluster feature level 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub depends_on_earlier_steps: bool,
 }
 
-impl Step {
-    /// The step's own tasks, without those that undo it.
-    pub fn tasks(&self) -> &[Task] {
+impl PlanStep {
+    /// The step's tasks, excluding undo tasks.
+    pub fn tasks(&self) -> &[PlannedTask] {
         match &self.work {
-            Work::Act { tasks } => tasks,
+            StepOperation::Act { tasks } => tasks,
             _ => &[],
         }
     }
@@ -163,79 +176,82 @@ impl Step {
 
 /// A step's declaration that it destroys data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Overwrite {
-    /// Where earlier steps have saved the data.
+pub struct DataOverwriteDeclaration {
+    /// The location where earlier steps saved a copy of the data that this step destroys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_to: Option<String>,
 }
 
-/// The start is refused unless every host reports that the precheck holds.
+/// Blocks the run from starting unless the precheck passes on every host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Refusal {
-    /// What to do about it.
+pub struct BlockingPrecheck {
+    /// How to make the precheck pass.
     pub remedy: String,
-    /// Under this name it can be overridden for one run.
+    /// The name used to override this check for one run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<String>,
 }
 
-/// What a step does.
+/// The operation that a step performs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "work")]
-pub enum Work {
-    /// A task for each host.
-    Act { tasks: Vec<Task> },
-    /// The point of no return: the role moves to the plan's `new`.
+pub enum StepOperation {
+    /// Runs an action on hosts, with one task for each host.
+    Act { tasks: Vec<PlannedTask> },
+    /// The point of no return: transfers the primary role to the plan's `new` member.
     Transfer {
-        /// The old primary is out of step and must rejoin before the role can move again.
+        /// Marks the old primary as detached. It must rejoin before the role can be transferred again.
         detach_old: bool,
-        /// Why the old primary is out of step.
+        /// The reason for detaching the old primary.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        because: Option<Sentence>,
+        because: Option<PlanDisplayText>,
     },
-    /// The member is a good standby again.
+    /// Marks the member as a valid standby again.
     Rejoin { member: MemberName },
-    /// The member is out of step and must rejoin before the role can move again.
-    Detach { member: MemberName, because: Sentence },
-    /// The group may fail over by itself again.
+    /// Marks the member as detached. It must rejoin before the role can be transferred again.
+    Detach { member: MemberName, because: PlanDisplayText },
+    /// Re-enables automatic failover for the group.
     Rearm,
-    /// The coordinators try to connect: none may succeed, and at least `from` of them must have tried.
+    /// Verifies that the endpoints are unreachable: at least `from` coordinators must try to connect, and none may
+    /// succeed.
     ProveUnreachable {
-        /// HOST:PORT.
+        /// The endpoints that must be unreachable, each as `HOST:PORT`.
         endpoints: Vec<String>,
         from: u32,
-        /// Under this name it can be overridden for one run.
+        /// The name used to override this check for one run.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         guard: Option<String>,
     },
-    /// Stops for a person. The text is a template, as a step's name is: what earlier steps register is filled in when it begins.
+    /// Waits for an operator's confirmation. Like a step name, the text is a template: registered results are
+    /// substituted when the step starts.
     Confirm { text: String },
-    /// Stops for a second person.
+    /// Waits for approval by a second operator.
     Approval { text: String },
 }
 
-/// A sentence for people, as planned.
+/// User-facing text in a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Sentence {
-    /// Resolved. If `deferred`, it still has `${…}` that read what earlier steps register.
+pub struct PlanDisplayText {
+    /// The resolved text. If `deferred`, it still contains `${…}` references to the results of earlier steps.
     pub text: String,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deferred: bool,
 }
 
-impl Sentence {
-    /// The sentence as a template that is filled in when its step begins. What is known already is escaped.
+impl PlanDisplayText {
+    /// Converts the text to a template that is rendered when its step starts. Text that is already resolved is escaped.
     pub fn into_template(self) -> String {
         if self.deferred { self.text } else { self.text.replace("${", "$${") }
     }
 }
 
-/// An action on a host, as planned.
+/// A planned action on one host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Task {
+pub struct PlannedTask {
     pub host: HostName,
     pub action: String,
-    /// Resolved, except for secrets. If `deferred`, they still have `${…}` that read what earlier steps register.
+    /// The resolved parameters, except for secrets. If `deferred`, they still contain `${…}` references to the results
+    /// of earlier steps.
     pub params: Value,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deferred: bool,
@@ -243,33 +259,33 @@ pub struct Task {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "condition", content = "expression")]
-pub enum Condition {
+pub enum StepCondition {
     Always,
-    /// False when the plan was made: the step will be skipped.
+    /// The condition was false at planning time, so the step will be skipped.
     Never(String),
-    /// Depends on what earlier steps register.
+    /// The condition depends on the results of earlier steps, so it is evaluated during the run.
     Deferred(String),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Retry {
-    /// Attempts in all; 1 means none beyond the first.
+pub struct RetryPolicy {
+    /// Total number of attempts. 1 means no retries.
     pub attempts: u32,
-    pub delay: Span,
+    pub delay: TimeSpan,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum OnFailure {
+pub enum StepFailurePolicy {
     Halt,
     Continue,
-    // Undoes the run if the step has certainly failed before the role transfer, and halts otherwise.
+    // Rolls the run back if the step definitely failed before the role transfer. Otherwise halts.
     Rollback,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Unreachable {
+pub enum UnreachableHostPolicy {
     Fail,
     Skip,
 }

@@ -1,4 +1,4 @@
-//! A quarter of a year, for reports.
+//! A calendar quarter, used in reports.
 
 use std::{fmt, str::FromStr};
 
@@ -6,35 +6,35 @@ use jiff::{civil, tz::TimeZone};
 
 use crate::time::Moment;
 
-/// `2026-Q4`, by UTC.
+/// A calendar quarter in UTC, such as `2026-Q4`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Quarter {
+pub struct CalendarQuarter {
     year: i16,
-    /// From 1 to 4.
+    /// The number of the quarter within its year, from 1 to 4.
     number: i8,
 }
 
-impl Quarter {
-    pub fn begins(self) -> Moment {
-        begin(self.year, self.number * 3 - 2)
+impl CalendarQuarter {
+    pub fn start(self) -> Moment {
+        month_start(self.year, self.number * 3 - 2)
     }
 
-    /// The first moment that is not in it.
-    pub fn ends(self) -> Moment {
-        if self.number == 4 { begin(self.year + 1, 1) } else { begin(self.year, self.number * 3 + 1) }
+    /// The exclusive end of the quarter.
+    pub fn end(self) -> Moment {
+        if self.number == 4 { month_start(self.year + 1, 1) } else { month_start(self.year, self.number * 3 + 1) }
     }
 
-    pub fn has(self, moment: Moment) -> bool {
-        self.begins() <= moment && moment < self.ends()
+    pub fn contains(self, moment: Moment) -> bool {
+        self.start() <= moment && moment < self.end()
     }
 }
 
-fn begin(year: i16, month: i8) -> Moment {
+fn month_start(year: i16, month: i8) -> Moment {
     let first = civil::date(year, month, 1).to_zoned(TimeZone::UTC).expect("UTC has every day");
-    Moment(u64::try_from(first.timestamp().as_millisecond()).expect("no year is that old"))
+    Moment(u64::try_from(first.timestamp().as_millisecond()).expect("the year is after 1970"))
 }
 
-impl FromStr for Quarter {
+impl FromStr for CalendarQuarter {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |digits: &str, length: usize| {
@@ -46,12 +46,12 @@ impl FromStr for Quarter {
         let quarter = number(quarter, 1).and_then(|quarter| i8::try_from(quarter).ok());
         match (year, quarter.filter(|quarter| (1..=4).contains(quarter))) {
             (Some(year), Some(number)) => Ok(Self { year, number }),
-            _ => Err(format!("{text:?} is no quarter of a year, which is written as in 2026-Q4")),
+            _ => Err(format!("invalid quarter {text:?}: use the form 2026-Q4")),
         }
     }
 }
 
-impl fmt::Display for Quarter {
+impl fmt::Display for CalendarQuarter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&format!("{}-Q{}", self.year, self.number))
     }
@@ -62,18 +62,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quarter_ends_where_the_next_one_begins() {
-        let quarter: Quarter = "2026-Q4".parse().expect("a quarter");
+    fn quarter_ends_at_start_of_next_quarter() {
+        let quarter: CalendarQuarter = "2026-Q4".parse().expect("a quarter");
         assert_eq!(quarter.to_string(), "2026-Q4");
         assert_eq!(
-            (quarter.begins().utc(), quarter.ends().utc()),
+            (quarter.start().utc(), quarter.end().utc()),
             ("2026-10-01 00:00 UTC".into(), "2027-01-01 00:00 UTC".into())
         );
-        let next: Quarter = "2027-Q1".parse().expect("a quarter");
-        assert_eq!(next.begins(), quarter.ends());
-        assert!(next.has(quarter.ends()) && !quarter.has(quarter.ends()) && quarter.has(quarter.begins()));
+        let next: CalendarQuarter = "2027-Q1".parse().expect("a quarter");
+        assert_eq!(next.start(), quarter.end());
+        assert!(next.contains(quarter.end()) && !quarter.contains(quarter.end()) && quarter.contains(quarter.start()));
         for bad in ["", "2026", "2026-Q0", "2026-Q5", "26-Q1", "2026-q1", "2026-Q+1", "1999-Q1"] {
-            assert!(bad.parse::<Quarter>().is_err(), "{bad:?}");
+            assert!(bad.parse::<CalendarQuarter>().is_err(), "{bad:?}");
         }
     }
 }

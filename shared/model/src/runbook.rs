@@ -1,6 +1,6 @@
-//! A runbook: the written procedure, decoded and valid in itself. The planner binds it to a group.
+//! A parsed and validated runbook, independent of any group. The planner binds it to a group.
 //!
-//! Templates stay strings here; [`crate::expression::render`] resolves them.
+//! Templates remain strings here; [`crate::expression::render`] resolves them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,44 +14,45 @@ use serde_json::Value;
 use crate::{
     digest::Digest,
     ids::{HostRole, RunbookName},
-    plan::{Kind, OnFailure, Retry, Unreachable},
-    time::Span,
+    plan::{RetryPolicy, RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
+    time::TimeSpan,
 };
 
 mod file;
 mod input;
-mod reading;
+mod references;
 
-pub use file::Unreached;
+pub use file::UnreachableCheckParams;
 pub(crate) use file::{
-    DetachedFile, Holds, RETRY_DELAY, RearmFile, RejoinedFile, RetryFile, RuleFile, RunbookFile, StepFile, TransferFile,
+    PrecheckTiming, RETRY_DELAY, RearmFailoverParams, RetrySpec, RoleDetachedParams, RoleRejoinedParams,
+    RoleTransferParams, RunbookFile, RunbookPreconditionSpec, StepOptions,
 };
-pub use input::{Input, InputType};
-pub use reading::{expressions_of, strings};
+pub use input::{RunbookInput, RunbookInputType};
+pub use references::{collect_strings, expressions_of};
 
 /// A runbook file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Runbook {
     pub name: RunbookName,
     pub description: String,
-    pub kind: Kind,
-    pub inputs: BTreeMap<String, Input>,
-    /// Defaults that the group's variables override. Values, never templates.
+    pub kind: RunbookKind,
+    pub inputs: BTreeMap<String, RunbookInput>,
+    /// Default values of variables, which the group's variables override. They are literal values, not templates.
     pub vars: BTreeMap<String, Value>,
-    /// The group's maintenance window that the whole run must begin in.
+    /// The maintenance window in which the run must start.
     pub window: Option<String>,
-    /// The inputs with which Baton checks whether it could run, as somebody would type them.
+    /// The input values used by the periodic check of whether the runbook could run, in command-line form.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tried_with: BTreeMap<String, String>,
-    /// Rules for the member that becomes the target: `candidate` is the member that is checked.
+    /// Eligibility rules for the new primary. `candidate` is the member being checked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub target: Vec<Rule>,
-    /// Rules for the whole request.
+    pub target: Vec<RunbookRule>,
+    /// Preconditions for the run as a whole.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub require: Vec<Rule>,
-    /// They come first and change nothing.
-    pub prechecks: Vec<Block>,
-    pub steps: Vec<Block>,
+    pub require: Vec<RunbookRule>,
+    /// Read-only checks that run before the steps.
+    pub prechecks: Vec<RunbookStepGroup>,
+    pub steps: Vec<RunbookStepGroup>,
     /// The digest of the source text.
     pub digest: Digest,
 }
@@ -59,192 +60,200 @@ pub struct Runbook {
 impl Runbook {
     /// Every step, prechecks first, in the order they are written.
     pub fn all_steps(&self) -> impl Iterator<Item = &StepDefinition> {
-        self.prechecks.iter().chain(&self.steps).flat_map(Block::steps)
+        self.prechecks.iter().chain(&self.steps).flat_map(RunbookStepGroup::steps)
     }
 
-    /// Guards of this runbook's own, which can be overridden for one run.
+    /// Returns the names of the safety checks (guards) that this runbook defines. An operator can override each for one
+    /// run.
     pub fn guards(&self) -> BTreeSet<&str> {
         let rules = self.target.iter().chain(&self.require).filter_map(|rule| rule.guard.as_deref());
         rules.chain(self.all_steps().filter_map(|step| step.guard.as_deref())).collect()
     }
 
-    /// The actions of every step and of what undoes it.
+    /// All actions of all steps, including undo actions.
     pub fn all_actions(&self) -> impl Iterator<Item = (&StepDefinition, &ActionDefinition)> {
         self.all_steps().flat_map(|step| {
             let own = match &step.work {
-                WorkDefinition::Action(action) => Some(action),
+                StepOperationDefinition::Action(action) => Some(action),
                 _ => None,
             };
             own.into_iter().chain(&step.undo).map(move |action| (step, action))
         })
     }
 
-    /// It has a `role.transfer` step, so it needs a target.
-    pub fn transfers(&self) -> bool {
-        self.all_steps().any(|step| matches!(step.work, WorkDefinition::Transfer { .. }))
+    /// Whether the runbook has a `role.transfer` step and therefore needs a target member.
+    pub fn has_transfer(&self) -> bool {
+        self.all_steps().any(|step| matches!(step.work, StepOperationDefinition::Transfer { .. }))
     }
 
-    /// Whether a step before `role.transfer` always records that the target has rejoined. Then a detached member may be the target.
+    /// Whether a step without a `when` condition marks the new primary as a valid standby before `role.transfer`. If
+    /// so, a detached member may be chosen as the new primary.
     pub fn rejoins_target(&self) -> bool {
-        let before = self.all_steps().take_while(|step| !matches!(step.work, WorkDefinition::Transfer { .. }));
-        let rejoins = |work: &WorkDefinition| matches!(work, WorkDefinition::Rejoined { member } if member.replace(' ', "") == "${new.name}");
+        let before = self.all_steps().take_while(|step| !matches!(step.work, StepOperationDefinition::Transfer { .. }));
+        let rejoins = |work: &StepOperationDefinition| matches!(work, StepOperationDefinition::Rejoined { member } if member.replace(' ', "") == "${new.name}");
         before.filter(|step| step.when.is_none()).any(|step| rejoins(&step.work))
     }
 }
 
-/// Guards that every runbook has.
-pub const GUARDS: [&str; 3] = ["window", "detached", "lease"];
-/// The coordinators' own guard: somebody else has moved the role. A runbook may have a guard of that name too.
-pub const MOVED: &str = "moved";
-/// The coordinators' guard against a role transfer to a standby that is not ready.
-pub const STANDBY: &str = "standby";
+/// The names of the overridable safety checks (guards) that every runbook has.
+pub const BUILT_IN_GUARDS: [&str; 3] = ["window", "detached", "lease"];
+/// The built-in guard that blocks a run when the primary role was moved outside Baton. A runbook may define a guard of
+/// the same name.
+pub const MOVED_GUARD: &str = "moved";
+/// The name of the safety check with which coordinators block a transfer of the primary role to a standby that is not
+/// ready.
+pub const STANDBY_GUARD: &str = "standby";
 /// The built-in runbook that performs the steps which a run skipped on unreachable hosts.
 pub const CATCH_UP: &str = "catch-up";
-/// The runbook that every group has, with or without a file: it records a move of the role that somebody else has made.
+/// The built-in runbook that records a role change made outside Baton. Every group has it, with or without a file.
 pub const ADOPT: &str = "adopt";
 
-/// A rule that a request must meet. The planner checks it.
+/// A precondition that the planner checks before a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Rule {
-    /// An expression, without `${}`.
+pub struct RunbookRule {
+    /// The expression that must be true, written without `${}`.
     pub expect: String,
-    /// The message if it does not hold. May hold templates.
+    /// The error message if the rule fails. May contain templates.
     pub because: String,
-    /// Under this name it can be overridden for one run; without it never.
+    /// The name by which an operator can override the rule for one run. Without a name it cannot be overridden.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<String>,
-    /// Where it stands in its file.
+    /// The line number in the runbook file.
     pub line: u32,
 }
 
-/// One step, or several that run together.
+/// A single step, or several steps that run in parallel.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "a runbook has tens of them, nearly all of the large kind")]
-pub enum Block {
+pub enum RunbookStepGroup {
     One(StepDefinition),
     Together(Vec<StepDefinition>),
 }
 
-impl Block {
+impl RunbookStepGroup {
     pub fn steps(&self) -> &[StepDefinition] {
         match self {
-            Block::One(step) => std::slice::from_ref(step),
-            Block::Together(steps) => steps,
+            RunbookStepGroup::One(step) => std::slice::from_ref(step),
+            RunbookStepGroup::Together(steps) => steps,
         }
     }
 }
 
-/// A step as it is written.
+/// A step as written in the runbook, with templates unresolved.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StepDefinition {
-    /// As written (may hold templates), or made from the work: `service.stop POM`.
+    /// The given name (may contain templates), or a default such as `service.stop POM`.
     pub name: String,
-    /// The hosts; empty where the coordinator or a person does the work.
-    pub on: Vec<Selector>,
-    pub work: WorkDefinition,
-    /// An expression, without `${}`.
+    /// The target hosts. Empty for steps performed by the coordinator or an operator.
+    pub on: Vec<HostSelector>,
+    pub work: StepOperationDefinition,
+    /// The condition under which the step runs: an expression written without `${}`.
     pub when: Option<String>,
-    /// A list, or a string that is exactly one `${…}` and gives one; each turn sees its `item`.
+    /// The list to repeat the step over, or a single `${…}` template that evaluates to a list. Each iteration sees its
+    /// element as `item`.
     pub for_each: Option<Value>,
-    /// How many hosts do it at once; all without it.
+    /// The maximum number of hosts that run the step concurrently. Default: all.
     pub parallel: Option<u32>,
-    pub unreachable: Unreachable,
-    /// The timeout of each task; the action's own without it.
-    pub timeout: Option<Span>,
-    pub retry: Retry,
-    /// In the order they are written: what `abort` does about this step.
+    pub unreachable: UnreachableHostPolicy,
+    /// The timeout of each task. Default: the action's own timeout.
+    pub timeout: Option<TimeSpan>,
+    pub retry: RetryPolicy,
+    /// The actions that `abort` runs to undo this step, in file order.
     pub undo: Vec<ActionDefinition>,
-    pub on_failure: OnFailure,
+    pub on_failure: StepFailurePolicy,
     pub register: Option<String>,
     pub keep: Option<String>,
     pub window: Option<String>,
-    /// For a precheck: if it does not hold, the start is refused, with this sentence on what to do. May hold templates.
+    /// For a precheck: a failure blocks the start of the run, and this hint is shown. May contain templates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refuse: Option<String>,
-    /// Under this name the step can be overridden for one run.
+    /// The name by which an operator can override the step for one run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guard: Option<String>,
-    /// For a precheck: it holds only once the runbook is needed.
+    /// Whether this precheck is expected to pass only when the runbook is actually needed, for example during an
+    /// outage.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub holds_later: bool,
     /// An expression, without `${}`: true if the step destroys the data of the member on which it runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overwrites_data: Option<String>,
-    /// Where earlier steps have saved that data. May hold templates.
+    /// Where earlier steps saved the overwritten data. May contain templates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_to: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub depends_on_earlier_steps: bool,
-    /// Where it stands in its file.
+    /// The line number in the runbook file.
     pub line: u32,
 }
 
-/// What a step does.
+/// The operation of a step as written in the runbook.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum WorkDefinition {
+pub enum StepOperationDefinition {
     Action(ActionDefinition),
-    /// The point of no return. Without `detach_old`: as the runbook's kind says (forced detaches).
+    /// Transfers the primary role: the point of no return. `detach_old` defaults to true for forced runbooks.
     Transfer {
         detach_old: Option<bool>,
-        /// Why the old primary is out of step afterwards. May hold templates.
+        /// The reason for detaching the old primary. May contain templates.
         because: Option<String>,
     },
-    /// The member is a good standby again; a name or a template that gives one.
+    /// Marks the member (a name or template) as a healthy standby again.
     Rejoined {
         member: String,
     },
-    /// The member is out of step; a name or a template that gives one, and why.
+    /// Marks the member (a name or template) as detached, with a reason.
     Detached {
         member: String,
         because: String,
     },
-    /// The group may fail over by itself again.
+    /// Re-arms automatic failover for the group.
     Rearm,
-    /// [`Unreached`], templates unresolved: the coordinators try to connect, and none may succeed.
+    /// Checks that no coordinator can connect. `params` is an [`UnreachableCheckParams`] with templates unresolved.
     Unreachable {
         params: Value,
     },
-    /// Stops for a person. May hold templates.
+    /// Waits for an operator's confirmation. May contain templates.
     Confirm(String),
-    /// Stops for a second person. May hold templates.
+    /// Waits for approval by a second operator. May contain templates.
     Approval(String),
 }
 
-/// An action and its parameters, templates unresolved. `connection` of the `sql` actions may be the name of a group's connection.
+/// An action and its parameters, with templates unresolved. For `sql` actions, the `connection` parameter may be the
+/// name of a connection in the group file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ActionDefinition {
-    /// One of [`crate::action::catalogue`].
+    /// The action's name, as listed in [`crate::action::catalogue`].
     pub name: String,
     pub params: Value,
 }
 
-/// Which hosts a step means.
+/// Selects the hosts on which a step runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub enum Selector {
-    /// `ROLE`: the shared role's hosts or every member's hosts of that role ([`crate::group::Group::hosts_with_role`]).
+pub enum HostSelector {
+    /// `ROLE`: all hosts that have this host role, whether shared or in any member. See
+    /// [`crate::group::Group::hosts_with_role`].
     Role(HostRole),
-    /// `old.ROLE`: of the primary when the run starts.
+    /// `old.ROLE`: hosts of the member that is primary when the run starts.
     Old(HostRole),
-    /// `new.ROLE`: of the target.
+    /// `new.ROLE`: hosts of the target member.
     New(HostRole),
-    /// `others.ROLE`: of every member that is neither.
+    /// `others.ROLE`: hosts of all members except the old primary and the target.
     Others(HostRole),
-    /// `host:NAME`; the name may be a template.
+    /// `host:NAME`: a single host. The name may be a template.
     Host(String),
-    /// `input.NAME.ROLE`: of the member that an input names.
+    /// `input.NAME.ROLE`: hosts of the member named by an input.
     Input { name: String, role: HostRole },
 }
 
-impl FromStr for Selector {
+impl FromStr for HostSelector {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some(host) = text.strip_prefix("host:") {
             let host = host.trim();
             if host.is_empty() {
-                return Err("host: is followed by a host's name".to_owned());
+                return Err("missing host name after \"host:\"".to_owned());
             }
             if !host.contains("${") {
                 crate::ids::HostName::new(host).map_err(|error| error.to_string())?;
@@ -252,7 +261,9 @@ impl FromStr for Selector {
             return Ok(Self::Host(host.to_owned()));
         }
         let role = |name: &str| match name.contains('.') {
-            true => Err(format!("{text:?} names no hosts: ROLE, old.ROLE, new.ROLE, others.ROLE or host:NAME")),
+            true => Err(format!(
+                "invalid host selector {text:?}: expected ROLE, old.ROLE, new.ROLE, others.ROLE or host:NAME"
+            )),
             false => HostRole::new(name).map_err(|error| error.to_string()),
         };
         match text.split_once('.') {
@@ -270,7 +281,7 @@ impl FromStr for Selector {
     }
 }
 
-impl fmt::Display for Selector {
+impl fmt::Display for HostSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&match self {
             Self::Role(role) => role.to_string(),
@@ -283,15 +294,15 @@ impl fmt::Display for Selector {
     }
 }
 
-impl TryFrom<String> for Selector {
+impl TryFrom<String> for HostSelector {
     type Error = String;
     fn try_from(text: String) -> Result<Self, String> {
         text.parse()
     }
 }
 
-impl From<Selector> for String {
-    fn from(selector: Selector) -> String {
+impl From<HostSelector> for String {
+    fn from(selector: HostSelector) -> String {
         selector.to_string()
     }
 }

@@ -1,5 +1,5 @@
-//! JSON Schemas of the files, made from the types that they are decoded into. Editors use them, and
-//! [`crate::parse`] checks files with them.
+//! JSON Schemas for Baton's YAML files, generated from the Rust types. Used by editors and by [`crate::parse`] for
+//! validation.
 
 use std::sync::LazyLock;
 
@@ -7,11 +7,14 @@ use schemars::schema_for;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    access::Access,
+    access::AccessRules,
     action::{self, sql::Connection},
-    group::{Component, ComponentProbe, Group, Likeness, Sample},
-    notices::Notices,
-    runbook::{DetachedFile, RearmFile, RejoinedFile, RuleFile, RunbookFile, StepFile, TransferFile, Unreached},
+    group::{ComponentProbe, Group, HostComparison, HostSampleDefinition, MonitoredComponent},
+    notifications::NotificationConfig,
+    runbook::{
+        RearmFailoverParams, RoleDetachedParams, RoleRejoinedParams, RoleTransferParams, RunbookFile,
+        RunbookPreconditionSpec, StepOptions, UnreachableCheckParams,
+    },
 };
 
 macro_rules! types {
@@ -24,35 +27,35 @@ macro_rules! types {
 }
 
 types! {
-    access_types = Access;
+    access_types = AccessRules;
     group_types = Group;
-    notices_types = Notices;
+    notices_types = NotificationConfig;
     connection_types = Connection;
-    sample_types = Sample;
-    likeness_types = Likeness;
-    component_types = Component;
+    sample_types = HostSampleDefinition;
+    comparison_types = HostComparison;
+    component_types = MonitoredComponent;
     probe_types = ComponentProbe;
     runbook_types = RunbookFile;
-    step_types = StepFile;
-    rule_types = RuleFile;
-    transfer_types = TransferFile;
-    rejoined_types = RejoinedFile;
-    detached_types = DetachedFile;
-    rearm_types = RearmFile;
-    unreached_types = Unreached;
+    step_types = StepOptions;
+    rule_types = RunbookPreconditionSpec;
+    transfer_types = RoleTransferParams;
+    rejoined_types = RoleRejoinedParams;
+    detached_types = RoleDetachedParams;
+    rearm_types = RearmFailoverParams;
+    unreached_types = UnreachableCheckParams;
 }
 
-/// Actions whose answers can be compared: see [`crate::likeness::traits`].
-pub(crate) const COMPARED: [&str; 2] = ["sql.query", "file.digest"];
+/// Actions whose results can be compared for configuration drift. See [`crate::likeness::traits`].
+pub(crate) const COMPARABLE_ACTIONS: [&str; 2] = ["sql.query", "file.digest"];
 
-/// The action catalogue, made once: its schemas are costly.
-pub(crate) fn actions() -> &'static [action::Entry] {
-    static ACTIONS: LazyLock<Vec<action::Entry>> = LazyLock::new(action::catalogue);
+/// The action catalog, cached because generating its schemas is expensive.
+pub(crate) fn actions() -> &'static [action::ActionCatalogueEntry] {
+    static ACTIONS: LazyLock<Vec<action::ActionCatalogueEntry>> = LazyLock::new(action::catalogue);
     &ACTIONS
 }
 
-/// Strings in which something is replaced.
-fn template() -> Value {
+/// The schema of a string that contains a `${…}` template.
+fn template_schema() -> Value {
     json!({ "type": "string", "pattern": r"\$\{" })
 }
 
@@ -60,33 +63,34 @@ fn template() -> Value {
 pub fn group_schema() -> Value {
     let mut schema = group_types().clone();
     let mut definitions = Map::new();
-    let observing: Map<String, Value> = action::catalogue()
+    let read_only_actions: Map<String, Value> = action::catalogue()
         .iter()
-        .filter(|entry| entry.changes.starts_with("Changes nothing"))
+        .filter(|entry| entry.effect == action::ActionEffect::ReadOnly)
         .map(|entry| (entry.name.to_owned(), published_action(entry, &mut definitions)))
         .collect();
     if let Some(action) = schema.pointer_mut("/$defs/Sample/properties/action") {
         *action = json!({
-            "description": "One action that changes nothing, with its parameters.",
-            "type": "object", "properties": observing, "additionalProperties": false, "minProperties": 1, "maxProperties": 1
+            "description": "A single read-only action and its parameters.",
+            "type": "object", "properties": read_only_actions, "additionalProperties": false, "minProperties": 1, "maxProperties": 1
         });
     }
     let compared: Map<String, Value> = action::catalogue()
         .iter()
-        .filter(|entry| COMPARED.contains(&entry.name))
+        .filter(|entry| COMPARABLE_ACTIONS.contains(&entry.name))
         .map(|entry| (entry.name.to_owned(), published_action(entry, &mut definitions)))
         .collect();
     if let Some(action) = schema.pointer_mut("/$defs/Likeness/properties/action") {
         *action = json!({
-            "description": "One action that finds names, and what belongs to each.",
+            "description": "A single action that returns the names and values to compare.",
             "type": "object", "properties": compared, "additionalProperties": false, "minProperties": 1, "maxProperties": 1
         });
     }
     let probe = published(probe_types(), &mut definitions, "probe");
-    // The query itself may not be a template, but the published form of a definition may.
+    // In the published schema, a probe's query may also be a template, so the query's own schema is the first `anyOf`
+    // alternative. Allow a connection name in it.
     let query = definitions.get_mut("probe.Query");
     if let Some(connection) = query.and_then(|query| query.pointer_mut("/anyOf/0/properties/connection")) {
-        *connection = by_name(connection);
+        *connection = allow_connection_name(connection);
     }
     if let Some(component) = schema.pointer_mut("/$defs/Component/properties") {
         component["probe"] = probe;
@@ -97,7 +101,7 @@ pub fn group_schema() -> Value {
             .map(|entry| (entry.name.to_owned(), published_action(entry, &mut definitions)))
             .collect();
         component["stop"] = json!({
-            "description": "What stops it, where that is not the probe's own service or process.",
+            "description": "The action that stops the component. Default: stop the probe's service or process.",
             "type": "object", "properties": stops, "additionalProperties": false, "minProperties": 1, "maxProperties": 1
         });
     }
@@ -125,33 +129,35 @@ pub fn runbook_schema() -> Value {
     for entry in action::catalogue() {
         actions.insert(entry.name.to_owned(), published_action(&entry, &mut definitions));
     }
-    // A required parameter may be missing in the defaults: each step can have it.
-    let partly = |(name, action): (&String, &Value)| {
+    // An action's required parameters are optional under the runbook's `defaults` key, because each step can supply
+    // them.
+    let without_required = |(name, action): (&String, &Value)| {
         let mut action = action.clone();
         if let Some(fields) = action.as_object_mut() {
             fields.remove("required");
         }
         (name.clone(), action)
     };
-    let defaults: Map<String, Value> = actions.iter().map(partly).collect();
+    let defaults: Map<String, Value> = actions.iter().map(without_required).collect();
     schema["properties"]["defaults"] = json!({
-        "description": "By action: parameters that its steps need not repeat.",
+        "description": "Default parameters for each action, applied to all steps that use it.",
         "type": "object", "properties": defaults, "additionalProperties": false
     });
     let mut step = published(step_types(), &mut definitions, "step");
     let one_action =
         json!({ "type": "object", "properties": actions.clone(), "additionalProperties": false, "minProperties": 1 });
     let mut properties = json!({
-        "name": { "type": "string", "description": "What the step is called; without it: the action and what it acts on." },
+        "name": { "type": "string", "description": "The name of the step. Default: the action and its target." },
         "on": {
             "description": "The hosts: ROLE, old.ROLE, new.ROLE, others.ROLE, host:NAME, or a list of these.",
             "anyOf": [{ "type": "string" }, { "type": "array", "items": { "type": "string" }, "minItems": 1 }]
         },
         "when": { "type": ["string", "boolean"], "description": "An expression: the step is skipped unless it is true." },
-        "for": { "description": "The step is done for each item of this list.", "anyOf": [{ "type": "array", "minItems": 1 }, { "type": "string" }] },
+        "for": { "description": "Runs the step once for each item of this list.", "anyOf": [{ "type": "array", "minItems": 1 }, { "type": "string" }] },
         "refuse": {
             "type": "string",
-            "description": "Of a precheck: the start is refused where this does not hold on every host; the text says what to do."
+            "description": "For a precheck: the run cannot start unless it passes on every host. The text tells the \
+             operator what to do."
         },
         "overwrites_data": {
             "type": ["string", "boolean"],
@@ -159,18 +165,18 @@ pub fn runbook_schema() -> Value {
         },
         "saved_to": { "type": "string", "description": "With overwrites_data: where earlier steps have saved that data." },
         "undo": {
-            "description": "What abort does about this step before the role has moved.",
+            "description": "The actions that abort runs to undo this step before the role transfer.",
             "anyOf": [one_action.clone(), { "type": "array", "items": one_action }]
         },
-        "confirm": { "type": "string", "description": "Stops for a person." },
-        "approval": { "type": "string", "description": "Stops for a second person." },
+        "confirm": { "type": "string", "description": "Waits for an operator's confirmation." },
+        "approval": { "type": "string", "description": "Waits for approval by a second operator." },
         "role.transfer": nullable(published(transfer_types(), &mut definitions, "role.transfer")),
         "role.rejoined": published(rejoined_types(), &mut definitions, "role.rejoined"),
         "role.detached": published(detached_types(), &mut definitions, "role.detached"),
         "automatic.rearm": nullable(published(rearm_types(), &mut definitions, "automatic.rearm")),
         "coordinators.unreachable": published(unreached_types(), &mut definitions, "coordinators.unreachable"),
     });
-    let works = [
+    let step_kinds = [
         "confirm",
         "approval",
         "role.transfer",
@@ -182,7 +188,7 @@ pub fn runbook_schema() -> Value {
     .into_iter()
     .map(str::to_owned)
     .chain(actions.keys().cloned());
-    step["oneOf"] = works.map(|work| json!({ "required": [work] })).collect();
+    step["oneOf"] = step_kinds.map(|work| json!({ "required": [work] })).collect();
     if let (Some(properties), Some(known)) = (properties.as_object_mut(), step["properties"].as_object_mut()) {
         known.append(properties);
         known.extend(actions);
@@ -198,8 +204,7 @@ pub fn runbook_schema() -> Value {
         }, "else": step }),
     );
     let blocks = json!({ "type": "array", "items": { "$ref": "#/$defs/Block" } });
-    schema["properties"]["prechecks"] =
-        json!({ "description": "They come first and change nothing.", "anyOf": [blocks.clone(), { "type": "null" }] });
+    schema["properties"]["prechecks"] = json!({ "description": "Read-only checks that run before the steps.", "anyOf": [blocks.clone(), { "type": "null" }] });
     schema["properties"]["steps"] = blocks;
     if let Some(required) = schema["required"].as_array_mut() {
         required.push(json!("steps"));
@@ -214,28 +219,28 @@ pub fn runbook_schema() -> Value {
     schema
 }
 
-/// The JSON Schema of a file of notices.
+/// The JSON Schema of a notifications file.
 pub fn notices_schema() -> Value {
     let mut schema = notices_types().clone();
     schema["title"] = json!("Baton notices");
     schema
 }
 
-/// An action's parameters, with connections by name where there is one.
-fn published_action(entry: &action::Entry, definitions: &mut Map<String, Value>) -> Value {
+/// The schema of an action's parameters, also allowing connections to be referenced by name.
+fn published_action(entry: &action::ActionCatalogueEntry, definitions: &mut Map<String, Value>) -> Value {
     let mut own = published(entry.schema.as_value(), definitions, entry.name);
     own["description"] = json!(entry.changes);
-    for place in ["/properties/connection", "/properties/replicas/items", "/properties/replicas/anyOf/0/items"] {
-        if let Some(connection) = own.pointer_mut(place) {
-            *connection = by_name(connection);
+    for pointer in ["/properties/connection", "/properties/replicas/items", "/properties/replicas/anyOf/0/items"] {
+        if let Some(connection) = own.pointer_mut(pointer) {
+            *connection = allow_connection_name(connection);
         }
     }
     own
 }
 
-fn by_name(definition: &Value) -> Value {
+fn allow_connection_name(definition: &Value) -> Value {
     json!({
-        "description": "the name of a connection of the group, or a connection",
+        "description": "a connection name from the group file, or an inline connection",
         "anyOf": [{ "type": "string" }, definition]
     })
 }
@@ -244,8 +249,8 @@ fn nullable(schema: Value) -> Value {
     json!({ "anyOf": [schema, { "type": "null" }] })
 }
 
-/// A type's schema with templates allowed in its values; its definitions move to `definitions` under names of their own, since two
-/// actions may each have a type of the same name.
+/// Returns a type's JSON Schema, extended to allow `${…}` templates as values. Its subschemas are moved to
+/// `definitions` and prefixed with `owner`, because two actions may have types of the same name.
 fn published(schema: &Value, definitions: &mut Map<String, Value>, owner: &str) -> Value {
     let mut schema = schema.clone();
     if let Some(fields) = schema.as_object_mut() {
@@ -253,15 +258,15 @@ fn published(schema: &Value, definitions: &mut Map<String, Value>, owner: &str) 
         fields.remove("title");
         if let Some(Value::Object(own)) = fields.remove("$defs") {
             for (name, definition) in own {
-                definitions.insert(format!("{owner}.{name}"), templated(definition, owner, true));
+                definitions.insert(format!("{owner}.{name}"), allow_templates(definition, owner, true));
             }
         }
     }
-    templated(schema, owner, false)
+    allow_templates(schema, owner, false)
 }
 
-/// Every value that is not text already may also be a template.
-fn templated(schema: Value, owner: &str, here: bool) -> Value {
+/// Allows a template in place of every value that is not already a free-form string.
+fn allow_templates(schema: Value, owner: &str, allow_template: bool) -> Value {
     let Value::Object(mut fields) = schema else { return schema };
     if let Some(name) = fields.get("$ref").and_then(Value::as_str).and_then(|path| path.strip_prefix("#/$defs/")) {
         let name = format!("#/$defs/{owner}.{name}");
@@ -270,36 +275,39 @@ fn templated(schema: Value, owner: &str, here: bool) -> Value {
     for key in ["properties", "patternProperties"] {
         if let Some(Value::Object(inner)) = fields.get_mut(key) {
             for (_, inner) in inner.iter_mut() {
-                *inner = templated(inner.take(), owner, true);
+                *inner = allow_templates(inner.take(), owner, true);
             }
         }
     }
     for key in ["additionalProperties", "items"] {
         if let Some(inner) = fields.get_mut(key).filter(|inner| inner.is_object()) {
-            *inner = templated(inner.take(), owner, true);
+            *inner = allow_templates(inner.take(), owner, true);
         }
     }
-    let mut several = false;
+    let mut has_alternatives = false;
     for key in ["anyOf", "oneOf"] {
         if let Some(Value::Array(inner)) = fields.get_mut(key) {
-            several = true;
+            has_alternatives = true;
             for inner in inner.iter_mut() {
-                *inner = templated(inner.take(), owner, false);
+                *inner = allow_templates(inner.take(), owner, false);
             }
         }
     }
     let free_text = fields.get("type").and_then(Value::as_str) == Some("string")
         && !fields.contains_key("enum")
         && !fields.contains_key("pattern");
-    let reads_all = fields.is_empty()
-        || (!several && !fields.contains_key("type") && !fields.contains_key("const") && !fields.contains_key("enum"));
-    if !here || free_text || reads_all {
+    let accepts_anything = fields.is_empty()
+        || (!has_alternatives
+            && !fields.contains_key("type")
+            && !fields.contains_key("const")
+            && !fields.contains_key("enum"));
+    if !allow_template || free_text || accepts_anything {
         return Value::Object(fields);
     }
     let mut outer = Map::new();
     for key in ["description", "default"] {
         outer.extend(fields.remove_entry(key));
     }
-    outer.insert("anyOf".to_owned(), json!([Value::Object(fields), template()]));
+    outer.insert("anyOf".to_owned(), json!([Value::Object(fields), template_schema()]));
     Value::Object(outer)
 }

@@ -1,4 +1,4 @@
-//! Sizes as people write them: `20GiB`.
+//! Human-readable byte sizes such as `20GiB`.
 
 use std::{fmt, str::FromStr};
 
@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// A number of bytes; written `20GiB`, `1.5TB`, or as the number alone. `G` means the same as in `df -h`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Size(pub u64);
+pub struct ByteSize(pub u64);
 
-/// Names in small letters, with their bytes.
+/// Lowercase unit suffixes and their sizes in bytes.
 const UNITS: [(&str, u64); 14] = [
     ("", 1),
     ("b", 1),
@@ -28,9 +28,9 @@ const UNITS: [(&str, u64); 14] = [
     ("tb", 1_000_000_000_000),
 ];
 
-impl Size {
-    /// For a person: `19.5 GiB`.
-    pub fn rough(self) -> String {
+impl ByteSize {
+    /// Formats the size rounded for display: `19.5 GiB`.
+    pub fn format_rounded(self) -> String {
         let mut left = self.0 as f64;
         let mut unit = "bytes";
         for larger in ["KiB", "MiB", "GiB", "TiB"] {
@@ -44,12 +44,12 @@ impl Size {
     }
 }
 
-/// Why a size was refused.
+/// The error for a size that does not parse.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a size: a number and a unit, as in 500MiB or 20GiB, or a number of bytes")]
+#[error("invalid size {0:?}: expected a value such as 500MiB or 20GiB, or a number of bytes")]
 pub struct InvalidSize(pub String);
 
-impl FromStr for Size {
+impl FromStr for ByteSize {
     type Err = InvalidSize;
     fn from_str(value: &str) -> Result<Self, InvalidSize> {
         let text = value.trim();
@@ -68,8 +68,8 @@ impl FromStr for Size {
     }
 }
 
-/// Exactly, in the largest unit that leaves no rest.
-impl fmt::Display for Size {
+/// Formats the exact size in the largest unit that divides it evenly.
+impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let units: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
         match units.into_iter().find(|(_, bytes)| self.0 >= *bytes && self.0.is_multiple_of(*bytes)) {
@@ -79,20 +79,20 @@ impl fmt::Display for Size {
     }
 }
 
-impl TryFrom<String> for Size {
+impl TryFrom<String> for ByteSize {
     type Error = InvalidSize;
     fn try_from(value: String) -> Result<Self, InvalidSize> {
         value.parse()
     }
 }
 
-impl From<Size> for String {
-    fn from(value: Size) -> String {
+impl From<ByteSize> for String {
+    fn from(value: ByteSize) -> String {
         value.to_string()
     }
 }
 
-impl JsonSchema for Size {
+impl JsonSchema for ByteSize {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "Size".into()
     }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_as_people_write_them_and_written_exactly() {
+    fn byte_size_round_trips_through_string() {
         let known: [(&str, u64, &str); 8] = [
             ("20GiB", 20 << 30, "20GiB"),
             ("20G", 20 << 30, "20GiB"),
@@ -118,14 +118,14 @@ mod tests {
             ("0", 0, "0"),
         ];
         for (text, bytes, written) in known {
-            let size: Size = text.parse().unwrap_or_else(|error| panic!("{error}"));
+            let size: ByteSize = text.parse().unwrap_or_else(|error| panic!("{error}"));
             assert_eq!((size.0, size.to_string().as_str()), (bytes, written), "{text}");
             assert_eq!(written.parse(), Ok(size));
         }
         for bad in ["", "GiB", "-1", "1.2.3", "5 apples", "1e9", "99999999999999999999", "16777216TiB"] {
-            assert!(bad.parse::<Size>().is_err(), "{bad:?}");
+            assert!(bad.parse::<ByteSize>().is_err(), "{bad:?}");
         }
-        let rough = [0, 1023, 1024, 20_937_965_568].map(|bytes| Size(bytes).rough());
+        let rough = [0, 1023, 1024, 20_937_965_568].map(|bytes| ByteSize(bytes).format_rounded());
         assert_eq!(rough, ["0 bytes", "1023 bytes", "1.0 KiB", "19.5 GiB"]);
     }
 }

@@ -1,4 +1,5 @@
-//! Time as numbers. Nothing here reads a clock: moments come in with the log's entries, as the proposer's stamp.
+//! Timestamps and durations. This module never reads a clock. The current time comes from the timestamp that the
+//! proposing coordinator puts on each Raft log entry.
 
 use std::{fmt, str::FromStr};
 
@@ -6,41 +7,42 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
 
 mod days;
-pub mod shown;
+pub mod display;
 
-pub use days::Days;
+pub use days::DayCount;
 
-/// A moment: milliseconds since the Unix epoch, as its proposer's clock said. For people and deadlines, never for order.
+/// A timestamp in milliseconds since the Unix epoch, from the clock of the coordinator that proposed the Raft entry.
+/// Used for display and deadlines, never for ordering events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Moment(pub u64);
 
 impl Moment {
-    pub fn plus(self, span: Span) -> Self {
+    pub fn plus(self, span: TimeSpan) -> Self {
         Self(self.0.saturating_add(span.0))
     }
-    /// `2026-11-22 01:00 UTC`: the minute is enough for a person, and the zone is written out.
+    /// Formats the timestamp for display, to the minute: `2026-11-22 01:00 UTC`.
     pub fn utc(self) -> String {
         let known = i64::try_from(self.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         known.map_or_else(|| format!("{} ms", self.0), |at| at.strftime("%Y-%m-%d %H:%M UTC").to_string())
     }
-    /// `2026-11-21T02:59:46.120Z`: RFC 3339, for records that programs read.
+    /// Formats the timestamp as RFC 3339 for machine-readable output: `2026-11-21T02:59:46.120Z`.
     pub fn rfc3339(self) -> String {
         let known = i64::try_from(self.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         known.map_or_else(|| format!("{} ms", self.0), |at| at.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string())
     }
-    /// How long from `earlier` to `self`; zero if the clocks disagree about which came first.
-    pub fn since(self, earlier: Moment) -> Span {
-        Span(self.0.saturating_sub(earlier.0))
+    /// The time elapsed since `earlier`, or zero if clock skew puts `earlier` after `self`.
+    pub fn since(self, earlier: Moment) -> TimeSpan {
+        TimeSpan(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// A length of time in milliseconds; written `500ms`, `30s`, `5m`, `2h` or `1h30m`.
+/// A duration in milliseconds, written as `500ms`, `30s`, `5m`, `2h` or `1h30m`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Span(pub u64);
+pub struct TimeSpan(pub u64);
 
-impl Span {
+impl TimeSpan {
     pub const fn from_secs(seconds: u64) -> Self {
         Self(seconds * 1000)
     }
@@ -52,15 +54,15 @@ impl Span {
     }
 }
 
-/// Why a length of time was refused.
+/// The error for a duration that does not parse.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a length of time: a whole number and ms, s, m or h, as in 500ms, 30s, 5m or 1h30m")]
-pub struct InvalidSpan(pub String);
+#[error("invalid duration {0:?}: expected an integer followed by ms, s, m or h, such as 500ms, 30s, 5m or 1h30m")]
+pub struct InvalidDuration(pub String);
 
-impl FromStr for Span {
-    type Err = InvalidSpan;
-    fn from_str(value: &str) -> Result<Self, InvalidSpan> {
-        let wrong = || InvalidSpan(value.to_owned());
+impl FromStr for TimeSpan {
+    type Err = InvalidDuration;
+    fn from_str(value: &str) -> Result<Self, InvalidDuration> {
+        let wrong = || InvalidDuration(value.to_owned());
         let mut rest = value;
         let mut total: u64 = 0;
         if rest.is_empty() {
@@ -85,7 +87,7 @@ impl FromStr for Span {
     }
 }
 
-impl fmt::Display for Span {
+impl fmt::Display for TimeSpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut left = self.0;
         if left == 0 {
@@ -102,27 +104,27 @@ impl fmt::Display for Span {
     }
 }
 
-impl TryFrom<String> for Span {
-    type Error = InvalidSpan;
-    fn try_from(value: String) -> Result<Self, InvalidSpan> {
+impl TryFrom<String> for TimeSpan {
+    type Error = InvalidDuration;
+    fn try_from(value: String) -> Result<Self, InvalidDuration> {
         value.parse()
     }
 }
 
-impl From<Span> for String {
-    fn from(value: Span) -> String {
+impl From<TimeSpan> for String {
+    fn from(value: TimeSpan) -> String {
         value.to_string()
     }
 }
 
-impl JsonSchema for Span {
+impl JsonSchema for TimeSpan {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "Span".into()
     }
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         schemars::json_schema!({
             "type": "string",
-            "description": "a length of time: 500ms, 30s, 5m, 2h, 1h30m",
+            "description": "a duration: 500ms, 30s, 5m, 2h, 1h30m",
             "pattern": "^([0-9]+(ms|s|m|h))+$"
         })
     }
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_is_shown_with_its_zone() {
+    fn timestamp_formats_as_utc_and_rfc3339() {
         assert_eq!(Moment(1_795_309_259_999).utc(), "2026-11-22 01:00 UTC");
         assert_eq!(Moment(u64::MAX).utc(), "18446744073709551615 ms");
         assert_eq!(Moment(1_795_309_259_999).rfc3339(), "2026-11-22T01:00:59.999Z");
@@ -141,12 +143,12 @@ mod tests {
     }
 
     #[test]
-    fn spans_are_read_and_written_alike() {
+    fn duration_round_trips_through_string() {
         for text in ["500ms", "30s", "5m", "2h", "1h30m", "1m500ms"] {
-            assert_eq!(text.parse::<Span>().expect(text).to_string(), text);
+            assert_eq!(text.parse::<TimeSpan>().expect(text).to_string(), text);
         }
         for bad in ["", "5", "m", "5 m", "5x", "-5s", "99999999999999999999h", "18446744073709551615h"] {
-            assert!(bad.parse::<Span>().is_err(), "{bad:?}");
+            assert!(bad.parse::<TimeSpan>().is_err(), "{bad:?}");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! What people and scripts are shown: the documents that `-o json` prints, and that the tables are made from.
+//! API response types: the documents that `-o json` prints and that tables are rendered from.
 //!
-//! They are separate from the replicated state, so that either may change without the other. Fields are
-//! added here, and never renamed.
+//! They are separate from the replicated state, so that each can change independently. Fields may be added, but never
+//! renamed.
 
 use std::collections::BTreeMap;
 
@@ -9,100 +9,104 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
+    alert::{self, Alert},
     audit,
-    author::Author,
-    bill::{Acceptance, Bill},
+    author::ChangeAuthor,
+    data_loss::{DataLossAcceptance, DataLossEstimate},
     digest::Digest,
     ids::{ComponentName, Epoch, GroupName, HostName, MemberName, RunId, RunbookName, StepId},
-    matter::{self, Matter},
     outage::Outage,
-    outcome::{Attachment, Fault, Observation, Output},
-    plan::{Kind, Plan, Stdin},
-    time::{Moment, Span},
+    outcome::{DryRunObservation, Fault, TaskAttachment, TaskOutput},
+    plan::{ExecutionPlan, PlannedCommandStdin, RunbookKind},
+    time::{Moment, TimeSpan},
 };
 
 mod group;
-mod notices;
+mod notifications;
 mod quarter;
-mod words;
+mod display;
 
 pub use group::{
-    AlertView, AutomaticView, BookingView, ComponentView, DriftView, ExpectedDown, GroupView, HostRoom, HostView,
-    JudgedView, LeaseView, LikenessView, LimitedView, MemberView, PractisedView, ReadinessView, Rollback, RunbookView,
-    SkippedHostView,
+    AgentInterventionView, AutoFailoverView, ComponentView, ConfigDriftView, ExpectedDownReason, FailoverDecisionView,
+    FailoverDisarmedView, GroupView, HostResources, HostView, LastTransferView, LeaseView, MemberView, RoleDriftView,
+    RollbackRecord, RunbookReadinessView, RunbookView, ScheduledRunView, SkippedHostView,
 };
-pub use notices::{AliveView, AppliedNotices, ChannelView, HeardView, MuteView, NoticesView, TriedView};
-pub use quarter::{GroupQuarter, LongestOutage, QuarterView};
+pub use notifications::{
+    AppliedNotifications, FailingNotificationChannelView, LastNotificationDeliveryView, MonitorHeartbeatView,
+    NotificationChannelView, NotificationTestResultView, NotificationsView,
+};
+pub use quarter::{GroupQuarterlyStats, LongestOutage, QuarterlyReportView};
 
-/// A plan, with what the real hosts say about it.
+/// A plan together with the dry-run results from its hosts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PlanView {
-    pub plan: Plan,
+    pub plan: ExecutionPlan,
     pub digest: Digest,
-    /// One sentence: what starting this does to the role.
+    /// One sentence on how the run affects the primary role.
     pub consequence: String,
-    /// Why the start needs `--accept-data-loss` although no action of the plan does.
+    /// Reasons why the run needs `--accept-data-loss` even though none of its actions can lose data by itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_at_risk: Vec<String>,
-    /// What would be lost, where the run can lose data.
+    /// The data-loss estimate, if the run can lose data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bill: Option<Bill>,
-    pub observations: Vec<ObservedTask>,
-    /// What an operator should know before starting: hosts out of reach, prechecks that would fail now.
+    pub bill: Option<DataLossEstimate>,
+    pub observations: Vec<TaskDryRunResult>,
+    /// Warnings to show before the start, such as unreachable hosts or prechecks that would fail now.
     pub warnings: Vec<String>,
-    /// Steps that come after the move of the role and would fail as things are now. Nothing undoes the move then.
+    /// Steps that would fail in the current state and that run after the primary role transfer, when rollback is no
+    /// longer possible.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fails_after_move: Vec<String>,
 }
 
 impl PlanView {
-    /// Whether an operator must accept a loss of data to start the run.
+    /// Whether an operator must accept data loss to start the run.
     pub fn needs_acceptance(&self) -> bool {
         self.plan.loses_data || !self.data_at_risk.is_empty()
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ObservedTask {
+pub struct TaskDryRunResult {
     pub step: StepId,
     pub host: HostName,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub observation: Option<Observation>,
+    pub observation: Option<DryRunObservation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
 }
 
-/// A line of `baton runs`.
+/// One row in the output of `baton runs`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunSummary {
     pub id: RunId,
     pub group: GroupName,
     pub runbook: RunbookName,
-    pub kind: Kind,
-    /// running, halted, aborting, abort halted, succeeded, aborted, rolled back.
+    pub kind: RunbookKind,
+    /// One of: running, halted, aborting, abort halted, succeeded, aborted, rolled back.
     pub phase: String,
-    /// Why it is halted, what it waits for, or how it ended.
+    /// Why the run is halted, what it waits for, or how it ended.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub why: String,
-    pub started: Author,
+    pub started: ChangeAuthor,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Moment>,
-    /// Ended, whichever way.
+    /// The run has finished, successfully or not.
     pub over: bool,
-    /// It waits for an operator: it is halted, or a step asks for a confirmation.
+    /// The run is waiting for an operator: it is halted, or a step needs confirmation.
     pub waiting: bool,
-    /// Since when it waits for one.
+    /// When the run started waiting for an operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
-    /// It is open, and has moved the role or may have changed something on a host.
+    /// Whether the run is unfinished and has already transferred the primary role or possibly modified a host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changed: bool,
-    /// It waits for a window, and goes on by itself when that opens.
+    /// The run is waiting for a maintenance window and resumes automatically when it opens.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub until_window: bool,
 }
 
-/// `baton show` and `baton watch`.
+/// The output of `baton show` and `baton watch`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RunView {
     #[serde(flatten)]
@@ -111,38 +115,38 @@ pub struct RunView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub new: Option<MemberName>,
     pub reason: String,
-    /// As they were given at the start, or by default.
+    /// The run's inputs, including defaults.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub inputs: BTreeMap<String, Value>,
-    /// Guards that do not hold in this run, each with the reason that was given: at the start, or since.
+    /// The safety checks that an operator overrode at the start of or during the run, each with the operator's reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub overrides: BTreeMap<String, String>,
     /// The group's epoch when the run started.
     pub epoch: Epoch,
     pub digest: Digest,
-    /// The role has moved in this run.
+    /// Whether this run has transferred the primary role.
     pub transferred: bool,
     pub stage: usize,
     pub stages: usize,
-    /// How long nobody was served while the role moved, where the group has an objective and it was measured.
+    /// The measured downtime of the role transfer, if the group has a recovery objective.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
-    /// The loss that was accepted when the run started, by whoever started it.
+    /// The data loss that the operator accepted when starting the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub accepted_loss: Option<Acceptance>,
+    pub accepted_loss: Option<DataLossAcceptance>,
     pub steps: Vec<StepView>,
-    /// The commands that the run takes now. Coordinators of older versions do not send them.
+    /// The operator commands that the run currently accepts. Older coordinators omit this.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub words: Vec<WordView>,
-    pub history: Vec<HistoryLine>,
-    /// The coordinator's clock when this was made.
+    pub words: Vec<RunCommandView>,
+    pub history: Vec<ChangeHistoryEntry>,
+    /// The coordinator's time when this view was generated.
     pub now: Moment,
 }
 
-/// A command that an operator may give to a run, with its effect.
+/// An operator command that a run accepts, and its effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WordView {
-    /// resume, retry, skip, abort, confirm, approve, override.
+pub struct RunCommandView {
+    /// One of: resume, retry, skip, abort, confirm, approve, override.
     pub verb: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<StepId>,
@@ -150,18 +154,18 @@ pub struct WordView {
     pub host: Option<HostName>,
     /// The effect of the command.
     pub says: String,
-    /// As it is typed; `…` stands for a reason.
+    /// The command line to type; `…` is a placeholder for the reason.
     pub command: String,
-    /// The least role that may give it: operator, approver.
+    /// The minimum role required: operator or approver.
     pub role: String,
-    /// Why the access file does not allow it to the caller.
+    /// Why the access file denies this command to the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HistoryLine {
-    pub author: Author,
+pub struct ChangeHistoryEntry {
+    pub author: ChangeAuthor,
     pub what: String,
 }
 
@@ -172,32 +176,32 @@ pub struct StepView {
     pub stage: usize,
     pub precheck: bool,
     pub undo: bool,
-    pub state: StepWord,
-    /// Why it was skipped, who confirmed it, what the role did.
+    pub state: StepDisplayState,
+    /// Details such as the skip reason, the confirming operator or the role change.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub note: String,
-    /// What the step waits for that is no person: a maintenance window, and when it opens.
+    /// The maintenance window that the step is waiting for, and when it opens.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub waits_for: String,
-    /// Everything that the step waits for now: a person, a window, hosts.
+    /// Everything that the step is waiting for: an operator, a maintenance window or hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub waits: Vec<WaitView>,
-    /// The old primary's hosts that a transfer of the role waits for, since each may serve still.
+    pub waits: Vec<StepWaitConditionView>,
+    /// Hosts of the old primary that block the role transfer because they may still be serving.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub holders: Vec<HolderView>,
-    /// When such a transfer gives up, and the run halts.
+    pub holders: Vec<LeaseHolderView>,
+    /// When the blocked transfer times out and the run halts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gives_up: Option<Moment>,
-    /// The guards that `baton override` takes now, if the step waits for something that an operator may know better.
-    /// None if the cluster has the level of an older version, in which guards are overridden only when a run starts.
+    /// The safety checks that `baton override` currently accepts for this waiting step. `None` if the cluster's feature
+    /// level is too old to allow overrides after a run has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guards: Option<Vec<String>>,
-    /// What a `confirm` or `approval` step asks.
+    /// The prompt of a `confirm` or `approval` step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub question: Option<String>,
-    /// What its programs are given on their standard input.
+    /// The standard input passed to the step's commands.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub stdin: Vec<Stdin>,
+    pub stdin: Vec<PlannedCommandStdin>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began: Option<Moment>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -205,43 +209,44 @@ pub struct StepView {
     pub tasks: Vec<TaskView>,
 }
 
-/// Something that a step waits for.
+/// A condition that a step is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WaitView {
-    /// What is awaited, and what is in its way.
+pub struct StepWaitConditionView {
+    /// A description of what the step is waiting for and what is blocking it.
     pub what: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
-    /// What has to stop on that host.
+    /// The component that must stop before the step can continue, if the step is waiting for a host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub component: Option<ComponentName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
-    /// When the wait ends at the latest, one way or the other.
+    /// The deadline of the wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Moment>,
-    /// What to type about it; `…` stands for a reason.
+    /// A suggested command; `…` is a placeholder for the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
 }
 
-/// A host that may still serve as the old primary.
+/// A host of the old primary that may still be serving.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HolderView {
+pub struct LeaseHolderView {
     pub host: HostName,
-    /// What was not seen stopped there, or that the host is unreachable.
+    /// The component that is not confirmed stopped, or a note that the host is unreachable.
     pub why: String,
-    /// When its lease will certainly have expired; none if it has, or if only its agent can tell.
+    /// When the host's lease is guaranteed to have expired. `None` if the lease has already expired, or if expiry is
+    /// not enough and the agent must confirm that its components have stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Moment>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum StepWord {
+pub enum StepDisplayState {
     Pending,
     Running,
-    /// Waits for a person.
+    /// Waiting for an operator.
     Waiting,
     Done,
     Skipped,
@@ -253,33 +258,33 @@ pub enum StepWord {
 pub struct TaskView {
     pub host: HostName,
     pub action: String,
-    /// 0 if it was never ordered.
+    /// The attempt number; 0 if the task was never dispatched.
     pub attempt: u32,
-    pub state: TaskWord,
+    pub state: TaskDisplayState,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub summary: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<Fault>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub progress: Option<ProgressView>,
-    #[serde(default, skip_serializing_if = "Output::is_empty")]
-    pub output: Output,
+    pub progress: Option<TaskProgressView>,
+    #[serde(default, skip_serializing_if = "TaskOutput::is_empty")]
+    pub output: TaskOutput,
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub data: Value,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub attachments: Vec<Attachment>,
+    pub attachments: Vec<TaskAttachment>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub took: Option<Span>,
+    pub took: Option<TimeSpan>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum TaskWord {
+pub enum TaskDisplayState {
     Pending,
-    /// Ordered; the agent has not confirmed it yet.
+    /// Sent to the agent but not yet acknowledged.
     Dispatched,
     Running,
-    /// Withdrawn: waits until the host acknowledges the fence.
+    /// The task was cancelled, and the host has not yet confirmed that it will not run the task any further.
     Fencing,
     Unchanged,
     Changed,
@@ -290,34 +295,34 @@ pub enum TaskWord {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProgressView {
+pub struct TaskProgressView {
     pub note: String,
-    /// 0 to 100 where it is known.
+    /// Progress from 0 to 100, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
     pub at: Moment,
 }
 
-/// `baton status`.
+/// The output of `baton status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct StatusView {
+pub struct SystemStatusView {
     pub cluster: ClusterView,
     pub groups: Vec<GroupView>,
-    /// What needs a person, of all groups and of the coordinators: the worst first, and of equals the oldest.
+    /// Alerts for all groups and coordinators, sorted by severity and then oldest first.
     #[serde(default)]
-    pub matters: Vec<Matter>,
+    pub matters: Vec<Alert>,
 }
 
-impl StatusView {
-    /// Adds the list of everything that needs a person.
+impl SystemStatusView {
+    /// Builds the status view and computes its alerts.
     pub fn new(cluster: ClusterView, groups: Vec<GroupView>) -> Self {
         let mut view = Self { cluster, groups, matters: Vec::new() };
-        view.matters = matter::of_all(&view);
+        view.matters = alert::all_alerts(&view);
         view
     }
 }
 
-/// `baton cluster members`.
+/// The output of `baton cluster members`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -325,33 +330,33 @@ pub struct ClusterView {
     pub term: u64,
     pub generation: u64,
     pub applied: u64,
-    /// The level that every coordinator understands. Older leaders do not send it.
+    /// The feature level that all coordinators support. Older leaders omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
     pub members: Vec<CoordinatorView>,
-    /// Coordinators that run without a log, and wait to be added.
+    /// Coordinators that have no Raft log and are waiting to be added.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub waiting: Vec<WaitingView>,
-    /// The audit trail's head. Older leaders do not send it.
+    pub waiting: Vec<JoiningCoordinatorView>,
+    /// The head of the audit trail's hash chain. Older leaders omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub audit: Option<audit::Head>,
-    /// Channels that take no notices.
+    pub audit: Option<audit::AuditChainHead>,
+    /// Notification channels whose deliveries are failing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub mute: Vec<MuteView>,
-    /// The coordinator's clock when this was made.
+    pub mute: Vec<FailingNotificationChannelView>,
+    /// The coordinator's time when this view was generated.
     #[serde(default)]
     pub now: Moment,
-    /// Owners of revoked certificates, as in `agent/db1`: those that were made before that moment are refused.
+    /// Revocation times by identity, such as `agent/db1`. Certificates issued before that time are rejected.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revoked: BTreeMap<String, Moment>,
     /// Connected hosts that have seen newer state than the leader, each with the evidence.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts_ahead: BTreeMap<HostName, String>,
-    /// Why a restored backup has not taken over from the former cluster yet.
+    /// The reason why a cluster that was restored from a backup has not yet taken over from the original cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_pending: Option<String>,
-    /// The ID of an owner's latest revocation. If there is one, it decides instead of the moment: only certificates
-    /// with that ID are accepted.
+    /// The ID of each identity's latest certificate revocation. If an identity has an entry, only certificates that
+    /// carry this ID are accepted, and its time in `revoked` is not used.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub revocation_ids: BTreeMap<String, String>,
 }
@@ -361,126 +366,128 @@ pub struct CoordinatorView {
     pub name: String,
     pub address: String,
     pub leader: bool,
-    /// It has the log, and no vote.
+    /// The coordinator is a non-voting member (Raft learner).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spare: bool,
-    /// The last index of the leader's log that this one is known to hold.
+    /// The highest Raft log index known to be replicated to this coordinator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub matched: Option<u64>,
-    /// Why this coordinator may keep the cluster from using what newer versions bring.
+    /// Why this coordinator may prevent the cluster from moving to a newer feature level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub behind: Option<Behind>,
-    /// It was asked just now, and did not answer.
+    pub behind: Option<FeatureLevelUpgradeBlocker>,
+    /// The coordinator did not respond to the request made for this view.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
-    /// It runs, but takes no part in the cluster.
+    /// Set if the coordinator is running but quarantined from the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub apart: Option<Apart>,
-    /// Its disk was rolled back to an earlier state. `apart` is `disk` then.
+    pub apart: Option<QuarantineReason>,
+    /// Whether the coordinator's disk was rolled back to an earlier state. If so, `apart` holds the quarantine reason
+    /// `disk`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rolled_back: bool,
-    /// Its state differs from the leader's at the same log index.
+    /// Whether the coordinator's replicated state differs from the leader's at the same Raft log index.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub diverged: bool,
-    /// When its certificate ends, where it says so.
+    /// When the coordinator's certificate expires, if reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<Moment>,
-    /// How far its clock is ahead of the majority's time; negative if behind. Absent if the difference is small.
+    /// How far the coordinator's clock is ahead of the majority of coordinators; negative if it is behind. Absent if
+    /// the difference is small.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_skew_ms: Option<i64>,
-    /// The coordinators that do not trust the authority of its certificate.
+    /// The coordinators that do not trust the CA of this coordinator's certificate.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub untrusted_by: Vec<String>,
 }
 
 /// A coordinator that belongs to no cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WaitingView {
+pub struct JoiningCoordinatorView {
     pub name: String,
     pub address: String,
 }
 
-/// `baton cluster add`, `replace` and `remove`.
+/// The output of `baton cluster add`, `replace` and `remove`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MembersChangeView {
-    /// What would be done, in sentences, if only that was asked.
+pub struct MembershipChangeView {
+    /// For a dry run: descriptions of the steps that would be taken.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plan: Vec<String>,
-    /// Nothing is left to do.
+    /// The membership change is complete.
     pub done: bool,
-    /// Why the next step is not done yet.
+    /// Why the next step of the membership change is blocked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<String>,
     pub cluster: ClusterView,
 }
 
-/// Why the others exchange nothing with a coordinator that runs.
+/// Why a running coordinator is quarantined by its peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Apart {
+pub enum QuarantineReason {
     Disk,
     Removed,
     Lineage,
 }
 
-impl Apart {
+impl QuarantineReason {
     pub fn as_str(self) -> &'static str {
         match self {
-            Apart::Disk => "lost its disk",
-            Apart::Removed => "was removed",
-            Apart::Lineage => "has another cluster's log",
+            QuarantineReason::Disk => "lost its disk",
+            QuarantineReason::Removed => "was removed",
+            QuarantineReason::Lineage => "has another cluster's log",
         }
     }
 }
 
-/// `baton audit export`, as much as goes into one answer.
+/// One page of `baton audit export`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AuditView {
-    pub head: audit::Head,
-    /// Each as it stands in its file: its digest covers every byte.
+pub struct AuditExportPage {
+    pub head: audit::AuditChainHead,
+    /// The audit trail lines exactly as stored, because changing any byte would invalidate their digest.
     pub lines: Vec<String>,
-    /// The number of the line after them.
+    /// The line number at which the next page starts.
     pub next: u64,
 }
 
-/// Why a coordinator may not know what a newer one writes.
+/// Why a coordinator may not support a newer feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Behind {
+pub enum FeatureLevelUpgradeBlocker {
     Older,
     Silent,
 }
 
-impl Behind {
+impl FeatureLevelUpgradeBlocker {
     pub fn as_str(self) -> &'static str {
         match self {
-            Behind::Older => "is of an older version",
-            Behind::Silent => "does not answer",
+            FeatureLevelUpgradeBlocker::Older => "runs an older version",
+            FeatureLevelUpgradeBlocker::Silent => "is unreachable",
         }
     }
 }
 
-/// What `baton apply` did.
+/// The result of `baton apply`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AppliedView {
-    pub changes: Vec<AppliedChange>,
-    /// How an access file changed the one before: created, changed, unchanged. None where none was applied.
+pub struct ApplyResultView {
+    pub changes: Vec<AppliedGroupChange>,
+    /// The result for the access file: created, changed or unchanged. `None` if none was applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<String>,
-    /// What became of a file of notices, if one was applied.
+    /// The result for the notifications file, if one was applied.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub notices: Option<AppliedNotices>,
+    pub notices: Option<AppliedNotifications>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AppliedChange {
+pub struct AppliedGroupChange {
     pub group: GroupName,
-    /// created, changed, unchanged.
+    /// One of: created, changed, unchanged.
     pub change: String,
     pub revision: u64,
     pub runbooks: Vec<RunbookName>,
-    /// Faults that a new group would be refused for, and that this one was stored with before; a name that is
-    /// nearly that of another group.
+    /// Non-fatal problems: validation errors that the stored group definition already had, and names that closely
+    /// resemble those of another group.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -1,80 +1,80 @@
-//! A strict YAML tree that knows where everything stands.
+//! A strict YAML tree with source positions.
 //!
-//! Every message about a file needs a line and a column, which typed decoding loses. Only the part of YAML that cannot
-//! be misread is taken: one document, no anchors, aliases or tags, no key twice; `yes`, `no`, `on`, `off` and `0640`
-//! are text. A file's size, depth and number of values are limited.
+//! Diagnostics need a line and column, which typed deserialization loses. Only an unambiguous subset of YAML is
+//! accepted: one document, with no anchors, aliases, tags or duplicate keys. `yes`, `no`, `on`, `off` and `0640` are
+//! strings. File size, nesting depth and value count are limited.
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 use serde_json::{Number, Value};
 
-use crate::diagnostic::{Diagnostic, code, settle};
+use crate::diagnostic::{ConfigDiagnostic, code, sort_and_limit};
 
-mod fault;
+mod syntax_error;
 
-/// Largest file.
+/// Maximum file size in bytes.
 pub const FILE_BYTES_MAX: usize = 512 * 1024;
-/// Deepest nesting.
+/// Maximum nesting depth.
 pub const DEPTH_MAX: usize = 32;
-/// Most values in one file.
+/// Maximum number of values in one file.
 pub const NODES_MAX: usize = 20_000;
 
-/// Where something stands: from 1, columns in characters.
+/// A 1-based position in a file. Columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct SourcePosition {
     pub line: u32,
     pub column: u32,
 }
 
-/// A value and where it stands.
+/// A YAML value and its source position.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Node {
-    pub at: Position,
-    pub content: Content,
+pub struct YamlNode {
+    pub at: SourcePosition,
+    pub content: YamlContent,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Content {
-    Scalar(Scalar),
-    List(Vec<Node>),
-    /// In the order of the file; no key twice.
-    Map(Vec<Entry>),
+pub enum YamlContent {
+    Scalar(YamlScalar),
+    List(Vec<YamlNode>),
+    /// Entries in file order, with unique keys.
+    Map(Vec<YamlEntry>),
 }
 
-/// One value of a mapping.
+/// A key-value pair of a mapping.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Entry {
+pub struct YamlEntry {
     pub key: String,
-    /// Where the key stands.
-    pub at: Position,
-    pub node: Node,
+    /// The position of the key.
+    pub at: SourcePosition,
+    pub node: YamlNode,
 }
 
 /// A value that is neither a list nor a mapping.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Scalar {
-    /// As it is written, without quotes.
+pub struct YamlScalar {
+    /// The source text without quotes.
     pub raw: String,
-    /// Without quotes in the file.
+    /// Whether the scalar was unquoted.
     pub plain: bool,
-    /// What it means: null, true or false, a number, or text.
+    /// The parsed value: null, boolean, number or string.
     pub value: Value,
 }
 
-impl Scalar {
-    /// Plain `yes`, `no`, `on`, `off`: text here, true or false to other readers of YAML.
+impl YamlScalar {
+    /// Whether this is an unquoted `yes`, `no`, `on` or `off`: a string here, but a boolean in other YAML parsers.
     pub fn is_ambiguous(&self) -> bool {
         self.plain && matches!(self.raw.to_ascii_lowercase().as_str(), "yes" | "no" | "on" | "off" | "y" | "n")
     }
 }
 
-impl Node {
-    pub fn scalar(&self) -> Option<&Scalar> {
+impl YamlNode {
+    pub fn scalar(&self) -> Option<&YamlScalar> {
         match &self.content {
-            Content::Scalar(scalar) => Some(scalar),
-            Content::List(_) | Content::Map(_) => None,
+            YamlContent::Scalar(scalar) => Some(scalar),
+            YamlContent::List(_) | YamlContent::Map(_) => None,
         }
     }
-    /// Text, quoted or not.
+    /// The value if it is a string, quoted or not.
     pub fn text(&self) -> Option<&str> {
         self.scalar().and_then(|scalar| scalar.value.as_str())
     }
@@ -82,56 +82,56 @@ impl Node {
         self.scalar().is_some_and(|scalar| scalar.value.is_null())
     }
     /// The entries of a mapping; none for anything else.
-    pub fn entries(&self) -> &[Entry] {
+    pub fn entries(&self) -> &[YamlEntry] {
         match &self.content {
-            Content::Map(entries) => entries,
-            Content::Scalar(_) | Content::List(_) => &[],
+            YamlContent::Map(entries) => entries,
+            YamlContent::Scalar(_) | YamlContent::List(_) => &[],
         }
     }
     /// The items of a list; none for anything else.
-    pub fn items(&self) -> &[Node] {
+    pub fn items(&self) -> &[YamlNode] {
         match &self.content {
-            Content::List(items) => items,
-            Content::Scalar(_) | Content::Map(_) => &[],
+            YamlContent::List(items) => items,
+            YamlContent::Scalar(_) | YamlContent::Map(_) => &[],
         }
     }
-    pub fn entry(&self, key: &str) -> Option<&Entry> {
+    pub fn entry(&self, key: &str) -> Option<&YamlEntry> {
         self.entries().iter().find(|entry| entry.key == key)
     }
-    pub fn get(&self, key: &str) -> Option<&Node> {
+    pub fn get(&self, key: &str) -> Option<&YamlNode> {
         self.entry(key).map(|entry| &entry.node)
     }
     /// The tree without positions.
     pub fn to_json(&self) -> Value {
         match &self.content {
-            Content::Scalar(scalar) => scalar.value.clone(),
-            Content::List(items) => Value::Array(items.iter().map(Node::to_json).collect()),
-            Content::Map(entries) => {
+            YamlContent::Scalar(scalar) => scalar.value.clone(),
+            YamlContent::List(items) => Value::Array(items.iter().map(YamlNode::to_json).collect()),
+            YamlContent::Map(entries) => {
                 Value::Object(entries.iter().map(|entry| (entry.key.clone(), entry.node.to_json())).collect())
             }
         }
     }
 }
 
-/// Reads one document. Every duplicate key, anchor and tag is reported; a fault of the syntax ends the reading.
-pub fn parse(file: &str, text: &str) -> Result<Node, Vec<Diagnostic>> {
-    let mut builder = Builder { file, open: Vec::new(), root: None, nodes: 0, faults: Vec::new() };
+/// Parses one YAML document. Reports every duplicate key, anchor and tag, but stops at the first syntax error.
+pub fn parse(file: &str, text: &str) -> Result<YamlNode, Vec<ConfigDiagnostic>> {
+    let mut builder = YamlTreeBuilder { file, open: Vec::new(), root: None, nodes: 0, faults: Vec::new() };
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.len() > FILE_BYTES_MAX {
-        let message = format!("the file has {} bytes", text.len());
-        let start = Position { line: 1, column: 1 };
-        builder.fault(start, code::LIMIT, message, format!("at most {FILE_BYTES_MAX} are taken"));
+        let message = format!("the file is too large ({} bytes)", text.len());
+        let start = SourcePosition { line: 1, column: 1 };
+        builder.report_error(start, code::LIMIT, message, format!("the limit is {FILE_BYTES_MAX} bytes"));
         return Err(builder.faults);
     }
     for event in Parser::new_from_str(text) {
         let (event, span) = match event {
             Ok(event) => event,
             Err(error) => {
-                builder.faults.push(fault::explain(file, text, &error));
+                builder.faults.push(syntax_error::explain_syntax_error(file, text, &error));
                 break;
             }
         };
-        if builder.take(event, span).is_break() {
+        if builder.handle_event(event, span).is_break() {
             break;
         }
     }
@@ -139,35 +139,41 @@ pub fn parse(file: &str, text: &str) -> Result<Node, Vec<Diagnostic>> {
         if let Some(root) = builder.root.take() {
             return Ok(root);
         }
-        let start = Position { line: 1, column: 1 };
-        builder.fault(start, code::NO_KIND, "the file is empty", crate::check::KINDS);
+        let start = SourcePosition { line: 1, column: 1 };
+        builder.report_error(start, code::NO_KIND, "the file is empty", crate::lint::FILE_KIND_REMEDY);
     }
-    Err(settle(builder.faults))
+    Err(sort_and_limit(builder.faults))
 }
 
-/// A list or mapping whose end has not come yet.
-struct Open {
-    at: Position,
-    content: Content,
+/// A list or mapping that is still being parsed.
+struct UnfinishedYamlCollection {
+    at: SourcePosition,
+    content: YamlContent,
     /// The mapping's key whose value comes next.
-    key: Option<(String, Position)>,
-    /// The next value belongs to a key that stands twice, and is dropped.
+    key: Option<(String, SourcePosition)>,
+    /// Whether the next value belongs to a duplicate key and must be discarded.
     dropped: bool,
 }
 
-struct Builder<'a> {
+struct YamlTreeBuilder<'a> {
     file: &'a str,
-    open: Vec<Open>,
-    root: Option<Node>,
+    open: Vec<UnfinishedYamlCollection>,
+    root: Option<YamlNode>,
     nodes: usize,
-    faults: Vec<Diagnostic>,
+    faults: Vec<ConfigDiagnostic>,
 }
 
-type Flow = std::ops::ControlFlow<()>;
+type ParseFlow = std::ops::ControlFlow<()>;
 
-impl Builder<'_> {
-    fn fault(&mut self, at: Position, code: &'static str, message: impl Into<String>, remedy: impl Into<String>) {
-        self.faults.push(Diagnostic {
+impl YamlTreeBuilder<'_> {
+    fn report_error(
+        &mut self,
+        at: SourcePosition,
+        code: &'static str,
+        message: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
+        self.faults.push(ConfigDiagnostic {
             file: self.file.to_owned(),
             line: at.line,
             column: at.column,
@@ -177,136 +183,160 @@ impl Builder<'_> {
         });
     }
 
-    fn take(&mut self, event: Event<'_>, span: Span) -> Flow {
+    fn handle_event(&mut self, event: Event<'_>, span: Span) -> ParseFlow {
         let at = position(&span);
         match event {
             Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => {}
             Event::DocumentStart(_) => {
                 if self.root.is_some() {
-                    let remedy = "one file holds one group or one runbook; put the second into a file of its own";
-                    self.fault(at, code::YAML, "a second document begins with ---", remedy);
-                    return Flow::Break(());
+                    let remedy = "put each group or runbook in its own file";
+                    self.report_error(
+                        at,
+                        code::YAML,
+                        "multiple YAML documents (---) in one file are not supported",
+                        remedy,
+                    );
+                    return ParseFlow::Break(());
                 }
             }
             Event::Alias(_) => {
-                self.fault(
+                self.report_error(
                     at,
                     code::YAML,
-                    "an alias (*name) stands here",
-                    "write the value out; aliases are not taken",
+                    "YAML aliases (*name) are not supported",
+                    "write the value out in full",
                 );
-                self.place(Node { at, content: Content::Scalar(null()) });
+                self.attach_node(YamlNode { at, content: YamlContent::Scalar(null()) });
             }
             Event::Scalar(text, style, anchor, tag) => {
-                self.plain_only(at, anchor, tag.is_some());
+                self.reject_anchor_and_tag(at, anchor, tag.is_some());
                 let scalar = scalar(text.into_owned(), style == ScalarStyle::Plain);
                 if self.nodes >= NODES_MAX {
-                    self.fault(at, code::LIMIT, format!("more than {NODES_MAX} values stand in this file"), "split it");
-                    return Flow::Break(());
+                    self.report_error(
+                        at,
+                        code::LIMIT,
+                        format!("the file has more than {NODES_MAX} values"),
+                        "split it",
+                    );
+                    return ParseFlow::Break(());
                 }
-                self.place(Node { at, content: Content::Scalar(scalar) });
+                self.attach_node(YamlNode { at, content: YamlContent::Scalar(scalar) });
             }
             Event::SequenceStart(anchor, tag) => {
-                return self.begin(at, anchor, tag.is_some(), Content::List(Vec::new()));
+                return self.begin_collection(at, anchor, tag.is_some(), YamlContent::List(Vec::new()));
             }
-            Event::MappingStart(anchor, tag) => return self.begin(at, anchor, tag.is_some(), Content::Map(Vec::new())),
+            Event::MappingStart(anchor, tag) => {
+                return self.begin_collection(at, anchor, tag.is_some(), YamlContent::Map(Vec::new()));
+            }
             Event::SequenceEnd | Event::MappingEnd => {
                 if let Some(open) = self.open.pop() {
-                    self.place(Node { at: open.at, content: open.content });
+                    self.attach_node(YamlNode { at: open.at, content: open.content });
                 }
             }
         }
-        Flow::Continue(())
+        ParseFlow::Continue(())
     }
 
-    fn plain_only(&mut self, at: Position, anchor: usize, tagged: bool) {
+    fn reject_anchor_and_tag(&mut self, at: SourcePosition, anchor: usize, tagged: bool) {
         if anchor != 0 {
-            self.fault(
+            self.report_error(
                 at,
                 code::YAML,
-                "an anchor (&name) stands here",
-                "take it out; a text that begins with & goes in quotes",
+                "YAML anchors (&name) are not supported",
+                "remove it, or quote the value if it starts with &",
             );
         }
         if tagged {
-            self.fault(
+            self.report_error(
                 at,
                 code::YAML,
-                "a tag (!name) stands here",
-                "take it out; a text that begins with ! goes in quotes",
+                "YAML tags (!name) are not supported",
+                "remove it, or quote the value if it starts with !",
             );
         }
     }
 
-    fn begin(&mut self, at: Position, anchor: usize, tagged: bool, content: Content) -> Flow {
-        self.plain_only(at, anchor, tagged);
+    fn begin_collection(&mut self, at: SourcePosition, anchor: usize, tagged: bool, content: YamlContent) -> ParseFlow {
+        self.reject_anchor_and_tag(at, anchor, tagged);
         if self.open.len() >= DEPTH_MAX {
-            self.fault(at, code::LIMIT, format!("values are nested deeper than {DEPTH_MAX}"), "no file needs that");
-            return Flow::Break(());
+            self.report_error(
+                at,
+                code::LIMIT,
+                format!("values are nested more than {DEPTH_MAX} levels deep"),
+                "reduce the nesting",
+            );
+            return ParseFlow::Break(());
         }
-        self.open.push(Open { at, content, key: None, dropped: false });
-        Flow::Continue(())
+        self.open.push(UnfinishedYamlCollection { at, content, key: None, dropped: false });
+        ParseFlow::Continue(())
     }
 
-    /// Puts a finished node where it belongs.
-    fn place(&mut self, node: Node) {
+    /// Adds a finished node to its parent collection, or makes it the root.
+    fn attach_node(&mut self, node: YamlNode) {
         self.nodes += 1;
         let Some(open) = self.open.last_mut() else {
             self.root = Some(node);
             return;
         };
         match (&mut open.content, open.key.take()) {
-            (Content::List(items), _) => items.push(node),
-            (Content::Map(entries), Some((key, at))) => {
-                // The first value stays. The second one was reported with its key.
+            (YamlContent::List(items), _) => items.push(node),
+            (YamlContent::Map(entries), Some((key, at))) => {
+                // Keep the first value. The duplicate key has already been reported.
                 if !std::mem::take(&mut open.dropped) {
-                    entries.push(Entry { key, at, node });
+                    entries.push(YamlEntry { key, at, node });
                 }
             }
-            (Content::Map(entries), None) => {
+            (YamlContent::Map(entries), None) => {
                 let at = node.at;
                 let key = match &node.content {
-                    Content::Scalar(scalar) => Some(scalar.raw.clone()),
-                    Content::List(_) | Content::Map(_) => None,
+                    YamlContent::Scalar(scalar) => Some(scalar.raw.clone()),
+                    YamlContent::List(_) | YamlContent::Map(_) => None,
                 };
                 let before =
                     key.as_ref().and_then(|key| entries.iter().find(|entry| entry.key == *key)).map(|entry| entry.at);
                 open.dropped = before.is_some();
                 open.key = Some((key.clone().unwrap_or_default(), at));
                 if let Some(before) = before {
-                    let message = format!("{:?} stands here for the second time", key.unwrap_or_default());
-                    self.fault(
+                    let message = format!("duplicate key {:?}", key.unwrap_or_default());
+                    self.report_error(
                         at,
                         code::DUPLICATE_KEY,
                         message,
-                        format!("the first is in line {}; keep one", before.line),
+                        format!("the key is first defined on line {}; keep only one", before.line),
                     );
                 } else if key.is_none() {
-                    let remedy = "a variable is written \"${vars.name}\", in quotes; text that begins with { or [ goes in quotes";
-                    self.fault(at, code::YAML, "a list or mapping stands where a key or a value is expected", remedy);
+                    let remedy =
+                        "write a variable as \"${vars.name}\", in quotes, and quote any string that starts with { or [";
+                    self.report_error(
+                        at,
+                        code::YAML,
+                        "found a list or mapping where a key or scalar value is expected",
+                        remedy,
+                    );
                 }
             }
-            (Content::Scalar(_), _) => unreachable!("only lists and mappings are opened"),
+            (YamlContent::Scalar(_), _) => unreachable!("only lists and mappings are opened"),
         }
     }
 }
 
-fn position(span: &Span) -> Position {
+fn position(span: &Span) -> SourcePosition {
     let number = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
-    Position { line: number(span.start.line().max(1)), column: number(span.start.col() + 1) }
+    SourcePosition { line: number(span.start.line().max(1)), column: number(span.start.col() + 1) }
 }
 
-fn null() -> Scalar {
-    Scalar { raw: String::new(), plain: true, value: Value::Null }
+fn null() -> YamlScalar {
+    YamlScalar { raw: String::new(), plain: true, value: Value::Null }
 }
 
-/// What a scalar means. Numbers are decimal; one with a leading zero is text, since readers of YAML disagree about it.
-fn scalar(raw: String, plain: bool) -> Scalar {
-    let value = if plain { meaning(&raw) } else { Value::String(raw.clone()) };
-    Scalar { raw, plain, value }
+/// Builds a scalar. Numbers are decimal; a number with a leading zero is a string, because YAML parsers disagree about
+/// it.
+fn scalar(raw: String, plain: bool) -> YamlScalar {
+    let value = if plain { parse_plain_value(&raw) } else { Value::String(raw.clone()) };
+    YamlScalar { raw, plain, value }
 }
 
-fn meaning(raw: &str) -> Value {
+fn parse_plain_value(raw: &str) -> Value {
     match raw {
         "" | "~" | "null" | "Null" | "NULL" => return Value::Null,
         "true" | "True" | "TRUE" => return Value::Bool(true),

@@ -1,17 +1,16 @@
-//! The parsers answer any text without a panic, and never evaluate a value, whatever it says.
+//! Property tests: the parsers never panic, and substituted values are never evaluated as templates.
 
 use std::collections::BTreeSet;
 
 use baton_model::{
-    action::sql::{Impact, Kind},
-    check,
-    expression::{Expression, Scope, Template, escape, render},
-    parse, yaml,
+    action::sql::{DatabaseKind, SqlQuerySideEffect},
+    expression::{Expression, ExpressionScope, StringTemplate, escape, render},
+    lint, parse, yaml,
 };
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-/// Text made of the languages' own words, which gets further than noise does.
+/// Generates text from keywords and syntax tokens, which reaches deeper into the parsers than random bytes.
 fn fragments() -> impl Strategy<Value = String> {
     let words = prop::sample::select(vec![
         "group",
@@ -90,7 +89,7 @@ fn fragments() -> impl Strategy<Value = String> {
     prop::collection::vec(words, 0..60).prop_map(|words| words.concat())
 }
 
-/// A sample with one piece cut out and another put in.
+/// Generates a sample file with one range replaced by random tokens.
 fn mutated(sample: &'static str) -> impl Strategy<Value = String> {
     (0..sample.len(), 0usize..40, fragments()).prop_map(move |(at, length, put)| {
         let boundary = |mut at: usize| {
@@ -141,40 +140,40 @@ fn json_value() -> impl Strategy<Value = Value> {
     })
 }
 
-fn scope(vars: Value) -> Scope {
-    Scope::from([("vars".to_owned(), vars)])
+fn scope(vars: Value) -> ExpressionScope {
+    ExpressionScope::from([("vars".to_owned(), vars)])
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_text_makes_the_parsers_panic(text in any_text()) {
+    fn file_parsers_never_panic_on_arbitrary_text(text in any_text()) {
         let _ = yaml::parse("f", &text);
         let _ = parse::parse_group("f", &text);
         let _ = parse::parse_runbook("f", &text);
-        let _ = (Impact::of(Kind::Postgres, &text), Impact::of(Kind::Sqlserver, &text));
+        let _ = (SqlQuerySideEffect::of(DatabaseKind::Postgres, &text), SqlQuerySideEffect::of(DatabaseKind::Sqlserver, &text));
         let files = [("f".to_owned(), text)];
-        let _ = (check::check_doubts(&files), check::check_values(&files));
-        let told = check::check_files(&files);
-        prop_assert!(told.len() <= 50);
-        prop_assert!(told.is_sorted_by_key(|fault| (fault.line, fault.column)));
+        let _ = (lint::check_warnings(&files), lint::check_values(&files));
+        let diagnostics = lint::check_files(&files);
+        prop_assert!(diagnostics.len() <= 50);
+        prop_assert!(diagnostics.is_sorted_by_key(|fault| (fault.line, fault.column)));
     }
 
     #[test]
-    fn no_text_makes_an_expression_panic(text in prop_oneof![any::<String>(), fragments()], vars in json_value()) {
+    fn expressions_never_panic_on_arbitrary_text(text in prop_oneof![any::<String>(), fragments()], vars in json_value()) {
         if let Ok(expression) = Expression::parse(&text) {
             let _ = expression.evaluate(&scope(vars));
         }
-        let _ = Template::parse(&text);
+        let _ = StringTemplate::parse(&text);
     }
 
     #[test]
-    fn a_value_comes_through_unread(value in json_value()) {
+    fn template_rendering_does_not_evaluate_substituted_values(value in json_value()) {
         prop_assume!(!value.to_string().contains("\"pieces\""));
         let params = json!({ "whole": "${vars.it}", "later": "${state.x}" });
         let waiting = BTreeSet::from(["state".to_owned()]);
-        let scope = Scope::from([("vars".to_owned(), json!({ "it": value.clone(), "other": "evaluated" }))]);
+        let scope = ExpressionScope::from([("vars".to_owned(), json!({ "it": value.clone(), "other": "evaluated" }))]);
         let first = render(&params, &scope, &waiting).expect("renders");
         let mut known = scope.clone();
         known.insert("state".to_owned(), json!({ "x": value.clone() }));
@@ -184,19 +183,19 @@ proptest! {
     }
 
     #[test]
-    fn text_around_a_value_leaves_it_unread(value in prop_oneof![any::<String>(), fragments()]) {
+    fn string_interpolation_does_not_evaluate_substituted_values(value in prop_oneof![any::<String>(), fragments()]) {
         let rendered = render(&json!("<${vars.it}>"), &scope(json!({ "it": value.clone() })), &BTreeSet::new()).expect("renders");
         prop_assert_eq!(rendered.value, json!(format!("<{value}>")));
     }
 
     #[test]
-    fn what_is_escaped_is_given_back(value in json_value()) {
-        let rendered = render(&escape(&value), &Scope::new(), &BTreeSet::new()).expect("renders");
+    fn escaping_then_rendering_template_returns_original_value(value in json_value()) {
+        let rendered = render(&escape(&value), &ExpressionScope::new(), &BTreeSet::new()).expect("renders");
         prop_assert_eq!(rendered.value, value);
     }
 
     #[test]
-    fn the_same_text_gives_the_same_value(vars in json_value()) {
+    fn expression_evaluation_is_deterministic(vars in json_value()) {
         for source in ["vars", "vars.map(k, k)", "vars.filter(k, true)", "[vars, vars]", "{'a': vars}"] {
             let expression = Expression::parse(source).expect("parses");
             let over = scope(vars.clone());

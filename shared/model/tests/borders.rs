@@ -1,4 +1,4 @@
-//! Where the operating system is called: in few places, each of which can be written a second time for another system.
+//! Checks that OS-specific code is confined to a few modules, so that each can be ported.
 
 use std::{
     collections::BTreeSet,
@@ -6,18 +6,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The only places that may call the operating system. If Linux and Windows differ there, each has a file of its own.
-const SEAM: [&str; 7] = [
+/// The only modules that may use OS-specific APIs. Where Linux and Windows differ, each has its own file.
+const PLATFORM_MODULES: [&str; 7] = [
     "shared/platform/src/atomic_file",
-    "shared/platform/src/private",
+    "shared/platform/src/private_files",
     "shared/platform/src/shutdown",
-    "shared/platform/src/system",
+    "shared/platform/src/os",
     "agent/actions/src/host",
-    "agent/src/service",
-    "agent/src/watchdog",
+    "agent/src/os_service",
+    "agent/src/fencing/watchdog",
 ];
 
-const CALLS: [&str; 17] = [
+const OS_SPECIFIC_PATTERNS: [&str; 17] = [
     "AsyncFd",
     "cfg!(unix",
     "cfg!(windows",
@@ -37,45 +37,45 @@ const CALLS: [&str; 17] = [
     "windows_sys::",
 ];
 
-/// The parts that run on Windows too.
-const FOR_WINDOWS: [&str; 3] = ["shared", "agent", "cli"];
+/// Top-level directories whose code also runs on Windows.
+const PORTABLE_DIRS: [&str; 3] = ["shared", "agent", "cli"];
 
 /// Files that only Linux uses, in addition to each `unix.rs`.
-const LINUX_ALONE: [&str; 3] = [
+const LINUX_ONLY_FILES: [&str; 3] = [
     "agent/actions/src/host/services/systemd",
-    "agent/actions/src/host/writers.rs",
+    "agent/actions/src/host/file_permissions.rs",
     "shared/platform/src/tls/incoming.rs",
 ];
 
-/// Words of advice that nobody can follow on Windows.
-const ADVICE: [&str; 5] = ["LimitNOFILE", "SIGHUP", "chmod ", "chown ", "journalctl"];
+/// Linux-specific terms that must not appear in messages shown on Windows.
+const LINUX_ONLY_TERMS: [&str; 5] = ["LimitNOFILE", "SIGHUP", "chmod ", "chown ", "journalctl"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Sources of the product; tests may call what they like.
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
+/// Collects product source files. Tests are exempt from these checks.
+fn collect_sources(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display())) {
         let path = entry.expect("an entry").path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         if path.is_dir() && !["tests", "target"].contains(&name) {
-            sources(&path, found);
-        } else if name.ends_with(".rs") && !["tests.rs", "trial.rs"].contains(&name) {
+            collect_sources(&path, found);
+        } else if name.ends_with(".rs") && !["tests.rs", "test_support.rs"].contains(&name) {
             found.push(path);
         }
     }
 }
 
-/// The files of these parts in which the product's own code, without tests and comments, is as `is_wanted` says. That
-/// gets a file's name and code.
-fn found(parts: &[&str], is_wanted: impl Fn(&str, &str) -> bool) -> BTreeSet<String> {
+/// Returns the source files in the directories `parts` that match `is_wanted`. The predicate receives the file name and
+/// the file's code without tests and comments.
+fn find_matching_files(parts: &[&str], is_wanted: impl Fn(&str, &str) -> bool) -> BTreeSet<String> {
     let root = root();
     let mut files = Vec::new();
     for part in parts {
-        sources(&root.join(part), &mut files);
+        collect_sources(&root.join(part), &mut files);
     }
-    assert!(files.len() > 100, "the sources are not where they were");
+    assert!(files.len() > 100, "too few source files found; has the layout changed?");
     let mut found = BTreeSet::new();
     for file in files {
         let text = fs::read_to_string(&file).expect("a source file is text");
@@ -94,27 +94,29 @@ fn is_in(places: &[&str], name: &str) -> bool {
 }
 
 #[test]
-fn the_operating_system_is_called_in_few_places() {
-    let calling = found(&["shared", "coordinator", "agent", "cli"], |name, code| {
-        !is_in(&SEAM, name) && CALLS.iter().any(|call| code.contains(call))
+fn os_specific_code_is_confined_to_platform_modules() {
+    let calling = find_matching_files(&["shared", "coordinator", "agent", "cli"], |name, code| {
+        !is_in(&PLATFORM_MODULES, name) && OS_SPECIFIC_PATTERNS.iter().any(|call| code.contains(call))
     });
-    assert!(calling.is_empty(), "these call the operating system, which is for {SEAM:?}: {calling:?}");
+    assert!(calling.is_empty(), "OS-specific code is only allowed in {PLATFORM_MODULES:?}: {calling:?}");
 }
 
-/// Windows denies it, and a good backup would count as failed.
+/// Windows refuses to fsync a file that was opened read-only, so such code would make backups fail on Windows.
 #[test]
-fn no_file_is_opened_for_reading_only_to_be_synced() {
-    let syncing = found(&FOR_WINDOWS, |name, code| {
+fn source_code_never_fsyncs_read_only_file_handle() {
+    let syncing = find_matching_files(&PORTABLE_DIRS, |name, code| {
         let is_sync = |statement: &str| statement.contains("File::open(") && statement.contains(".sync_");
         !name.ends_with("unix.rs") && code.split(';').any(is_sync)
     });
-    assert!(syncing.is_empty(), "atomic_file::settle does this on every system: {syncing:?}");
+    assert!(syncing.is_empty(), "use atomic_file::fsync_path, which is portable: {syncing:?}");
 }
 
 #[test]
-fn advice_that_only_linux_can_follow_stands_where_only_linux_reads_it() {
-    let advising = found(&FOR_WINDOWS, |name, code| {
-        !name.ends_with("unix.rs") && !is_in(&LINUX_ALONE, name) && ADVICE.iter().any(|word| code.contains(word))
+fn linux_specific_hints_appear_only_in_linux_code() {
+    let advising = find_matching_files(&PORTABLE_DIRS, |name, code| {
+        !name.ends_with("unix.rs")
+            && !is_in(&LINUX_ONLY_FILES, name)
+            && LINUX_ONLY_TERMS.iter().any(|word| code.contains(word))
     });
-    assert!(advising.is_empty(), "take constants that each system has for itself: {advising:?}");
+    assert!(advising.is_empty(), "use per-platform constants for these hints: {advising:?}");
 }

@@ -1,4 +1,4 @@
-//! Every code that the sources can show is explained in docs/errors/README.md, and no other code is.
+//! Checks that docs/errors/README.md documents exactly the error codes used in the sources.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Where the product's sources are; `tests/` shows no codes to operators.
+/// Product source directories. `tests/` is excluded because operators never see its codes.
 const SOURCES: &[&str] = &["proto/src", "shared", "coordinator", "agent", "cli/src", "cli/console/src"];
 
 fn root() -> PathBuf {
@@ -25,7 +25,7 @@ fn sources(directory: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// `BTN-` and four digits, wherever they stand.
+/// Finds all error codes (`BTN-` and four digits) in the text.
 fn codes(text: &str) -> impl Iterator<Item = String> + '_ {
     text.match_indices("BTN-").filter_map(|(at, _)| {
         let digits = text.get(at + 4..at + 8)?;
@@ -33,7 +33,7 @@ fn codes(text: &str) -> impl Iterator<Item = String> + '_ {
     })
 }
 
-fn used() -> BTreeMap<String, PathBuf> {
+fn used_codes() -> BTreeMap<String, PathBuf> {
     let mut files = Vec::new();
     for part in SOURCES {
         sources(&root().join(part), &mut files);
@@ -49,19 +49,19 @@ fn used() -> BTreeMap<String, PathBuf> {
     used
 }
 
-/// The codes that begin a row of a table.
-fn rows(text: &str) -> Vec<String> {
+/// Returns the codes in the first column of Markdown table rows.
+fn documented_codes(text: &str) -> Vec<String> {
     text.lines().filter_map(|line| codes(line.strip_prefix("| ")?.split('|').next()?).next()).collect()
 }
 
 #[test]
-fn every_code_is_explained_once_and_no_other() {
+fn error_codes_in_sources_and_docs_match_exactly() {
     let page = fs::read_to_string(root().join("docs/errors/README.md")).expect("docs/errors/README.md");
-    let rows = rows(&page);
+    let rows = documented_codes(&page);
     let explained: BTreeSet<&String> = rows.iter().collect();
     let twice: Vec<&String> =
         explained.iter().copied().filter(|code| rows.iter().filter(|row| row == code).count() > 1).collect();
-    let used = used();
+    let used = used_codes();
     let unexplained: Vec<String> = used
         .iter()
         .filter(|(code, _)| !explained.contains(code))
@@ -69,6 +69,22 @@ fn every_code_is_explained_once_and_no_other() {
         .collect();
     let unused: Vec<&String> = explained.iter().copied().filter(|code| !used.contains_key(*code)).collect();
     assert!(unexplained.is_empty(), "not in docs/errors/README.md: {}", unexplained.join(", "));
-    assert!(unused.is_empty(), "in docs/errors/README.md, and nobody says it: {unused:?}");
+    assert!(unused.is_empty(), "documented in docs/errors/README.md but unused: {unused:?}");
     assert!(twice.is_empty(), "explained twice: {twice:?}");
+}
+
+#[test]
+fn production_code_never_compares_error_code_string_literals() {
+    let mut files = Vec::new();
+    SOURCES.iter().for_each(|part| sources(&root().join(part), &mut files));
+    let comparison =
+        regex::Regex::new(r#"[=!]= "BTN-| \| "BTN-|"BTN-\d+" (\||=>)|starts_with\("BTN-\d"#).expect("a pattern");
+    let mut violations = Vec::new();
+    for file in files.iter().filter(|file| !file.ends_with("tests.rs") && !file.iter().any(|part| part == "tests")) {
+        let text = fs::read_to_string(file).expect("a source file is text");
+        let product = text.split("mod tests {").next().unwrap_or_default();
+        let lines = product.lines().filter(|line| comparison.is_match(line));
+        violations.extend(lines.map(|line| format!("{}: {}", file.display(), line.trim())));
+    }
+    assert!(violations.is_empty(), "name these codes in error_code.rs:\n{}", violations.join("\n"));
 }

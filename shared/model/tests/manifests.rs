@@ -1,5 +1,5 @@
-//! Checks the manifests: each crate depends only on those below it, every dependency is used, and no test stands where
-//! no test runner looks for it.
+//! Checks the Cargo manifests: crate layering is respected, every dependency is used, and no test is in a target with
+//! tests disabled.
 
 use std::{
     collections::BTreeMap,
@@ -7,18 +7,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Used without being named: generated code names `tonic_prost`.
-const USED_UNNAMED: [(&str, &str); 1] = [("baton-bench", "tonic-prost")];
+/// Dependencies used only by generated code.
+const GENERATED_CODE_DEPENDENCIES: [(&str, &str); 1] = [("baton-bench", "tonic-prost")];
 
-/// Which of the other crates each crate of the product may depend on.
-const STANDS_ON: [(&str, &[&str]); 15] = [
+/// The workspace crates that each product crate may depend on.
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 15] = [
     ("baton-proto", &[]),
     ("baton-encoding", &[]),
     ("baton-model", &["baton-encoding"]),
-    ("baton-wire", &["baton-model", "baton-proto"]),
+    ("baton-wire", &["baton-encoding", "baton-model", "baton-proto"]),
     ("baton-platform", &["baton-encoding", "baton-proto"]),
     ("baton-web", &["baton-platform"]),
-    ("baton-engine", &["baton-model"]),
+    ("baton-engine", &["baton-encoding", "baton-model"]),
     ("baton-planner", &["baton-model"]),
     ("baton-log", &["baton-proto"]),
     (
@@ -50,7 +50,7 @@ const STANDS_ON: [(&str, &[&str]); 15] = [
             "baton-wire",
         ],
     ),
-    ("baton-console", &["baton-model", "baton-platform", "baton-proto"]),
+    ("baton-console", &["baton-encoding", "baton-model", "baton-platform", "baton-proto"]),
     (
         "baton-cli",
         &[
@@ -65,27 +65,28 @@ const STANDS_ON: [(&str, &[&str]); 15] = [
     ),
 ];
 
-/// These crates decide. Nothing in them may wait, listen, draw a random number, or read a clock or a disk.
-const PURE: [&str; 5] = ["baton-encoding", "baton-model", "baton-engine", "baton-planner", "baton-agent-engine"];
+/// Crates with pure decision logic. They must not block, use the network, generate random numbers, or read a clock or
+/// disk.
+const PURE_CRATES: [&str; 5] = ["baton-encoding", "baton-model", "baton-engine", "baton-planner", "baton-agent-engine"];
 const EFFECTFUL: [&str; 11] =
     ["futures", "jiff", "libc", "openraft", "rand", "redb", "rustix", "tiberius", "tokio", "tokio-postgres", "tonic"];
-/// The model knows time zones, but gets the time as a parameter.
-const TOLD_THE_TIME: (&str, &str) = ("baton-model", "jiff");
+/// The model crate may depend on `jiff`, because it uses it only for time zones and never reads the clock.
+const TIME_ZONE_EXCEPTION: (&str, &str) = ("baton-model", "jiff");
 
-struct Package {
-    folder: PathBuf,
+struct WorkspacePackage {
+    directory: PathBuf,
     manifest: String,
 }
 
-impl Package {
+impl WorkspacePackage {
     /// Every member of the workspace.
     fn all() -> Vec<Self> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let workspace = fs::read_to_string(root.join("Cargo.toml")).expect("the workspace's manifest");
         let members = workspace.split("\nmembers = [").nth(1).and_then(|rest| rest.split(']').next()).expect("members");
         let package = |member: &str| {
-            let folder = root.join(member);
-            Self { manifest: fs::read_to_string(folder.join("Cargo.toml")).expect("a manifest"), folder }
+            let directory = root.join(member);
+            Self { manifest: fs::read_to_string(directory.join("Cargo.toml")).expect("a manifest"), directory }
         };
         members.split('"').skip(1).step_by(2).map(package).collect()
     }
@@ -94,30 +95,31 @@ impl Package {
         self.manifest.split('"').nth(1).expect("a manifest begins with the package's name")
     }
 
-    /// The lines of a table, up to the next one.
+    /// Returns the body of a TOML table.
     fn table(&self, header: &str) -> &str {
         let begun = self.manifest.split_once(&format!("\n{header}\n")).map_or("", |(_, rest)| rest);
         begun.split("\n[").next().unwrap_or_default()
     }
 
-    /// What a table of dependencies lists.
-    fn listed(&self, header: &str) -> Vec<&str> {
+    /// Returns the dependency names in a table.
+    fn dependencies(&self, header: &str) -> Vec<&str> {
         let lines = self.table(header).lines().filter(|line| line.starts_with(char::is_alphabetic));
         lines.filter_map(|line| line.split(['.', ' ', '=']).next()).collect()
     }
 
     fn is_for_tests(&self) -> bool {
-        self.folder.parent().is_some_and(|parent| parent.ends_with("tests"))
+        self.directory.ends_with("proto/codegen")
+            || self.directory.ancestors().skip(1).take(2).any(|parent| parent.ends_with("tests"))
     }
 
     fn source(&self, folders: &[&str]) -> String {
         let mut text = String::new();
-        folders.iter().for_each(|folder| read(&self.folder.join(folder), &mut text));
+        folders.iter().for_each(|directory| read(&self.directory.join(directory), &mut text));
         text
     }
 }
 
-/// All Rust text in it.
+/// Appends all Rust source under `path` to `text`.
 fn read(path: &Path, text: &mut String) {
     if path.is_dir() {
         let entries = fs::read_dir(path).expect("a folder").map(|entry| entry.expect("an entry").path());
@@ -127,7 +129,7 @@ fn read(path: &Path, text: &mut String) {
     }
 }
 
-fn names(source: &str, dependency: &str) -> bool {
+fn mentions_crate(source: &str, dependency: &str) -> bool {
     let name = dependency.replace('-', "_");
     let is_part = |letter: Option<char>| letter.is_some_and(|letter| letter.is_alphanumeric() || letter == '_');
     source
@@ -136,45 +138,45 @@ fn names(source: &str, dependency: &str) -> bool {
 }
 
 #[test]
-fn each_crate_stands_on_those_below_it_alone() {
-    let packages = Package::all();
+fn crate_dependencies_follow_allowed_layering() {
+    let packages = WorkspacePackage::all();
     let product = packages.iter().filter(|package| !package.is_for_tests());
-    let stands_on = |package: &Package| {
-        let mut ours = package.listed("[dependencies]");
+    let stands_on = |package: &WorkspacePackage| {
+        let mut ours = package.dependencies("[dependencies]");
         ours.retain(|dependency| dependency.starts_with("baton-"));
         ours.sort_unstable();
         (package.name().to_owned(), ours.join(" "))
     };
     let found: BTreeMap<String, String> = product.map(stands_on).collect();
     let expected: BTreeMap<String, String> =
-        STANDS_ON.iter().map(|(name, below)| ((*name).to_owned(), below.join(" "))).collect();
-    assert_eq!(found, expected, "a new border belongs into this table and into ARCHITECTURE.md");
+        ALLOWED_DEPENDENCIES.iter().map(|(name, below)| ((*name).to_owned(), below.join(" "))).collect();
+    assert_eq!(found, expected, "add the new dependency to this table and to ARCHITECTURE.md");
 }
 
 #[test]
-fn what_decides_lists_nothing_that_acts() {
-    for package in Package::all().iter().filter(|package| PURE.contains(&package.name())) {
-        for dependency in package.listed("[dependencies]") {
-            let acts = EFFECTFUL.contains(&dependency) && (package.name(), dependency) != TOLD_THE_TIME;
+fn pure_crates_have_no_io_dependencies() {
+    for package in WorkspacePackage::all().iter().filter(|package| PURE_CRATES.contains(&package.name())) {
+        for dependency in package.dependencies("[dependencies]") {
+            let acts = EFFECTFUL.contains(&dependency) && (package.name(), dependency) != TIME_ZONE_EXCEPTION;
             assert!(!acts, "{} lists {dependency}", package.name());
         }
     }
 }
 
-/// So `cargo model` compiles the rules alone, and no database driver.
+/// Depending only on pure crates lets `cargo model` build the model checker without compiling any database driver.
 #[test]
-fn the_explored_models_stand_on_what_decides_alone() {
-    let packages = Package::all();
+fn model_checker_crate_depends_only_on_pure_crates() {
+    let packages = WorkspacePackage::all();
     let exploration = packages.iter().find(|package| package.name() == "baton-exploration").expect("it is a member");
-    let mut ours = exploration.listed("[dependencies]");
+    let mut ours = exploration.dependencies("[dependencies]");
     ours.retain(|dependency| dependency.starts_with("baton-"));
-    assert!(!ours.is_empty() && ours.iter().all(|dependency| PURE.contains(dependency)), "{ours:?}");
+    assert!(!ours.is_empty() && ours.iter().all(|dependency| PURE_CRATES.contains(dependency)), "{ours:?}");
 }
 
 #[test]
-fn every_dependency_is_named_in_the_sources() {
+fn cargo_manifests_have_no_unused_dependencies() {
     let mut unused = Vec::new();
-    for package in Package::all() {
+    for package in WorkspacePackage::all() {
         for (table, folders) in [
             ("[dependencies]", &["src"][..]),
             ("[target.'cfg(unix)'.dependencies]", &["src"]),
@@ -183,20 +185,22 @@ fn every_dependency_is_named_in_the_sources() {
             ("[build-dependencies]", &["build.rs"]),
         ] {
             let source = package.source(folders);
-            for dependency in package.listed(table) {
-                if !names(&source, dependency) && !USED_UNNAMED.contains(&(package.name(), dependency)) {
+            for dependency in package.dependencies(table) {
+                if !mentions_crate(&source, dependency)
+                    && !GENERATED_CODE_DEPENDENCIES.contains(&(package.name(), dependency))
+                {
                     unused.push(format!("{} {table} {dependency}", package.name()));
                 }
             }
         }
     }
-    assert_eq!(unused, Vec::<String>::new(), "nothing uses these: take them out of the manifests");
+    assert_eq!(unused, Vec::<String>::new(), "remove these unused dependencies from the manifests");
 }
 
 #[test]
-fn no_test_stands_in_a_target_whose_tests_are_never_run() {
+fn cargo_targets_with_tests_disabled_contain_no_tests() {
     let mut lost = Vec::new();
-    for package in Package::all() {
+    for package in WorkspacePackage::all() {
         for (table, source) in [("[lib]", "src"), ("[[bin]]", "src/main.rs")] {
             let text = package.source(&[source]);
             let untested = package.table(table).lines().any(|line| line == "test = false");
@@ -205,5 +209,5 @@ fn no_test_stands_in_a_target_whose_tests_are_never_run() {
             }
         }
     }
-    assert_eq!(lost, Vec::<String>::new(), "take \"test = false\" out of these manifests");
+    assert_eq!(lost, Vec::<String>::new(), "remove \"test = false\" from these manifests");
 }

@@ -2,20 +2,20 @@
 
 use std::{fs, path::Path};
 
-use baton_model::{action, check};
+use baton_model::{action, lint};
 
 fn page(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The blocks between ```yaml and ```.
+/// Returns the contents of the YAML code blocks of a page.
 fn examples(page: &str) -> Vec<&str> {
     page.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect()
 }
 
 #[test]
-fn the_examples_of_the_language_are_taken_together() {
+fn runbook_docs_examples_are_valid() {
     let page = page("runbooks.md");
     let files: Vec<(String, String)> = examples(&page)
         .into_iter()
@@ -24,26 +24,26 @@ fn the_examples_of_the_language_are_taken_together() {
         })
         .collect();
     assert_eq!(files.len(), 2, "examples");
-    let faults: String = check::check_files(&files).iter().map(|fault| format!("{fault}\n")).collect();
+    let faults: String = lint::check_files(&files).iter().map(|fault| format!("{fault}\n")).collect();
     assert_eq!(faults, "");
 }
 
 #[test]
-fn the_access_file_of_the_page_on_security_is_taken() {
+fn security_docs_access_file_example_is_valid() {
     let page = page("security.md");
     let files: Vec<(String, String)> =
         examples(&page).into_iter().map(|text| ("access.yaml".to_owned(), text.to_owned())).collect();
     assert_eq!(files.len(), 1, "examples");
-    let faults: String = check::check_files(&files).iter().map(|fault| format!("{fault}\n")).collect();
+    let faults: String = lint::check_files(&files).iter().map(|fault| format!("{fault}\n")).collect();
     assert_eq!(faults, "");
 }
 
-/// It shows parts of the files that it tells people to copy, and a few small files of its own.
+/// The custom product guide contains excerpts of the sample files, plus a few small standalone examples.
 #[test]
-fn the_page_on_ones_own_product_shows_its_files_as_they_are_and_the_others_are_taken() {
+fn examples_in_custom_product_guide_are_valid() {
     let page = page("your-product.md");
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples/your-product");
-    let read = |name: &str| fs::read_to_string(folder.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples/your-product");
+    let read = |name: &str| fs::read_to_string(directory.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
     let copied = ["group.yaml", "switchover.yaml", "failover.yaml", "rejoin.yaml"].map(read);
     let (shown, own): (Vec<&str>, Vec<&str>) =
         examples(&page).into_iter().partition(|text| copied.iter().any(|file| file.contains(*text)));
@@ -53,12 +53,12 @@ fn the_page_on_ones_own_product_shows_its_files_as_they_are_and_the_others_are_t
         None => "group.yaml".to_owned(),
     };
     let files: Vec<(String, String)> = own.into_iter().map(|text| (named(text), text.to_owned())).collect();
-    let faults: String = check::check_files(&files).iter().map(|fault| format!("{fault}\n")).collect();
+    let faults: String = lint::check_files(&files).iter().map(|fault| format!("{fault}\n")).collect();
     assert_eq!(faults, "");
 }
 
 #[test]
-fn every_action_is_described_with_its_timeout_and_every_parameter() {
+fn action_docs_cover_every_timeout_and_parameter() {
     let page = page("actions.md");
     let mut missing = Vec::new();
     for entry in action::catalogue() {
@@ -81,7 +81,7 @@ fn every_action_is_described_with_its_timeout_and_every_parameter() {
 }
 
 #[test]
-fn no_action_is_described_that_does_not_exist() {
+fn action_docs_list_no_unknown_actions() {
     let page = page("actions.md");
     let names: Vec<&str> = action::catalogue().iter().map(|entry| entry.name).collect();
     let unknown: Vec<&str> =
@@ -96,55 +96,60 @@ fn step_names(product: &str, runbook: &str) -> Vec<String> {
     text.lines().filter_map(|line| line.trim_start().strip_prefix("- name: ")).map(str::to_owned).collect()
 }
 
-/// A step is named as in: `rejoin` "Drop the old replication schema".
-fn names_every_step(product: &str, runbooks: &[&str]) {
+/// Asserts that the product's documentation page lists exactly the steps of its runbooks. Each is written as the
+/// runbook name and the quoted step name, such as `rejoin` "Drop the old replication schema".
+fn assert_docs_list_steps(product: &str, runbooks: &[&str]) {
     let page = page(&format!("products/{product}.md")).split_whitespace().collect::<Vec<_>>().join(" ");
     for runbook in runbooks {
         let names = step_names(product, &format!("{runbook}.yaml"));
         assert!(names.len() > 1, "{runbook}: {names:?}");
-        let told: Vec<&str> = page
+        let documented: Vec<&str> = page
             .split(&format!("`{runbook}` \""))
             .skip(1)
             .map(|rest| rest.split('"').next().unwrap_or_default())
             .collect();
-        let left_out: Vec<&String> = names.iter().filter(|name| !told.contains(&name.as_str())).collect();
-        assert!(left_out.is_empty(), "{runbook}: not on the page: {left_out:?}");
-        let unknown: Vec<&&str> = told.iter().filter(|told| !names.iter().any(|name| name == *told)).collect();
+        let undocumented: Vec<&String> = names.iter().filter(|name| !documented.contains(&name.as_str())).collect();
+        assert!(undocumented.is_empty(), "{runbook}: not on the page: {undocumented:?}");
+        let unknown: Vec<&&str> =
+            documented.iter().filter(|documented| !names.iter().any(|name| name == *documented)).collect();
         assert!(unknown.is_empty(), "{runbook} has no steps {unknown:?}");
     }
 }
 
 #[test]
-fn the_page_of_horizon_daas_names_every_step_of_its_runbooks_and_no_other() {
-    names_every_step("horizon-daas", &["enable-writes", "promote-provider", "promote-tenant", "rejoin", "switchover"]);
+fn horizon_daas_docs_match_runbook_step_names() {
+    assert_docs_list_steps(
+        "horizon-daas",
+        &["enable-writes", "promote-provider", "promote-tenant", "rejoin", "switchover"],
+    );
 }
 
 #[test]
-fn the_page_of_genesys_framework_names_every_step_of_its_runbooks_and_no_other() {
-    names_every_step("genesys-framework", &["start", "failover", "switchback", "reseed", "add-database"]);
+fn genesys_framework_docs_match_runbook_step_names() {
+    assert_docs_list_steps("genesys-framework", &["start", "failover", "switchback", "reseed", "add-database"]);
 }
 
 #[test]
-fn the_page_of_avaya_pom_names_every_step_of_its_runbooks_and_no_other() {
-    names_every_step("avaya-pom", &["switchover", "resume-data-movement", "stop", "start"]);
+fn avaya_pom_docs_match_runbook_step_names() {
+    assert_docs_list_steps("avaya-pom", &["switchover", "resume-data-movement", "stop", "start"]);
 }
 
 #[test]
-fn the_page_of_persistent_chat_names_every_step_of_its_runbooks_and_no_other() {
-    names_every_step("persistent-chat", &["failover", "failback"]);
+fn persistent_chat_docs_match_runbook_step_names() {
+    assert_docs_list_steps("persistent-chat", &["failover", "failback"]);
 }
 
 #[test]
-fn the_page_of_teradata_data_mover_names_every_step_of_its_runbooks_and_no_other() {
-    names_every_step("teradata-data-mover", &["configure", "failover", "switchback"]);
+fn teradata_data_mover_docs_match_runbook_step_names() {
+    assert_docs_list_steps("teradata-data-mover", &["configure", "failover", "switchback"]);
 }
 
-/// All Rust sources below a directory.
-fn functions(directory: &Path, found: &mut String) {
+/// Appends all Rust source under a directory to `found`.
+fn collect_source_text(directory: &Path, found: &mut String) {
     for entry in fs::read_dir(directory).expect("a directory").flatten() {
         let path = entry.path();
         if path.is_dir() {
-            functions(&path, found);
+            collect_source_text(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             found.push_str(&fs::read_to_string(&path).expect("a source file is text"));
         }
@@ -152,18 +157,18 @@ fn functions(directory: &Path, found: &mut String) {
 }
 
 #[test]
-fn the_tests_that_the_architecture_names_exist() {
+fn architecture_doc_references_only_existing_tests() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let page = fs::read_to_string(root.join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
-    // A test's name is a sentence: at least three words.
-    let sentence = |name: &&str| {
+    // Treat a snake_case identifier of at least four words as a test name.
+    let is_test_name = |name: &&str| {
         name.matches('_').count() > 2 && name.chars().all(|c| c.is_ascii_lowercase() || c == '_' || c.is_ascii_digit())
     };
-    let named: Vec<&str> = page.split('`').skip(1).step_by(2).filter(sentence).collect();
+    let named: Vec<&str> = page.split('`').skip(1).step_by(2).filter(is_test_name).collect();
     assert!(named.len() > 20, "{named:?}");
     let mut sources = String::new();
     for part in ["shared", "coordinator", "agent", "cli", "tests"] {
-        functions(&root.join(part), &mut sources);
+        collect_source_text(&root.join(part), &mut sources);
     }
     let exists = |name: &str| ["(", "<"].iter().any(|next| sources.contains(&format!("fn {name}{next}")));
     let missing: Vec<&&str> = named.iter().filter(|name| !exists(name)).collect();

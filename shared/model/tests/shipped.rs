@@ -1,4 +1,4 @@
-//! The groups under `deploy` as users copy them, before anything in them was changed.
+//! Checks the example groups and runbooks shipped under `deploy`.
 
 use std::{
     fs,
@@ -6,13 +6,13 @@ use std::{
 };
 
 use baton_model::{
-    check::check_doubts,
-    group::{Automatic, Group, Mode},
+    group::{AutomaticFailoverSetting, FailoverPolicyMode, Group},
+    lint::check_warnings,
     parse,
 };
 
-/// What is copied for a product that Baton does not know.
-fn skeletons() -> PathBuf {
+/// The template directory for products without shipped runbooks.
+fn custom_product_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples/your-product")
 }
 
@@ -20,7 +20,9 @@ fn skeletons() -> PathBuf {
 fn files() -> Vec<(String, String)> {
     let products = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks");
     let products = fs::read_dir(&products).expect("the folder").flatten().map(|product| product.path());
-    let files = products.chain([skeletons()]).flat_map(|folder| fs::read_dir(folder).expect("a product's folder"));
+    let files = products
+        .chain([custom_product_dir()])
+        .flat_map(|directory| fs::read_dir(directory).expect("a product's folder"));
     let paths = files.map(|file| file.expect("a file").path());
     let written = paths.filter(|path| path.extension().is_some_and(|extension| extension == "yaml"));
     written.map(|path| (path.display().to_string(), fs::read_to_string(&path).expect("a file is text"))).collect()
@@ -36,43 +38,45 @@ fn groups() -> Vec<(String, Group)> {
     files.map(read).collect()
 }
 
-/// Probes are guesses until somebody has seen them answer: a wrong address of a page looks like a dead service.
+/// Shipped groups must not fail over automatically until a user has tested their health probes, because a wrong probe
+/// URL looks like a failed service.
 #[test]
-fn no_shipped_group_fails_over_by_itself_before_somebody_says_so() {
+fn shipped_groups_do_not_enable_automatic_failover() {
     let groups = groups();
     assert!(groups.len() >= 6, "only {} groups", groups.len());
-    let armed = |group: &Group| matches!(&group.automatic, Some(Automatic::Policy(policy)) if policy.mode == Mode::On);
+    let armed = |group: &Group| matches!(&group.automatic, Some(AutomaticFailoverSetting::Policy(policy)) if policy.mode == FailoverPolicyMode::On);
     let armed: Vec<&String> = groups.iter().filter(|(_, group)| armed(group)).map(|(path, _)| path).collect();
     assert!(armed.is_empty(), "these fail over as soon as they are applied: {armed:?}");
 }
 
-/// Their pages say that only `mode: on` is left to add.
+/// The documentation promises that setting `mode: on` is enough to enable automatic failover safely, so fencing must
+/// already be configured.
 #[test]
-fn a_shipped_group_that_is_armed_fences_its_old_primary() {
+fn shipped_groups_fence_old_primary_when_failover_is_enabled() {
     let mut armed = 0;
     for (path, mut group) in groups() {
-        if let Some(Automatic::Policy(policy)) = &mut group.automatic {
-            policy.mode = Mode::On;
+        if let Some(AutomaticFailoverSetting::Policy(policy)) = &mut group.automatic {
+            policy.mode = FailoverPolicyMode::On;
             armed += 1;
         }
-        let gaps = group.gaps();
+        let gaps = group.fencing_gaps();
         assert!(gaps.is_empty(), "{path}: {gaps:#?}");
     }
-    assert!(armed > 0, "no shipped group can fail over by itself");
+    assert!(armed > 0, "no shipped group configures automatic failover");
 }
 
 #[test]
-fn nothing_shipped_needs_a_warning() {
+fn shipped_groups_and_runbooks_produce_no_warnings() {
     let files = files();
     assert!(files.len() > 20, "only {} files", files.len());
-    let told: Vec<String> = check_doubts(&files).iter().map(ToString::to_string).collect();
-    assert!(told.is_empty(), "{told:#?}");
+    let warnings: Vec<String> = check_warnings(&files).iter().map(ToString::to_string).collect();
+    assert!(warnings.is_empty(), "{warnings:#?}");
 }
 
-/// Its page says so, and nobody reads more on the first day.
+/// The documentation promises that the custom product sample is shorter than 130 lines, so that it is quick to read.
 #[test]
-fn your_product_sample_has_fewer_than_130_lines() {
-    let begins = skeletons().display().to_string();
+fn custom_product_sample_has_fewer_than_130_lines() {
+    let begins = custom_product_dir().display().to_string();
     let lines: usize =
         files().iter().filter(|(path, _)| path.starts_with(&begins)).map(|(_, text)| text.lines().count()).sum();
     assert!((1..130).contains(&lines), "{lines} lines");

@@ -1,57 +1,57 @@
-//! Replaces a file as a whole: after a crash there is either the old file or the new one.
+//! Atomic file replacement: after a crash, either the old or the new content is present.
 //!
-//! The new file is written beside the old one and synced, then renamed, then the directory is synced. A reader that has
-//! the old file open keeps its content. Extended attributes and ACLs are not carried over.
+//! Writes and syncs a temporary file in the same directory, renames it, then syncs the directory. A reader that has the
+//! old file open keeps the old content. Extended attributes and ACLs are not preserved.
 
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::private;
+use crate::private_files;
 
 #[cfg_attr(unix, path = "atomic_file/unix.rs")]
 #[cfg_attr(windows, path = "atomic_file/windows.rs")]
-mod system;
+mod os;
 
-pub use system::{Version, replace, settle, version};
+pub use os::{FileVersion, fsync_path, replace, version};
 
-/// What becomes of a file that is there already.
+/// What to do if the target file already exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Replace {
-    /// It is replaced.
+pub enum OverwritePolicy {
+    /// Replace the existing file.
     #[default]
     Allowed,
-    /// It stays, and the write is an error of kind `AlreadyExists`.
+    /// Keep the existing file and fail with `AlreadyExists`.
     Refused,
 }
 
-/// Owner and mode of the new file.
+/// The owner, mode and overwrite policy for an atomic write.
 #[derive(Debug, Clone, Default)]
-pub struct WriteOptions {
-    /// The mode; when absent that of the old file, and 0644 when there is none.
+pub struct AtomicWriteOptions {
+    /// The file mode. Defaults to the old file's mode, or 0644 for a new file.
     pub mode: Option<u32>,
-    /// User and group; when absent those of the old file where this process may set them, else its own.
+    /// The user and group IDs. Default to the old file's if this process may set them, otherwise to its own.
     pub owner: Option<(u32, u32)>,
-    /// What becomes of an old file.
-    pub replace: Replace,
+    /// Whether an existing file may be replaced.
+    pub replace: OverwritePolicy,
 }
 
-/// The step that failed. Up to the rename, the old file is unchanged.
+/// A failed step of an atomic write. The old file is unchanged unless the rename has happened.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {verb} {}: {source}", .path.display())]
 pub struct AtomicFileError {
-    /// What was tried.
+    /// The operation that failed.
     pub verb: &'static str,
-    /// With which file or directory.
+    /// The file or directory involved.
     pub path: PathBuf,
-    /// What the system said.
+    /// The underlying I/O error.
     pub source: io::Error,
 }
 
-/// Writes a file as a whole. A symbolic link is followed, and its target replaced: links are how packages and
-/// administrators place configuration.
-pub fn write(path: &Path, bytes: &[u8], options: &WriteOptions) -> Result<(), AtomicFileError> {
+/// Writes a file atomically. Follows a symlink and replaces its target, because packages and administrators often
+/// symlink configuration files.
+pub fn write(path: &Path, bytes: &[u8], options: &AtomicWriteOptions) -> Result<(), AtomicFileError> {
     let fail = |verb, path: &Path| {
         let path = path.to_path_buf();
         move |source| AtomicFileError { verb, path, source }
@@ -64,26 +64,27 @@ pub fn write(path: &Path, bytes: &[u8], options: &WriteOptions) -> Result<(), At
     let old = match target.metadata() {
         Ok(metadata) => Some(metadata),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(fail("look at", &target)(error)),
+        Err(error) => return Err(fail("stat", &target)(error)),
     };
 
-    let (mut file, beside) = create_beside(&target).map_err(fail("create a file beside", &target))?;
-    let beside = Beside(Some(beside));
-    file.write_all(bytes).map_err(fail("write", beside.path()))?;
+    let (mut file, temp) = create_temp_file(&target).map_err(fail("create a temporary file for", &target))?;
+    let temp = TempFile(Some(temp));
+    file.write_all(bytes).map_err(fail("write", temp.path()))?;
     let old = old.as_ref().map(|old| (target.as_path(), old));
-    system::dress((&file, beside.path()), options, old).map_err(|(verb, source)| fail(verb, beside.path())(source))?;
-    file.sync_all().map_err(fail("sync", beside.path()))?;
+    os::apply_permissions((&file, temp.path()), options, old)
+        .map_err(|(verb, source)| fail(verb, temp.path())(source))?;
+    file.sync_all().map_err(fail("sync", temp.path()))?;
     drop(file);
 
     match options.replace {
-        Replace::Allowed => {
-            replace(beside.path(), &target).map_err(fail("replace", &target))?;
-            beside.renamed();
+        OverwritePolicy::Allowed => {
+            replace(temp.path(), &target).map_err(fail("replace", &target))?;
+            temp.mark_renamed();
         }
-        // A link fails if the name is taken. A rename would replace the file, and a check beforehand could come too late.
-        Replace::Refused => std::fs::hard_link(beside.path(), &target).map_err(fail("create", &target))?,
+        // Unlike a rename, a hard link fails if the target exists. Checking first would be racy.
+        OverwritePolicy::Refused => std::fs::hard_link(temp.path(), &target).map_err(fail("create", &target))?,
     }
-    settle(directory).map_err(fail("sync", directory))
+    fsync_path(directory).map_err(fail("sync", directory))
 }
 
 fn resolve(path: &Path) -> io::Result<PathBuf> {
@@ -93,41 +94,43 @@ fn resolve(path: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// A new, empty file that only this process can read, in the directory of `target`: a rename does not cross file systems.
-pub(crate) fn create_beside(target: &Path) -> io::Result<(File, PathBuf)> {
+/// Creates an empty, owner-only temporary file in the directory of `target`, because a rename cannot cross file
+/// systems.
+pub(crate) fn create_temp_file(target: &Path) -> io::Result<(File, PathBuf)> {
     static COUNTER: AtomicU64 = AtomicU64::new(0);
-    let name = target.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "it names no file"))?;
+    let name =
+        target.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"))?;
     loop {
-        let mut beside = std::ffi::OsString::from(".");
-        beside.push(name);
-        beside.push(format!(".{}-{}.new", std::process::id(), COUNTER.fetch_add(1, Ordering::Relaxed)));
-        let beside = target.with_file_name(beside);
-        match private::options().write(true).create_new(true).open(&beside) {
-            Ok(file) => return Ok((file, beside)),
-            // A killed process with the same pid has left this file: take the next name.
+        let mut temp = std::ffi::OsString::from(".");
+        temp.push(name);
+        temp.push(format!(".{}-{}.new", std::process::id(), COUNTER.fetch_add(1, Ordering::Relaxed)));
+        let temp = target.with_file_name(temp);
+        match private_files::options().write(true).create_new(true).open(&temp) {
+            Ok(file) => return Ok((file, temp)),
+            // The file was left behind by a killed process that had the same PID. Try the next temporary file name.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }
     }
 }
 
-/// The new file beside the target. It is removed on drop, unless it has taken the target's place.
-struct Beside(Option<PathBuf>);
+/// A temporary file that is deleted on drop unless it was renamed to the target.
+struct TempFile(Option<PathBuf>);
 
-impl Beside {
+impl TempFile {
     fn path(&self) -> &Path {
-        self.0.as_deref().expect("only `renamed` takes the path, and it takes self")
+        self.0.as_deref().expect("the path is present until the guard is consumed")
     }
 
-    fn renamed(mut self) {
+    fn mark_renamed(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Beside {
+impl Drop for TempFile {
     fn drop(&mut self) {
         if let Some(path) = &self.0 {
-            // Nothing better can be done with an error here; the file is in nobody's way.
+            // Best effort: a leftover temporary file is harmless.
             let _ = std::fs::remove_file(path);
         }
     }
@@ -147,33 +150,33 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_replaced_as_a_whole_and_nothing_is_left_beside() {
+    fn atomic_write_replaces_content_and_leaves_no_temp_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a.conf");
         for text in ["one", "two", ""] {
-            write(&path, text.as_bytes(), &WriteOptions::default()).unwrap();
+            write(&path, text.as_bytes(), &AtomicWriteOptions::default()).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
         }
         assert_eq!(names(directory.path()), ["a.conf"]);
     }
 
     #[test]
-    fn a_reader_that_has_the_old_file_open_goes_on_reading_the_old_file() {
+    fn open_reader_keeps_old_content_after_atomic_write() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a.conf");
         std::fs::write(&path, "old").unwrap();
         let mut reader = File::open(&path).unwrap();
-        write(&path, b"new", &WriteOptions::default()).unwrap();
-        let mut seen = String::new();
-        io::Read::read_to_string(&mut reader, &mut seen).unwrap();
-        assert_eq!(seen, "old");
+        write(&path, b"new", &AtomicWriteOptions::default()).unwrap();
+        let mut content = String::new();
+        io::Read::read_to_string(&mut reader, &mut content).unwrap();
+        assert_eq!(content, "old");
     }
 
     #[test]
-    fn a_file_that_is_there_is_not_replaced_when_that_is_refused() {
+    fn atomic_write_without_overwrite_keeps_existing_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("key.pem");
-        let options = WriteOptions { mode: Some(0o600), replace: Replace::Refused, ..Default::default() };
+        let options = AtomicWriteOptions { mode: Some(0o600), replace: OverwritePolicy::Refused, ..Default::default() };
         write(&path, b"first", &options).unwrap();
         let error = write(&path, b"second", &options).unwrap_err();
         assert_eq!(error.source.kind(), io::ErrorKind::AlreadyExists);
@@ -182,12 +185,12 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_names_the_step_and_leaves_nothing_behind() {
+    fn failed_atomic_write_removes_temp_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("taken");
         std::fs::create_dir(&path).unwrap();
         std::fs::write(path.join("inside"), "x").unwrap();
-        let error = write(&path, b"new", &WriteOptions::default()).unwrap_err();
+        let error = write(&path, b"new", &AtomicWriteOptions::default()).unwrap_err();
         assert_eq!(error.verb, "replace");
         assert_eq!(names(directory.path()), ["taken"]);
     }

@@ -1,92 +1,92 @@
-//! The private certificate authority of one installation: two files, and what they sign.
+//! The private certificate authority (CA) of an installation.
 //!
-//! Whoever has `ca-key.pem` can issue any identity. So the authority is never a service on the network, and neither a
-//! coordinator nor an agent holds its key.
+//! Anyone with `ca-key.pem` can issue any identity. The CA is therefore never a network service, and no coordinator or
+//! agent holds its key.
 
 mod authority;
 mod issued;
 
 mod invitation;
 mod request;
-mod answer;
+mod signing;
 mod ledger;
-mod succession;
+mod rotation;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::identity::NameError;
+use crate::identity::IdentityNameError;
 use crate::tls::TlsError;
 
-pub use answer::{Answer, Refusal};
-pub use authority::{CertificateAuthority, CreateOptions, IssueOptions};
-pub use invitation::Invitation;
-pub use issued::Issued;
-pub use ledger::{LEDGER_FILE, Ledger};
-pub use request::Wish;
-pub(crate) use request::forget_older_key;
-pub use succession::{Standing, Succession};
+pub use authority::{CaOptions, CertificateAuthority, CertificateOptions};
+pub use invitation::EnrollmentInvitation;
+pub use issued::IssuedCertificate;
+pub use ledger::{CaLedger, LEDGER_FILE};
+pub use request::KeyAwaitingCertificate;
+pub(crate) use request::discard_stale_pending_key;
+pub use rotation::{CaRotation, CaTrustState};
+pub use signing::{CertificateSigningDecision, CertificateSigningRejection};
 
-/// The certificate of the authority, in the authority's own directory and in each identity directory.
+/// The CA certificate, in the CA directory and in each identity directory.
 pub const CA_CERTIFICATE_FILE: &str = "ca.pem";
-/// The key of the authority, in the authority's own directory only.
+/// The CA's private key, stored only in the CA directory.
 pub const CA_KEY_FILE: &str = "ca-key.pem";
 /// The certificate of an identity.
 pub const CERTIFICATE_FILE: &str = "cert.pem";
 /// The key of an identity.
 pub const KEY_FILE: &str = "key.pem";
-/// The new key during a renewal, until its certificate has come and is in use.
+/// The pending key during a renewal, kept until its certificate is installed.
 pub const NEXT_KEY_FILE: &str = "next-key.pem";
 
-/// The default validity of an authority.
+/// The default validity of a CA certificate.
 pub const CA_VALIDITY_DEFAULT: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// The default validity of a certificate.
 pub const CERTIFICATE_VALIDITY_DEFAULT: Duration = Duration::from_secs(365 * 86_400);
-/// Certificates begin this long before they are made, so that hosts whose clocks are behind accept them.
+/// Certificates are backdated by this much, so that hosts with slow clocks accept them.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
 
-/// Why the authority did not do what was asked.
+/// An error from a CA operation.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    /// The name breaks the rule for names.
-    #[error("BTN-0310 {0}")]
-    Name(#[from] NameError),
+    /// An invalid identity name.
+    #[error("BTN-0310 cannot create the certificate: {0}")]
+    Name(#[from] IdentityNameError),
     /// A name that is neither a DNS name nor an IP address.
-    #[error("BTN-0311 `{0}` is neither a DNS name nor an IP address; a certificate can name only these")]
+    #[error("BTN-0311 invalid certificate address `{0}`: expected a DNS name or an IP address")]
     AlternativeName(String),
     /// A coordinator's certificate without an address, which no client could verify.
-    #[error("BTN-0312 a coordinator needs at least one DNS name or IP address under which it is called")]
+    #[error("BTN-0312 a coordinator certificate needs at least one DNS name or IP address that clients connect to")]
     NoAlternativeName,
     /// The file exists already.
-    #[error("BTN-0313 {} exists already and is not overwritten. Choose another directory, or move it away first", .0.display())]
+    #[error("BTN-0313 {} already exists and will not be overwritten. Choose another directory, or move it away first", .0.display())]
     Exists(PathBuf),
-    /// The certificate for a request would stand beside a key that it does not belong to.
+    /// The target directory holds a key that does not match the certificate request.
     #[error(
-        "BTN-0313 {} is another key than that of the certificate request, and is not overwritten: beside it the new certificate would be of no \
-         use. Choose another directory, or move the key away first",
+        "BTN-0313 the existing key {} does not match the certificate request and will not be overwritten. \
+         Choose another directory, or move the key away first",
         .0.display()
     )]
-    OtherKey(PathBuf),
-    /// The certificate would outlive its authority.
+    KeyMismatch(PathBuf),
+    /// The certificate would expire after its CA.
     #[error(
-        "BTN-0314 the certificate would be valid until {wanted}, but its authority ends on {authority}. \
-         Ask for a shorter validity, or let a new authority take its place: \"baton ca replace --help\""
+        "BTN-0314 the certificate would be valid until {wanted}, but the CA expires on {authority}. Request \
+         a shorter validity, or rotate the CA: see \"baton ca replace --help\""
     )]
     OutlivesAuthority {
-        /// When the certificate would end.
+        /// The requested expiry time.
         wanted: String,
-        /// When the authority ends.
+        /// The CA's expiry time.
         authority: String,
     },
-    /// The validity is not a sensible one.
-    #[error("BTN-0315 a validity of {0:?} is not possible: it is at least a minute and at most 100 years")]
+    /// The validity period is out of range.
+    #[error("BTN-0315 invalid validity period {0:?}: it must be between one minute and 100 years")]
     Validity(Duration),
-    /// A file of the authority that is not what it should be.
-    #[error("BTN-0316 {} is not usable: {reason}", .path.display())]
+    /// A CA file has invalid content.
+    #[error("BTN-0316 cannot use the certificate authority file {}: {reason}", .path.display())]
     Unusable {
-        /// The file.
+        /// The path of the invalid CA file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the file is invalid.
         reason: String,
     },
     /// A certificate request that cannot be signed.
@@ -95,55 +95,54 @@ pub enum CaError {
     /// A file could not be read or written.
     #[error("BTN-0318 cannot {verb} {}: {source}", .path.display())]
     File {
-        /// What was tried.
+        /// The operation that failed.
         verb: &'static str,
-        /// With which file.
+        /// The file involved.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// Text that is no invitation, or one for somebody else.
-    #[error(
-        "BTN-0326 this is no invitation for this program: {0}. Copy the whole line that the authority's machine has printed"
-    )]
+    /// The enrollment invitation token is malformed, or was issued for another kind of identity.
+    #[error("BTN-0326 invalid invitation: {0}. Copy the entire line that was printed on the CA host")]
     Invitation(String),
     /// An invitation that has expired, or a host whose clock is wrong.
     #[error(
-        "BTN-0326 the invitation is valid from {begins} to {ends}, and this host's clock says {now}. Correct the clock if it is wrong; \
-         otherwise invite again"
+        "BTN-0326 the invitation is valid from {begins} to {ends}, but this host's clock shows {now}. \
+         Correct the clock if it is wrong; otherwise create a new invitation"
     )]
     Outdated {
-        /// When the invitation begins to be valid.
+        /// The start of the invitation's validity.
         begins: String,
-        /// When it ends.
+        /// The end of the invitation's validity.
         ends: String,
         /// This host's time.
         now: String,
     },
-    /// The authority refused the request; its text begins with a code.
+    /// The CA rejected the request. The message starts with an error code.
     #[error("{0}")]
     Refused(String),
-    /// What came back for a request is not what was asked for.
-    #[error("BTN-0330 what came back for a certificate request is not used: {0}")]
-    Answer(String),
-    /// It signs nothing any more.
+    /// The returned certificate does not match the request.
+    #[error("BTN-0330 the response to the certificate request was rejected: {0}")]
+    InvalidResponse(String),
+    /// The CA has been rotated out and no longer signs certificates.
     #[error(
-        "BTN-0338 the authority in {} was replaced, and signs nothing any more. Use the one in {}, with --ca",
+        "BTN-0338 the CA in {} has been replaced and no longer signs certificates. Use --ca to select the \
+         new CA in {}",
         .authority.display(), .by.display()
     )]
     Replaced {
-        /// The old authority's directory.
+        /// The old CA's directory.
         authority: PathBuf,
-        /// The new one's.
+        /// The new CA's directory.
         by: PathBuf,
     },
-    /// One authority cannot take the place of the other.
-    #[error("BTN-0339 this authority cannot be replaced so: {0}. \"baton ca replace --help\" says what goes where")]
-    Succession(String),
+    /// The requested CA rotation is not possible.
+    #[error("BTN-0339 cannot replace the CA: {0}. See \"baton ca replace --help\"")]
+    Rotation(String),
     /// The identity that makes the request cannot be used.
     #[error(transparent)]
     Identity(#[from] TlsError),
-    /// A cryptographic operation failed, which no input explains.
-    #[error("BTN-0319 the certificate could not be made: {0}")]
+    /// A cryptographic operation failed for a reason unrelated to the input.
+    #[error("BTN-0319 cannot create the certificate: {0}")]
     Crypto(#[from] rcgen::Error),
 }

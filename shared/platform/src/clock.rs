@@ -1,34 +1,34 @@
-//! Clocks, passed in as a parameter, so that tests and simulations decide what time it is.
+//! Injectable clocks, so that tests and simulations control time.
 //!
-//! Decisions do not read a clock. They take milliseconds as a parameter.
+//! Decision logic never reads a clock. It takes milliseconds as a parameter.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::system;
+use crate::os;
 
-/// The clocks of a machine. Their values must not be mixed.
+/// A machine's clocks. Values from different clocks must not be compared.
 pub trait Clock: Send + Sync + 'static {
-    /// Wall clock, milliseconds since 1970. For stamps that people read; it may jump in both directions, so never
-    /// for measuring a wait.
+    /// Wall clock time in Unix milliseconds, for display. It can jump in either direction, so never use it to measure
+    /// durations.
     fn now_unix_ms(&self) -> u64;
 
-    /// Milliseconds since some moment in the past of this process; never goes back. For deadlines.
+    /// Monotonic milliseconds since an arbitrary point in this process. Used for deadlines.
     fn monotonic_ms(&self) -> u64;
 
-    /// Milliseconds since the machine started; never goes back, and counts the time for which it slept. For leases,
-    /// which go on expiring while a machine is suspended.
+    /// Monotonic milliseconds since boot, including time in suspend. Used for leases, which keep expiring while the
+    /// machine is suspended.
     fn boot_ms(&self) -> u64;
 
-    /// Milliseconds by the hardware clock, which goes on while a hypervisor has paused the machine and all its other clocks.
-    /// It counts whole seconds, can be set, and may be hours off. None if there is none. Reading it takes a moment.
+    /// The hardware clock (RTC) in milliseconds, or `None` if there is none. It keeps running while a hypervisor pauses
+    /// the machine. It has one-second resolution, can be set, may be hours off, and is slow to read.
     fn hardware_ms(&self) -> Option<u64> {
         None
     }
 }
 
-/// The machine's clocks.
+/// The real system clocks.
 #[derive(Debug, Clone, Copy)]
 pub struct SystemClock {
     // tokio's clock, not std's. Both agree in production, and tokio's follows a paused or simulated runtime.
@@ -36,7 +36,7 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// A clock whose monotonic part begins at 0 now.
+    /// Creates a clock whose monotonic time starts at 0.
     pub fn new() -> Self {
         Self { started: tokio::time::Instant::now() }
     }
@@ -50,7 +50,7 @@ impl Default for SystemClock {
 
 impl Clock for SystemClock {
     fn now_unix_ms(&self) -> u64 {
-        // A clock set before 1970 gives 0: a stamp that is plainly wrong is better than a process that stops.
+        // Return 0 for a clock set before 1970: an obviously wrong timestamp is better than a crash.
         SystemTime::now().duration_since(UNIX_EPOCH).map(|since| since.as_millis() as u64).unwrap_or_default()
     }
 
@@ -59,41 +59,41 @@ impl Clock for SystemClock {
     }
 
     fn boot_ms(&self) -> u64 {
-        system::boot_ms()
+        os::boot_ms()
     }
 
     fn hardware_ms(&self) -> Option<u64> {
-        system::hardware_ms()
+        os::hardware_ms()
     }
 }
 
-/// A clock that stands until it is moved; its clones show the same time.
+/// A test clock that only advances when told to. Clones share the same time.
 #[derive(Debug, Clone, Default)]
 pub struct ManualClock {
-    times: Arc<Times>,
+    times: Arc<ManualClockState>,
 }
 
 #[derive(Debug, Default)]
-struct Times {
+struct ManualClockState {
     unix_ms: AtomicU64,
     monotonic_ms: AtomicU64,
 }
 
 impl ManualClock {
-    /// A clock that shows this wall time, and 0 on its monotonic part.
+    /// Creates a clock at this wall time, with monotonic time 0.
     pub fn at_unix_ms(unix_ms: u64) -> Self {
         let clock = Self::default();
         clock.set_unix_ms(unix_ms);
         clock
     }
 
-    /// Lets time pass, on both parts.
+    /// Advances both the wall clock and the monotonic clock.
     pub fn advance_ms(&self, by_ms: u64) {
         self.times.unix_ms.fetch_add(by_ms, Ordering::SeqCst);
         self.times.monotonic_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
 
-    /// Sets the wall clock alone, as an administrator or NTP does.
+    /// Sets only the wall clock, as an administrator or NTP would.
     pub fn set_unix_ms(&self, unix_ms: u64) {
         self.times.unix_ms.store(unix_ms, Ordering::SeqCst);
     }
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn setting_the_wall_clock_back_does_not_move_the_monotonic_one() {
+    fn setting_wall_clock_back_leaves_monotonic_clock_unchanged() {
         let clock = ManualClock::at_unix_ms(10_000);
         let other = clock.clone();
         clock.advance_ms(500);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_clock_knows_the_year_and_does_not_go_back() {
+    fn system_clock_is_plausible_and_monotonic() {
         let clock = SystemClock::new();
         assert!(clock.now_unix_ms() > 1_600_000_000_000);
         let first = clock.monotonic_ms();

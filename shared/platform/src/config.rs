@@ -1,88 +1,88 @@
-//! Configuration files: TOML, read strictly.
+//! Strict parsing of TOML configuration files.
 //!
-//! Each refusal names the place and the fault, and says what to write instead. Defaults belong to the type that is read.
+//! Each error gives the position, the problem and a suggested fix. Defaults are defined by the target type.
 //!
-//! Unknown keys are refused by the type itself: put `#[serde(deny_unknown_fields)]` on every struct of a
-//! configuration, and call [`tables_that_take_anything`] in its test, which finds the one that was forgotten.
+//! The type itself must reject unknown keys: put `#[serde(deny_unknown_fields)]` on every configuration struct, and
+//! call [`tables_accepting_unknown_keys`] in its test to catch any that lack it.
 
 use std::path::{Path, PathBuf};
 
-use baton_encoding::{Foreign, REMEDY, decode, line_feeds};
+use baton_encoding::{EncodingError, REMEDY, decode, normalize_line_endings};
 use serde::de::DeserializeOwned;
 
-mod place;
+mod position;
 
-use place::{Place, offset_of};
+use position::{ConfigPosition, offset_of};
 
-/// Why a configuration file is refused.
+/// An error reading or parsing a configuration file.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("BTN-0320 cannot read {}: {source}", .path.display())]
     Read {
-        /// The file.
+        /// The path of the configuration file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// It can be read, but not understood.
+    /// The file has invalid syntax or values.
     #[error("BTN-0321 {}:{line}:{column}: {what}\n{excerpt}", .path.display())]
     Invalid {
-        /// The file.
+        /// The path of the configuration file.
         path: PathBuf,
-        /// From 1.
+        /// The 1-based line number.
         line: usize,
-        /// From 1, in characters.
+        /// The 1-based column, in characters.
         column: usize,
-        /// What is wrong, and what to write instead where that can be guessed.
+        /// The problem, with a suggested fix if there is one.
         what: String,
-        /// The line, with a mark under the place.
+        /// The source line with a caret under the column.
         excerpt: String,
     },
-    /// Its encoding cannot be known.
-    #[error("BTN-0322 {}:{}:{}: {}; {}", .path.display(), .foreign.line, .foreign.column, .foreign.what, REMEDY)]
-    Foreign {
-        /// The file.
+    /// The file's encoding is unsupported or cannot be detected.
+    #[error("BTN-0322 {}:{}:{}: {}; {}", .path.display(), .foreign.line, .foreign.column, .foreign.message, REMEDY)]
+    Encoding {
+        /// The path of the configuration file.
         path: PathBuf,
-        /// Where, and why.
-        foreign: Foreign,
+        /// The position and cause of the decoding error.
+        foreign: EncodingError,
     },
 }
 
 impl ConfigError {
-    /// The reason without code and file, for messages that have their own.
+    /// The message without error code and file name, for embedding in other messages.
     pub fn reason(&self) -> String {
         match self {
             Self::Read { source, .. } => source.to_string(),
-            Self::Invalid { line, column, what, excerpt, .. } => {
-                format!("line {line}, column {column}: {what}\n{excerpt}")
+            Self::Invalid { line, column, what: message, excerpt, .. } => {
+                format!("line {line}, column {column}: {message}\n{excerpt}")
             }
-            Self::Foreign { foreign: Foreign { line, column, what }, .. } => {
-                format!("line {line}, column {column}: {what}; {REMEDY}")
+            Self::Encoding { foreign: EncodingError { line, column, message }, .. } => {
+                format!("line {line}, column {column}: {message}; {REMEDY}")
             }
         }
     }
 }
 
-/// A file's text, kept so that later checks can name a place in it.
+/// A configuration file's text, kept so that later validation can report positions.
 #[derive(Debug, Clone)]
-pub struct Source {
+pub struct ConfigSource {
     path: PathBuf,
     text: String,
 }
 
-impl Source {
-    /// Reads a file as people save it: see [`decode`].
+impl ConfigSource {
+    /// Reads a file in any encoding that [`decode`] supports.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let bytes = std::fs::read(path).map_err(|source| ConfigError::Read { path: path.to_path_buf(), source })?;
-        let text = decode(bytes).map_err(|foreign| ConfigError::Foreign { path: path.to_path_buf(), foreign })?;
+        let text = decode(bytes).map_err(|foreign| ConfigError::Encoding { path: path.to_path_buf(), foreign })?;
         Ok(Self::new(path, &text))
     }
 
-    /// `path` is only shown.
+    /// Wraps already loaded text. `path` is only used in error messages.
     pub fn new(path: &Path, text: &str) -> Self {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        Self { path: path.to_path_buf(), text: line_feeds(text).into_owned() }
+        Self { path: path.to_path_buf(), text: normalize_line_endings(text).into_owned() }
     }
 
     /// Parses the file into its type.
@@ -93,61 +93,64 @@ impl Source {
         })
     }
 
-    /// An error about a value that its type accepts. The keys lead to it from the top of the file; a list's
-    /// entries are counted from 0.
-    pub fn wrong(&self, keys: &[impl AsRef<str>], what: impl Into<String>) -> ConfigError {
-        self.invalid(offset_of(&self.text, keys), what.into())
+    /// Builds an error for a value that parsed but is invalid. `keys` is its path from the root; list indices start at
+    /// 0.
+    pub fn invalid_value(&self, keys: &[impl AsRef<str>], message: impl Into<String>) -> ConfigError {
+        self.invalid(offset_of(&self.text, keys), message.into())
     }
 
-    /// `FILE:LINE:COLUMN` of a value; see [`Source::wrong`].
-    pub fn place(&self, keys: &[impl AsRef<str>]) -> String {
-        let place = Place::of(&self.text, offset_of(&self.text, keys));
-        format!("{}:{}:{}", self.path.display(), place.line, place.column)
+    /// `FILE:LINE:COLUMN` of a value; see [`ConfigSource::invalid_value`].
+    pub fn location(&self, keys: &[impl AsRef<str>]) -> String {
+        let position = ConfigPosition::of(&self.text, offset_of(&self.text, keys));
+        format!("{}:{}:{}", self.path.display(), position.line, position.column)
     }
 
-    fn invalid(&self, offset: usize, what: String) -> ConfigError {
-        let place = Place::of(&self.text, offset);
-        let what = match place.lookalike() {
-            Some(lookalike) => format!("{what}; {lookalike}"),
-            None if place.has_escapes_in_a_path() => {
-                format!(r"{what}; in double quotes \ begins an escape: write this path in single quotes")
+    fn invalid(&self, offset: usize, message: String) -> ConfigError {
+        let position = ConfigPosition::of(&self.text, offset);
+        let message = match position.lookalike() {
+            Some(lookalike) => format!("{message}; {lookalike}"),
+            None if position.has_escapes_in_a_path() => {
+                format!(r"{message}; \ starts an escape sequence in double quotes: use single quotes for this path")
             }
-            None => what,
+            None => message,
         };
-        let (path, excerpt) = (self.path.clone(), place.excerpt());
-        ConfigError::Invalid { path, line: place.line, column: place.column, what, excerpt }
+        let (path, excerpt) = (self.path.clone(), position.excerpt());
+        ConfigError::Invalid { path, line: position.line, column: position.column, what: message, excerpt }
     }
 }
 
-/// Reads a file.
+/// Reads and parses a configuration file.
 pub fn read<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
-    Source::read(path)?.parse()
+    ConfigSource::read(path)?.parse()
 }
 
-/// Reads text; `path` is only shown.
+/// Parses configuration text. `path` is only used in error messages.
 pub fn parse<T: DeserializeOwned>(text: &str, path: &Path) -> Result<T, ConfigError> {
-    Source::new(path, text).parse()
+    ConfigSource::new(path, text).parse()
 }
 
-/// For tests of configuration types: the tables of a valid sample that would accept a misspelt key. Only tables that
-/// are maps on purpose may appear, and the test names them.
-pub fn tables_that_take_anything<T: DeserializeOwned>(sample: &str) -> Vec<String> {
-    let whole = table_of(sample);
+/// Test helper: returns the tables of a valid sample that accept unknown keys. Only intentional maps should appear.
+pub fn tables_accepting_unknown_keys<T: DeserializeOwned>(sample: &str) -> Vec<String> {
+    let root = table_of(sample);
     let name = |path: Vec<String>| if path.is_empty() { "(the file)".into() } else { path.join(".") };
-    spoilt::<T>(&whole).into_iter().filter(|(_, refusal)| refusal.is_none()).map(|(path, _)| name(path)).collect()
+    probe_unknown_keys::<T>(&root)
+        .into_iter()
+        .filter(|(_, rejection)| rejection.is_none())
+        .map(|(path, _)| name(path))
+        .collect()
 }
 
-/// For tests of samples: the keys that the type accepts and the sample does not show, as in `log.filter`. A missing
-/// table appears with its name alone.
-pub fn keys_not_shown<T: DeserializeOwned>(sample: &str) -> Vec<String> {
-    let whole = table_of(sample);
+/// Test helper: returns the keys that the type accepts but the sample omits, such as `log.filter`. A missing table is
+/// listed by name only.
+pub fn keys_missing_from_sample<T: DeserializeOwned>(sample: &str) -> Vec<String> {
+    let root = table_of(sample);
     let mut missing = Vec::new();
-    for (mut path, refusal) in spoilt::<T>(&whole) {
-        let refusal = refusal.unwrap_or_default();
-        // serde quotes the key that it found first, and then every key that it expected.
-        for key in refusal.split('`').skip(3).step_by(2) {
+    for (mut path, rejection) in probe_unknown_keys::<T>(&root) {
+        let rejection = rejection.unwrap_or_default();
+        // serde's error message quotes the unknown key first, followed by all expected keys. Skip the unknown key.
+        for key in rejection.split('`').skip(3).step_by(2) {
             path.push(key.to_owned());
-            if at(&mut whole.clone(), &path).is_none() {
+            if value_at(&mut root.clone(), &path).is_none() {
                 missing.push(path.join("."));
             }
             path.pop();
@@ -160,25 +163,26 @@ fn table_of(sample: &str) -> toml::Value {
     toml::Value::Table(toml::from_str(sample).expect("the sample is TOML"))
 }
 
-/// Every table of a valid sample, with the type's error after an unknown key was added to it; none if the key is accepted.
-fn spoilt<T: DeserializeOwned>(whole: &toml::Value) -> Vec<(Vec<String>, Option<String>)> {
-    whole.clone().try_into::<T>().map(drop).unwrap_or_else(|error| panic!("the sample is not valid: {error}"));
+/// Adds an unknown key to each table of a valid sample in turn and returns the resulting error, or `None` if the key is
+/// accepted.
+fn probe_unknown_keys<T: DeserializeOwned>(root: &toml::Value) -> Vec<(Vec<String>, Option<String>)> {
+    root.clone().try_into::<T>().map(drop).unwrap_or_else(|error| panic!("the sample is not valid: {error}"));
     let mut paths = vec![Vec::new()];
-    collect_tables(whole, &mut Vec::new(), &mut paths);
-    let spoil = |path: Vec<String>| {
-        let mut spoilt = whole.clone();
-        let table = at(&mut spoilt, &path).and_then(toml::Value::as_table_mut);
+    collect_tables(root, &mut Vec::new(), &mut paths);
+    let add_unknown_key = |path: Vec<String>| {
+        let mut modified = root.clone();
+        let table = value_at(&mut modified, &path).and_then(toml::Value::as_table_mut);
         let table = table.expect("the path was collected from the same value");
         table.insert("no-type-has-this-key".into(), toml::Value::Integer(1));
-        let refusal = spoilt.try_into::<T>().err().map(|error| error.message().to_owned());
-        (path, refusal)
+        let rejection = modified.try_into::<T>().err().map(|error| error.message().to_owned());
+        (path, rejection)
     };
-    paths.into_iter().map(spoil).collect()
+    paths.into_iter().map(add_unknown_key).collect()
 }
 
 /// The value at this path; a list's entries are counted from 0.
-fn at<'a>(whole: &'a mut toml::Value, path: &[String]) -> Option<&'a mut toml::Value> {
-    path.iter().try_fold(whole, |value, step| match value {
+fn value_at<'a>(root: &'a mut toml::Value, path: &[String]) -> Option<&'a mut toml::Value> {
+    path.iter().try_fold(root, |value, step| match value {
         toml::Value::Table(table) => table.get_mut(step),
         toml::Value::Array(values) => values.get_mut(step.parse::<usize>().ok()?),
         _ => None,
@@ -201,7 +205,7 @@ fn collect_tables(value: &toml::Value, path: &mut Vec<String>, found: &mut Vec<V
     }
 }
 
-/// serde's message, with the nearest known word in place of a misspelt one.
+/// Rewords a serde error and suggests the closest match for a misspelled key or value.
 fn explain(message: &str) -> String {
     let (kind, rest) = if let Some(rest) = message.strip_prefix("unknown field ") {
         ("unknown key", rest)
@@ -210,25 +214,25 @@ fn explain(message: &str) -> String {
     } else if let Some(rest) = message.strip_prefix("missing field ") {
         return format!("the key {rest} is missing here");
     } else if message == "invalid socket address syntax" {
-        return "this is not an IP address with a port: write them as in 0.0.0.0:7400 or [::]:7400; a name is not taken here"
+        return "expected an IP address and port, such as 0.0.0.0:7400 or [::]:7400; host names are not allowed here"
             .to_owned();
     } else {
         return message.to_owned();
     };
-    // serde quotes the word that it found first, and then every word that it expected.
+    // serde's error message quotes the unknown word first, followed by all expected words.
     let mut quoted = rest.split('`').skip(1).step_by(2);
     let Some(found) = quoted.next() else { return message.to_owned() };
     let known: Vec<&str> = quoted.collect();
     match nearest(found, &known) {
         Some(nearest) => format!("{kind} `{found}`: did you mean `{nearest}`?"),
         None if known.is_empty() => format!("{kind} `{found}`: nothing is allowed here"),
-        None => format!("{kind} `{found}`: it is one of {}", known.join(", ")),
+        None => format!("{kind} `{found}`: expected one of {}", known.join(", ")),
     }
 }
 
-/// The nearest word, when it is near enough to be meant.
+/// Returns the closest known word, if it is close enough to be a likely typo.
 pub fn nearest<'a>(found: &str, known: &[&'a str]) -> Option<&'a str> {
-    // `dataDir` and `data_dir` for `data-dir` are one mistake, not three.
+    // Ignore case and separators, so that `dataDir` and `data_dir` are both recognized as misspellings of `data-dir`.
     let plain = |text: &str| text.to_lowercase().replace(['_', '-'], "");
     known
         .iter()
@@ -245,38 +249,38 @@ mod tests {
     #[derive(Debug, serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     #[expect(dead_code, reason = "read, and never looked at")]
-    struct Sample {
-        listen: crate::address::Address,
+    struct TestConfig {
+        listen: crate::address::HostPort,
         data_dir: PathBuf,
         #[serde(default)]
         log: crate::telemetry::LogFormat,
         #[serde(default)]
-        limits: Limits,
+        limits: TestLimitsConfig,
         #[serde(default)]
-        peers: Vec<Peer>,
+        peers: Vec<TestPeerConfig>,
     }
 
     #[derive(Debug, Default, serde::Deserialize)]
     #[serde(deny_unknown_fields)]
     #[expect(dead_code, reason = "read, and never looked at")]
-    struct Limits {
+    struct TestLimitsConfig {
         sessions_max: u32,
     }
 
     #[derive(Debug, serde::Deserialize)]
     #[expect(dead_code, reason = "read, and never looked at")]
-    struct Peer {
+    struct TestPeerConfig {
         name: String,
     }
 
     const GOOD: &str = "listen = \"127.0.0.1:7400\"\ndata_dir = \"/var/lib/baton\"\n";
 
-    fn refused(text: &str) -> String {
-        parse::<Sample>(text, Path::new("baton.toml")).expect_err(text).to_string()
+    fn parse_error(text: &str) -> String {
+        parse::<TestConfig>(text, Path::new("baton.toml")).expect_err(text).to_string()
     }
 
     #[test]
-    fn a_refusal_says_where_what_and_what_instead() {
+    fn config_error_includes_position_and_suggested_fix() {
         let cases = [
             (
                 format!("{GOOD}lisen = 3\n"),
@@ -288,7 +292,7 @@ mod tests {
             ),
             (
                 format!("{GOOD}colour = 3\n"),
-                "BTN-0321 baton.toml:3:1: unknown key `colour`: it is one of listen, data_dir, log, limits, peers\n  3 | colour = 3\n    | ^",
+                "BTN-0321 baton.toml:3:1: unknown key `colour`: expected one of listen, data_dir, log, limits, peers\n  3 | colour = 3\n    | ^",
             ),
             (
                 format!("{GOOD}log = \"jsn\"\n"),
@@ -304,7 +308,7 @@ mod tests {
             ),
             (
                 "listen = \"7400\"\n".to_owned(),
-                "BTN-0321 baton.toml:1:10: `7400` is not an address: it has no port. Write HOST:PORT, for instance db1.example.org:7400 or [::1]:7400\n  1 | listen = \"7400\"\n    |          ^",
+                "BTN-0321 baton.toml:1:10: invalid address `7400`: it has no port. Use HOST:PORT, such as db1.example.org:7400 or [::1]:7400\n  1 | listen = \"7400\"\n    |          ^",
             ),
             (
                 "listen = \"a:1\"\nlisten = \"b:1\"\n".to_owned(),
@@ -312,26 +316,26 @@ mod tests {
             ),
         ];
         for (text, expected) in cases {
-            assert_eq!(refused(&text), expected);
+            assert_eq!(parse_error(&text), expected);
         }
-        assert!(refused("listen = \"a:1").starts_with("BTN-0321 baton.toml:1:"));
-        assert!(refused("").starts_with("BTN-0321 baton.toml:1:1: the key `listen` is missing"));
+        assert!(parse_error("listen = \"a:1").starts_with("BTN-0321 baton.toml:1:"));
+        assert!(parse_error("").starts_with("BTN-0321 baton.toml:1:1: the key `listen` is missing"));
     }
 
     #[test]
-    fn a_file_that_is_not_there_is_named() {
-        let error = read::<Sample>(Path::new("/nonexistent/baton.toml")).unwrap_err().to_string();
-        let why = std::fs::read("/nonexistent/baton.toml").unwrap_err();
-        assert_eq!(error, format!("BTN-0320 cannot read /nonexistent/baton.toml: {why}"));
+    fn missing_config_file_error_names_path() {
+        let error = read::<TestConfig>(Path::new("/nonexistent/baton.toml")).unwrap_err().to_string();
+        let cause = std::fs::read("/nonexistent/baton.toml").unwrap_err();
+        assert_eq!(error, format!("BTN-0320 cannot read /nonexistent/baton.toml: {cause}"));
     }
 
     #[test]
-    fn a_file_is_read_however_its_editor_saves_it_or_refused_with_the_letter() {
+    fn config_file_is_decoded_from_common_text_encodings() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("baton.toml");
         let read = |bytes: Vec<u8>| {
             std::fs::write(&path, bytes).expect("written");
-            read::<Sample>(&path).map(|sample| sample.listen.to_string()).map_err(|error| error.to_string())
+            read::<TestConfig>(&path).map(|sample| sample.listen.to_string()).map_err(|error| error.to_string())
         };
         let utf16 = std::iter::once(0xFEFF).chain(GOOD.encode_utf16()).flat_map(u16::to_le_bytes).collect();
         for bytes in [
@@ -347,7 +351,7 @@ mod tests {
         assert_eq!(
             foreign,
             format!(
-                "BTN-0322 {}:3:4: a letter is not saved as UTF-8 (byte 0xFC, in Windows-1252 'ü'); save the file as UTF-8",
+                "BTN-0322 {}:3:4: the file is not valid UTF-8 (byte 0xFC, in Windows-1252 'ü'); save the file as UTF-8",
                 path.display()
             )
         );
@@ -359,59 +363,60 @@ mod tests {
     }
 
     #[test]
-    fn characters_that_were_taken_for_others_are_named() {
-        for (text, told) in [
+    fn config_error_explains_unicode_lookalike_characters() {
+        for (text, expected) in [
             ("listen = “127.0.0.1:7400”\n", "; “ is a typographic quote: write \" or '"),
-            ("listen\u{a0}= \"127.0.0.1:7400\"\n", r"; \u{a0} is a no-break space: take it out"),
+            ("listen\u{a0}= \"127.0.0.1:7400\"\n", r"; \u{a0} is a no-break space: remove it"),
         ] {
-            assert!(refused(text).contains(told), "{}", refused(text));
+            assert!(parse_error(text).contains(expected), "{}", parse_error(text));
         }
-        let escaped = "; in double quotes \\ begins an escape: write this path in single quotes";
-        for (path, is_told) in [(r"C:\Programs\a", true), (r"C:\\Programs", false), ("/Programs", false)] {
+        let escaped = "; \\ starts an escape sequence in double quotes: use single quotes for this path";
+        for (path, has_hint) in [(r"C:\Programs\a", true), (r"C:\\Programs", false), ("/Programs", false)] {
             let text = format!("listen = \"a:1\"\nlimits = \"{path}\"\n");
-            assert_eq!(refused(&text).contains(escaped), is_told, "{}", refused(&text));
+            assert_eq!(parse_error(&text).contains(escaped), has_hint, "{}", parse_error(&text));
         }
-        let elsewhere = refused(&format!("{GOOD}lisen = 3 # “here”\n"));
+        let elsewhere = parse_error(&format!("{GOOD}lisen = 3 # “here”\n"));
         assert!(!elsewhere.contains("typographic"), "{elsewhere}");
     }
 
     #[test]
-    fn a_value_is_found_by_its_keys() {
+    fn config_value_position_is_found_by_key_path() {
         let text = "\u{feff}name = 1\nhosts = [\"a\",\n  \"b\"]\n[members.2]\naddress = \"c\"\n";
-        let source = Source::new(Path::new("a.toml"), text);
-        for (keys, place) in [
+        let source = ConfigSource::new(Path::new("a.toml"), text);
+        for (keys, position) in [
             (&["name"][..], "a.toml:1:8"),
             (&["hosts", "1"], "a.toml:3:3"),
             (&["members", "2", "address"], "a.toml:5:11"),
             (&["nothing"], "a.toml:1:1"),
         ] {
-            assert_eq!(source.place(keys), place);
+            assert_eq!(source.location(keys), position);
         }
-        let wrong = source.wrong(&["hosts", "1"], "there is no b").to_string();
+        let wrong = source.invalid_value(&["hosts", "1"], "there is no b").to_string();
         assert_eq!(wrong, "BTN-0321 a.toml:3:3: there is no b\n  3 |   \"b\"]\n    |   ^");
     }
 
     #[test]
-    fn a_name_where_an_address_is_listened_on_is_refused_with_what_to_write() {
+    fn host_name_as_listen_address_is_rejected_with_hint() {
         #[derive(Debug, serde::Deserialize)]
         #[expect(dead_code, reason = "read, and never looked at")]
-        struct Listening {
+        struct ListenConfig {
             listen: std::net::SocketAddr,
         }
-        let error = parse::<Listening>("listen = \"localhost:7400\"\n", Path::new("a.toml")).unwrap_err().to_string();
-        assert!(error.starts_with("BTN-0321 a.toml:1:10: this is not an IP address with a port: write"), "{error}");
+        let error =
+            parse::<ListenConfig>("listen = \"localhost:7400\"\n", Path::new("a.toml")).unwrap_err().to_string();
+        assert!(error.starts_with("BTN-0321 a.toml:1:10: expected an IP address and port"), "{error}");
     }
 
     #[test]
-    fn a_type_that_swallows_misspelt_keys_is_found() {
+    fn config_table_accepting_unknown_keys_is_detected() {
         let sample = format!("{GOOD}limits = {{ sessions_max = 1 }}\npeers = [{{ name = \"a\" }}]\n");
-        assert_eq!(tables_that_take_anything::<Sample>(&sample), ["peers.0"]);
+        assert_eq!(tables_accepting_unknown_keys::<TestConfig>(&sample), ["peers.0"]);
     }
 
     #[test]
-    fn what_a_sample_keeps_to_itself_is_found() {
-        assert_eq!(keys_not_shown::<Sample>(GOOD), ["log", "limits", "peers"]);
+    fn config_keys_missing_from_sample_are_detected() {
+        assert_eq!(keys_missing_from_sample::<TestConfig>(GOOD), ["log", "limits", "peers"]);
         let sample = format!("{GOOD}[limits]\nsessions_max = 1\n");
-        assert_eq!(keys_not_shown::<Sample>(&sample), ["log", "peers"]);
+        assert_eq!(keys_missing_from_sample::<TestConfig>(&sample), ["log", "peers"]);
     }
 }

@@ -1,6 +1,6 @@
-//! Outgoing connections: an address becomes a byte stream.
+//! Outgoing connections.
 //!
-//! A simulated network can take TCP's place. Encryption and identity are added by `tls`, which is the same over every network.
+//! A simulated network can replace TCP. The `tls` module adds encryption and identity on top of either.
 
 use std::io;
 use std::time::Duration;
@@ -9,55 +9,59 @@ use async_trait::async_trait;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use crate::address::Address;
+use crate::address::HostPort;
 
 mod addresses;
 
-pub use addresses::{Attempt, Resolve, SystemNames, Unreached, connect, connect_any, reach, resolve};
+pub use addresses::{
+    DialError, FailedConnectAttempt, HostResolver, SystemResolver, connect, connect_any, reach, resolve,
+};
 
-/// A byte stream in both directions.
-pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+/// A bidirectional byte stream.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for T {}
 
-/// A connection shows nothing about its network.
-impl std::fmt::Debug for dyn Io {
+/// Prints only a placeholder, because the underlying transport is unknown.
+impl std::fmt::Debug for dyn ByteStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Io")
     }
 }
 
-/// A byte stream whose network is not known.
-pub type BoxedIo = Box<dyn Io>;
+/// A type-erased byte stream.
+pub type BoxedByteStream = Box<dyn ByteStream>;
 
-/// The network, as the side that calls sees it.
+/// Opens outgoing connections.
 #[async_trait]
-pub trait Dial: Send + Sync + 'static {
-    /// Connects once. Timeouts and retries are the caller's part.
-    async fn dial(&self, address: &Address) -> io::Result<BoxedIo>;
+pub trait Dialer: Send + Sync + 'static {
+    /// Makes one connection attempt. The caller is responsible for timeouts and retries.
+    async fn dial(&self, address: &HostPort) -> io::Result<BoxedByteStream>;
 
-    /// Checks whether anything answers there. Every address of a name is tried, each for the whole of `patience`.
-    async fn reach(&self, address: &Address, patience: Duration) -> Result<BoxedIo, Unreached> {
-        let tried = timeout(patience, self.dial(address)).await.unwrap_or_else(|_| Err(addresses::late(patience)));
-        tried.map_err(|error| Unreached::Tried(vec![Attempt { address: address.host().to_owned(), error }]))
+    /// Checks whether the address accepts connections. Each resolved address gets the full timeout.
+    async fn reach(&self, address: &HostPort, time_limit: Duration) -> Result<BoxedByteStream, DialError> {
+        let tried =
+            timeout(time_limit, self.dial(address)).await.unwrap_or_else(|_| Err(addresses::timeout_error(time_limit)));
+        tried
+            .map_err(|error| DialError::Tried(vec![FailedConnectAttempt { address: address.host().to_owned(), error }]))
     }
 }
 
-/// The real network.
+/// Connects over real TCP.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct TcpDial;
+pub struct TcpDialer;
 
 #[async_trait]
-impl Dial for TcpDial {
-    async fn dial(&self, address: &Address) -> io::Result<BoxedIo> {
-        let stream = connect(&SystemNames, address.host(), address.port()).await?;
-        // Orders and heartbeats are small; Nagle would hold each for a round trip.
+impl Dialer for TcpDialer {
+    async fn dial(&self, address: &HostPort) -> io::Result<BoxedByteStream> {
+        let stream = connect(&SystemResolver, address.host(), address.port()).await?;
+        // Disable Nagle's algorithm, which would delay each small message, such as a heartbeat, by a round trip.
         stream.set_nodelay(true)?;
         Ok(Box::new(stream))
     }
 
-    async fn reach(&self, address: &Address, patience: Duration) -> Result<BoxedIo, Unreached> {
-        let stream = reach(&SystemNames, address.host(), address.port(), patience).await?;
+    async fn reach(&self, address: &HostPort, time_limit: Duration) -> Result<BoxedByteStream, DialError> {
+        let stream = reach(&SystemResolver, address.host(), address.port(), time_limit).await?;
         Ok(Box::new(stream))
     }
 }

@@ -1,7 +1,6 @@
-//! How a process gets its first certificate, and renews it. It asks the coordinators, which keep the request until the
-//! authority's machine fetches it.
+//! Certificate enrollment and renewal. Requests go to the coordinators, which hold them until the CA host fetches them.
 //!
-//! A certificate is written only if it fits the key that was made here.
+//! A certificate is only installed if it matches the locally generated key.
 
 use std::io::{self, BufRead, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -14,69 +13,76 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::address::Address;
-use crate::ca::{CERTIFICATE_FILE, CaError, Invitation, Issued, Standing, Succession, Wish, forget_older_key};
-use crate::dial::TcpDial;
-use crate::identity::{Identity, Validity, shown, unix_s};
-use crate::tls::{ConnectOptions, Connector, Credentials, Material, ReloadableTls};
+use crate::address::HostPort;
+use crate::ca::{
+    CERTIFICATE_FILE, CaError, CaRotation, CaTrustState, EnrollmentInvitation, IssuedCertificate,
+    KeyAwaitingCertificate, discard_stale_pending_key,
+};
+use crate::dial::TcpDialer;
+use crate::error_chain::sources;
+use crate::identity::{CertificateValidity, Identity, format_unix_time, unix_s};
+use crate::tls::{ConnectOptions, MtlsConnector, PemCredentials, ReloadableTlsIdentity, TlsMaterial};
 
-/// How long one coordinator may take.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// The interval between two requests while a person waits at a terminal.
-const JOIN_EVERY: Duration = Duration::from_secs(1);
-/// The interval at which a process asks for the certificate that it needs, and whether there is a new authority.
-pub const RENEW_EVERY: Duration = Duration::from_secs(300);
-/// The time before the first question. Most programs that end soon need none.
-const FIRST: Duration = Duration::from_secs(10);
-/// The longest interval while one authority takes the place of another.
-const FOLLOW_EVERY: Duration = Duration::from_secs(60);
-/// The time between a change here and the question that tells coordinators of it.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The timeout of a request to one coordinator.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The poll interval during interactive enrollment.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a process checks for certificate renewal and CA rotation.
+pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
+/// The delay before the first renewal check, so that short-lived processes usually skip it.
+const INITIAL_DELAY: Duration = Duration::from_secs(10);
+/// The maximum poll interval during a CA rotation.
+const ROTATION_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// How long a process waits after its certificate or trusted CAs change before it reports the change to the
+/// coordinators.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
 
-/// Who has a certificate now.
+/// The result of a successful enrollment.
 #[derive(Debug)]
-pub struct Joined {
-    /// As the certificate names it.
+pub struct CertificateEnrollmentResult {
+    /// The identity in the issued certificate.
     pub identity: Identity,
-    /// As the invitation lists them.
-    pub coordinators: Vec<Address>,
+    /// The coordinators listed in the invitation.
+    pub coordinators: Vec<HostPort>,
 }
 
 /// The outcome of a certificate request.
-enum Asked {
-    Signed(Issued),
-    /// The authority's reason, with a code.
+enum CertificateRequestStatus {
+    Signed(IssuedCertificate),
+    /// The CA's reason for the rejection, with an error code.
     Refused(String),
-    /// The authority has not answered yet.
-    Waits,
-    /// No coordinator took the request: each one's reason.
-    Unheard(String),
+    /// The CA has not responded yet.
+    Pending,
+    /// No coordinator accepted the request. Holds each coordinator's error.
+    Undelivered(String),
 }
 
-/// The invitation from the command line. Without it, it is read from standard input, where terminals and chats may
-/// have broken it into lines.
-pub fn line(typed: Option<String>) -> io::Result<String> {
+/// Returns the invitation from the command line, or else from standard input, where it may be split over several lines.
+pub fn read_invitation(typed: Option<String>) -> io::Result<String> {
     if let Some(line) = typed.filter(|line| line != "-") {
         return Ok(line);
     }
     let input = io::stdin();
     let is_terminal = input.is_terminal();
-    let tell = |what: &str| {
+    let notify = |message: &str| {
         if is_terminal {
-            eprintln!("{what}");
+            eprintln!("{message}");
         }
     };
-    tell("Paste the invitation, and press Enter:");
-    pasted(&mut input.lock(), || tell("It is not whole yet. Paste the rest, or press Enter if there is none:"))
+    notify("Paste the invitation, and press Enter:");
+    read_pasted_invitation(&mut input.lock(), || {
+        notify("The invitation is incomplete. Paste the rest, or press Enter if there is no more:")
+    })
 }
 
-/// Reads an invitation to its end. An empty line ends one that has lost a part. `ask` is called before each line that is read
-/// because something is missing.
-pub fn pasted(input: &mut impl BufRead, mut ask: impl FnMut()) -> io::Result<String> {
+/// Reads lines until the invitation is complete or a line is empty. `ask` is called before each additional line is
+/// read.
+pub fn read_pasted_invitation(input: &mut impl BufRead, mut ask: impl FnMut()) -> io::Result<String> {
     let mut text = String::new();
     while !text.contains('@') && input.read_line(&mut text)? > 0 {}
-    // The coordinators' addresses follow the `@`, and may be broken into lines too.
-    while Invitation::read(&text).is_err() {
+    // The token ends with `@` and the coordinators' addresses, which may also span several lines. Keep reading until
+    // the token decodes.
+    while EnrollmentInvitation::decode(&text).is_err() {
         ask();
         let known = text.len();
         if input.read_line(&mut text)? == 0 || text[known..].trim().is_empty() {
@@ -86,91 +92,114 @@ pub fn pasted(input: &mut impl BufRead, mut ask: impl FnMut()) -> io::Result<Str
     Ok(text)
 }
 
-/// The identity directory of a program that has no configuration file yet: `identity` beside that file, or `KIND-identity`
-/// where a program of another kind on the same host has the first one.
-pub fn place(config: &Path, kind: &str) -> PathBuf {
+/// Returns the default identity directory for a program that has no configuration file yet. It is `identity` in the
+/// directory of `config`, or `KIND-identity` if another kind of Baton program already uses `identity`.
+pub fn default_identity_dir(config: &Path, kind: &str) -> PathBuf {
     let usual = config.with_file_name("identity");
-    match Material::read_certificate(&usual) {
+    match TlsMaterial::read_certificate(&usual) {
         Ok((known, _)) if known.kind() != kind => config.with_file_name(format!("{kind}-identity")),
         _ => usual,
     }
 }
 
-/// Makes a key in the identity directory and requests its certificate until the invitation expires. A second call with the
-/// same line continues the first one. `kind` is that of the program that joins. `tell` is called with what it waits for.
-pub async fn join(line: &str, kind: &str, directory: &Path, mut tell: impl FnMut(&str)) -> Result<Joined, CaError> {
-    let Invitation { coordinators, credentials } = Invitation::read(line)?;
-    let invitation = Material::of(&credentials)?;
-    let whom = match invitation.identity().clone() {
-        Identity::Invited { whom } if whom.kind() == kind => *whom,
-        other => return Err(CaError::Invitation(format!("it is {other}"))),
+/// Enrolls this host: generates a key in the identity directory and polls for its certificate until the invitation
+/// expires. A second call with the same invitation resumes the enrollment.
+///
+/// `kind` is the kind of program that enrolls, such as `agent`. The callback receives progress messages.
+pub async fn join(
+    line: &str,
+    kind: &str,
+    directory: &Path,
+    mut notify: impl FnMut(&str),
+) -> Result<CertificateEnrollmentResult, CaError> {
+    let EnrollmentInvitation { coordinators, credentials } = EnrollmentInvitation::decode(line)?;
+    let invitation = TlsMaterial::of(&credentials)?;
+    let invitee = match invitation.identity().clone() {
+        Identity::Invited { invitee } if invitee.kind() == kind => *invitee,
+        other => return Err(CaError::Invitation(format!("it is for {other}"))),
     };
-    match Material::read_certificate(directory) {
-        Ok((known, _)) if known != whom => return Err(CaError::Exists(directory.join(CERTIFICATE_FILE))),
-        // The certificate is newer than the invitation, so an earlier call has finished the work.
+    match TlsMaterial::read_certificate(directory) {
+        Ok((known, _)) if known != invitee => return Err(CaError::Exists(directory.join(CERTIFICATE_FILE))),
+        // The certificate is newer than the invitation, so an earlier call already completed the enrollment.
         Ok((_, validity))
             if validity.begins_unix_s >= invitation.validity().begins_unix_s
                 && validity.after_revocation == invitation.validity().after_revocation =>
         {
-            Material::load(directory)?;
-            return Ok(Joined { identity: whom, coordinators });
+            TlsMaterial::load(directory)?;
+            return Ok(CertificateEnrollmentResult { identity: invitee, coordinators });
         }
         _ => {}
     }
-    forget_older_key(directory, invitation.validity().begins_unix_s)?;
-    let wish = Wish::new(&credentials, directory)?;
-    let tls = ReloadableTls::fixed(invitation);
-    let connector = Connector::new(Arc::new(TcpDial), tls.clone(), ConnectOptions::default());
-    let mut told = String::new();
+    discard_stale_pending_key(directory, invitation.validity().begins_unix_s)?;
+    let pending_key = KeyAwaitingCertificate::new(&credentials, directory)?;
+    let tls = ReloadableTlsIdentity::fixed(invitation);
+    let connector = MtlsConnector::new(Arc::new(TcpDialer), tls.clone(), ConnectOptions::default());
+    let mut last_message = String::new();
     while tls.material().valid_at(SystemTime::now()) {
-        let waits = match ask(&connector, &coordinators, Some(&wish), tls.material().authorities()).await.0 {
-            Asked::Signed(issued) => {
+        let waits = match poll_coordinators(&connector, &coordinators, Some(&pending_key), tls.material().authorities())
+            .await
+            .0
+        {
+            CertificateRequestStatus::Signed(issued) => {
                 issued.renew(directory)?;
-                return Ok(Joined { identity: whom, coordinators });
+                return Ok(CertificateEnrollmentResult { identity: invitee, coordinators });
             }
-            Asked::Refused(why) => return Err(CaError::Refused(why)),
-            Asked::Waits => "it waits for the authority: run \"baton ca sign\" on its machine".to_owned(),
-            Asked::Unheard(why) => format!("no coordinator takes the request, and it is tried again: {why}"),
+            CertificateRequestStatus::Refused(reason) => return Err(CaError::Refused(reason)),
+            CertificateRequestStatus::Pending => "waiting for the CA: run \"baton ca sign\" on the CA host".to_owned(),
+            CertificateRequestStatus::Undelivered(reason) => {
+                format!("no coordinator accepted the request; retrying: {reason}")
+            }
         };
-        if waits != told {
-            tell(&waits);
-            told = waits;
+        if waits != last_message {
+            notify(&waits);
+            last_message = waits;
         }
-        sleep(JOIN_EVERY).await;
+        sleep(JOIN_POLL_INTERVAL).await;
     }
-    let (Validity { begins_unix_s, ends_unix_s, .. }, now) = (tls.material().validity(), unix_s(SystemTime::now()));
-    Err(CaError::Outdated { begins: shown(begins_unix_s), ends: shown(ends_unix_s), now: shown(now) })
+    let (CertificateValidity { begins_unix_s, ends_unix_s, .. }, now) =
+        (tls.material().validity(), unix_s(SystemTime::now()));
+    Err(CaError::Outdated {
+        begins: format_unix_time(begins_unix_s),
+        ends: format_unix_time(ends_unix_s),
+        now: format_unix_time(now),
+    })
 }
 
-/// Renews the certificate after a third of its validity, and follows a new authority, until the token is cancelled. If
-/// nobody signs, the current certificate stays valid to its end. `connector` uses this same identity; `coordinators`
-/// returns their current addresses.
-pub async fn keep(
-    tls: Arc<ReloadableTls>,
-    connector: Connector,
-    coordinators: impl Fn() -> Vec<Address>,
+/// Renews the certificate after a third of its lifetime and follows CA rotations, until cancelled. If the CA does not
+/// sign, the current certificate stays valid until it expires. `connector` uses this identity; `coordinators` returns
+/// their current addresses.
+pub async fn run_renewal_loop(
+    tls: Arc<ReloadableTlsIdentity>,
+    connector: MtlsConnector,
+    coordinators: impl Fn() -> Vec<HostPort>,
     every: Duration,
     stop: CancellationToken,
 ) {
-    let (mut open, mut told, mut pause) = (Open::default(), String::new(), FIRST.min(every));
+    let (mut state, mut last_message, mut pause) =
+        (CertificateRenewalState::default(), String::new(), INITIAL_DELAY.min(every));
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             () = sleep(pause) => {}
         }
-        pause = match renew(&tls, &connector, &coordinators(), &mut open).await {
-            Ok(true) => AGAIN,
-            // Others wait for this process, and it waits for them.
-            Ok(false) if open.concerns(tls.material().authorities()) => (pause * 2).min(FOLLOW_EVERY),
+        pause = match renew(&tls, &connector, &coordinators(), &mut state).await {
+            Ok(true) => REPORT_DELAY,
+            // Poll faster during a rotation, which cannot finish until every process has followed it.
+            Ok(false) if state.has_pending_rotation(tls.material().authorities()) => {
+                (pause * 2).min(ROTATION_INTERVAL_MAX)
+            }
             Ok(false) => every,
             Err(error) => {
-                let why = error.to_string();
-                // Logged once, because a directory that cannot be written stays so.
-                if why != told {
-                    tracing::warn!("the certificate does not renew itself, and is good to its end: {why}");
-                    told = why;
+                let reason = error.to_string();
+                // Log only once, because errors such as an unwritable directory persist.
+                if reason != last_message {
+                    tracing::warn!(
+                        "automatic certificate renewal failed; the current certificate stays valid until it \
+                     expires: {reason}"
+                    );
+                    last_message = reason;
                 }
-                open.waiting = None;
+                state.pending = None;
                 every
             }
         };
@@ -178,112 +207,127 @@ pub async fn keep(
     }
 }
 
-/// What waits for the authority.
+/// The renewal loop's pending request and known CA rotations.
 #[derive(Default)]
-struct Open {
-    /// The request that was made. It is repeated until it has its answer, which fits no other request.
-    waiting: Option<Wish>,
-    /// The new authorities that coordinators last spoke of.
-    successions: Vec<Succession>,
+struct CertificateRenewalState {
+    /// The certificate request in progress. The same request is resent until the CA responds, because the issued
+    /// certificate matches only its key.
+    pending: Option<KeyAwaitingCertificate>,
+    /// The CA rotations last reported by the coordinators.
+    rotations: Vec<CaRotation>,
 }
 
-impl Open {
-    fn concerns(&self, authorities: &[String]) -> bool {
-        self.successions.iter().any(|succession| succession.concerns(authorities))
+impl CertificateRenewalState {
+    fn has_pending_rotation(&self, authorities: &[String]) -> bool {
+        self.rotations.iter().any(|succession| succession.is_pending_for(authorities))
     }
 
-    /// The authority whose certificate is to take the place of the present one, although that is valid.
+    /// Returns the fingerprint of the new CA if a CA rotation requires the current certificate to be reissued before it
+    /// expires.
     fn successor(&self, authorities: &[String]) -> Option<String> {
-        let next = self.successions.iter().find(|succession| succession.standing(authorities) == Standing::Both);
-        next.map(Succession::successor)
+        let next = self.rotations.iter().find(|succession| succession.progress(authorities) == CaTrustState::Both);
+        next.map(CaRotation::new_ca_fingerprint)
     }
 }
 
-/// Asks once. Returns whether this process has another certificate now, or trusts other authorities.
+/// Runs one renewal check. Returns whether the certificate or the trusted CAs changed.
 async fn renew(
-    tls: &ReloadableTls,
-    connector: &Connector,
-    coordinators: &[Address],
-    open: &mut Open,
+    tls: &ReloadableTlsIdentity,
+    connector: &MtlsConnector,
+    coordinators: &[HostPort],
+    state: &mut CertificateRenewalState,
 ) -> Result<bool, CaError> {
     let material = tls.material();
-    let successor = open.successor(material.authorities());
-    if successor.is_none() && !material.is_due(SystemTime::now()) {
-        open.waiting = None;
-    } else if open.waiting.is_none() {
+    let successor = state.successor(material.authorities());
+    if successor.is_none() && !material.is_renewal_due(SystemTime::now()) {
+        state.pending = None;
+    } else if state.pending.is_none() {
         let directory = tls.directory().to_owned();
-        let wish = aside(move || Wish::new(&Credentials::read(&directory)?, &directory)).await?;
-        open.waiting = Some(wish.signed_by(successor));
+        let pending_key =
+            run_blocking(move || KeyAwaitingCertificate::new(&PemCredentials::read(&directory)?, &directory)).await?;
+        state.pending = Some(pending_key.signed_by(successor));
     }
-    let (asked, successions) = ask(connector, coordinators, open.waiting.as_ref(), material.authorities()).await;
-    if !successions.is_empty() {
-        open.successions = successions;
+    let (status, rotations) =
+        poll_coordinators(connector, coordinators, state.pending.as_ref(), material.authorities()).await;
+    if !rotations.is_empty() {
+        state.rotations = rotations;
     }
-    if open.concerns(material.authorities()) {
-        let (directory, successions) = (tls.directory().to_owned(), open.successions.clone());
-        let follow =
-            move || successions.iter().try_fold(false, |any, one| one.follow(&directory).map(|new| new || any));
-        if aside(follow).await? {
-            tracing::info!("the trusted authorities have changed, as one of them has signed");
+    if state.has_pending_rotation(material.authorities()) {
+        let (directory, rotations) = (tls.directory().to_owned(), state.rotations.clone());
+        let follow = move || {
+            rotations
+                .iter()
+                .try_fold(false, |any, rotation| rotation.update_trust_bundle(&directory).map(|new| new || any))
+        };
+        if run_blocking(follow).await? {
+            tracing::info!("updated the trusted CAs from a signed rotation record");
             tls.reload();
-            // It would bring back the authorities that were trusted when it was made.
-            open.waiting = None;
+            // Drop the pending certificate request, because completing it would restore the previous set of trusted
+            // CAs.
+            state.pending = None;
             return Ok(true);
         }
     }
-    match asked {
-        Asked::Signed(issued) => {
+    match status {
+        CertificateRequestStatus::Signed(issued) => {
             let directory = tls.directory().to_owned();
-            aside(move || issued.renew(&directory)).await?;
+            run_blocking(move || issued.renew(&directory)).await?;
             tls.reload();
-            open.waiting = None;
+            state.pending = None;
             Ok(true)
         }
-        Asked::Refused(why) => Err(CaError::Refused(why)),
-        // Older coordinators do not know this call.
-        Asked::Waits | Asked::Unheard(_) => Ok(false),
+        CertificateRequestStatus::Refused(reason) => Err(CaError::Refused(reason)),
+        // An undelivered request is not an error, because older coordinators do not support certificate renewal.
+        CertificateRequestStatus::Pending | CertificateRequestStatus::Undelivered(_) => Ok(false),
     }
 }
 
-/// Runs work on the disk in another thread: heartbeats must not wait for a slow disk.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T, CaError> + Send + 'static) -> Result<T, CaError> {
+/// Runs disk I/O on a blocking thread, so that a slow disk cannot delay heartbeats.
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, CaError> + Send + 'static,
+) -> Result<T, CaError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|_| Err(CaError::Answer("this process ends".to_owned())))
+    done.unwrap_or_else(|_| Err(CaError::InvalidResponse("the process is shutting down".to_owned())))
 }
 
-/// Asks every coordinator at once: the authority's machine may reach another one than this process does. Also returns the
-/// new authorities that they know of. Without a wish that is all. `authorities` are those that this process trusts.
-async fn ask(
-    connector: &Connector,
-    coordinators: &[Address],
-    wish: Option<&Wish>,
+/// Sends the certificate request to all coordinators in parallel, because the CA host may be able to reach only some of
+/// them.
+///
+/// Also returns the CA rotations that the coordinators know of. If there is no pending request, only the rotations are
+/// fetched. `authorities` lists the CAs that this process trusts.
+async fn poll_coordinators(
+    connector: &MtlsConnector,
+    coordinators: &[HostPort],
+    pending_key: Option<&KeyAwaitingCertificate>,
     authorities: &[String],
-) -> (Asked, Vec<Succession>) {
+) -> (CertificateRequestStatus, Vec<CaRotation>) {
     let replies = join_all(coordinators.iter().map(|address| async move {
         let mut client = CertificatesClient::new(connector.channel(address));
-        let question =
-            AskRequest { request: wish.map(|wish| wish.request().clone()), authorities: authorities.to_vec() };
-        (address, timeout(PATIENCE, client.ask(question)).await)
+        let poll_request = AskRequest {
+            request: pending_key.map(|pending_key| pending_key.request().clone()),
+            authorities: authorities.to_vec(),
+        };
+        (address, timeout(REQUEST_TIMEOUT, client.ask(poll_request)).await)
     }));
-    let (mut signed, mut refusal, mut waits, mut unheard) = (None, None, false, Vec::new());
-    let mut successions: Vec<Succession> = Vec::new();
+    let (mut signed, mut refusal, mut waits, mut errors) = (None, None, false, Vec::new());
+    let mut rotations: Vec<CaRotation> = Vec::new();
     for (address, reply) in replies.await {
         let AskReply { certificate, refusal: refused, succession } = match reply {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) => {
-                unheard.push(format!("{address}: {}", cause(&status)));
+                errors.push(format!("{address}: {}", root_cause(&status)));
                 continue;
             }
             Err(_) => {
-                unheard.push(format!("{address}: no answer"));
+                errors.push(format!("{address}: no answer"));
                 continue;
             }
         };
-        let unheard_of = Succession::parse(&succession).filter(|one| !successions.contains(one));
-        successions.extend(unheard_of);
-        let Some(wish) = wish else { continue };
+        let new_rotation = CaRotation::parse(&succession).filter(|rotation| !rotations.contains(rotation));
+        rotations.extend(new_rotation);
+        let Some(pending_key) = pending_key else { continue };
         if !certificate.is_empty() {
-            match wish.fulfil(&certificate, SystemTime::now()) {
+            match pending_key.accept_certificate(&certificate, SystemTime::now()) {
                 Ok(issued) => signed = Some(issued),
                 Err(error) => refusal = Some(error.to_string()),
             }
@@ -293,22 +337,20 @@ async fn ask(
             waits = true;
         }
     }
-    let asked = match (signed, refusal) {
-        (Some(issued), _) => Asked::Signed(issued),
-        (None, Some(why)) => Asked::Refused(why),
-        (None, None) if waits => Asked::Waits,
-        (None, None) => Asked::Unheard(unheard.join("; ")),
+    let poll_state = match (signed, refusal) {
+        (Some(issued), _) => CertificateRequestStatus::Signed(issued),
+        (None, Some(reason)) => CertificateRequestStatus::Refused(reason),
+        (None, None) if waits => CertificateRequestStatus::Pending,
+        (None, None) => CertificateRequestStatus::Undelivered(errors.join("; ")),
     };
-    (asked, successions)
+    (poll_state, rotations)
 }
 
-/// The first cause of a local error. A status from the other side has no local cause, so its message is used.
-fn cause(status: &Status) -> String {
-    let mut said = if status.message().is_empty() { status.code().to_string() } else { status.message().to_owned() };
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        said = error.to_string();
-        cause = error.source();
+/// Returns the root cause of a local error, or the message of a remote status.
+fn root_cause(status: &Status) -> String {
+    match sources(status).last() {
+        Some(cause) => cause.to_string(),
+        None if status.message().is_empty() => status.code().to_string(),
+        None => status.message().to_owned(),
     }
-    said
 }

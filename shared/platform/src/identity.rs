@@ -1,8 +1,8 @@
-//! Who is on the other side of a connection: the `baton://` URI in its certificate.
+//! Peer identity, taken from the `baton://` URI in the TLS certificate.
 //!
-//! No name is taken from a message. What a role may do is decided by the API.
+//! Identities are never taken from message contents. The API decides what each role may do.
 
-mod bearer;
+mod revocation;
 mod certificate;
 mod name;
 mod peer;
@@ -10,100 +10,101 @@ mod peer;
 use std::fmt;
 use std::str::FromStr;
 
-pub use bearer::{Bearer, BearerError, RevocationId, RevocationIdError, Revoked};
-pub(crate) use certificate::{Contents, contents, description, public_key, shown, unix_s};
-pub use certificate::{IdentityError, Validity, of_certificate, read_certificate};
-pub use name::{Name, NameError};
-pub(crate) use peer::refuse_revoked;
-pub use peer::{PeerError, of_extensions, of_request, require_agent, require_coordinator, require_operator};
+pub(crate) use certificate::{CertificateDetails, contents, description, format_unix_time, public_key, unix_s};
+pub use certificate::{CertificateIdentityError, CertificateValidity, of_certificate, read_certificate};
+pub use name::{IdentityName, IdentityNameError};
+pub(crate) use peer::reject_revoked;
+pub use peer::{PeerAuthError, of_extensions, of_request, require_agent, require_coordinator, require_operator};
+pub use revocation::{CertificateSubject, RevocationId, RevocationIdError, RevocationList, SubjectParseError};
 
-/// Who a certificate names.
+/// The identity in a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Identity {
     /// A member of the coordinator cluster: `baton://coordinator/NAME`.
     Coordinator {
         /// The name of this coordinator within its cluster.
-        name: Name,
+        name: IdentityName,
     },
     /// The agent of one host: `baton://agent/HOST`.
     Agent {
-        /// The host that this agent may speak for, and no other.
-        host: Name,
+        /// The only host that this agent may act for.
+        host: IdentityName,
     },
-    /// A person or a program that asks for changes: `baton://operator/NAME?role=ROLE`.
+    /// A user or automation client: `baton://operator/NAME?role=ROLE`.
     Operator {
-        /// The author in the audit trail.
-        name: Name,
-        /// What the certificate allows at most.
-        role: Role,
+        /// The operator's name, which the audit trail records as the author of changes.
+        name: IdentityName,
+        /// The maximum permissions that the certificate grants.
+        role: OperatorRole,
     },
-    /// Whoever holds this may ask for one certificate, and nothing else: `baton://invited/agent/HOST`.
+    /// An invitation, which only allows requesting one certificate: `baton://invited/agent/HOST`.
     Invited {
-        /// Whose certificate that is: an agent's or a coordinator's.
-        whom: Box<Identity>,
+        /// The invited agent or coordinator.
+        invitee: Box<Identity>,
     },
 }
 
-/// What an operator's certificate allows.
+/// The role granted by an operator's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Role {
-    /// Sees everything, changes nothing.
+pub enum OperatorRole {
+    /// Has read-only access to everything.
     Viewer,
-    /// Plans, starts and steers runs.
+    /// Plans, starts and controls runs.
     Operator,
-    /// Approves what somebody else started.
+    /// Approves runs that another operator started.
     Approver,
     /// Defines groups and runbooks, and changes the cluster.
     Admin,
 }
 
-/// Text that is no identity.
+/// The error for a string that is not a valid identity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ParseError {
-    /// Not one of the three forms.
+pub enum IdentityParseError {
+    /// The URI has none of the supported forms.
     #[error(
-        "`{text}` is no Baton identity: {reason}. It is baton://coordinator/NAME, baton://agent/HOST or \
-         baton://operator/NAME?role=ROLE"
+        "invalid Baton identity `{text}`: {reason}. Expected baton://coordinator/NAME, baton://agent/HOST \
+         or baton://operator/NAME?role=ROLE"
     )]
     Form {
-        /// What was found.
+        /// The rejected input.
         text: String,
-        /// What is wrong with it.
+        /// Why the input is invalid.
         reason: &'static str,
     },
-    /// The name in it breaks the rule for names.
-    #[error("`{text}` is no Baton identity: {source}")]
+    /// The URI contains an invalid name.
+    #[error("invalid Baton identity `{text}`: {source}")]
     Name {
-        /// What was found.
+        /// The rejected input.
         text: String,
-        /// What is wrong with the name.
-        source: NameError,
+        /// Why the name is invalid.
+        source: IdentityNameError,
     },
     /// The role is not one that Baton knows.
-    #[error("`{text}` is no Baton role: it is viewer, operator, approver or admin")]
+    #[error("unknown role `{text}`: expected viewer, operator, approver or admin")]
     Role {
-        /// What was found.
+        /// The rejected input.
         text: String,
     },
 }
 
-impl Role {
-    /// All roles, in the order in which they are listed to people.
-    pub const ALL: [Role; 4] = [Role::Viewer, Role::Operator, Role::Approver, Role::Admin];
+impl OperatorRole {
+    /// All roles, in display order.
+    pub const ALL: [OperatorRole; 4] =
+        [OperatorRole::Viewer, OperatorRole::Operator, OperatorRole::Approver, OperatorRole::Admin];
 
-    /// The word in the certificate.
+    /// The role name as it appears in certificates.
     pub fn as_str(self) -> &'static str {
         match self {
-            Role::Viewer => "viewer",
-            Role::Operator => "operator",
-            Role::Approver => "approver",
-            Role::Admin => "admin",
+            OperatorRole::Viewer => "viewer",
+            OperatorRole::Operator => "operator",
+            OperatorRole::Approver => "approver",
+            OperatorRole::Admin => "admin",
         }
     }
 }
 
 impl Identity {
-    /// The word for its kind: `coordinator`, `agent`, `operator` or `invited`.
+    /// The identity's kind: `coordinator`, `agent`, `operator` or `invited`.
     pub fn kind(&self) -> &'static str {
         match self {
             Identity::Coordinator { .. } => "coordinator",
@@ -113,54 +114,55 @@ impl Identity {
         }
     }
 
-    /// The name within its kind.
-    pub fn name(&self) -> &Name {
+    /// The coordinator, host or operator name.
+    pub fn name(&self) -> &IdentityName {
         match self {
             Identity::Coordinator { name } | Identity::Operator { name, .. } => name,
             Identity::Agent { host } => host,
-            Identity::Invited { whom } => whom.name(),
+            Identity::Invited { invitee } => invitee.name(),
         }
     }
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for OperatorRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
 }
 
-impl FromStr for Role {
-    type Err = ParseError;
+impl FromStr for OperatorRole {
+    type Err = IdentityParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Role::ALL
+        OperatorRole::ALL
             .into_iter()
             .find(|role| role.as_str() == text)
-            .ok_or_else(|| ParseError::Role { text: text.to_owned() })
+            .ok_or_else(|| IdentityParseError::Role { text: text.to_owned() })
     }
 }
 
-/// The URI as it stands in the certificate, and in the record of changes.
+/// Formats the URI used in certificates and the audit trail.
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Identity::Coordinator { name } => write!(f, "baton://coordinator/{name}"),
             Identity::Agent { host } => write!(f, "baton://agent/{host}"),
             Identity::Operator { name, role } => write!(f, "baton://operator/{name}?role={role}"),
-            Identity::Invited { whom } => write!(f, "baton://invited/{}/{}", whom.kind(), whom.name()),
+            Identity::Invited { invitee } => write!(f, "baton://invited/{}/{}", invitee.kind(), invitee.name()),
         }
     }
 }
 
 impl FromStr for Identity {
-    type Err = ParseError;
+    type Err = IdentityParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let form = |reason| ParseError::Form { text: text.to_owned(), reason };
-        let named =
-            |name: &str| name.parse::<Name>().map_err(|source| ParseError::Name { text: text.to_owned(), source });
+        let form = |reason| IdentityParseError::Form { text: text.to_owned(), reason };
+        let named = |name: &str| {
+            name.parse::<IdentityName>().map_err(|source| IdentityParseError::Name { text: text.to_owned(), source })
+        };
         let rest = text.strip_prefix("baton://").ok_or_else(|| form("it does not begin with baton://"))?;
-        let (kind, rest) = rest.split_once('/').ok_or_else(|| form("it names nobody"))?;
+        let (kind, rest) = rest.split_once('/').ok_or_else(|| form("the name is missing"))?;
         match (kind, rest.split_once('?')) {
             ("coordinator", None) => Ok(Identity::Coordinator { name: named(rest)? }),
             ("agent", None) => Ok(Identity::Agent { host: named(rest)? }),
@@ -170,15 +172,15 @@ impl FromStr for Identity {
             }
             ("operator", None) => Err(form("the role is missing")),
             ("invited", None) => {
-                let whom = match rest.split_once('/') {
+                let invitee = match rest.split_once('/') {
                     Some(("agent", host)) => Identity::Agent { host: named(host)? },
                     Some(("coordinator", name)) => Identity::Coordinator { name: named(name)? },
                     _ => return Err(form("only an agent or a coordinator can be invited")),
                 };
-                Ok(Identity::Invited { whom: Box::new(whom) })
+                Ok(Identity::Invited { invitee: Box::new(invitee) })
             }
             ("coordinator" | "agent", Some(_)) => Err(form("only an operator has a role")),
-            _ => Err(form("this kind is not known")),
+            _ => Err(form("unknown identity kind")),
         }
     }
 }
@@ -188,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_reads_back_as_it_was_written() {
+    fn identity_uri_round_trips_through_string() {
         for text in [
             "baton://coordinator/c1",
             "baton://agent/pomdb1.example.org",
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_nearly_an_identity_is_refused() {
+    fn malformed_identity_uris_are_rejected() {
         for text in [
             "https://agent/db1",
             "baton://agent",

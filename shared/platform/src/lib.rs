@@ -1,7 +1,8 @@
-//! What every Baton process needs: certificates, connections, clocks, random numbers, configuration, logs, a clean end.
+//! Shared infrastructure for all Baton processes: certificates, connections, clocks, randomness, configuration, logging
+//! and graceful shutdown.
 //!
-//! Nothing here knows groups, plans or runs. Network, clock and random numbers are passed in ([`dial::Dial`],
-//! [`listen::Listen`], [`clock::Clock`], [`random::Random`]), so that a whole cluster runs in a simulation.
+//! This crate knows nothing about groups, plans or runs. Network, clock and randomness are injected ([`dial::Dialer`],
+//! [`listen::ConnectionListener`], [`clock::Clock`], [`random::RandomSource`]), so that a whole cluster can run in a simulation.
 
 pub mod address;
 pub mod dial;
@@ -17,13 +18,13 @@ pub mod clock;
 pub mod random;
 
 pub mod atomic_file;
-pub mod causes;
+pub mod error_chain;
 pub mod config;
-pub mod named_files;
-pub mod private;
+pub mod path_checks;
+pub mod private_files;
 pub mod secrets;
 pub mod shutdown;
 pub mod supervisor;
-pub mod system;
-pub mod systems;
+pub mod os;
+pub mod os_version;
 pub mod telemetry;

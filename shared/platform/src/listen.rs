@@ -1,6 +1,7 @@
-//! Incoming connections: a port becomes byte streams.
+//! Incoming connections.
 //!
-//! A simulated network can take TCP's place. Handshakes come later, in `tls`, so that a slow caller does not hold up the others.
+//! A simulated network can replace TCP. TLS handshakes happen later, in `tls`, so that a slow client does not block
+//! others.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,30 +9,30 @@ use std::net::SocketAddr;
 use async_trait::async_trait;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::dial::BoxedIo;
+use crate::dial::BoxedByteStream;
 
-/// The network, as the side that is called sees it.
+/// Accepts incoming connections.
 #[async_trait]
-pub trait Listen: Send + 'static {
-    /// The next connection, and the address that it comes from. Dropping the future while it waits loses no connection. An error
-    /// concerns this one connection, or a shortage that may pass (file descriptors); the caller of `accept` goes on after a pause.
-    async fn accept(&mut self) -> io::Result<(BoxedIo, SocketAddr)>;
+pub trait ConnectionListener: Send + 'static {
+    /// Returns the next connection and its peer address. Cancel-safe. An error affects only one connection or is a
+    /// temporary resource shortage (file descriptors), so the caller should retry after a pause.
+    async fn accept(&mut self) -> io::Result<(BoxedByteStream, SocketAddr)>;
 
-    /// Where it listens: the port that was given, when port 0 was asked for.
+    /// The bound address, including the assigned port if port 0 was requested.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
-/// The real network.
+/// Listens on real TCP.
 #[derive(Debug)]
-pub struct TcpListen {
+pub struct TcpConnectionListener {
     listener: TcpListener,
 }
 
-impl TcpListen {
+impl TcpConnectionListener {
     /// Listens on an address such as `127.0.0.1:7400`; port 0 takes any free port.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await.map_err(|error| match error.kind() {
-            io::ErrorKind::AddrInUse => io::Error::new(error.kind(), taken(address)),
+            io::ErrorKind::AddrInUse => io::Error::new(error.kind(), address_in_use_message(address)),
             _ => error,
         })?;
         Ok(Self { listener })
@@ -43,17 +44,18 @@ impl TcpListen {
     }
 }
 
-/// Mostly a coordinator and an agent run on one host, both with the address of the samples.
-fn taken(address: SocketAddr) -> String {
+/// Builds the error message for a port that is already in use. The usual cause is a coordinator and an agent on one
+/// host that both use the address from the sample configuration.
+fn address_in_use_message(address: SocketAddr) -> String {
     format!(
-        "BTN-0822 another program of this host listens on {address} already. Write another port into the configuration of one of them; a coordinator \
-         and an agent on one host need a port each."
+        "BTN-0822 address {address} is already in use by another process on this host. Configure another \
+         port for one of them; a coordinator and an agent on the same host need separate ports."
     )
 }
 
 #[async_trait]
-impl Listen for TcpListen {
-    async fn accept(&mut self) -> io::Result<(BoxedIo, SocketAddr)> {
+impl ConnectionListener for TcpConnectionListener {
+    async fn accept(&mut self) -> io::Result<(BoxedByteStream, SocketAddr)> {
         let (stream, peer): (TcpStream, SocketAddr) = self.listener.accept().await?;
         // Server::tcp_nodelay has no effect with serve_with_incoming, so it is set here.
         stream.set_nodelay(true)?;

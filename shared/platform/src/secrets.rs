@@ -1,7 +1,7 @@
-//! Secrets: a name becomes a value in the program that uses it, and nowhere else.
+//! Secrets, resolved by name only in the process that uses them.
 //!
-//! A value never appears in the log, on the wire, in output, in a plan or in an error. So nothing here
-//! prints, stores or compares one.
+//! A secret value never appears in logs, network messages, output, plans or errors. This module never prints, stores or
+//! compares one.
 
 use std::fmt;
 
@@ -11,24 +11,24 @@ pub mod store;
 
 pub use store::{SECRET_BYTES_MAX, SecretCommand, SecretStore, SecretStoreOptions};
 
-/// A value that is wiped when it goes, and that no formatting shows.
+/// A secret value that is zeroized on drop and redacted when formatted.
 #[derive(Clone)]
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {
-    /// Takes the value over; its owner keeps no copy.
+    /// Takes ownership of the value.
     pub fn new(value: String) -> Self {
         Self(Zeroizing::new(value))
     }
 
-    /// The value. Give it to what needs it, and keep no copy.
+    /// Returns the plaintext. Callers must not keep a copy.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// Several in one, in this order.
+    /// Concatenates secrets in order.
     pub fn joined(parts: &[Secret]) -> Self {
-        // Sized first: a string that grows leaves pieces of the value behind in freed memory.
+        // Preallocate, because a growing string leaves fragments of the value in freed memory.
         let mut whole = Zeroizing::new(String::with_capacity(parts.iter().map(|part| part.expose().len()).sum()));
         parts.iter().for_each(|part| whole.push_str(part.expose()));
         Self(whole)
@@ -47,17 +47,17 @@ impl fmt::Display for Secret {
     }
 }
 
-/// Why there is no value: with the secret's name and the places that were looked at.
+/// Why a secret could not be read, with its name and the locations searched.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code} {message}. {remedy}")]
-pub struct NoSecret {
-    /// As docs/errors explains it.
+pub struct SecretError {
+    /// The error code, as documented in docs/errors.
     pub code: &'static str,
     pub message: String,
     pub remedy: String,
 }
 
-impl NoSecret {
+impl SecretError {
     fn new(code: &'static str, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { code, message: message.into(), remedy: remedy.into() }
     }
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_formatting_shows_the_value() {
+    fn secret_value_is_redacted_in_debug_and_display() {
         let secret = Secret::new("hunter2".into());
         assert_eq!(format!("{secret} {secret:?} {:#?}", Some(&secret)), "[secret] [secret] Some(\n    [secret],\n)");
         assert_eq!(Secret::joined(&[Secret::new("a".into()), secret]).expose(), "ahunter2");

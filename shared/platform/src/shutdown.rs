@@ -1,6 +1,7 @@
-//! Signals: how a process is told to end, or to read its files again.
+//! Signal handling for shutdown and configuration reload.
 //!
-//! A signal to end cancels a token that every loop of the process watches. `main` returns when all of them have ended.
+//! A termination signal cancels a token that every loop of the process watches. `main` returns when all loops have
+//! finished.
 
 use std::io;
 
@@ -9,50 +10,49 @@ use tokio_util::task::AbortOnDropHandle;
 
 #[cfg_attr(unix, path = "shutdown/unix.rs")]
 #[cfg_attr(windows, path = "shutdown/windows.rs")]
-mod system;
+mod os;
 
 #[cfg(windows)]
-pub use system::tell;
-use system::{RELOAD, Words};
+pub use os::forward_signal;
+use os::{RELOAD, SignalReceiver};
 
-/// A request to this process from outside.
+/// A shutdown or reload request from the operating system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Word {
-    /// To end. `signal` is the number of the signal, or of the one that means the same.
-    End { signal: i32 },
-    /// To read the files again.
+pub enum ProcessSignal {
+    /// Shut down. `signal` is the signal number, or its Unix equivalent on Windows.
+    Terminate { signal: i32 },
+    /// Reload the configuration files.
     Reload,
 }
 
-/// Listens for signals for as long as it is held.
+/// Handles signals until it is dropped.
 #[derive(Debug)]
-pub struct Signals {
+pub struct SignalHandler {
     _listening: AbortOnDropHandle<()>,
 }
 
-impl Signals {
-    /// SIGTERM or SIGINT cancels the token, and thereby all its children; a second one ends the process at once, with
-    /// the exit code that a shell expects (128 + the number), because an operator who asks twice has waited enough.
-    /// SIGHUP calls `reload`, which must return soon.
+impl SignalHandler {
+    /// SIGTERM or SIGINT cancels the token and its children. A second such signal exits immediately with the
+    /// conventional code, 128 + the signal number. SIGHUP calls `reload`, which must return quickly.
     pub fn listen(stop: CancellationToken, mut reload: impl FnMut() + Send + 'static) -> io::Result<Self> {
-        let mut words = Words::listen()?;
+        let mut receiver = SignalReceiver::listen()?;
         let listening = tokio::spawn(async move {
-            let mut asked = false;
+            let mut is_shutting_down = false;
             loop {
-                let signal = match words.next().await {
-                    Word::End { signal } => signal,
-                    Word::Reload => {
-                        tracing::info!("{RELOAD}: reading the files again");
+                let signal = match receiver.next().await {
+                    ProcessSignal::Terminate { signal } => signal,
+                    ProcessSignal::Reload => {
+                        tracing::info!("{RELOAD}: reloading configuration files");
                         reload();
                         continue;
                     }
                 };
-                if asked {
-                    tracing::warn!(signal, "asked to end a second time: ending at once");
+                if is_shutting_down {
+                    tracing::warn!(signal, "second shutdown signal received: exiting immediately");
                     std::process::exit(128 + signal);
                 }
-                asked = true;
-                tracing::info!(signal, "asked to end");
+                is_shutting_down = true;
+                tracing::info!(signal, "shutdown signal received");
                 stop.cancel();
             }
         });

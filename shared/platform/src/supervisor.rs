@@ -14,38 +14,38 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 tokio::task_local! {
-    /// The supervisor and the name of the running task, which its children inherit.
-    static CURRENT: (Supervisor, &'static str);
+    /// The current task's supervisor and name. Child tasks inherit both.
+    static CURRENT: (TaskSupervisor, &'static str);
 }
 
-/// A supervised task is gone.
+/// The failure of a supervised background task.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "BTN-0232 background task \"{task}\" {cause}. Restart the process if its service manager does not. This is a bug in \
      Baton: report it with the log."
 )]
-pub struct TaskFailure {
+pub struct BackgroundTaskFailure {
     pub task: &'static str,
-    pub cause: FailureCause,
+    pub cause: BackgroundTaskFailureCause,
 }
 
 /// How a task failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FailureCause {
+pub enum BackgroundTaskFailureCause {
     #[error("panicked: {0}")]
     Panicked(String),
     #[error("ended unexpectedly")]
     Ended,
 }
 
-/// A cheap handle.
+/// Spawns background tasks and records the first failure. Clones share state.
 #[derive(Debug, Clone)]
-pub struct Supervisor {
+pub struct TaskSupervisor {
     shutdown: CancellationToken,
-    failure: watch::Sender<Option<TaskFailure>>,
+    failure: watch::Sender<Option<BackgroundTaskFailure>>,
 }
 
-impl Supervisor {
+impl TaskSupervisor {
     /// Tasks are expected to end once `shutdown` is cancelled.
     pub fn new(shutdown: CancellationToken) -> Self {
         Self { shutdown, failure: watch::Sender::new(None) }
@@ -62,7 +62,7 @@ impl Supervisor {
     }
 
     /// Resolves with the first failure.
-    pub async fn failed(&self) -> TaskFailure {
+    pub async fn failed(&self) -> BackgroundTaskFailure {
         let mut failures = self.failure.subscribe();
         let failure = failures.wait_for(Option::is_some).await.expect("this handle holds the sender");
         failure.clone().expect("the wait ends with a failure")
@@ -73,11 +73,11 @@ impl Supervisor {
         tokio::spawn(CURRENT.scope((self.clone(), task), async move {
             let cause = match AssertUnwindSafe(work).catch_unwind().await {
                 Ok(()) if may_end || supervisor.shutdown.is_cancelled() => return,
-                Ok(()) => FailureCause::Ended,
-                Err(panic) => FailureCause::Panicked(panic_message(panic.as_ref())),
+                Ok(()) => BackgroundTaskFailureCause::Ended,
+                Err(panic) => BackgroundTaskFailureCause::Panicked(panic_message(panic.as_ref())),
             };
             supervisor.failure.send_modify(|first| {
-                first.get_or_insert(TaskFailure { task, cause });
+                first.get_or_insert(BackgroundTaskFailure { task, cause });
             });
         }))
     }
@@ -100,29 +100,29 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
 mod tests {
     use super::*;
 
-    fn failure(supervisor: &Supervisor) -> Option<(&'static str, FailureCause)> {
+    fn failure(supervisor: &TaskSupervisor) -> Option<(&'static str, BackgroundTaskFailureCause)> {
         supervisor.failed().now_or_never().map(|failure| (failure.task, failure.cause))
     }
 
     #[tokio::test]
-    async fn first_panic_is_reported_with_task_and_message() {
-        let supervisor = Supervisor::new(CancellationToken::new());
+    async fn supervisor_reports_first_panic_with_task_name() {
+        let supervisor = TaskSupervisor::new(CancellationToken::new());
         supervisor.spawn_finite("first", async { panic!("a bug") }).await.expect("the panic is caught");
         supervisor.spawn("second", async { panic!("its consequence") }).await.expect("the panic is caught");
-        assert_eq!(failure(&supervisor), Some(("first", FailureCause::Panicked("a bug".to_owned()))));
+        assert_eq!(failure(&supervisor), Some(("first", BackgroundTaskFailureCause::Panicked("a bug".to_owned()))));
     }
 
     #[tokio::test]
-    async fn long_lived_task_that_returns_is_a_failure() {
-        let supervisor = Supervisor::new(CancellationToken::new());
+    async fn supervisor_reports_unexpected_exit_of_long_lived_task() {
+        let supervisor = TaskSupervisor::new(CancellationToken::new());
         supervisor.spawn("loop", async {}).await.expect("it ends");
-        assert_eq!(failure(&supervisor), Some(("loop", FailureCause::Ended)));
+        assert_eq!(failure(&supervisor), Some(("loop", BackgroundTaskFailureCause::Ended)));
     }
 
     #[tokio::test]
-    async fn finished_work_and_shutdown_are_not_failures() {
+    async fn supervisor_does_not_report_expected_task_exits() {
         let shutdown = CancellationToken::new();
-        let supervisor = Supervisor::new(shutdown.clone());
+        let supervisor = TaskSupervisor::new(shutdown.clone());
         supervisor
             .spawn_finite("once", async { spawn_child(async {}).await.expect("it ends") })
             .await
@@ -133,10 +133,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn panic_in_child_fails_its_parent() {
-        let supervisor = Supervisor::new(CancellationToken::new());
+    async fn child_task_panic_is_reported_as_parent_failure() {
+        let supervisor = TaskSupervisor::new(CancellationToken::new());
         let parent = async { spawn_child(async { panic!("a bug") }).await.expect("the panic is caught") };
         supervisor.spawn_finite("parent", parent).await.expect("it ends");
-        assert_eq!(failure(&supervisor), Some(("parent", FailureCause::Panicked("a bug".to_owned()))));
+        assert_eq!(failure(&supervisor), Some(("parent", BackgroundTaskFailureCause::Panicked("a bug".to_owned()))));
     }
 }

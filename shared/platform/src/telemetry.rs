@@ -1,6 +1,7 @@
-//! Sets up the log of a process: where it goes, and how much of it.
+//! Logging setup: format, destination and filter.
 //!
-//! Only `main` does this, once for all crates. Nothing is written to stdout, which belongs to data, and logging never blocks.
+//! Only `main` calls this, once for all crates. Logs never go to stdout, which is reserved for data, and logging never
+//! blocks.
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -8,7 +9,7 @@ use std::path::PathBuf;
 
 use tracing_subscriber::EnvFilter;
 
-use crate::{private, system};
+use crate::{os, private_files};
 
 mod queue;
 
@@ -17,7 +18,7 @@ use queue::QUEUE;
 /// The environment variable with the filter, for instance `info,baton_agent=debug`.
 pub const FILTER_VARIABLE: &str = "BATON_LOG";
 
-/// Modules that were renamed: the old name and the new one. A filter with old names keeps its meaning.
+/// Old and new names of renamed modules, so that existing log filters keep working.
 const RENAMED: [(&str, &str); 15] = [
     ("baton_agent::action", "baton_agent_actions::action"),
     ("baton_agent::guard::account", "baton_agent::guard::recorder"),
@@ -36,35 +37,33 @@ const RENAMED: [(&str, &str); 15] = [
     ("baton_coordinator::look", "baton_coordinator::dry_run"),
 ];
 
-/// One line for people, or one JSON document a line for machines.
+/// The log output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable lines.
     #[default]
     Plain,
-    /// For machines.
+    /// One JSON object per line.
     Json,
 }
 
-/// Where the log goes.
+/// The log destination.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum LogTarget {
-    /// To stderr, which systemd keeps.
+    /// Standard error, which systemd captures.
     #[default]
     Stderr,
     /// Appended to a file, made with mode 0640.
     File(PathBuf),
 }
 
-/// How to log.
+/// Logging configuration.
 #[derive(Debug, Clone)]
 pub struct LogOptions {
-    /// Plain or JSON.
     pub format: LogFormat,
-    /// Where to.
     pub target: LogTarget,
-    /// The filter where `BATON_LOG` is not set.
+    /// The filter to use if `BATON_LOG` is not set.
     pub filter: String,
 }
 
@@ -74,34 +73,34 @@ impl Default for LogOptions {
     }
 }
 
-/// Why there is no log.
+/// Why logging could not be initialized.
 #[derive(Debug, thiserror::Error)]
-pub enum TelemetryError {
+pub enum LoggingInitError {
     /// The filter is not valid.
     #[error(
-        "BTN-0331 the log filter `{text}` is not valid: {reason}. Write for instance {FILTER_VARIABLE}=info,baton_agent=debug"
+        "BTN-0331 invalid log filter `{text}`: {reason}. Use a filter such as {FILTER_VARIABLE}=info,baton_agent=debug"
     )]
     Filter {
-        /// What was given.
+        /// The rejected filter.
         text: String,
-        /// What is wrong with it.
+        /// Why the filter is invalid.
         reason: String,
     },
     /// The file cannot be opened.
     #[error("BTN-0332 cannot open the log file {}: {source}", .path.display())]
     File {
-        /// The file.
+        /// The path of the log file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// It was set up before.
-    #[error("BTN-0333 the log is set up already")]
-    Twice,
+    /// Logging was already initialized.
+    #[error("BTN-0333 logging is already initialized")]
+    AlreadyInitialized,
 }
 
-/// Sets up the log of this process. Once.
-pub fn init(options: &LogOptions) -> Result<(), TelemetryError> {
+/// Initializes logging for this process. Call it only once.
+pub fn init(options: &LogOptions) -> Result<(), LoggingInitError> {
     let given = std::env::var(FILTER_VARIABLE).ok().filter(|text| !text.trim().is_empty());
     let filter = parse_filter(given.as_deref().unwrap_or(&options.filter))?;
     let (file, colours) = open(&options.target)?;
@@ -110,48 +109,71 @@ pub fn init(options: &LogOptions) -> Result<(), TelemetryError> {
         LogFormat::Plain => builder.try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     }
-    .map_err(|_| TelemetryError::Twice)?;
-    QUEUE.begin(file, options.target.clone(), options.format).map_err(|source| cannot_open(&options.target, source))
+    .map_err(|_| LoggingInitError::AlreadyInitialized)?;
+    QUEUE.start(file, options.target.clone(), options.format).map_err(|source| cannot_open(&options.target, source))
 }
 
-/// Opens the log file again by its name, after log rotation has renamed it.
+/// Reopens the log file after log rotation.
 pub fn reopen() {
     QUEUE.reopen();
 }
 
-/// A filter is parsed strictly, so that a typing error is found at once and not when the log is needed.
-fn parse_filter(text: &str) -> Result<EnvFilter, TelemetryError> {
-    EnvFilter::try_new(renamed(text))
-        .map_err(|error| TelemetryError::Filter { text: text.to_owned(), reason: error.to_string() })
+/// Parses the filter strictly, so that a typo is reported at startup rather than when the logs are needed.
+fn parse_filter(text: &str) -> Result<EnvFilter, LoggingInitError> {
+    EnvFilter::try_new(add_moved_modules(&update_module_names(text)))
+        .map_err(|error| LoggingInitError::Filter { text: text.to_owned(), reason: error.to_string() })
 }
 
-/// The filter, with the names that modules have now.
-fn renamed(filter: &str) -> String {
-    let goes_on = |letter: char| letter.is_alphanumeric() || letter == '_';
+/// The modules that emit logs and have moved since release 8625b53a. Each line holds a module's old name and its
+/// current name.
+const MOVED_MODULES: &str = include_str!("telemetry/moved_modules.txt");
+
+/// Extends a log filter so that directives for a module's old name also apply to its current name.
+fn add_moved_modules(filter: &str) -> String {
+    let split = |directive: &str| directive.find(['=', '[']).unwrap_or(directive.len());
+    let mut directives: Vec<_> =
+        filter.split(',').map(str::trim).map(|directive| directive.split_at(split(directive))).collect();
+    // Of two directives for the same module the later one wins, so the more specific one must come last.
+    directives.sort_by_key(|(target, _)| target.len());
+    let mut expanded = filter.to_owned();
+    for (target, rest) in directives.into_iter().filter(|(target, _)| !target.is_empty()) {
+        let moved = MOVED_MODULES.lines().filter_map(|line| line.split_once(' '));
+        for (_, current) in
+            moved.filter(|(released, current)| released.starts_with(target) && !current.starts_with(target))
+        {
+            expanded.push_str(&format!(",{current}{rest}"));
+        }
+    }
+    expanded
+}
+
+/// Replaces old module names in a filter with their current names.
+fn update_module_names(filter: &str) -> String {
+    let is_identifier_char = |letter: char| letter.is_alphanumeric() || letter == '_';
     let present = |word: &str| {
         let renamed = RENAMED.iter().find_map(|(before, now)| {
             let rest = word.strip_prefix(*before)?;
-            (!rest.starts_with(goes_on)).then(|| format!("{now}{rest}"))
+            (!rest.starts_with(is_identifier_char)).then(|| format!("{now}{rest}"))
         });
         renamed.unwrap_or_else(|| word.to_owned())
     };
     filter.split_inclusive([',', '=', '[', ' ']).map(present).collect()
 }
 
-fn open(target: &LogTarget) -> Result<(File, bool), TelemetryError> {
+fn open(target: &LogTarget) -> Result<(File, bool), LoggingInitError> {
     let (file, colours) = match target {
-        LogTarget::Stderr => (system::stderr(), io::stderr().is_terminal() && system::takes_escapes()),
-        LogTarget::File(path) => (private::options_for_group().append(true).create(true).open(path), false),
+        LogTarget::Stderr => (os::stderr(), io::stderr().is_terminal() && os::supports_ansi()),
+        LogTarget::File(path) => (private_files::options_for_group().append(true).create(true).open(path), false),
     };
     Ok((file.map_err(|source| cannot_open(target, source))?, colours))
 }
 
-fn cannot_open(target: &LogTarget, source: io::Error) -> TelemetryError {
+fn cannot_open(target: &LogTarget, source: io::Error) -> LoggingInitError {
     let path = match target {
         LogTarget::Stderr => PathBuf::from("/dev/stderr"),
         LogTarget::File(path) => path.clone(),
     };
-    TelemetryError::File { path, source }
+    LoggingInitError::File { path, source }
 }
 
 #[cfg(test)]
@@ -159,11 +181,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_that_names_modules_as_before_means_them_all_the_same() {
+    fn log_filter_with_old_module_name_matches_moved_module() {
+        let expanded = add_moved_modules("baton_coordinator::leader::dispatcher=warn,baton_coordinator::leader=debug");
+        assert!(expanded.contains(",baton_coordinator::triggers::scheduler=debug,"), "{expanded}");
+        let mut dispatcher = expanded
+            .split(',')
+            .filter_map(|directive| directive.strip_prefix("baton_coordinator::dispatch::dispatcher="));
+        assert_eq!(dispatcher.next_back(), Some("warn"), "{expanded}");
+        assert_eq!(add_moved_modules("info,baton_agent=debug"), "info,baton_agent=debug");
+    }
+
+    #[test]
+    fn log_filter_maps_old_module_names_to_new() {
         let before = "info,baton_agent::action=debug, baton_agent::host::services[task]=trace,baton_agent::hosts=off,baton_agent=warn";
         let now = "info,baton_agent_actions::action=debug, baton_agent_actions::host::services[task]=trace,baton_agent::hosts=off,baton_agent=warn";
-        assert_eq!(renamed(before), now);
-        assert_eq!(renamed(now), now);
+        assert_eq!(update_module_names(before), now);
+        assert_eq!(update_module_names(now), now);
         assert!(parse_filter("info,baton_agent::action=debug").is_ok());
     }
 }

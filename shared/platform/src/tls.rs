@@ -1,9 +1,9 @@
-//! TLS 1.3 between the processes of one installation. Both sides show a certificate of the same authority.
+//! Mutual TLS 1.3 between the processes of one installation, with certificates from its CA.
 //!
-//! There is no switch that weakens this: no TLS 1.2, no anonymous clients, no certificate store of the system.
+//! No option weakens this: no TLS 1.2, no anonymous clients, no system certificate store.
 //!
-//! An identity directory ([`Material`]) becomes a [`ReloadableTls`]; servers put [`Incoming`] over any
-//! [`crate::listen::Listen`], clients a [`Connector`] over any [`crate::dial::Dial`].
+//! An identity directory ([`TlsMaterial`]) is loaded into a [`ReloadableTlsIdentity`]. Servers wrap any [`crate::listen::ConnectionListener`]
+//! in [`IncomingTlsConnections`]; clients wrap any [`crate::dial::Dialer`] in a [`MtlsConnector`].
 
 mod connector;
 mod credentials;
@@ -14,53 +14,52 @@ mod trusted;
 
 use std::path::PathBuf;
 
-pub use connector::{ConnectOptions, Connector, Peer};
-pub use credentials::Credentials;
-pub(crate) use credentials::belong_together;
-pub use incoming::{AcceptOptions, Incoming, PeerIo, TlsConnection};
-pub use material::Material;
-pub(crate) use material::{fingerprint, vouches};
-pub use reloadable::{RELOAD_PERIOD_DEFAULT, ReloadableTls, Reloaded};
-pub use trusted::Trusted;
+pub use connector::{ConnectOptions, ConnectedCoordinatorName, MtlsConnector};
+pub use credentials::PemCredentials;
+pub(crate) use credentials::certificate_matches_key;
+pub use incoming::{AcceptedStream, IncomingTlsConnections, TlsAcceptOptions, TlsConnection};
+pub use material::TlsMaterial;
+pub(crate) use material::{fingerprint, verify_against_ca};
+pub use reloadable::{CertificateReloadOutcome, RELOAD_PERIOD_DEFAULT, ReloadableTlsIdentity};
+pub use trusted::CertificateCheckedStream;
 
 /// Why an identity directory cannot be used, or a connection cannot be made.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file could not be read.
     #[error(
-        "BTN-0303 cannot read {}: {source}. An identity directory has ca.pem, cert.pem and key.pem; \"baton ca --help\" says how it is made",
+        "BTN-0303 cannot read {}: {source}. An identity directory must contain ca.pem, cert.pem and key.pem; see \"baton ca --help\"",
         .path.display()
     )]
     Read {
-        /// The file.
+        /// The path of the file that could not be read.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// A file's content cannot be used.
-    #[error("BTN-0304 {} is not usable: {reason}", .path.display())]
+    #[error("BTN-0304 cannot use the TLS identity file {}: {reason}", .path.display())]
     Unusable {
-        /// The file.
+        /// The path of the invalid file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the file is invalid.
         reason: String,
     },
-    /// rustls refuses the combination.
-    #[error("BTN-0304 {} is not usable: {source}", .directory.display())]
+    /// rustls rejected the certificate and key.
+    #[error("BTN-0304 cannot use the TLS certificate and key in {}: {source}", .directory.display())]
     Refused {
         /// The identity directory.
         directory: PathBuf,
-        /// What rustls said.
+        /// The underlying rustls error.
         source: rustls::Error,
     },
 }
 
-/// Only HTTP/2 is spoken. Without this a gRPC client gives up after the handshake.
+/// The only ALPN protocol is HTTP/2. Without it, gRPC clients abort after the handshake.
 const ALPN: &[u8] = b"h2";
 
-/// Makes aws-lc-rs the provider for every library of the process that asks for a default. Call it first in every
-/// `main`; calling it again changes nothing.
+/// Installs aws-lc-rs as the process-wide default crypto provider. Call it first in every `main`. Idempotent.
 pub fn install_crypto_provider() {
-    // An error says that a provider is installed already; only this one is linked.
+    // An error means that a provider is already installed, and only this one is linked.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
 }

@@ -4,13 +4,14 @@ use std::net::SocketAddr;
 
 use serde::Deserialize;
 
-/// Without this table nothing listens.
+/// The HTTP listener is disabled if this table is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Http {
-    /// An IP address and a port. There is no TLS and no password: whoever reaches it may read names of groups and members.
+pub struct HttpConfig {
+    /// IP address and port. There is no TLS or authentication: any client that can connect can read group and member
+    /// names.
     pub listen: SocketAddr,
-    /// Serves metrics for Prometheus under `/metrics`. Off by default, because they name hosts and databases.
+    /// Serves Prometheus metrics at `/metrics`. Off by default, because they expose host and database names.
     #[serde(default)]
     pub metrics: bool,
 }

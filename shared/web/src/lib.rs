@@ -1,23 +1,26 @@
-//! Plain HTTP for load balancers and scripts: who is primary, with a live lease, and who is not. Also metrics for Prometheus.
+//! Plain HTTP endpoints for load balancers and scripts (role and health checks) and for Prometheus.
 //!
-//! The pages change nothing and say no more than a load balancer needs. If the state is unknown, the answer is 503.
+//! The endpoints are read-only and expose only what a load balancer needs. If the state is unknown, they return 503.
 //!
 //! | path | 200 | 503 |
 //! | --- | --- | --- |
-//! | `/groups/GROUP/primary[/HOST]` | the host's member is primary: its lease lives, or the coordinators confirm it | it is not, or nobody knows, and why |
-//! | `/groups/GROUP/writable[/HOST]` | the same, and the server there takes writes already | it does not, and why; a coordinator cannot tell |
-//! | `/groups/GROUP/standby[/HOST]` | the host is of a member that is not primary | it is primary, or of no member, or nobody knows |
-//! | `/health` | the process can do its work | it cannot, and why |
-//! | `/metrics` | numbers for Prometheus, where they are wanted | they are not known in time |
+//! | `/groups/GROUP/primary[/HOST]` | primary, with a valid lease or confirmed by the coordinators | not primary, or
+//! unknown |
+//! | `/groups/GROUP/writable[/HOST]` | primary, and its server accepts writes | not writable; a coordinator cannot
+//! check this |
+//! | `/groups/GROUP/standby[/HOST]` | the host belongs to a non-primary member | primary, in no member, or unknown |
+//! | `/health` | the process is healthy | unhealthy |
+//! | `/metrics` | Prometheus metrics, if enabled | collection timed out |
 //!
-//! GET, HEAD and OPTIONS alike, and `OPTIONS /` as `/health`. A slash at the end changes nothing; a group or host that is not known is 404, another method 405.
+//! GET, HEAD and OPTIONS are equivalent, and `OPTIONS /` is the same as `/health`. A trailing slash is ignored. A 503
+//! includes the reason. An unknown group or host returns 404, and any other method 405.
 
-mod answer;
+mod routes;
 mod configuration;
 pub mod metrics;
 mod server;
 mod role_status;
 
-pub use configuration::Http;
-pub use role_status::{RoleSource, RoleStatus, UNCONFIRMED_MAX};
-pub use server::{Bounds, serve, serve_within};
+pub use configuration::HttpConfig;
+pub use role_status::{HostRoleProvider, HostRoleStatus, UNCONFIRMED_MAX};
+pub use server::{HttpServerLimits, serve, serve_with_limits};

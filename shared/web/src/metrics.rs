@@ -1,63 +1,63 @@
-//! Metrics for Prometheus, in its text format 0.0.4.
+//! Writes metrics in the Prometheus text format 0.0.4.
 //!
-//! The values are known elsewhere, and a library would keep each of them a second time. A page has each metric once. No
-//! label names a run, a step or a person: the list of series would grow for ever.
+//! A metrics library would duplicate values that are already tracked elsewhere. Each metric appears once per response.
+//! No label holds a run, step or user name, because cardinality would be unbounded.
 
 use std::fmt::{Display, Write as _};
 
 mod process;
 
-pub use process::Process;
+pub use process::ProcessMetrics;
 
-/// The content type of a page.
+/// Content type of the `/metrics` response.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// A metric with its labels. Units are seconds and bytes; a counter ends in `_total`, a moment in `_timestamp_seconds`.
+/// A metric definition with its label names. Units are seconds and bytes. Counters end in `_total`, timestamps in
+/// `_timestamp_seconds`.
 #[derive(Debug, Clone, Copy)]
-pub struct Metric<const LABELS: usize> {
+pub struct MetricDefinition<const LABELS: usize> {
     name: &'static str,
     kind: &'static str,
     labels: [&'static str; LABELS],
     help: &'static str,
 }
 
-impl<const LABELS: usize> Metric<LABELS> {
+impl<const LABELS: usize> MetricDefinition<LABELS> {
     /// A value that goes up and down.
     pub const fn gauge(name: &'static str, labels: [&'static str; LABELS], help: &'static str) -> Self {
         Self { name, kind: "gauge", labels, help }
     }
 
-    /// A value that only rises, until the process ends.
+    /// A value that only increases until the process exits.
     pub const fn counter(name: &'static str, labels: [&'static str; LABELS], help: &'static str) -> Self {
         Self { name, kind: "counter", labels, help }
     }
 }
 
-/// A histogram of durations.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Durations {
-    /// Upper bounds in seconds, rising, each with the number of durations up to it.
-    pub within: Vec<(f64, u64)>,
+pub struct DurationHistogram {
+    /// Ascending upper bounds in seconds, each with its cumulative count.
+    pub buckets: Vec<(f64, u64)>,
     pub count: u64,
     pub seconds: f64,
 }
 
-/// A page that is being written.
+/// Builds the body of a `/metrics` response.
 #[derive(Debug, Default)]
-pub struct Page {
+pub struct MetricsWriter {
     text: String,
 }
 
-impl Page {
-    /// Writes every series of one metric. Without a series, its name does not appear either.
-    pub fn put<'a, const LABELS: usize>(
+impl MetricsWriter {
+    /// Writes all series of one metric. A metric with no series is omitted entirely.
+    pub fn write_series<'a, const LABELS: usize>(
         &mut self,
-        metric: &Metric<LABELS>,
+        metric: &MetricDefinition<LABELS>,
         series: impl IntoIterator<Item = ([&'a str; LABELS], f64)>,
     ) {
         let mut series = series.into_iter().peekable();
         if series.peek().is_some() {
-            self.head(metric.name, metric.kind, metric.help);
+            self.write_header(metric.name, metric.kind, metric.help);
         }
         for (values, number) in series {
             self.text.push_str(metric.name);
@@ -76,27 +76,27 @@ impl Page {
             if LABELS > 0 {
                 self.text.push('}');
             }
-            self.end(number);
+            self.finish_line(number);
         }
     }
 
     /// Writes a metric without labels, if its value is known.
-    pub fn one(&mut self, metric: &Metric<0>, number: Option<f64>) {
-        self.put(metric, number.map(|number| ([], number)));
+    pub fn write_value(&mut self, metric: &MetricDefinition<0>, number: Option<f64>) {
+        self.write_series(metric, number.map(|number| ([], number)));
     }
 
-    /// Writes a histogram. `name` contains the unit, seconds.
-    pub fn durations(&mut self, name: &'static str, help: &'static str, durations: &Durations) {
-        self.head(name, "histogram", help);
-        for (seconds, count) in &durations.within {
-            self.line(format_args!("{name}_bucket{{le=\"{seconds}\"}}"), *count as f64);
+    /// Writes a histogram. `name` must include the unit, seconds.
+    pub fn write_histogram(&mut self, name: &'static str, help: &'static str, durations: &DurationHistogram) {
+        self.write_header(name, "histogram", help);
+        for (seconds, count) in &durations.buckets {
+            self.write_line(format_args!("{name}_bucket{{le=\"{seconds}\"}}"), *count as f64);
         }
-        self.line(format_args!("{name}_bucket{{le=\"+Inf\"}}"), durations.count as f64);
-        self.line(format_args!("{name}_sum"), durations.seconds);
-        self.line(format_args!("{name}_count"), durations.count as f64);
+        self.write_line(format_args!("{name}_bucket{{le=\"+Inf\"}}"), durations.count as f64);
+        self.write_line(format_args!("{name}_sum"), durations.seconds);
+        self.write_line(format_args!("{name}_count"), durations.count as f64);
     }
 
-    /// Appends text that was written elsewhere, about other metrics.
+    /// Appends other metrics that are already formatted.
     pub fn append(&mut self, text: &str) {
         self.text.push_str(text);
     }
@@ -105,16 +105,16 @@ impl Page {
         self.text
     }
 
-    fn head(&mut self, name: &str, kind: &str, help: &str) {
+    fn write_header(&mut self, name: &str, kind: &str, help: &str) {
         writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("into memory");
     }
 
-    fn line(&mut self, series: impl Display, number: f64) {
+    fn write_line(&mut self, series: impl Display, number: f64) {
         write!(self.text, "{series}").expect("into memory");
-        self.end(number);
+        self.finish_line(number);
     }
 
-    fn end(&mut self, number: f64) {
+    fn finish_line(&mut self, number: f64) {
         writeln!(self.text, " {number}").expect("into memory");
     }
 }

@@ -1,47 +1,48 @@
-//! A host's role in a group, as the pages ask for it from the agent or the coordinator behind them.
+//! A host's role in a group, as the agent or coordinator reports it to the HTTP endpoints.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use serde::Serialize;
 
-/// How long a host may be called primary without confirmation by a majority of the coordinators. It covers several
-/// heartbeats of an agent, so that a lost one takes nobody out of service.
+/// How long a host may be reported as primary without confirmation from a coordinator quorum. Spans several agent
+/// heartbeats, so that one lost heartbeat does not take the host out of service.
 pub const UNCONFIRMED_MAX: Duration = Duration::from_secs(15);
 
-/// The state of a group, seen from one of its hosts.
+/// A group's state from the perspective of one host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct RoleStatus {
+pub struct HostRoleStatus {
     pub group: String,
-    /// The host's member holds the role, and its lease lives where the group has one.
+    /// The host's member is primary and, if the group uses a lease, the lease is valid.
     pub primary: bool,
     /// The host's member, if it belongs to one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     pub epoch: u64,
-    /// What is left of the lease, where there is one.
+    /// Remaining lease time, if the group uses a lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_left_ms: Option<u64>,
-    /// Why the host does not have the role that was asked for.
+    /// Why the host does not have the requested role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why_not: Option<String>,
-    /// Nobody confirms that the host is primary, but it may be. So it is called neither primary nor standby.
+    /// The host may be primary, but this is unconfirmed. It is reported as neither primary nor standby.
     #[serde(skip)]
     pub in_doubt: bool,
 }
 
-/// The agent or coordinator behind the pages. Its answers are true now, and come quickly.
+/// The agent or coordinator that backs the HTTP endpoints. Responses must be current and fast.
 #[async_trait]
-pub trait RoleSource: Send + Sync + 'static {
-    /// Answers from memory. `host` is another host than this one. `None` if the group or the host is not known here.
-    async fn of(&self, group: &str, host: Option<&str>) -> Option<RoleStatus>;
-    /// Whether the group's server on this host accepts writes; if not, why. Only a primary is asked.
-    async fn takes_writes(&self, _group: &str) -> Result<(), String> {
-        Err("only the agent of the host can tell whether it takes writes".to_owned())
+pub trait HostRoleProvider: Send + Sync + 'static {
+    /// Returns the role from memory. `host` selects a host other than the local one. `None` if the group or host is
+    /// unknown.
+    async fn role_status(&self, group: &str, host: Option<&str>) -> Option<HostRoleStatus>;
+    /// Checks that the group's server on this host accepts writes. Called only on a primary.
+    async fn check_writable(&self, _group: &str) -> Result<(), String> {
+        Err("only the host's agent can check whether its server accepts writes".to_owned())
     }
-    /// Whether this process can do its work; else why not.
+    /// Checks the health of this process. The error is the reason it is unhealthy.
     async fn healthy(&self) -> Result<(), String>;
-    /// The page of metrics; none if it is switched off.
+    /// Returns the formatted metrics, or `None` if they are disabled.
     async fn metrics(&self) -> Option<String> {
         None
     }

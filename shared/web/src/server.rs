@@ -1,11 +1,11 @@
-//! HTTP/1.1 within bounds: how many connections, how long each may take, how long a request may be.
+//! An HTTP/1.1 server with limits on connection count, connection time and request size.
 //!
-//! The port has no password, and the process has more important work. So a request's body is never read, and a
-//! silent client is disconnected.
+//! The port is unauthenticated and the process has more important work, so request bodies are never read and idle
+//! clients are disconnected.
 
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
-use baton_platform::{dial::BoxedIo, listen::Listen};
+use baton_platform::{dial::BoxedByteStream, listen::ConnectionListener};
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Full;
@@ -15,76 +15,75 @@ use tokio::{sync::Semaphore, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    RoleSource,
-    answer::{Body, answer, refusal},
-    metrics,
+    HostRoleProvider, metrics,
+    routes::{ResponseBody, error_response, handle_request},
 };
 
-/// Limits for one connection and for all together.
+/// Per-connection and global limits.
 #[derive(Debug, Clone, Copy)]
-pub struct Bounds {
-    /// Connections at once; more wait in the kernel's queue until one has ended. Load balancers open far fewer (one for
-    /// each of theirs), and the process has enough file descriptors for them.
+pub struct HttpServerLimits {
+    /// Maximum concurrent connections; further ones wait in the kernel's accept queue. Load balancers need far fewer
+    /// (one each), and the process has enough file descriptors for this many.
     pub connections_max: usize,
-    /// From the connection, or from the last answer, to the end of a request's headers. This ends clients that send too
-    /// slowly or send nothing more. Load balancers that keep a connection ask every few seconds.
-    pub headers_within: Duration,
-    /// The time for finding an answer; after it the answer is 503.
-    pub answer_within: Duration,
-    /// How long a connection may live. It ends after the request that is under way then, so that nobody keeps a place for ever.
-    pub connection_life: Duration,
-    /// The time for the last request when a connection's life or the process ends.
-    pub close_within: Duration,
+    /// Time from connect, or from the last response, until a request's headers must be complete. Disconnects slow and
+    /// idle clients. Load balancers that use keep-alive poll every few seconds.
+    pub header_timeout: Duration,
+    /// Time allowed to produce a response before returning 503.
+    pub response_timeout: Duration,
+    /// Maximum connection lifetime, so that no client holds a slot forever. A request in flight is completed first.
+    pub connection_lifetime: Duration,
+    /// Grace period for the last request when the connection lifetime expires or the process shuts down.
+    pub shutdown_timeout: Duration,
 }
 
-impl Default for Bounds {
+impl Default for HttpServerLimits {
     fn default() -> Self {
         Self {
             connections_max: 256,
-            headers_within: Duration::from_secs(10),
-            answer_within: Duration::from_secs(2),
-            connection_life: Duration::from_secs(60),
-            close_within: Duration::from_secs(2),
+            header_timeout: Duration::from_secs(10),
+            response_timeout: Duration::from_secs(2),
+            connection_lifetime: Duration::from_secs(60),
+            shutdown_timeout: Duration::from_secs(2),
         }
     }
 }
 
-/// The greatest length of a request line with its headers: the least that hyper allows.
+/// Maximum size of the request line plus headers. This is the smallest value that hyper allows.
 const HEAD_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
-/// The pause after an error of the listener. Without it a shortage of descriptors would make the loop spin.
+/// Delay after an accept error, so that the loop does not spin when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves until the token is cancelled and what was under way has been answered.
-pub async fn serve(listener: impl Listen, roles: Arc<dyn RoleSource>, stop: CancellationToken) {
-    serve_within(Bounds::default(), listener, roles, stop).await;
+/// Serves requests until `stop` is cancelled and in-flight requests have completed.
+pub async fn serve(listener: impl ConnectionListener, roles: Arc<dyn HostRoleProvider>, stop: CancellationToken) {
+    serve_with_limits(HttpServerLimits::default(), listener, roles, stop).await;
 }
 
-/// With other bounds.
-pub async fn serve_within(
-    bounds: Bounds,
-    mut listener: impl Listen,
-    roles: Arc<dyn RoleSource>,
+/// Like [`serve`], with custom limits.
+pub async fn serve_with_limits(
+    limits: HttpServerLimits,
+    mut listener: impl ConnectionListener,
+    roles: Arc<dyn HostRoleProvider>,
     stop: CancellationToken,
 ) {
     if let Ok(address) = listener.local_addr() {
-        tracing::info!(%address, "HTTP for load balancers and monitors");
+        tracing::info!(%address, "serving HTTP health checks and metrics");
     }
-    let places = Arc::new(Semaphore::new(bounds.connections_max));
-    let callers = TaskTracker::new();
+    let permits = Arc::new(Semaphore::new(limits.connections_max));
+    let connections = TaskTracker::new();
     loop {
-        // The place comes first: without a free one, no connection is accepted.
+        // Acquire a permit first: no connection is accepted while at the limit.
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
             accepted = async {
-                let place = places.clone().acquire_owned().await.expect("this semaphore is never closed");
-                listener.accept().await.map(|(io, peer)| (place, io, peer))
+                let permit = permits.clone().acquire_owned().await.expect("this semaphore is never closed");
+                listener.accept().await.map(|(io, peer)| (permit, io, peer))
             } => accepted,
         };
-        let (place, io, peer) = match accepted {
+        let (permit, io, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection for HTTP");
+                tracing::warn!(%error, "cannot accept an HTTP connection");
                 tokio::select! {
                     () = stop.cancelled() => break,
                     () = tokio::time::sleep(ACCEPT_PAUSE) => continue,
@@ -92,32 +91,32 @@ pub async fn serve_within(
             }
         };
         let (roles, stop) = (roles.clone(), stop.clone());
-        callers.spawn(async move {
-            let _place = place;
-            if let Err(error) = converse(bounds, io, roles, stop).await {
-                tracing::debug!(%peer, %error, "an HTTP connection ended");
+        connections.spawn(async move {
+            let _permit = permit;
+            if let Err(error) = serve_connection(limits, io, roles, stop).await {
+                tracing::debug!(%peer, %error, "HTTP connection closed with an error");
             }
         });
     }
     drop(listener);
-    callers.close();
-    callers.wait().await;
+    connections.close();
+    connections.wait().await;
 }
 
-/// All requests of one caller.
-async fn converse(
-    bounds: Bounds,
-    io: BoxedIo,
-    roles: Arc<dyn RoleSource>,
+/// Serves all requests on one connection.
+async fn serve_connection(
+    limits: HttpServerLimits,
+    io: BoxedByteStream,
+    roles: Arc<dyn HostRoleProvider>,
     stop: CancellationToken,
 ) -> hyper::Result<()> {
     let service = service_fn(|request: Request<Incoming>| {
         let roles = roles.clone();
-        async move { Ok::<_, Infallible>(respond(bounds, &*roles, &request).await) }
+        async move { Ok::<_, Infallible>(respond(limits, &*roles, &request).await) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(bounds.headers_within)
+        .header_read_timeout(limits.header_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX)
         .serve_connection(TokioIo::new(io), service);
@@ -125,28 +124,32 @@ async fn converse(
     tokio::select! {
         ended = &mut connection => return ended,
         () = stop.cancelled() => {}
-        () = tokio::time::sleep(bounds.connection_life) => {}
+        () = tokio::time::sleep(limits.connection_lifetime) => {}
     }
     connection.as_mut().graceful_shutdown();
-    // A client that does not read its answer in time is disconnected.
-    timeout(bounds.close_within, connection).await.unwrap_or(Ok(()))
+    // Disconnect a client that does not read its response in time.
+    timeout(limits.shutdown_timeout, connection).await.unwrap_or(Ok(()))
 }
 
-async fn respond(bounds: Bounds, roles: &dyn RoleSource, request: &Request<Incoming>) -> Response<Full<Bytes>> {
-    let asked = answer(roles, request.method(), request.uri().path());
-    let answer = timeout(bounds.answer_within, asked)
+async fn respond(
+    limits: HttpServerLimits,
+    roles: &dyn HostRoleProvider,
+    request: &Request<Incoming>,
+) -> Response<Full<Bytes>> {
+    let handler = handle_request(roles, request.method(), request.uri().path());
+    let reply = timeout(limits.response_timeout, handler)
         .await
-        .unwrap_or_else(|_| refusal(StatusCode::SERVICE_UNAVAILABLE, "no answer is known in time"));
-    let (body, content_type) = match answer.body {
-        Body::Document(document) => (format!("{document}\n"), "application/json"),
-        Body::Metrics(page) => (page, metrics::CONTENT_TYPE),
+        .unwrap_or_else(|_| error_response(StatusCode::SERVICE_UNAVAILABLE, "the request timed out"));
+    let (body, content_type) = match reply.body {
+        ResponseBody::Document(document) => (format!("{document}\n"), "application/json"),
+        ResponseBody::Metrics(page) => (page, metrics::CONTENT_TYPE),
     };
     let mut response = Response::new(Full::new(Bytes::from(body)));
-    *response.status_mut() = answer.status;
+    *response.status_mut() = reply.status;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    if answer.status == StatusCode::METHOD_NOT_ALLOWED {
+    if reply.status == StatusCode::METHOD_NOT_ALLOWED {
         headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS"));
     }
     response

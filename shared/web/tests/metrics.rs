@@ -1,26 +1,30 @@
-//! Checks a page of metrics against the rules of its format.
+//! Checks metrics output against the Prometheus text format.
 
 #[path = "metrics/format.rs"]
 mod format;
 
-use baton_web::metrics::{Durations, Metric, Page, Process};
+use baton_web::metrics::{DurationHistogram, MetricDefinition, MetricsWriter, ProcessMetrics};
 
-const HEALTHY: Metric<2> = Metric::gauge("baton_healthy", ["group", "component"], "1 where it is.");
-const NOTHING: Metric<1> = Metric::counter("baton_nothing_total", ["group"], "Has no series.");
-const ENTRIES: Metric<0> = Metric::counter("baton_entries_total", [], "Entries.");
+const HEALTHY: MetricDefinition<2> = MetricDefinition::gauge("baton_healthy", ["group", "component"], "1 where it is.");
+const NOTHING: MetricDefinition<1> = MetricDefinition::counter("baton_nothing_total", ["group"], "Has no series.");
+const ENTRIES: MetricDefinition<0> = MetricDefinition::counter("baton_entries_total", [], "Entries.");
 
 #[test]
-fn whatever_a_label_says_a_page_stays_one() {
-    let mut page = Page::default();
+fn metrics_with_special_label_characters_are_valid_prometheus_text() {
+    let mut page = MetricsWriter::default();
     let odd = "a \"quoted\" \\ name,\nwith {everything=\"\"} in it";
-    page.put(&HEALTHY, [(["shop", odd], 1.0), (["shop", ""], 0.0)]);
-    page.put(&NOTHING, []);
-    page.one(&ENTRIES, Some(12_345_678_901.0));
+    page.write_series(&HEALTHY, [(["shop", odd], 1.0), (["shop", ""], 0.0)]);
+    page.write_series(&NOTHING, []);
+    page.write_value(&ENTRIES, Some(12_345_678_901.0));
     let within = vec![(0.001, 3), (0.25, 5)];
-    page.durations("baton_sync_duration_seconds", "How long.", &Durations { within, count: 6, seconds: 1.5 });
-    let mut apart = Page::default();
-    Process::new(1_800_000_000_250).tell(&mut apart, "baton://agent/db1", 1_900_000_000);
-    page.append(&apart.into_text());
+    page.write_histogram(
+        "baton_sync_duration_seconds",
+        "How long.",
+        &DurationHistogram { buckets: within, count: 6, seconds: 1.5 },
+    );
+    let mut process_page = MetricsWriter::default();
+    ProcessMetrics::new(1_800_000_000_250).write_metrics(&mut process_page, "baton://agent/db1", 1_900_000_000);
+    page.append(&process_page.into_text());
     let text = page.into_text();
     let series = format::series(&text);
     let wanted = [

@@ -1,4 +1,4 @@
-//! A real listener and callers of every kind: polite, wrong, slow, and far too many.
+//! Tests the HTTP server on a real socket with valid, invalid, slow and too many clients.
 
 use std::{
     net::SocketAddr,
@@ -10,8 +10,8 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_platform::listen::{Listen, TcpListen};
-use baton_web::{Bounds, Http, RoleSource, RoleStatus, serve_within};
+use baton_platform::listen::{ConnectionListener, TcpConnectionListener};
+use baton_web::{HostRoleProvider, HostRoleStatus, HttpConfig, HttpServerLimits, serve_with_limits};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -21,42 +21,43 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Much longer than anything here takes.
-const LONG: Duration = Duration::from_secs(30);
+/// A timeout that no passing test comes close to.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// More than enough, and below the usual limit of descriptors.
-const CALLERS: usize = 500;
+/// Well above the connection limit, but below the usual file descriptor limit.
+const CLIENTS: usize = 500;
 
-/// The host dm1 is primary of the group dm, dm2 is not, h9 is of no member, and nothing is known about h4.
+/// A fake source of host roles. In group `dm`, host dm1 is primary and dm2 is not. Host h9 belongs to no member, and
+/// the role of h4 is unconfirmed.
 #[derive(Default)]
-struct Known {
-    sick: AtomicBool,
-    only_answers: AtomicBool,
-    tells_numbers: AtomicBool,
-    /// While it is closed, no question about a group is answered.
-    gate: Gate,
-    asked: AtomicUsize,
-    at_once: AtomicUsize,
-    at_once_most: AtomicUsize,
+struct FakeRoleSource {
+    unhealthy: AtomicBool,
+    read_only: AtomicBool,
+    metrics_enabled: AtomicBool,
+    /// Role lookups block while the gate is closed.
+    gate: RoleLookupGate,
+    lookups: AtomicUsize,
+    concurrent: AtomicUsize,
+    peak_concurrent: AtomicUsize,
 }
 
-struct Gate(watch::Sender<bool>);
+struct RoleLookupGate(watch::Sender<bool>);
 
-impl Default for Gate {
+impl Default for RoleLookupGate {
     fn default() -> Self {
         Self(watch::Sender::new(true))
     }
 }
 
 #[async_trait]
-impl RoleSource for Known {
-    async fn of(&self, group: &str, host: Option<&str>) -> Option<RoleStatus> {
-        self.asked.fetch_add(1, Ordering::SeqCst);
-        let at_once = self.at_once.fetch_add(1, Ordering::SeqCst) + 1;
-        self.at_once_most.fetch_max(at_once, Ordering::SeqCst);
+impl HostRoleProvider for FakeRoleSource {
+    async fn role_status(&self, group: &str, host: Option<&str>) -> Option<HostRoleStatus> {
+        self.lookups.fetch_add(1, Ordering::SeqCst);
+        let at_once = self.concurrent.fetch_add(1, Ordering::SeqCst) + 1;
+        self.peak_concurrent.fetch_max(at_once, Ordering::SeqCst);
         self.gate.0.subscribe().wait_for(|open| *open).await.unwrap();
-        self.at_once.fetch_sub(1, Ordering::SeqCst);
-        let role_status = |member: Option<&str>, primary: bool, why_not: Option<&str>| RoleStatus {
+        self.concurrent.fetch_sub(1, Ordering::SeqCst);
+        let role_status = |member: Option<&str>, primary: bool, why_not: Option<&str>| HostRoleStatus {
             group: group.to_owned(),
             primary,
             member: member.map(str::to_owned),
@@ -73,62 +74,63 @@ impl RoleSource for Known {
             _ => None,
         }
     }
-    async fn takes_writes(&self, _group: &str) -> Result<(), String> {
-        match self.only_answers.load(Ordering::SeqCst) {
+    async fn check_writable(&self, _group: &str) -> Result<(), String> {
+        match self.read_only.load(Ordering::SeqCst) {
             true => Err("its server only answers".to_owned()),
             false => Ok(()),
         }
     }
     async fn healthy(&self) -> Result<(), String> {
-        match self.sick.load(Ordering::SeqCst) {
+        match self.unhealthy.load(Ordering::SeqCst) {
             true => Err("no coordinator is on the line".to_owned()),
             false => Ok(()),
         }
     }
     async fn metrics(&self) -> Option<String> {
-        self.tells_numbers.load(Ordering::SeqCst).then(|| "baton_sessions 3\n".to_owned())
+        self.metrics_enabled.load(Ordering::SeqCst).then(|| "baton_sessions 3\n".to_owned())
     }
 }
 
-struct Served {
+struct TestHttpServer {
     address: SocketAddr,
-    known: Arc<Known>,
+    roles: Arc<FakeRoleSource>,
     stop: CancellationToken,
     serving: JoinHandle<()>,
 }
 
-impl Served {
-    async fn with(bounds: Bounds) -> Self {
-        let listener = TcpListen::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
-        let (address, known, stop) =
-            (listener.local_addr().unwrap(), Arc::new(Known::default()), CancellationToken::new());
-        let serving = tokio::spawn(serve_within(bounds, listener, known.clone(), stop.clone()));
-        Self { address, known, stop, serving }
+impl TestHttpServer {
+    async fn with(limits: HttpServerLimits) -> Self {
+        let listener = TcpConnectionListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let (address, roles, stop) =
+            (listener.local_addr().unwrap(), Arc::new(FakeRoleSource::default()), CancellationToken::new());
+        let serving = tokio::spawn(serve_with_limits(limits, listener, roles.clone(), stop.clone()));
+        Self { address, roles, stop, serving }
     }
     async fn new() -> Self {
-        Self::with(Bounds::default()).await
+        Self::with(HttpServerLimits::default()).await
     }
     async fn connect(&self) -> TcpStream {
         TcpStream::connect(self.address).await.unwrap()
     }
-    /// Sends these bytes, and returns everything that the server answers until it closes.
-    async fn say(&self, bytes: &str) -> String {
+    /// Sends raw bytes and returns everything the server sends until it closes the connection.
+    async fn send_raw(&self, bytes: &str) -> String {
         let mut stream = self.connect().await;
         stream.write_all(bytes.as_bytes()).await.unwrap();
-        rest(&mut stream).await
+        read_until_closed(&mut stream).await
     }
-    async fn ask(&self, method: &str, path: &str) -> (u16, String) {
-        let answer = self.say(&format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")).await;
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no HTTP: {answer:?}"));
+    async fn request(&self, method: &str, path: &str) -> (u16, String) {
+        let response =
+            self.send_raw(&format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")).await;
+        let (head, body) = response.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no HTTP: {response:?}"));
         (status(head), body.to_owned())
     }
 }
 
-/// Everything up to the end of the connection, also if it breaks.
-async fn rest(stream: &mut TcpStream) -> String {
+/// Reads until the connection is closed or fails.
+async fn read_until_closed(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
     let mut chunk = [0; 4096];
-    timeout(LONG, async {
+    timeout(TEST_TIMEOUT, async {
         while let Ok(read @ 1..) = stream.read(&mut chunk).await {
             bytes.extend_from_slice(&chunk[..read]);
         }
@@ -144,7 +146,7 @@ async fn wait_until(condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    timeout(LONG, waiting).await.expect("waited in vain");
+    timeout(TEST_TIMEOUT, waiting).await.expect("timed out waiting for the condition");
 }
 
 fn status(head: &str) -> u16 {
@@ -152,8 +154,8 @@ fn status(head: &str) -> u16 {
 }
 
 #[tokio::test]
-async fn a_primary_is_200_and_everybody_else_is_503_and_why() {
-    let served = Served::new().await;
+async fn role_endpoints_return_200_or_503_with_reason() {
+    let server = TestHttpServer::new().await;
     let primary = r#"{"epoch":4,"group":"dm","lease_left_ms":7300,"member":"dm1","primary":true}"#;
     let standby = r#"{"epoch":4,"group":"dm","member":"dm2","primary":false}"#;
     let doubt = r#"{"epoch":4,"group":"dm","member":"dm1","primary":false,"why_not":"nobody knows"}"#;
@@ -165,105 +167,114 @@ async fn a_primary_is_200_and_everybody_else_is_503_and_why() {
         (
             "/groups/dm/primary/h9",
             503,
-            r#"{"epoch":4,"group":"dm","primary":false,"why_not":"it is not primary"}"#.into(),
+            r#"{"epoch":4,"group":"dm","primary":false,"why_not":"the host is not primary"}"#.into(),
         ),
         ("/groups/dm/writable", 200, primary.to_owned()),
         ("/groups/dm/writable/h2", 503, standby.replace('}', r#","why_not":"dm1 is primary"}"#)),
         ("/groups/dm/writable/h4", 503, doubt.to_owned()),
         ("/groups/dm/standby/h2", 200, standby.to_owned()),
         ("/groups/dm/standby/h2/", 200, standby.to_owned()),
-        ("/groups/dm/standby", 503, primary.replace('}', r#","why_not":"it is primary"}"#)),
+        ("/groups/dm/standby", 503, primary.replace('}', r#","why_not":"the host is primary"}"#)),
         (
             "/groups/dm/standby/h9",
             503,
-            r#"{"epoch":4,"group":"dm","primary":false,"why_not":"it is of no member"}"#.into(),
+            r#"{"epoch":4,"group":"dm","primary":false,"why_not":"the host does not belong to a member of the group"}"#
+                .into(),
         ),
         ("/groups/dm/primary/h4", 503, doubt.to_owned()),
         ("/groups/dm/standby/h4", 503, doubt.to_owned()),
         ("/health", 200, r#"{"healthy":true}"#.to_owned()),
     ];
     for (path, status, document) in table {
-        assert_eq!(served.ask("GET", path).await, (status, format!("{document}\n")), "{path}");
-        // HAProxy's own check is OPTIONS; both are about the status alone.
-        assert_eq!(served.ask("OPTIONS", path).await.0, status, "{path}");
-        assert_eq!(served.ask("HEAD", path).await, (status, String::new()), "{path}");
+        assert_eq!(server.request("GET", path).await, (status, format!("{document}\n")), "{path}");
+        // HAProxy checks with OPTIONS by default. For OPTIONS and HEAD only the status matters.
+        assert_eq!(server.request("OPTIONS", path).await.0, status, "{path}");
+        assert_eq!(server.request("HEAD", path).await, (status, String::new()), "{path}");
     }
-    // The role is there before its server has been promoted.
-    served.known.only_answers.store(true, Ordering::SeqCst);
-    assert_eq!(served.ask("GET", "/groups/dm/primary").await.0, 200);
-    let only_answers = primary.replace('}', r#","why_not":"its server only answers"}"#);
-    assert_eq!(served.ask("GET", "/groups/dm/writable").await, (503, format!("{only_answers}\n")));
-    // HAProxy's check without a page.
-    assert_eq!(served.ask("OPTIONS", "/").await.0, 200);
-    served.known.sick.store(true, Ordering::SeqCst);
+    // The member becomes primary before its server has been promoted.
+    server.roles.read_only.store(true, Ordering::SeqCst);
+    assert_eq!(server.request("GET", "/groups/dm/primary").await.0, 200);
+    let read_only = primary.replace('}', r#","why_not":"its server only answers"}"#);
+    assert_eq!(server.request("GET", "/groups/dm/writable").await, (503, format!("{read_only}\n")));
+    // `OPTIONS /` is HAProxy's default health check when no URI is configured.
+    assert_eq!(server.request("OPTIONS", "/").await.0, 200);
+    server.roles.unhealthy.store(true, Ordering::SeqCst);
     for (method, path) in [("GET", "/health"), ("OPTIONS", "/")] {
-        let (status, document) = served.ask(method, path).await;
+        let (status, document) = server.request(method, path).await;
         assert_eq!((status, document.contains("no coordinator is on the line")), (503, true), "{document}");
     }
 }
 
 #[tokio::test]
-async fn numbers_are_told_as_text_and_only_where_they_are_wanted() {
-    let served = Served::new().await;
-    let (status, why) = served.ask("GET", "/metrics").await;
-    assert_eq!((status, why.contains("metrics = true")), (404, true), "{why}");
-    served.known.tells_numbers.store(true, Ordering::SeqCst);
-    let answer = served.say("GET /metrics HTTP/1.0\r\n\r\n").await;
-    assert!(answer.contains("\r\ncontent-type: text/plain; version=0.0.4; charset=utf-8\r\n"), "{answer}");
-    assert!(answer.ends_with("\r\n\r\nbaton_sessions 3\n"), "{answer}");
+async fn metrics_endpoint_serves_text_only_when_enabled() {
+    let server = TestHttpServer::new().await;
+    let (status, body) = server.request("GET", "/metrics").await;
+    assert_eq!((status, body.contains("metrics = true")), (404, true), "{body}");
+    server.roles.metrics_enabled.store(true, Ordering::SeqCst);
+    let response = server.send_raw("GET /metrics HTTP/1.0\r\n\r\n").await;
+    assert!(response.contains("\r\ncontent-type: text/plain; version=0.0.4; charset=utf-8\r\n"), "{response}");
+    assert!(response.ends_with("\r\n\r\nbaton_sessions 3\n"), "{response}");
 }
 
 #[tokio::test]
-async fn what_is_not_known_is_404_and_another_method_405() {
-    let served = Served::new().await;
+async fn unknown_path_returns_404_and_unsupported_method_405() {
+    let server = TestHttpServer::new().await;
     for path in ["/groups/other/primary", "/groups/dm/primary/h3"] {
-        assert_eq!(served.ask("GET", path).await.0, 404, "{path}");
+        assert_eq!(server.request("GET", path).await.0, 404, "{path}");
     }
-    let asked = served.known.asked.load(Ordering::SeqCst);
+    let lookups = server.roles.lookups.load(Ordering::SeqCst);
     for path in ["/", "/groups/dm", "/groups/../etc/passwd", "/groups/dm/primary/../../x", "/groups/dm/primary/%2e%2e"]
     {
-        assert_eq!(served.ask("GET", path).await.0, 404, "{path}");
+        assert_eq!(server.request("GET", path).await.0, 404, "{path}");
     }
     for method in ["POST", "PUT", "DELETE", "PATCH", "TRACE"] {
-        assert_eq!(served.ask(method, "/groups/dm/primary").await.0, 405, "{method}");
+        assert_eq!(server.request(method, "/groups/dm/primary").await.0, 405, "{method}");
     }
-    assert_eq!(served.known.asked.load(Ordering::SeqCst), asked, "nobody is asked for those");
-    let answer = served.say("POST /health HTTP/1.0\r\n\r\n").await;
-    assert!(answer.contains("\r\nallow: GET, HEAD, OPTIONS\r\n"), "{answer}");
+    assert_eq!(server.roles.lookups.load(Ordering::SeqCst), lookups, "invalid requests cause no role lookup");
+    let response = server.send_raw("POST /health HTTP/1.0\r\n\r\n").await;
+    assert!(response.contains("\r\nallow: GET, HEAD, OPTIONS\r\n"), "{response}");
 }
 
 #[tokio::test]
-async fn a_connection_is_kept_for_the_next_question() {
-    let served = Served::new().await;
-    let mut stream = served.connect().await;
+async fn keep_alive_connection_serves_multiple_requests() {
+    let server = TestHttpServer::new().await;
+    let mut stream = server.connect().await;
     for _ in 0..3 {
         stream.write_all(b"HEAD /groups/dm/primary HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"\r\n\r\n") {
-            answer.push(timeout(LONG, stream.read_u8()).await.unwrap().unwrap());
+        let mut response = Vec::new();
+        while !response.ends_with(b"\r\n\r\n") {
+            response.push(timeout(TEST_TIMEOUT, stream.read_u8()).await.unwrap().unwrap());
         }
-        assert_eq!(status(&String::from_utf8(answer).unwrap()), 200);
+        assert_eq!(status(&String::from_utf8(response).unwrap()), 200);
     }
 }
 
 #[tokio::test]
-async fn an_answer_that_does_not_come_is_never_primary() {
-    let served = Served::with(Bounds { answer_within: Duration::from_millis(50), ..Bounds::default() }).await;
-    served.known.gate.0.send_replace(false);
-    let (status, document) = served.ask("GET", "/groups/dm/primary").await;
-    assert_eq!((status, document.as_str()), (503, "{\"error\":\"no answer is known in time\"}\n"));
+async fn role_lookup_timeout_returns_503() {
+    let server = TestHttpServer::with(HttpServerLimits {
+        response_timeout: Duration::from_millis(50),
+        ..HttpServerLimits::default()
+    })
+    .await;
+    server.roles.gate.0.send_replace(false);
+    let (status, document) = server.request("GET", "/groups/dm/primary").await;
+    assert_eq!((status, document.as_str()), (503, "{\"error\":\"the request timed out\"}\n"));
 }
 
 #[tokio::test]
-async fn who_trickles_is_cut_off_and_so_is_who_says_nothing() {
-    let served = Served::with(Bounds { headers_within: Duration::from_millis(300), ..Bounds::default() }).await;
-    let mut silent = served.connect().await;
-    assert_eq!(rest(&mut silent).await, "");
-    let (mut reader, mut writer) = served.connect().await.into_split();
+async fn slow_and_idle_clients_are_disconnected() {
+    let server = TestHttpServer::with(HttpServerLimits {
+        header_timeout: Duration::from_millis(300),
+        ..HttpServerLimits::default()
+    })
+    .await;
+    let mut idle = server.connect().await;
+    assert_eq!(read_until_closed(&mut idle).await, "");
+    let (mut reader, mut writer) = server.connect().await.into_split();
     let trickling = tokio::spawn(async move {
         writer.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\n").await.unwrap();
         let mut every = tokio::time::interval(Duration::from_millis(20));
-        // Always one more header, never the last: until the server has closed.
+        // Keep sending headers, without ever finishing the request, until the server closes the connection.
         loop {
             every.tick().await;
             if writer.write_all(b"X: y\r\n").await.is_err() {
@@ -271,15 +282,15 @@ async fn who_trickles_is_cut_off_and_so_is_who_says_nothing() {
             }
         }
     });
-    let mut answer = Vec::new();
-    let _ = timeout(LONG, reader.read_to_end(&mut answer)).await.expect("the server never closes");
-    timeout(LONG, trickling).await.expect("it can still be written to").unwrap();
-    assert!(!String::from_utf8_lossy(&answer).starts_with("HTTP/1.1 200"));
+    let mut response = Vec::new();
+    let _ = timeout(TEST_TIMEOUT, reader.read_to_end(&mut response)).await.expect("the server never closes");
+    timeout(TEST_TIMEOUT, trickling).await.expect("it can still be written to").unwrap();
+    assert!(!String::from_utf8_lossy(&response).starts_with("HTTP/1.1 200"));
 }
 
 #[tokio::test]
-async fn too_much_is_refused() {
-    let served = Served::new().await;
+async fn oversized_or_malformed_requests_are_rejected() {
+    let server = TestHttpServer::new().await;
     let long = "x".repeat(100_000);
     for request in [
         format!("GET /{long} HTTP/1.1\r\nHost: x\r\n\r\n"),
@@ -287,55 +298,64 @@ async fn too_much_is_refused() {
         format!("GET /health HTTP/1.1\r\n{}\r\n", "X: y\r\n".repeat(100)),
         "SSH-2.0-x\r\n\r\n".to_owned(),
     ] {
-        let mut stream = served.connect().await;
-        // The server may close before it has read all of it.
+        let mut stream = server.connect().await;
+        // The server may close the connection before reading the whole request.
         let _ = stream.write_all(request.as_bytes()).await;
-        let answer = rest(&mut stream).await;
-        assert!(answer.is_empty() || (400..500).contains(&status(&answer)), "{answer}");
+        let response = read_until_closed(&mut stream).await;
+        assert!(response.is_empty() || (400..500).contains(&status(&response)), "{response}");
     }
-    // A body is neither read nor waited for.
-    let mut stream = served.connect().await;
+    // The server neither reads nor waits for a request body.
+    let mut stream = server.connect().await;
     stream.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000000\r\n\r\nx").await.unwrap();
-    assert_eq!(status(&rest(&mut stream).await), 200);
+    assert_eq!(status(&read_until_closed(&mut stream).await), 200);
 }
 
 #[tokio::test]
-async fn of_many_callers_few_are_served_at_once_and_all_of_them_in_the_end() {
-    let served = Served::with(Bounds { connections_max: 8, answer_within: LONG, ..Bounds::default() }).await;
-    served.known.gate.0.send_replace(false);
-    let mut callers = JoinSet::new();
-    for _ in 0..CALLERS {
-        let address = served.address;
-        callers.spawn(async move {
+async fn clients_beyond_connection_limit_are_queued_and_served() {
+    let server = TestHttpServer::with(HttpServerLimits {
+        connections_max: 8,
+        response_timeout: TEST_TIMEOUT,
+        ..HttpServerLimits::default()
+    })
+    .await;
+    server.roles.gate.0.send_replace(false);
+    let mut clients = JoinSet::new();
+    for _ in 0..CLIENTS {
+        let address = server.address;
+        clients.spawn(async move {
             let mut stream = TcpStream::connect(address).await.unwrap();
             stream.write_all(b"GET /groups/dm/primary HTTP/1.0\r\n\r\n").await.unwrap();
-            status(&rest(&mut stream).await)
+            status(&read_until_closed(&mut stream).await)
         });
     }
-    wait_until(|| served.known.asked.load(Ordering::SeqCst) >= 8).await;
-    served.known.gate.0.send_replace(true);
-    let statuses = timeout(LONG, callers.join_all()).await.expect("somebody is never answered");
-    assert_eq!(statuses, [200; CALLERS]);
-    assert_eq!(served.known.asked.load(Ordering::SeqCst), CALLERS);
-    assert_eq!(served.known.at_once_most.load(Ordering::SeqCst), 8);
+    wait_until(|| server.roles.lookups.load(Ordering::SeqCst) >= 8).await;
+    server.roles.gate.0.send_replace(true);
+    let statuses = timeout(TEST_TIMEOUT, clients.join_all()).await.expect("a client got no response");
+    assert_eq!(statuses, [200; CLIENTS]);
+    assert_eq!(server.roles.lookups.load(Ordering::SeqCst), CLIENTS);
+    assert_eq!(server.roles.peak_concurrent.load(Ordering::SeqCst), 8);
 }
 
 #[tokio::test]
-async fn at_the_end_what_is_under_way_is_answered_and_nobody_holds_it_up() {
-    let served = Served::with(Bounds { answer_within: Duration::from_millis(300), ..Bounds::default() }).await;
-    served.known.gate.0.send_replace(false);
-    let (mut asking, _idle) = (served.connect().await, served.connect().await);
-    asking.write_all(b"GET /groups/dm/primary HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-    wait_until(|| served.known.asked.load(Ordering::SeqCst) == 1).await;
-    served.stop.cancel();
-    assert_eq!(status(&rest(&mut asking).await), 503);
-    timeout(LONG, served.serving).await.expect("it never ends").unwrap();
-    assert!(TcpStream::connect(served.address).await.is_err());
+async fn shutdown_waits_for_active_http_requests() {
+    let server = TestHttpServer::with(HttpServerLimits {
+        response_timeout: Duration::from_millis(300),
+        ..HttpServerLimits::default()
+    })
+    .await;
+    server.roles.gate.0.send_replace(false);
+    let (mut active, _idle) = (server.connect().await, server.connect().await);
+    active.write_all(b"GET /groups/dm/primary HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
+    wait_until(|| server.roles.lookups.load(Ordering::SeqCst) == 1).await;
+    server.stop.cancel();
+    assert_eq!(status(&read_until_closed(&mut active).await), 503);
+    timeout(TEST_TIMEOUT, server.serving).await.expect("it never ends").unwrap();
+    assert!(TcpStream::connect(server.address).await.is_err());
 }
 
 #[test]
-fn the_table_is_strict() {
-    let read = |text: &str| toml::from_str::<Http>(text);
+fn http_config_rejects_invalid_and_unknown_keys() {
+    let read = |text: &str| toml::from_str::<HttpConfig>(text);
     let plain = read("listen = \"127.0.0.1:7410\"").unwrap();
     assert_eq!((plain.listen.port(), plain.metrics), (7410, false));
     assert!(read("listen = \"127.0.0.1:7410\"\nmetrics = true").unwrap().metrics);

@@ -1,43 +1,43 @@
-//! The agent's messages: proto ↔ model, strictly.
+//! Strict conversion of agent messages between protobuf and model types.
 //!
-//! Messages are parsed only here, so nothing is left to check behind it. A message with a missing field is refused and
-//! never filled in: a fence of zeros would be a guess.
+//! All parsing and validation happens here. A missing field is an error and is never defaulted: an all-zero fence would
+//! be a guess.
 
 use baton_model::{
-    fence::{Fence, LeaderTerm},
+    fence::{FencingToken, LeaderTerm},
     ids::{GroupName, HostName, RunId, StepId, TaskId},
-    order::Order,
-    outcome::{Fault, Observation, Report},
-    time::Span,
+    order::TaskOrder,
+    outcome::{DryRunObservation, Fault, TaskReport},
+    time::TimeSpan,
 };
 use baton_proto::v1 as pb;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-/// Why a message was refused.
+/// A protobuf message that failed validation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("BTN-0311 the message {message} is not understood: {field}: {reason}")]
-pub struct Malformed {
-    /// `Execute`
+#[error("BTN-0311 malformed {message} message: {field}: {reason}")]
+pub struct MalformedMessage {
+    /// The message type, such as `Execute`.
     pub message: &'static str,
-    /// `task.run`
+    /// The field path, such as `task.run`.
     pub field: &'static str,
     pub reason: String,
 }
 
-pub(crate) fn malformed(message: &'static str, field: &'static str, reason: impl ToString) -> Malformed {
-    Malformed { message, field, reason: reason.to_string() }
+pub(crate) fn malformed(message: &'static str, field: &'static str, reason: impl ToString) -> MalformedMessage {
+    MalformedMessage { message, field, reason: reason.to_string() }
 }
 
-fn present<T>(message: &'static str, field: &'static str, value: Option<T>) -> Result<T, Malformed> {
-    value.ok_or_else(|| malformed(message, field, "it is missing"))
+fn required<T>(message: &'static str, field: &'static str, value: Option<T>) -> Result<T, MalformedMessage> {
+    value.ok_or_else(|| malformed(message, field, "required field is missing"))
 }
 
-pub(crate) fn json<T: DeserializeOwned>(
+pub(crate) fn parse_json<T: DeserializeOwned>(
     message: &'static str,
     field: &'static str,
     bytes: &[u8],
-) -> Result<T, Malformed> {
+) -> Result<T, MalformedMessage> {
     serde_json::from_slice(bytes).map_err(|error| malformed(message, field, error))
 }
 
@@ -49,13 +49,13 @@ pub fn task_id(id: &TaskId) -> pb::TaskId {
     pb::TaskId { run: id.run.to_string(), step: id.step.0.clone(), host: id.host.to_string(), attempt: id.attempt }
 }
 
-pub fn parse_task_id(message: &'static str, id: Option<pb::TaskId>) -> Result<TaskId, Malformed> {
-    let id = present(message, "task", id)?;
+pub fn parse_task_id(message: &'static str, id: Option<pb::TaskId>) -> Result<TaskId, MalformedMessage> {
+    let id = required(message, "task", id)?;
     if id.step.is_empty() || id.step.len() > 256 {
-        return Err(malformed(message, "task.step", "it must have 1 to 256 bytes"));
+        return Err(malformed(message, "task.step", "must be 1 to 256 bytes long"));
     }
     if id.attempt == 0 {
-        return Err(malformed(message, "task.attempt", "attempts count from 1"));
+        return Err(malformed(message, "task.attempt", "the attempt number must be at least 1"));
     }
     Ok(TaskId {
         run: id.run.parse::<RunId>().map_err(|error| malformed(message, "task.run", error))?,
@@ -65,16 +65,16 @@ pub fn parse_task_id(message: &'static str, id: Option<pb::TaskId>) -> Result<Ta
     })
 }
 
-pub fn fence(fence: Fence) -> pb::Fence {
+pub fn fence(fence: FencingToken) -> pb::Fence {
     pb::Fence { generation: fence.generation, term: fence.term, index: fence.index }
 }
 
-pub fn parse_fence(message: &'static str, fence: Option<pb::Fence>) -> Result<Fence, Malformed> {
-    let fence = present(message, "fence", fence)?;
-    Ok(Fence { generation: fence.generation, term: fence.term, index: fence.index })
+pub fn parse_fence(message: &'static str, fence: Option<pb::Fence>) -> Result<FencingToken, MalformedMessage> {
+    let fence = required(message, "fence", fence)?;
+    Ok(FencingToken { generation: fence.generation, term: fence.term, index: fence.index })
 }
 
-pub fn execute(order: &Order) -> pb::Execute {
+pub fn execute(order: &TaskOrder) -> pb::Execute {
     pb::Execute {
         task: Some(task_id(&order.task)),
         fence: Some(fence(order.fence)),
@@ -84,23 +84,23 @@ pub fn execute(order: &Order) -> pb::Execute {
     }
 }
 
-pub fn parse_execute(message: pb::Execute) -> Result<Order, Malformed> {
+pub fn parse_execute(message: pb::Execute) -> Result<TaskOrder, MalformedMessage> {
     const NAME: &str = "Execute";
     if message.timeout_ms == 0 {
-        return Err(malformed(NAME, "timeout_ms", "a task without time cannot be done"));
+        return Err(malformed(NAME, "timeout_ms", "the task timeout must be greater than 0"));
     }
-    Ok(Order {
+    Ok(TaskOrder {
         task: parse_task_id(NAME, message.task)?,
         fence: parse_fence(NAME, message.fence)?,
         action: message.action,
-        params: json(NAME, "params", &message.params)?,
-        timeout: Span(message.timeout_ms),
+        params: parse_json(NAME, "params", &message.params)?,
+        timeout: TimeSpan(message.timeout_ms),
     })
 }
 
-/// What a new leader announces to agents.
+/// A new leader's first message to an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Accession {
+pub struct LeaderAnnouncement {
     pub request: u64,
     pub term: LeaderTerm,
     pub marks: Vec<(RunId, u64)>,
@@ -109,14 +109,18 @@ pub struct Accession {
     pub cluster_id: String,
 }
 
-pub fn reign(accession: &Accession) -> pb::Reign {
+pub fn leader_announcement(announcement: &LeaderAnnouncement) -> pb::Reign {
     pb::Reign {
-        request: accession.request,
-        cluster_id: accession.cluster_id.clone(),
-        generation: accession.term.generation,
-        term: accession.term.term,
-        marks: accession.marks.iter().map(|(run, index)| pb::RunMark { run: run.to_string(), index: *index }).collect(),
-        floors: accession
+        request: announcement.request,
+        cluster_id: announcement.cluster_id.clone(),
+        generation: announcement.term.generation,
+        term: announcement.term.term,
+        marks: announcement
+            .marks
+            .iter()
+            .map(|(run, index)| pb::RunMark { run: run.to_string(), index: *index })
+            .collect(),
+        floors: announcement
             .floors
             .iter()
             .map(|(group, number)| pb::RunFloor { group: group.to_string(), number: *number })
@@ -124,86 +128,86 @@ pub fn reign(accession: &Accession) -> pb::Reign {
     }
 }
 
-pub fn parse_reign(message: pb::Reign) -> Result<Accession, Malformed> {
+pub fn parse_leader_announcement(message: pb::Reign) -> Result<LeaderAnnouncement, MalformedMessage> {
     const NAME: &str = "Reign";
     let mark = |mark: pb::RunMark| Ok((mark.run.parse().map_err(|e| malformed(NAME, "marks.run", e))?, mark.index));
     let floor =
         |floor: pb::RunFloor| Ok((floor.group.parse().map_err(|e| malformed(NAME, "floors.group", e))?, floor.number));
-    Ok(Accession {
+    Ok(LeaderAnnouncement {
         request: message.request,
         cluster_id: message.cluster_id,
         term: LeaderTerm { generation: message.generation, term: message.term },
-        marks: message.marks.into_iter().map(mark).collect::<Result<_, Malformed>>()?,
-        floors: message.floors.into_iter().map(floor).collect::<Result<_, Malformed>>()?,
+        marks: message.marks.into_iter().map(mark).collect::<Result<_, MalformedMessage>>()?,
+        floors: message.floors.into_iter().map(floor).collect::<Result<_, MalformedMessage>>()?,
     })
 }
 
-/// A raised fence of one run.
+/// A request to advance a run's fencing token on an agent, so that the agent rejects older task orders for that run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Raised {
+pub struct AdvanceFenceRequest {
     pub request: u64,
     pub run: RunId,
-    pub fence: Fence,
+    pub fence: FencingToken,
 }
 
-pub fn raise(raised: &Raised) -> pb::Raise {
+pub fn raise(raised: &AdvanceFenceRequest) -> pb::Raise {
     pb::Raise { request: raised.request, fence: Some(fence(raised.fence)), run: raised.run.to_string() }
 }
 
-pub fn parse_raise(message: pb::Raise) -> Result<Raised, Malformed> {
+pub fn parse_raise(message: pb::Raise) -> Result<AdvanceFenceRequest, MalformedMessage> {
     const NAME: &str = "Raise";
-    Ok(Raised {
+    Ok(AdvanceFenceRequest {
         request: message.request,
         run: message.run.parse().map_err(|error| malformed(NAME, "run", error))?,
         fence: parse_fence(NAME, message.fence)?,
     })
 }
 
-/// The answer to a leader's announcement or to a raised fence.
+/// An agent's response to a leader announcement or to a request to advance a fencing token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acknowledgement {
+pub struct FenceAcknowledgement {
     pub request: u64,
     pub term: LeaderTerm,
     pub index: u64,
     pub open_tasks: Vec<TaskId>,
 }
 
-pub fn acknowledged(answer: &Acknowledgement) -> pb::Acknowledged {
+pub fn acknowledged(response: &FenceAcknowledgement) -> pb::Acknowledged {
     pb::Acknowledged {
-        request: answer.request,
-        generation: answer.term.generation,
-        term: answer.term.term,
-        index: answer.index,
-        open_tasks: answer.open_tasks.iter().map(task_id).collect(),
+        request: response.request,
+        generation: response.term.generation,
+        term: response.term.term,
+        index: response.index,
+        open_tasks: response.open_tasks.iter().map(task_id).collect(),
     }
 }
 
-pub fn parse_acknowledged(message: pb::Acknowledged) -> Result<Acknowledgement, Malformed> {
+pub fn parse_acknowledged(message: pb::Acknowledged) -> Result<FenceAcknowledgement, MalformedMessage> {
     const NAME: &str = "Acknowledged";
     let open = message.open_tasks.into_iter().map(|task| parse_task_id(NAME, Some(task)));
-    Ok(Acknowledgement {
+    Ok(FenceAcknowledgement {
         request: message.request,
         term: LeaderTerm { generation: message.generation, term: message.term },
         index: message.index,
-        open_tasks: open.collect::<Result<_, Malformed>>()?,
+        open_tasks: open.collect::<Result<_, MalformedMessage>>()?,
     })
 }
 
-pub fn finished(task: &TaskId, with: Fence, report: &Report) -> pb::Finished {
+pub fn finished(task: &TaskId, with: FencingToken, report: &TaskReport) -> pb::Finished {
     pb::Finished { task: Some(task_id(task)), fence: Some(fence(with)), report: to_json(report).into() }
 }
 
-pub fn parse_finished(message: pb::Finished) -> Result<(TaskId, Fence, Report), Malformed> {
+pub fn parse_finished(message: pb::Finished) -> Result<(TaskId, FencingToken, TaskReport), MalformedMessage> {
     const NAME: &str = "Finished";
-    let report = json(NAME, "report", &message.report)?;
+    let report = parse_json(NAME, "report", &message.report)?;
     Ok((parse_task_id(NAME, message.task)?, parse_fence(NAME, message.fence)?, report))
 }
 
-pub fn declined(task: &TaskId, fault: &Fault, seen: Fence) -> pb::Declined {
+pub fn declined(task: &TaskId, fault: &Fault, seen: FencingToken) -> pb::Declined {
     pb::Declined {
         task: Some(task_id(task)),
         code: fault.code.clone(),
-        // The remedy goes with the message: Declined has no field of its own for it.
+        // The `Declined` protobuf message has no field for the suggested fix, so append the fix to the error text.
         message: if fault.remedy.is_empty() {
             fault.message.clone()
         } else {
@@ -213,83 +217,83 @@ pub fn declined(task: &TaskId, fault: &Fault, seen: Fence) -> pb::Declined {
     }
 }
 
-pub fn parse_declined(message: pb::Declined) -> Result<(TaskId, Fault, Fence), Malformed> {
+pub fn parse_declined(message: pb::Declined) -> Result<(TaskId, Fault, FencingToken), MalformedMessage> {
     const NAME: &str = "Declined";
     let fault = Fault::new(&message.code, message.message, "");
-    let seen = present(NAME, "seen", message.seen)?;
+    let seen = required(NAME, "seen", message.seen)?;
     Ok((parse_task_id(NAME, message.task)?, fault, parse_fence(NAME, Some(seen))?))
 }
 
-pub fn observed(request: u64, answer: &Result<Observation, Fault>) -> pb::Observed {
-    let (observation, fault) = match answer {
+pub fn observed(request: u64, response: &Result<DryRunObservation, Fault>) -> pb::Observed {
+    let (observation, fault) = match response {
         Ok(observation) => (to_json(observation), Vec::new()),
         Err(fault) => (Vec::new(), to_json(fault)),
     };
     pb::Observed { request, observation: observation.into(), fault: fault.into() }
 }
 
-pub fn sampled(request: u64, answer: &Result<Value, Fault>) -> pb::Sampled {
-    let (data, fault) = match answer {
+pub fn sampled(request: u64, response: &Result<Value, Fault>) -> pb::Sampled {
+    let (data, fault) = match response {
         Ok(data) => (to_json(data), Vec::new()),
         Err(fault) => (Vec::new(), to_json(fault)),
     };
     pb::Sampled { request, data: data.into(), fault: fault.into() }
 }
 
-pub fn parse_sampled(message: pb::Sampled) -> Result<(u64, Result<Value, Fault>), Malformed> {
+pub fn parse_sampled(message: pb::Sampled) -> Result<(u64, Result<Value, Fault>), MalformedMessage> {
     const NAME: &str = "Sampled";
-    let answer = match (message.data.is_empty(), message.fault.is_empty()) {
-        (false, true) => Ok(json(NAME, "data", &message.data)?),
-        (true, false) => Err(json(NAME, "fault", &message.fault)?),
-        _ => return Err(malformed(NAME, "data", "either it or fault must be there")),
+    let response = match (message.data.is_empty(), message.fault.is_empty()) {
+        (false, true) => Ok(parse_json(NAME, "data", &message.data)?),
+        (true, false) => Err(parse_json(NAME, "fault", &message.fault)?),
+        _ => return Err(malformed(NAME, "data", "exactly one of data and fault must be set")),
     };
-    Ok((message.request, answer))
+    Ok((message.request, response))
 }
 
-pub fn parse_observed(message: pb::Observed) -> Result<(u64, Result<Observation, Fault>), Malformed> {
+pub fn parse_observed(message: pb::Observed) -> Result<(u64, Result<DryRunObservation, Fault>), MalformedMessage> {
     const NAME: &str = "Observed";
-    let answer = match (message.observation.is_empty(), message.fault.is_empty()) {
-        (false, true) => Ok(json(NAME, "observation", &message.observation)?),
-        (true, false) => Err(json(NAME, "fault", &message.fault)?),
-        _ => return Err(malformed(NAME, "observation", "exactly one of observation and fault must be there")),
+    let response = match (message.observation.is_empty(), message.fault.is_empty()) {
+        (false, true) => Ok(parse_json(NAME, "observation", &message.observation)?),
+        (true, false) => Err(parse_json(NAME, "fault", &message.fault)?),
+        _ => return Err(malformed(NAME, "observation", "exactly one of observation and fault must be set")),
     };
-    Ok((message.request, answer))
+    Ok((message.request, response))
 }
 
 pub fn file_fault(request: u64, fault: &Fault) -> pb::FilePart {
     pb::FilePart { request, content: Default::default(), last: true, fault: to_json(fault).into() }
 }
 
-/// The fault of a file part, where it has one.
-pub fn parse_file_fault(message: &pb::FilePart) -> Result<Option<Fault>, Malformed> {
-    if message.fault.is_empty() { Ok(None) } else { json("FilePart", "fault", &message.fault).map(Some) }
+/// Returns the error that a file transfer chunk reports, if any.
+pub fn parse_file_fault(message: &pb::FilePart) -> Result<Option<Fault>, MalformedMessage> {
+    if message.fault.is_empty() { Ok(None) } else { parse_json("FilePart", "fault", &message.fault).map(Some) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use baton_model::{outcome::Outcome, time::Moment};
+    use baton_model::{outcome::TaskOutcome, time::Moment};
 
-    fn order() -> Order {
-        Order {
+    fn order() -> TaskOrder {
+        TaskOrder {
             task: TaskId {
                 run: "pom-db-17".parse().expect("a run"),
                 step: StepId("4.2".into()),
                 host: HostName::new("db1").expect("a host"),
                 attempt: 2,
             },
-            fence: Fence { generation: 1, term: 2, index: 3 },
+            fence: FencingToken { generation: 1, term: 2, index: 3 },
             action: "exec.run".into(),
             params: serde_json::json!({ "argv": ["/bin/true"] }),
-            timeout: Span::from_secs(5),
+            timeout: TimeSpan::from_secs(5),
         }
     }
 
     #[test]
-    fn messages_read_back_as_they_were_written() {
+    fn agent_messages_round_trip_through_protobuf() {
         assert_eq!(parse_execute(execute(&order())), Ok(order()));
-        let report = Report {
-            outcome: Outcome::Changed,
+        let report = TaskReport {
+            outcome: TaskOutcome::Changed,
             summary: "did it".into(),
             fault: None,
             output: Default::default(),
@@ -300,32 +304,37 @@ mod tests {
         };
         let (task, fence) = (order().task, order().fence);
         assert_eq!(parse_finished(finished(&task, fence, &report)), Ok((task.clone(), fence, report)));
-        let accession = Accession {
+        let announcement = LeaderAnnouncement {
             request: 7,
             term: LeaderTerm { generation: 1, term: 2 },
             marks: vec![(task.run.clone(), 9)],
             floors: vec![(task.run.group.clone(), 4)],
             cluster_id: "0f".repeat(16),
         };
-        assert_eq!(parse_reign(reign(&accession)), Ok(accession));
-        let raised = Raised { request: 8, run: task.run.clone(), fence };
+        assert_eq!(parse_leader_announcement(leader_announcement(&announcement)), Ok(announcement));
+        let raised = AdvanceFenceRequest { request: 8, run: task.run.clone(), fence };
         assert_eq!(parse_raise(raise(&raised)), Ok(raised));
-        let answer =
-            Acknowledgement { request: 8, term: fence.leader_term(), index: 3, open_tasks: vec![task.clone()] };
-        assert_eq!(parse_acknowledged(acknowledged(&answer)), Ok(answer));
-        for answer in [Ok(Observation::Differs { change: "x".into() }), Err(Fault::new("BTN-0401", "no", "add it"))] {
-            assert_eq!(parse_observed(observed(3, &answer)), Ok((3, answer)));
+        let response =
+            FenceAcknowledgement { request: 8, term: fence.leader_term(), index: 3, open_tasks: vec![task.clone()] };
+        assert_eq!(parse_acknowledged(acknowledged(&response)), Ok(response));
+        for response in
+            [Ok(DryRunObservation::Differs { change: "x".into() }), Err(Fault::new("BTN-0401", "no", "add it"))]
+        {
+            assert_eq!(parse_observed(observed(3, &response)), Ok((3, response)));
         }
-        for answer in [Ok(serde_json::json!({ "role": "PRIMARY" })), Err(Fault::new("BTN-0401", "no", "add it"))] {
-            assert_eq!(parse_sampled(sampled(3, &answer)), Ok((3, answer)));
+        for response in [Ok(serde_json::json!({ "role": "PRIMARY" })), Err(Fault::new("BTN-0401", "no", "add it"))] {
+            assert_eq!(parse_sampled(sampled(3, &response)), Ok((3, response)));
         }
-        assert!(parse_sampled(pb::Sampled { request: 3, ..Default::default() }).is_err(), "nothing is no answer");
+        assert!(
+            parse_sampled(pb::Sampled { request: 3, ..Default::default() }).is_err(),
+            "an empty response is invalid"
+        );
     }
 
     #[test]
-    fn what_is_missing_or_wrong_is_named() {
-        type Spoil = fn(&mut pb::Execute);
-        let cases: [(&str, Spoil); 7] = [
+    fn parse_error_names_missing_or_invalid_field() {
+        type CorruptMessageFn = fn(&mut pb::Execute);
+        let cases: [(&str, CorruptMessageFn); 7] = [
             ("task", |m| m.task = None),
             ("fence", |m| m.fence = None),
             ("task.run", |m| m.task.as_mut().expect("there").run = "pom".into()),
@@ -334,9 +343,9 @@ mod tests {
             ("params", |m| m.params = Default::default()),
             ("timeout_ms", |m| m.timeout_ms = 0),
         ];
-        for (field, spoil) in cases {
+        for (field, corrupt) in cases {
             let mut message = execute(&order());
-            spoil(&mut message);
+            corrupt(&mut message);
             assert_eq!(parse_execute(message).expect_err(field).field, field);
         }
     }

@@ -1,25 +1,27 @@
-//! Assignments, the state of components, and leases: proto ↔ model, strictly.
+//! Strict conversion of assignments, component states and leases between protobuf and model types.
 //!
-//! None of these messages makes a task due. Lists are bounded, because the other side may be of another version.
+//! None of these messages triggers a task. List lengths are bounded because the peer may run a different version.
 
+use baton_encoding::truncate_bytes;
 use baton_model::{
     assignment::{
-        Assigning, Assignment, GROUPS_MAX, INTERVENTIONS_MAX, Intervention, LeaseReport, Renewal, Seen, WORDS_BYTES_MAX,
+        AgentIntervention, ComponentProbeResult, DESCRIPTION_BYTES_MAX, GROUPS_MAX, INTERVENTIONS_MAX,
+        LeaseRenewalMessage, LeaseReport, RoleAssignment, RoleAssignmentList,
     },
-    fence::{Fence, LeaderTerm},
+    fence::{FencingToken, LeaderTerm},
     ids::{Epoch, GroupName},
-    time::Span,
+    time::TimeSpan,
 };
 use baton_proto::v1::{self as pb, to_agent};
 
-use crate::agent::{Malformed, json, malformed, to_json};
+use crate::agent::{MalformedMessage, malformed, parse_json, to_json};
 
-/// The most components that one message may have: those of one host, in all of its groups.
-pub const SEEN_MAX: usize = 4096;
-/// How many components an agent reports in one message. The others follow in the next one.
-pub const SEEN_AT_ONCE: usize = 512;
+/// Maximum number of components in one message: enough for all groups of one host.
+pub const COMPONENT_REPORTS_MAX: usize = 4096;
+/// Number of components an agent reports per message. The rest follow in the next message.
+pub const COMPONENT_REPORT_BATCH_SIZE: usize = 512;
 
-pub fn assign(assigning: &Assigning) -> to_agent::Message {
+pub fn assign(assigning: &RoleAssignmentList) -> to_agent::Message {
     let message = pb::Assign {
         request: assigning.request,
         generation: assigning.fence.generation,
@@ -27,23 +29,23 @@ pub fn assign(assigning: &Assigning) -> to_agent::Message {
         index: assigning.fence.index,
         assignments: to_json(&assigning.assignments).into(),
     };
-    if assigning.is_whole { to_agent::Message::Assign(message) } else { to_agent::Message::Amend(message) }
+    if assigning.is_complete { to_agent::Message::Assign(message) } else { to_agent::Message::Amend(message) }
 }
 
-pub fn parse_assign(message: pb::Assign) -> Result<Assigning, Malformed> {
-    Ok(Assigning { is_whole: true, ..parse_amend(message)? })
+pub fn parse_assign(message: pb::Assign) -> Result<RoleAssignmentList, MalformedMessage> {
+    Ok(RoleAssignmentList { is_complete: true, ..parse_amend(message)? })
 }
 
-pub fn parse_amend(message: pb::Assign) -> Result<Assigning, Malformed> {
+pub fn parse_amend(message: pb::Assign) -> Result<RoleAssignmentList, MalformedMessage> {
     const NAME: &str = "Assign";
-    let assignments: Vec<Assignment> = json(NAME, "assignments", &message.assignments)?;
-    bounded(NAME, "assignments", assignments.len(), GROUPS_MAX)?;
-    let fence = Fence { generation: message.generation, term: message.term, index: message.index };
-    Ok(Assigning { request: message.request, fence, assignments, is_whole: false })
+    let assignments: Vec<RoleAssignment> = parse_json(NAME, "assignments", &message.assignments)?;
+    check_length(NAME, "assignments", assignments.len(), GROUPS_MAX)?;
+    let fence = FencingToken { generation: message.generation, term: message.term, index: message.index };
+    Ok(RoleAssignmentList { request: message.request, fence, assignments, is_complete: false })
 }
 
-/// The agent's answer: the assignments are on its disk.
-pub fn assigned(request: u64, fence: Fence) -> pb::Assigned {
+/// Builds the agent's acknowledgement that it has persisted its role assignments.
+pub fn assigned(request: u64, fence: FencingToken) -> pb::Assigned {
     pb::Assigned { request, generation: fence.generation, term: fence.term, index: fence.index }
 }
 
@@ -56,12 +58,12 @@ pub fn lease_reports(lease_reports: &[LeaseReport]) -> Vec<u8> {
 }
 
 /// Reads the lease reports of a heartbeat. Older agents send none.
-pub fn parse_lease_reports(bytes: &[u8]) -> Result<Vec<LeaseReport>, Malformed> {
+pub fn parse_lease_reports(bytes: &[u8]) -> Result<Vec<LeaseReport>, MalformedMessage> {
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
-    let mut lease_reports: Vec<LeaseReport> = json("Heartbeat", "tenures", bytes)?;
-    bounded("Heartbeat", "tenures", lease_reports.len(), GROUPS_MAX)?;
+    let mut lease_reports: Vec<LeaseReport> = parse_json("Heartbeat", "tenures", bytes)?;
+    check_length("Heartbeat", "tenures", lease_reports.len(), GROUPS_MAX)?;
     let texts = lease_reports.iter_mut().flat_map(|lease_report| {
         [
             &mut lease_report.unable,
@@ -70,11 +72,11 @@ pub fn parse_lease_reports(bytes: &[u8]) -> Result<Vec<LeaseReport>, Malformed> 
             &mut lease_report.policy_error,
         ]
     });
-    texts.flatten().for_each(cut);
+    texts.flatten().for_each(truncate);
     Ok(lease_reports)
 }
 
-pub fn renewal(renewal: &Renewal) -> pb::Renewal {
+pub fn renewal(renewal: &LeaseRenewalMessage) -> pb::Renewal {
     pb::Renewal {
         group: renewal.group.to_string(),
         epoch: renewal.epoch.0,
@@ -83,69 +85,68 @@ pub fn renewal(renewal: &Renewal) -> pb::Renewal {
     }
 }
 
-pub fn parse_renewal(message: pb::Renewal) -> Result<Renewal, Malformed> {
+pub fn parse_renewal(message: pb::Renewal) -> Result<LeaseRenewalMessage, MalformedMessage> {
     const NAME: &str = "HeartbeatReply";
     if message.lasts_ms == 0 {
-        return Err(malformed(NAME, "renewals.lasts_ms", "a lease lasts"));
+        return Err(malformed(NAME, "renewals.lasts_ms", "the lease duration must be greater than 0"));
     }
-    Ok(Renewal {
+    Ok(LeaseRenewalMessage {
         group: GroupName::new(message.group).map_err(|error| malformed(NAME, "renewals.group", error))?,
         epoch: Epoch(message.epoch),
         index: message.index,
-        lasts: Span(message.lasts_ms),
+        lasts: TimeSpan(message.lasts_ms),
     })
 }
 
-pub fn probed(seen: &[Seen]) -> pb::Probed {
+pub fn probed(seen: &[ComponentProbeResult]) -> pb::Probed {
     pb::Probed { seen: to_json(&seen).into() }
 }
 
-pub fn parse_probed(message: &pb::Probed) -> Result<Vec<Seen>, Malformed> {
-    parse_seen("Probed", &message.seen)
+pub fn parse_probed(message: &pb::Probed) -> Result<Vec<ComponentProbeResult>, MalformedMessage> {
+    parse_component_reports("Probed", &message.seen)
 }
 
-/// What one coordinator tells another about its agents' components.
-pub fn seen(seen: &[Seen]) -> Vec<u8> {
+/// Encodes the component states that one coordinator forwards to another.
+pub fn encode_component_reports(seen: &[ComponentProbeResult]) -> Vec<u8> {
     to_json(&seen)
 }
 
-pub fn parse_seen(message: &'static str, bytes: &[u8]) -> Result<Vec<Seen>, Malformed> {
-    let mut seen: Vec<Seen> = json(message, "seen", bytes)?;
-    bounded(message, "seen", seen.len(), SEEN_MAX)?;
-    seen.iter_mut().for_each(|seen| cut(&mut seen.what));
+pub fn parse_component_reports(
+    message: &'static str,
+    bytes: &[u8],
+) -> Result<Vec<ComponentProbeResult>, MalformedMessage> {
+    let mut seen: Vec<ComponentProbeResult> = parse_json(message, "seen", bytes)?;
+    check_length(message, "seen", seen.len(), COMPONENT_REPORTS_MAX)?;
+    seen.iter_mut().for_each(|seen| truncate(&mut seen.what));
     Ok(seen)
 }
 
-pub fn deeds(deeds: &[Intervention]) -> pb::Deeds {
-    pb::Deeds { deeds: to_json(&deeds).into() }
+pub fn encode_interventions(interventions: &[AgentIntervention]) -> pb::Deeds {
+    pb::Deeds { deeds: to_json(&interventions).into() }
 }
 
-pub fn parse_deeds(message: &pb::Deeds) -> Result<Vec<Intervention>, Malformed> {
-    let mut deeds: Vec<Intervention> = json("Deeds", "deeds", &message.deeds)?;
-    bounded("Deeds", "deeds", deeds.len(), INTERVENTIONS_MAX)?;
-    deeds.iter_mut().for_each(|deed| cut(&mut deed.what));
-    Ok(deeds)
+pub fn parse_interventions(message: &pb::Deeds) -> Result<Vec<AgentIntervention>, MalformedMessage> {
+    let mut interventions: Vec<AgentIntervention> = parse_json("Deeds", "deeds", &message.deeds)?;
+    check_length("Deeds", "deeds", interventions.len(), INTERVENTIONS_MAX)?;
+    interventions.iter_mut().for_each(|intervention| truncate(&mut intervention.what));
+    Ok(interventions)
 }
 
-fn bounded(message: &'static str, field: &'static str, length: usize, most: usize) -> Result<(), Malformed> {
-    if length > most {
-        return Err(malformed(message, field, format!("{length} entries; at most {most}")));
+fn check_length(message: &'static str, field: &'static str, length: usize, max: usize) -> Result<(), MalformedMessage> {
+    if length > max {
+        return Err(malformed(message, field, format!("{length} entries exceed the limit of {max}")));
     }
     Ok(())
 }
 
-fn cut(text: &mut String) {
-    if text.len() > WORDS_BYTES_MAX {
-        let end = (0..=WORDS_BYTES_MAX).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
-        text.truncate(end);
-        text.push('…');
-    }
+fn truncate(text: &mut String) {
+    *text = truncate_bytes(text, DESCRIPTION_BYTES_MAX);
 }
 
 #[cfg(test)]
 mod tests {
     use baton_model::{
-        assignment::{Health, Part, Stop, Watched},
+        assignment::{AssignedComponent, ComponentHealth, HostRole, StopAction},
         group::{ComponentProbe, Lease},
         ids::{ComponentName, MemberName},
         outcome::Fault,
@@ -160,31 +161,33 @@ mod tests {
     }
 
     #[test]
-    fn messages_read_back_as_they_were_written() {
+    fn role_assignment_messages_round_trip_through_protobuf() {
         let component = ComponentName::new("daemon").expect("a name");
-        let watched = Watched {
+        let watched = AssignedComponent {
             component: component.clone(),
             probe: Ok(ComponentProbe::Tcp(serde_json::from_value(json!({ "host": "h", "port": 1 })).expect("a probe"))),
-            every: Span::from_secs(1),
-            timeout: Span::from_secs(1),
+            every: TimeSpan::from_secs(1),
+            timeout: TimeSpan::from_secs(1),
             checks: 2,
             exclusive: true,
-            stop: Some(Stop { action: "service.stop".into(), params: json!({ "name": "dm" }) }),
+            stop: Some(StopAction { action: "service.stop".into(), params: json!({ "name": "dm" }) }),
         };
-        let unasked = Watched { probe: Err(Fault::new("BTN-0174", "no", "mend it")), stop: None, ..watched.clone() };
-        let assignment = Assignment {
+        let invalid_probe =
+            AssignedComponent { probe: Err(Fault::new("BTN-0174", "no", "mend it")), stop: None, ..watched.clone() };
+        let assignment = RoleAssignment {
             group: group(),
             epoch: Epoch(3),
             index: 17,
             member: Some(MemberName::new("a").expect("a name")),
-            part: Part::Yielding,
-            lease: Some(Lease { lasts: Span::from_secs(5), stop_within: Span::from_secs(1) }),
-            components: vec![watched, unasked],
+            part: HostRole::Yielding,
+            lease: Some(Lease { lasts: TimeSpan::from_secs(5), stop_within: TimeSpan::from_secs(1) }),
+            components: vec![watched, invalid_probe],
             forced: false,
         };
-        let fence = Fence { generation: 0, term: 4, index: 17 };
+        let fence = FencingToken { generation: 0, term: 4, index: 17 };
         for is_whole in [true, false] {
-            let assigning = Assigning { request: 9, fence, assignments: vec![assignment.clone()], is_whole };
+            let assigning =
+                RoleAssignmentList { request: 9, fence, assignments: vec![assignment.clone()], is_complete: is_whole };
             let read = match assign(&assigning) {
                 to_agent::Message::Assign(message) => parse_assign(message),
                 to_agent::Message::Amend(message) => parse_amend(message),
@@ -197,7 +200,7 @@ mod tests {
             group: group(),
             epoch: Epoch(3),
             index: 17,
-            lease_left: Span(4_000),
+            lease_left: TimeSpan(4_000),
             quiet: false,
             unable: Some("the policy forbids it".to_owned()),
             starts_at_boot: Some("daemon starts at boot".to_owned()),
@@ -209,19 +212,19 @@ mod tests {
         let older = br#"[{"group":"dm","epoch":3,"index":17,"lease_left":"4s","quiet":false}]"#;
         let older = parse_lease_reports(older).expect("an older agent's").remove(0);
         assert_eq!((older.unable, older.starts_at_boot, older.untried, older.outdated), (None, None, false, None));
-        assert_eq!(parse_lease_reports(&[]), Ok(Vec::new()), "an agent that knows of none");
-        let granted = Renewal { group: group(), epoch: Epoch(3), index: 17, lasts: Span(5_000) };
+        assert_eq!(parse_lease_reports(&[]), Ok(Vec::new()), "an older agent sends no lease reports");
+        let granted = LeaseRenewalMessage { group: group(), epoch: Epoch(3), index: 17, lasts: TimeSpan(5_000) };
         assert_eq!(parse_renewal(renewal(&granted)), Ok(granted));
-        let one = Seen {
+        let report = ComponentProbeResult {
             group: group(),
             component: component.clone(),
-            health: Health::Intruding,
+            health: ComponentHealth::Intruding,
             since: Moment(1),
             at: Moment(2),
             what: "it runs".into(),
         };
-        assert_eq!(parse_probed(&probed(std::slice::from_ref(&one))), Ok(vec![one]));
-        let deed = Intervention {
+        assert_eq!(parse_probed(&probed(std::slice::from_ref(&report))), Ok(vec![report]));
+        let intervention = AgentIntervention {
             number: 1,
             group: group(),
             component: Some(component),
@@ -229,23 +232,26 @@ mod tests {
             what: "stopped it".into(),
             failed: false,
         };
-        assert_eq!(parse_deeds(&deeds(std::slice::from_ref(&deed))), Ok(vec![deed]));
+        assert_eq!(
+            parse_interventions(&encode_interventions(std::slice::from_ref(&intervention))),
+            Ok(vec![intervention])
+        );
     }
 
     #[test]
-    fn what_has_no_bound_is_refused_or_cut() {
-        let deed = |number| Intervention {
+    fn message_parsing_rejects_oversized_lists() {
+        let intervention = |number| AgentIntervention {
             number,
             group: group(),
             component: None,
             at: Moment(0),
-            what: "ä".repeat(WORDS_BYTES_MAX),
+            what: "ä".repeat(DESCRIPTION_BYTES_MAX),
             failed: true,
         };
-        let kept = parse_deeds(&deeds(&[deed(1)])).expect("one");
-        assert!(kept[0].what.len() <= WORDS_BYTES_MAX + "…".len());
-        let many: Vec<Intervention> = (0..=INTERVENTIONS_MAX as u64).map(deed).collect();
-        assert_eq!(parse_deeds(&deeds(&many)).expect_err("too many").field, "deeds");
+        let parsed = parse_interventions(&encode_interventions(&[intervention(1)])).expect("one");
+        assert!(parsed[0].what.len() <= DESCRIPTION_BYTES_MAX + "…".len());
+        let many: Vec<AgentIntervention> = (0..=INTERVENTIONS_MAX as u64).map(intervention).collect();
+        assert_eq!(parse_interventions(&encode_interventions(&many)).expect_err("too many").field, "deeds");
         assert!(parse_renewal(pb::Renewal { group: "dm".into(), ..Default::default() }).is_err());
     }
 }

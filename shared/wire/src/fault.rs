@@ -1,37 +1,41 @@
-//! Turns a [`Fault`] into a gRPC status, and a status into a fault again.
+//! Converts between a [`Fault`] and a gRPC status.
 //!
-//! "Ask the leader" is a redirect and no fault: clients follow it without telling anybody.
+//! "Not the leader" is a redirect, not a fault: clients follow it silently.
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use baton_model::outcome::Fault;
+use baton_encoding::truncate_bytes;
+use baton_model::{
+    error_code::{self, ErrorCodeClass},
+    outcome::Fault,
+};
 use tonic::{Code, Status, metadata::MetadataValue};
 
-/// Metadata of a refusal: the fault as JSON, in base64 (URL alphabet, no padding).
+/// Metadata key for an error: the fault as JSON, in URL-safe base64 without padding.
 pub const FAULT_KEY: &str = "baton-fault";
-/// Metadata of a redirect: where the leader is; empty while nobody knows.
+/// Metadata key for a redirect: the leader's address, or empty if the leader is unknown.
 pub const LEADER_KEY: &str = "baton-leader";
 
-/// A longer text is cut in the metadata: HTTP/2 clients take 16 KiB of headers in all, and drop the call beyond.
+/// The maximum length of an error's text in gRPC metadata. Longer text is truncated, because HTTP/2 clients drop a call
+/// whose headers exceed 16 KiB in total.
 const TEXT_BYTES_MAX: usize = 4 * 1024;
-/// The status' own message is for tools that know no faults.
+/// Limit for the plain status message, which is for generic gRPC tools that cannot decode faults.
 const MESSAGE_BYTES_MAX: usize = 1024;
 
-/// A fault as a status.
 pub fn to_status(fault: &Fault) -> Status {
     let fault = Fault {
         code: fault.code.clone(),
-        message: cut(&fault.message, TEXT_BYTES_MAX),
-        remedy: cut(&fault.remedy, TEXT_BYTES_MAX),
+        message: truncate_bytes(&fault.message, TEXT_BYTES_MAX),
+        remedy: truncate_bytes(&fault.remedy, TEXT_BYTES_MAX),
     };
     let json = serde_json::to_vec(&fault).expect("a fault is three strings");
     let value = MetadataValue::try_from(URL_SAFE_NO_PAD.encode(json)).expect("base64 is plain ASCII");
-    let mut status = Status::new(code_of(&fault), cut(&fault.to_string(), MESSAGE_BYTES_MAX));
+    let mut status = Status::new(grpc_code(&fault), truncate_bytes(&fault.to_string(), MESSAGE_BYTES_MAX));
     status.metadata_mut().insert(FAULT_KEY, value);
     status
 }
 
-/// The fault in a status, if it is a refusal: from its metadata, or from a message that begins with a code (which the
-/// connection's own refusals have).
+/// Extracts Baton's structured error from a gRPC status. It is read from the metadata, or else from a status message
+/// that starts with an error code, as connection-level rejections do.
 pub fn from_status(status: &Status) -> Option<Fault> {
     let carried = status.metadata().get(FAULT_KEY).and_then(|value| {
         let json = URL_SAFE_NO_PAD.decode(value.as_bytes()).ok()?;
@@ -48,50 +52,43 @@ pub fn from_status(status: &Status) -> Option<Fault> {
 /// A redirect to the leader, with its address if that is known.
 pub fn not_leader(leader: Option<&str>) -> Status {
     let leader = leader.unwrap_or_default();
-    let text =
-        if leader.is_empty() { "not the leader, and none is known".into() } else { format!("the leader is {leader}") };
+    let text = if leader.is_empty() {
+        "this coordinator is not the leader, and no leader is known".into()
+    } else {
+        format!("the leader is {leader}")
+    };
     let mut status = Status::new(Code::FailedPrecondition, text);
-    // An address that no header can carry is left out.
+    // Omit an address that is not a valid header value.
     let value = MetadataValue::try_from(leader).unwrap_or(MetadataValue::from_static(""));
     status.metadata_mut().insert(LEADER_KEY, value);
     status
 }
 
-/// Where a redirect leads.
+/// The target of a redirect to the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Redirect {
+pub enum LeaderRedirect {
     /// The leader's address.
     To(String),
-    /// The coordinator that was asked knows no leader.
+    /// The responding coordinator does not know the leader.
     Unknown,
 }
 
-/// The redirect in a status, if it is one.
-pub fn redirect(status: &Status) -> Option<Redirect> {
+/// Returns the redirect carried by a status, if any.
+pub fn redirect(status: &Status) -> Option<LeaderRedirect> {
     let value = status.metadata().get(LEADER_KEY)?.to_str().ok()?;
-    Some(if value.is_empty() { Redirect::Unknown } else { Redirect::To(value.to_owned()) })
+    Some(if value.is_empty() { LeaderRedirect::Unknown } else { LeaderRedirect::To(value.to_owned()) })
 }
 
-fn code_of(fault: &Fault) -> Code {
+fn grpc_code(fault: &Fault) -> Code {
     match fault.code.as_str() {
-        "BTN-0109" | "BTN-0110" | "BTN-0111" | "BTN-0241" | "BTN-0249" => Code::NotFound,
-        // Malformed requests: a wrong name, an unknown verb.
-        "BTN-0145" | "BTN-0147" | "BTN-0148" | "BTN-0149" | "BTN-0153" => Code::InvalidArgument,
-        "BTN-0301" => Code::Unauthenticated,
-        "BTN-0224" | "BTN-0341" => Code::PermissionDenied,
-        code if code.starts_with("BTN-030") => Code::PermissionDenied,
-        // Files that are wrong in themselves, whatever the state is.
-        code if code.starts_with("BTN-00") => Code::InvalidArgument,
+        error_code::NO_CLIENT_CERTIFICATE => Code::Unauthenticated,
+        code if ErrorCodeClass::NotFound.contains(code) => Code::NotFound,
+        code if ErrorCodeClass::PermissionDenied.contains(code) => Code::PermissionDenied,
+        code if ErrorCodeClass::InvalidRequest.contains(code) || ErrorCodeClass::InvalidFile.contains(code) => {
+            Code::InvalidArgument
+        }
         _ => Code::FailedPrecondition,
     }
-}
-
-fn cut(text: &str, bytes_max: usize) -> String {
-    if text.len() <= bytes_max {
-        return text.to_owned();
-    }
-    let end = (0..=bytes_max).rev().find(|&at| text.is_char_boundary(at)).unwrap_or(0);
-    format!("{}…", &text[..end])
 }
 
 #[cfg(test)]
@@ -99,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_comes_back_as_it_was_sent() {
+    fn fault_round_trips_through_grpc_status() {
         let cases = [
             ("BTN-0110", Code::NotFound),
             ("BTN-0111", Code::NotFound),
@@ -121,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_fault_is_cut_so_that_headers_can_carry_it() {
+    fn long_fault_is_truncated_to_fit_http2_headers() {
         let fault = Fault::new("BTN-0102", "é".repeat(100_000), "x".repeat(100_000));
         let status = to_status(&fault);
         let carried: usize = status
@@ -132,14 +129,14 @@ mod tests {
                 tonic::metadata::KeyAndValueRef::Binary(_, value) => value.as_encoded_bytes().len(),
             })
             .sum();
-        // The status' message travels percent-encoded: three bytes for one.
+        // The status message is percent-encoded, which can triple its size.
         assert!(carried + 3 * status.message().len() < 15 * 1024, "{carried}");
         let back = from_status(&status).expect("still a fault");
         assert!(back.message.starts_with("éé") && back.message.ends_with('…'));
     }
 
     #[test]
-    fn a_refusal_of_the_connection_itself_is_a_fault_by_its_text() {
+    fn grpc_status_without_metadata_is_parsed_from_its_message() {
         let status = Status::permission_denied("BTN-0302 this call is for an operator.");
         assert_eq!(from_status(&status), Some(Fault::new("BTN-0302", "this call is for an operator.", "")));
         for text in ["no code", "BTN-12 short", "BTN-01020 long", "BTN-abcd letters", "BTN-0102"] {
@@ -148,11 +145,11 @@ mod tests {
     }
 
     #[test]
-    fn a_redirect_is_no_fault_and_a_fault_no_redirect() {
+    fn leader_redirect_is_distinguished_from_error_status() {
         let to = not_leader(Some("127.0.0.1:7402"));
         assert_eq!(to.code(), Code::FailedPrecondition);
-        assert_eq!(redirect(&to), Some(Redirect::To("127.0.0.1:7402".into())));
-        assert_eq!(redirect(&not_leader(None)), Some(Redirect::Unknown));
+        assert_eq!(redirect(&to), Some(LeaderRedirect::To("127.0.0.1:7402".into())));
+        assert_eq!(redirect(&not_leader(None)), Some(LeaderRedirect::Unknown));
         assert_eq!(from_status(&to), None);
         assert_eq!(redirect(&Status::unavailable("x")), None);
     }

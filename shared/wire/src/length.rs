@@ -1,57 +1,57 @@
-//! How long a message may be, for both sides.
+//! Message size limits, shared by sender and receiver.
 //!
-//! The sender checks the length, and can say what was too long. If only the receiver knew the limit, it would end the
-//! connection, and again after each reconnect.
+//! The sender checks the size so that it can report what was too large. If only the receiver checked, it would close
+//! the connection, and do so again after every reconnect.
 
 use baton_model::outcome::Fault;
 use baton_proto::v1::{ApplyRequest, to_agent};
 
-/// An operator's request: all files of one `baton apply`.
+/// Size limit for an operator request, which may hold all files of one `baton apply`.
 pub const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// The answer to an operator: a run over a thousand hosts with their output.
-pub const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// A message from an agent to a coordinator.
+/// Size limit for a response to an operator: enough for a run on a thousand hosts, with output.
+pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// Size limit for a message from an agent to a coordinator.
 pub const FROM_AGENT_BYTES_MAX: usize = 16 << 20;
-/// A message from a coordinator to an agent.
+/// Size limit for a message from a coordinator to an agent.
 pub const TO_AGENT_BYTES_MAX: usize = 4 << 20;
-/// A message from one coordinator to another, about everything that its agents see.
-pub const SEEN_BYTES_MAX: usize = 64 << 20;
+/// Size limit for the component reports that one coordinator forwards to another.
+pub const COMPONENT_REPORTS_BYTES_MAX: usize = 64 << 20;
 
-/// Room for the other fields of a message, which are names and numbers.
-const AROUND_BYTES: usize = 64 << 10;
+/// Allowance for a message's remaining fields, which are only names and numbers.
+const OVERHEAD_BYTES: usize = 64 << 10;
 
 /// Checks that these files fit into one request.
 pub fn check_apply(request: &ApplyRequest) -> Result<(), Fault> {
     let bytes: usize = request.files.iter().map(|file| file.path.len() + file.text.len() + 16).sum();
-    if bytes + request.reason.len() + AROUND_BYTES <= REQUEST_BYTES_MAX {
+    if bytes + request.reason.len() + OVERHEAD_BYTES <= REQUEST_BYTES_MAX {
         return Ok(());
     }
     Err(Fault::new(
         "BTN-0157",
-        format!("the files are {bytes} bytes together; {REQUEST_BYTES_MAX} fit into one request."),
-        "Apply them in several commands, each group with its runbooks.",
+        format!("the files total {bytes} bytes, but the request size limit is {REQUEST_BYTES_MAX} bytes."),
+        "Split the files across several \"baton apply\" commands, keeping each group with its runbooks.",
     ))
 }
 
-/// Checks that an agent takes this message. If it were too long, the agent would end its session, and get the
-/// same message when it is back.
+/// Checks the message against the agent's size limit. An oversized message would close the agent's session, and be
+/// resent after every reconnect.
 pub fn check_to_agent(message: &to_agent::Message) -> Result<(), Fault> {
     use to_agent::Message;
     let bytes = match message {
         Message::Execute(order) => order.params.len(),
-        Message::Observe(question) => question.params.len(),
-        Message::Sample(question) => question.params.len(),
+        Message::Observe(query) => query.params.len(),
+        Message::Sample(query) => query.params.len(),
         Message::Assign(list) | Message::Amend(list) => list.assignments.len(),
-        // Names and numbers.
+        // All other message types contain only names and numbers, so they cannot exceed the size limit.
         _ => 0,
     };
-    if bytes + AROUND_BYTES <= TO_AGENT_BYTES_MAX {
+    if bytes + OVERHEAD_BYTES <= TO_AGENT_BYTES_MAX {
         return Ok(());
     }
     Err(Fault::new(
         "BTN-0158",
-        format!("what an agent is to be told is {bytes} bytes long; it takes {TO_AGENT_BYTES_MAX}."),
-        "Make the step's parameters shorter: put what is long into a file on the host.",
+        format!("the message to the agent is {bytes} bytes, but the size limit is {TO_AGENT_BYTES_MAX} bytes."),
+        "Shorten the step's parameters: move large values into a file on the host.",
     ))
 }
 
@@ -62,19 +62,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_too_long_is_refused_by_who_sends_it() {
+    fn sender_rejects_oversized_messages() {
         let apply = |length: usize| {
             let file = SourceFile { path: "a.yaml".to_owned(), text: "x".repeat(length) };
             check_apply(&ApplyRequest { files: vec![file.clone(), file], ..ApplyRequest::default() })
         };
-        assert_eq!(apply(REQUEST_BYTES_MAX / 2 - AROUND_BYTES), Ok(()));
+        assert_eq!(apply(REQUEST_BYTES_MAX / 2 - OVERHEAD_BYTES), Ok(()));
         let refused = apply(REQUEST_BYTES_MAX / 2).expect_err("too long");
         assert!(refused.code == "BTN-0157" && refused.message.contains("16777216"), "{refused}");
         let order = |length: usize| {
             let params = vec![b'x'; length].into();
             check_to_agent(&to_agent::Message::Execute(Execute { params, ..Execute::default() }))
         };
-        assert_eq!(order(TO_AGENT_BYTES_MAX - AROUND_BYTES), Ok(()));
+        assert_eq!(order(TO_AGENT_BYTES_MAX - OVERHEAD_BYTES), Ok(()));
         assert_eq!(order(TO_AGENT_BYTES_MAX).expect_err("too long").code, "BTN-0158");
         assert_eq!(check_to_agent(&to_agent::Message::Forget(Forget::default())), Ok(()));
     }

@@ -1,9 +1,9 @@
-//! Translates messages to the model and back, with one file for each family of messages.
+//! Converts between protobuf messages and model types, with one file per message family.
 //!
-//! No logic lives here beyond the translation, and the limits that both sides go by.
+//! This crate contains only the conversions and the limits that sender and receiver share.
 
 pub mod fault;
 pub mod agent;
 pub mod assignment;
-pub mod room;
+pub mod host_resources;
 pub mod length;

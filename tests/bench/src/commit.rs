@@ -1,5 +1,5 @@
-//! Commits and linearizable reads of three nodes over mutual TLS, beside etcd in windows that alternate, and beside what the
-//! disk can do.
+//! Benchmarks commits and linearizable reads on three nodes over mutual TLS. Compares with etcd, in alternating
+//! measurement windows, and with the raw disk.
 
 use std::{path::Path, time::Duration};
 
@@ -7,110 +7,133 @@ use anyhow::{Context as _, Result};
 
 use crate::{
     disk,
-    etcd::{self, Etcd},
-    ground::Ground,
+    environment::BenchmarkEnvironment,
+    etcd::{self, EtcdCluster},
     installed,
-    kv::{Service, Window, Work, window},
-    nodes::Nodes,
+    kv::{KvCluster, KvOperation, MeasurementIntervalResult, measure_window},
+    nodes::RaftNodeCluster,
     sample::median,
-    table::{Report, Row},
+    table::{BenchmarkReport, BenchmarkResultRow},
 };
 
 const NAME: &str = "commit";
-/// What is asked for, and by how many clients at once.
-const LOADS: [(Work, usize); 5] = [(Work::Put, 1), (Work::Put, 16), (Work::Put, 64), (Work::Get, 1), (Work::Get, 64)];
+/// The operations to measure, each with its number of concurrent clients.
+const LOADS: [(KvOperation, usize); 5] = [
+    (KvOperation::Put, 1),
+    (KvOperation::Put, 16),
+    (KvOperation::Put, 64),
+    (KvOperation::Get, 1),
+    (KvOperation::Get, 64),
+];
 
-/// How long.
+/// Duration of the commit benchmark.
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub struct Options {
-    /// Windows of each load for each cluster.
+pub struct CommitOptions {
+    /// Number of measurement windows per workload and cluster
     #[arg(long, default_value_t = 7)]
     pub windows: usize,
-    /// Milliseconds of one window.
+    /// Length of one measurement window, in milliseconds
     #[arg(long, default_value_t = 2000)]
     pub window_ms: u64,
 }
 
-pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Result<()> {
-    let ground = Ground::take(directory)?;
-    let before = disk::fdatasync(ground.path(), Duration::from_secs(1))?;
-    let nodes = Nodes::start(&ground)?;
-    let ours = nodes.service(&ground)?;
+pub async fn run(options: CommitOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
+    let environment = BenchmarkEnvironment::create(directory)?;
+    let before = disk::fdatasync(environment.path(), Duration::from_secs(1))?;
+    let nodes = RaftNodeCluster::start(&environment)?;
+    let ours = nodes.service(&environment)?;
     let etcd = match installed::program("etcd") {
         Some(program) => {
-            report.notes.push(format!("commit: beside {}", etcd::version(&program)?));
-            Some(Etcd::start(&ground, &program)?)
+            report.notes.push(format!("commit: compared with {}", etcd::version(&program)?));
+            Some(EtcdCluster::start(&environment, &program)?)
         }
         None => {
-            report
-                .notes
-                .push("commit: etcd is not installed (apt install etcd-server), so nothing stands beside it".into());
+            report.notes.push("commit: no comparison, because etcd is not installed (apt install etcd-server)".into());
             None
         }
     };
-    let theirs = etcd.as_ref().map(|etcd| etcd.service(&ground)).transpose()?;
-    for (work, many) in LOADS {
-        measure(options, work, many, &ours, theirs.as_ref(), report).await?;
+    let theirs = etcd.as_ref().map(|etcd| etcd.service(&environment)).transpose()?;
+    for (workload, client_count) in LOADS {
+        measure(options, workload, client_count, &ours, theirs.as_ref(), report).await?;
     }
     drop((nodes, etcd));
-    let after = disk::fdatasync(ground.path(), Duration::from_secs(1))?;
-    report.rows.push(Row::new(NAME, "disk alone: 4 KiB + fdatasync", (before.0 + after.0) / 2.0, "/s"));
-    report.rows.push(Row::new(NAME, "disk alone, p50", median([before.1.median(), after.1.median()]), "ms"));
-    report.rows.push(Row::new(NAME, "disk alone, p99", before.1.percentile(0.99).max(after.1.percentile(0.99)), "ms"));
+    let after = disk::fdatasync(environment.path(), Duration::from_secs(1))?;
+    report.rows.push(BenchmarkResultRow::new(NAME, "raw disk: 4 KiB + fdatasync", (before.0 + after.0) / 2.0, "/s"));
+    report.rows.push(BenchmarkResultRow::new(
+        NAME,
+        "raw disk, p50",
+        median([before.1.median(), after.1.median()]),
+        "ms",
+    ));
+    report.rows.push(BenchmarkResultRow::new(
+        NAME,
+        "raw disk, p99",
+        before.1.percentile(0.99).max(after.1.percentile(0.99)),
+        "ms",
+    ));
     Ok(())
 }
 
 async fn measure(
-    options: Options,
-    work: Work,
-    many: usize,
-    ours: &Service,
-    theirs: Option<&Service>,
-    report: &mut Report,
+    options: CommitOptions,
+    workload: KvOperation,
+    client_count: usize,
+    ours: &KvCluster,
+    theirs: Option<&KvCluster>,
+    report: &mut BenchmarkReport,
 ) -> Result<()> {
     let length = Duration::from_millis(options.window_ms);
-    let our_clients = ours.clients(many).await?;
+    let our_clients = ours.clients(client_count).await?;
     let their_clients = match theirs {
-        Some(service) => Some(service.clients(many).await?),
+        Some(service) => Some(service.clients(client_count).await?),
         None => None,
     };
     let (mut own, mut other) = (Vec::new(), Vec::new());
     for turn in 0..options.windows {
-        // They take turns to begin, so that neither always runs right after the other.
+        // Alternate which cluster goes first, so that neither always runs right after the other.
         for side in [turn % 2, (turn + 1) % 2] {
             match (&their_clients, side) {
-                (_, 0) => own.push(window(&our_clients, work, length).await.context("ask baton-log")?),
-                (Some(clients), _) => other.push(window(clients, work, length).await.context("ask etcd")?),
+                (_, 0) => {
+                    own.push(measure_window(&our_clients, workload, length).await.context("benchmark baton-log")?)
+                }
+                (Some(clients), _) => {
+                    other.push(measure_window(clients, workload, length).await.context("benchmark etcd")?)
+                }
                 (None, _) => {}
             }
         }
     }
-    let what = if work == Work::Put { "put" } else { "linearizable get" };
-    let plural = if many == 1 { "client" } else { "clients" };
-    let row = |figure: &str, unit: &'static str, read: &dyn Fn(&Window) -> f64| {
-        let row = Row::new(NAME, format!("{what}, {many} {plural}, {figure}"), median(own.iter().map(read)), unit);
+    let operation = if workload == KvOperation::Put { "put" } else { "linearizable get" };
+    let plural = if client_count == 1 { "client" } else { "clients" };
+    let row = |figure: &str, unit: &'static str, read: &dyn Fn(&MeasurementIntervalResult) -> f64| {
+        let row = BenchmarkResultRow::new(
+            NAME,
+            format!("{operation}, {client_count} {plural}, {figure}"),
+            median(own.iter().map(read)),
+            unit,
+        );
         if other.is_empty() {
             return row;
         }
         let ratio = median(own.iter().zip(&other).map(|(own, other)| read(own) / read(other)));
-        row.beside(median(other.iter().map(read)), "etcd", ratio)
+        row.with_baseline(median(other.iter().map(read)), "etcd", ratio)
     };
     let mut rate = row("rate", "/s", &|window| window.per_second);
-    let mut half = row("p50", "ms", &|window| window.times.median());
-    let slow = row("p99", "ms", &|window| window.times.percentile(0.99));
-    match (work, many) {
-        (Work::Put, 64) => rate = with_ratio(rate, "≥ 1.5 × etcd's", |ratio| ratio >= 1.5),
-        (Work::Put, 1) => half = with_ratio(half, "≤ etcd's", |ratio| ratio <= 1.0),
-        (Work::Get, 64) => rate = with_ratio(rate, "≥ 3 × etcd's", |ratio| ratio >= 3.0),
+    let mut p50 = row("p50", "ms", &|window| window.times.median());
+    let p99 = row("p99", "ms", &|window| window.times.percentile(0.99));
+    match (workload, client_count) {
+        (KvOperation::Put, 64) => rate = with_ratio(rate, "≥ 1.5 × etcd's", |ratio| ratio >= 1.5),
+        (KvOperation::Put, 1) => p50 = with_ratio(p50, "≤ etcd's", |ratio| ratio <= 1.0),
+        (KvOperation::Get, 64) => rate = with_ratio(rate, "≥ 3 × etcd's", |ratio| ratio >= 3.0),
         _ => {}
     }
-    report.rows.extend([rate, half, slow]);
+    report.rows.extend([rate, p50, p99]);
     Ok(())
 }
 
-fn with_ratio(row: Row, wish: &str, met: impl FnOnce(f64) -> bool) -> Row {
+fn with_ratio(row: BenchmarkResultRow, target: &str, met: impl FnOnce(f64) -> bool) -> BenchmarkResultRow {
     match row.ratio {
-        Some(ratio) => row.wish(wish.to_owned(), met(ratio)),
+        Some(ratio) => row.with_target(target.to_owned(), met(ratio)),
         None => row,
     }
 }

@@ -1,4 +1,4 @@
-//! What the disk itself can do: append 4 KiB and wait for it, again and again, as a log does at best.
+//! Measures the raw disk: repeatedly appends 4 KiB and syncs it, which is the best case for a log.
 
 use std::{
     fs::File,
@@ -9,14 +9,14 @@ use std::{
 
 use anyhow::{Context as _, Result};
 
-use crate::sample::Sample;
+use crate::sample::LatencyDistribution;
 
 const BLOCK: [u8; 4096] = [0x5a; 4096];
 
-/// Writes per second, one after the other, and how long each took.
-pub fn fdatasync(directory: &Path, length: Duration) -> Result<(f64, Sample)> {
+/// Returns the sequential writes per second and the latency of each.
+pub fn fdatasync(directory: &Path, length: Duration) -> Result<(f64, LatencyDistribution)> {
     let path = directory.join("fdatasync");
-    let mut file = File::create(&path).with_context(|| format!("make {}", path.display()))?;
+    let mut file = File::create(&path).with_context(|| format!("create {}", path.display()))?;
     let mut times = Vec::new();
     let begun = Instant::now();
     while begun.elapsed() < length {
@@ -27,5 +27,5 @@ pub fn fdatasync(directory: &Path, length: Duration) -> Result<(f64, Sample)> {
     }
     let per_second = times.len() as f64 / begun.elapsed().as_secs_f64();
     std::fs::remove_file(&path)?;
-    Ok((per_second, Sample::of(times)))
+    Ok((per_second, LatencyDistribution::of(times)))
 }

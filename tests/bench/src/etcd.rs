@@ -1,51 +1,52 @@
-//! Three etcd servers with mutual TLS and their own defaults, where etcd is installed.
+//! A three-node etcd cluster with mutual TLS and default settings, if etcd is installed.
 
 use std::{net::SocketAddr, path::Path, process::Command};
 
 use anyhow::{Context as _, Result};
-use baton_lab::processes::Daemon;
-use baton_platform::address::Address;
+use baton_lab::processes::TestChildProcess;
+use baton_platform::address::HostPort;
 
-use crate::{ground::Ground, kv::Service};
+use crate::{environment::BenchmarkEnvironment, kv::KvCluster};
 
-const CLIENTS: u16 = 2379;
-const PEERS: u16 = 2380;
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
 const FIRST_HOST: u8 = 111;
 
-/// The servers are killed when it is dropped.
-pub struct Etcd {
+/// A running etcd cluster. The servers are killed when it is dropped.
+pub struct EtcdCluster {
     addresses: Vec<SocketAddr>,
-    _daemons: Vec<Daemon>,
+    _daemons: Vec<TestChildProcess>,
 }
 
-/// What it says of itself: `etcd Version: 3.4.23`.
+/// Returns etcd's version line, such as `etcd Version: 3.4.23`.
 pub fn version(program: &Path) -> Result<String> {
-    let said = Command::new(program).arg("--version").output().context("ask etcd for its version")?;
-    Ok(String::from_utf8_lossy(&said.stdout).lines().next().unwrap_or_default().to_owned())
+    let output = Command::new(program).arg("--version").output().context("run etcd --version")?;
+    Ok(String::from_utf8_lossy(&output.stdout).lines().next().unwrap_or_default().to_owned())
 }
 
-impl Etcd {
-    pub fn start(ground: &Ground, program: &Path) -> Result<Self> {
-        let addresses: Vec<SocketAddr> = (0..3).map(|number| ground.address(FIRST_HOST + number, CLIENTS)).collect();
+impl EtcdCluster {
+    pub fn start(environment: &BenchmarkEnvironment, program: &Path) -> Result<Self> {
+        let addresses: Vec<SocketAddr> =
+            (0..3).map(|number| environment.address(FIRST_HOST + number, CLIENT_PORT)).collect();
         let url = |address: &SocketAddr, port: u16| format!("https://{}:{port}", address.ip());
         let cluster: Vec<String> = addresses
             .iter()
             .enumerate()
-            .map(|(number, address)| format!("e{}={}", number + 1, url(address, PEERS)))
+            .map(|(number, address)| format!("e{}={}", number + 1, url(address, PEER_PORT)))
             .collect();
         let mut daemons = Vec::new();
         for (number, address) in addresses.iter().enumerate() {
             let name = format!("e{}", number + 1);
-            let identity = ground.server_identity(&name, *address)?;
+            let identity = environment.server_identity(&name, *address)?;
             let file = |file: &str| identity.join(file).display().to_string();
             let mut command = Command::new(program);
             for (option, value) in [
                 ("--name", name.clone()),
-                ("--data-dir", ground.path().join(&name).display().to_string()),
-                ("--listen-client-urls", url(address, CLIENTS)),
-                ("--advertise-client-urls", url(address, CLIENTS)),
-                ("--listen-peer-urls", url(address, PEERS)),
-                ("--initial-advertise-peer-urls", url(address, PEERS)),
+                ("--data-dir", environment.path().join(&name).display().to_string()),
+                ("--listen-client-urls", url(address, CLIENT_PORT)),
+                ("--advertise-client-urls", url(address, CLIENT_PORT)),
+                ("--listen-peer-urls", url(address, PEER_PORT)),
+                ("--initial-advertise-peer-urls", url(address, PEER_PORT)),
                 ("--initial-cluster", cluster.join(",")),
                 ("--initial-cluster-state", "new".to_owned()),
                 ("--cert-file", file("cert.pem")),
@@ -59,13 +60,17 @@ impl Etcd {
                 command.arg(option).arg(value);
             }
             command.args(["--client-cert-auth", "--peer-client-cert-auth"]);
-            let log = ground.path().join(format!("{name}.log"));
-            daemons.push(Daemon::start(&ground.registry, &name, None, command, &log)?);
+            let log = environment.path().join(format!("{name}.log"));
+            daemons.push(TestChildProcess::start(&environment.registry, &name, None, command, &log)?);
         }
         Ok(Self { addresses, _daemons: daemons })
     }
 
-    pub fn service(&self, ground: &Ground) -> Result<Service> {
-        Ok(Service::new("etcd", ground.connector()?, self.addresses.iter().copied().map(Address::from).collect()))
+    pub fn service(&self, environment: &BenchmarkEnvironment) -> Result<KvCluster> {
+        Ok(KvCluster::new(
+            "etcd",
+            environment.connector()?,
+            self.addresses.iter().copied().map(HostPort::from).collect(),
+        ))
     }
 }

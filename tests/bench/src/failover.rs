@@ -1,158 +1,175 @@
-//! How long nobody serves when a group fails over by itself: a component dies, or its whole host.
+//! Measures the downtime of an automatic failover after a component crash or a host failure.
 //!
-//! There are network namespaces, real processes and clients that write all the time. The times are the component's and
-//! the clients' own, on the one clock of the machine. The verdict is the moment at which the run was committed. Beside
-//! the loss of a host stands what cannot be shortened: the time after which its lease has certainly expired.
+//! Uses network namespaces, real processes and continuously writing clients. Times come from the component and the
+//! clients, on the machine's single clock. The verdict is the time at which the failover run was committed. A host
+//! failure is compared with its lower bound: the time until the lease has definitely expired.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use baton_lab::{
-    cluster::Binaries,
+    cluster::BatonBinaries,
     horizon,
     namespaces::{
-        Options as WorldOptions, World, component,
-        group::{self, Asked, Pace},
+        NamespaceLabOptions as WorldOptions, NetworkNamespaceLab, component,
+        group::{self, ComponentProbeKind, GroupFailoverTimings},
     },
 };
-use baton_model::{group::Lease, time::Span};
+use baton_model::{group::Lease, time::TimeSpan};
 
 use crate::{
     installation::binaries,
-    sample::Sample,
-    table::{Report, Row},
+    sample::LatencyDistribution,
+    table::{BenchmarkReport, BenchmarkResultRow},
 };
 
 const NAME: &str = "failover";
-/// The coordinators' default times: this `coordinator.toml` sets none.
+/// A `coordinator.toml` fragment that overrides nothing, so that the coordinators use their default timings.
 const DEFAULT_TIMES: &str = "[raft]\n";
-/// How long a failure must hold.
-const HOLDS_FOR: Span = Span(1_000);
+/// How long a failure must persist before it triggers a failover.
+const FAILURE_THRESHOLD: TimeSpan = TimeSpan(1_000);
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Options {
-    /// Seconds that the lease lasts, and between two questions to the component.
+pub struct FailoverOptions {
+    /// Lease durations to test, in seconds; also used as the probe interval
     #[arg(long, value_delimiter = ',', default_values_t = [2, 5, 15])]
     pub settings: Vec<u64>,
-    /// Accidents of each kind.
+    /// Number of failures to inject of each kind
     #[arg(long, default_value_t = 5)]
     pub rounds: usize,
 }
 
-/// What happens to the primary.
+/// The failure injected on the primary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Accident {
-    /// SIGKILL to the component.
-    Death,
-    /// The host's cable is pulled, and everything on the host is killed.
-    Loss,
+enum PrimaryFailure {
+    /// The component is killed with SIGKILL.
+    ComponentCrash,
+    /// The host is disconnected from the network and all its processes are killed.
+    HostFailure,
 }
 
-/// Milliseconds from the accident.
-struct Times {
+/// The time at which each phase of a failover completed, in milliseconds since the failure was injected.
+struct FailoverTimings {
     verdict: f64,
     served: f64,
 }
 
-pub async fn run(options: Options, report: &mut Report) -> Result<()> {
+pub async fn run(options: FailoverOptions, report: &mut BenchmarkReport) -> Result<()> {
     ensure!(options.rounds > 0, "--rounds must be at least 1");
     let binaries = binaries()?;
-    // The world's own waits block.
+    // Run the measurement on a blocking thread, because the test environment waits synchronously.
     let rows = tokio::task::spawn_blocking(move || measure(&options, &binaries)).await??;
     report.rows.extend(rows);
     report.notes.push(format!(
-        "{NAME}: the failure must hold for {HOLDS_FOR}; the runbook stops the old side where it can, moves the role, starts the new side"
+        "{NAME}: the failure must persist for {FAILURE_THRESHOLD}; the runbook stops the old primary if reachable, \
+         transfers the role and starts the new primary"
     ));
     Ok(())
 }
 
-fn measure(options: &Options, binaries: &Binaries) -> Result<Vec<Row>> {
-    let helper = horizon::helper().context("find baton-lab beside this program")?;
+fn measure(options: &FailoverOptions, binaries: &BatonBinaries) -> Result<Vec<BenchmarkResultRow>> {
+    let helper = horizon::find_lab_binary().context("find baton-lab next to this binary")?;
     let mut rows = Vec::new();
     for seconds in &options.settings {
-        let lease =
-            Lease { lasts: Span::from_secs(*seconds), stop_within: Span(group::STOP_WITHIN.as_millis() as u64) };
-        for (accident, asked) in
-            [(Accident::Death, Asked::Process), (Accident::Death, Asked::Port), (Accident::Loss, Asked::Process)]
-        {
-            let what = match (accident, asked) {
-                (Accident::Death, Asked::Process) => "death, seen by the kernel",
-                (Accident::Death, Asked::Port) => "death, seen by asking its port",
-                (Accident::Loss, _) => "its host's loss",
+        let lease = Lease {
+            lasts: TimeSpan::from_secs(*seconds),
+            stop_within: TimeSpan(group::STOP_WITHIN.as_millis() as u64),
+        };
+        for (failure, probe) in [
+            (PrimaryFailure::ComponentCrash, ComponentProbeKind::Process),
+            (PrimaryFailure::ComponentCrash, ComponentProbeKind::Port),
+            (PrimaryFailure::HostFailure, ComponentProbeKind::Process),
+        ] {
+            let scenario = match (failure, probe) {
+                (PrimaryFailure::ComponentCrash, ComponentProbeKind::Process) => "crash, detected by process probe",
+                (PrimaryFailure::ComponentCrash, ComponentProbeKind::Port) => "crash, detected by port probe",
+                (PrimaryFailure::HostFailure, _) => "host failure",
             };
-            let pace = Pace {
+            let pace = GroupFailoverTimings {
                 lease: format!("{{ lasts: {}, stop_within: {} }}", lease.lasts, lease.stop_within),
-                automatic: format!("for: {HOLDS_FOR}, grace: {}s, cooldown: 1s", seconds + 2),
+                automatic: format!("for: {FAILURE_THRESHOLD}, grace: {}s, cooldown: 1s", seconds + 2),
                 every: format!("{seconds}s"),
-                asked,
+                probe,
             };
-            let world = WorldOptions { pace, times: Some(DEFAULT_TIMES.to_owned()), ..WorldOptions::default() };
-            let mut world = World::build(helper.clone(), binaries.clone(), &world)?;
+            let environment = WorldOptions { pace, times: Some(DEFAULT_TIMES.to_owned()), ..WorldOptions::default() };
+            let mut environment = NetworkNamespaceLab::build(helper.clone(), binaries.clone(), &environment)?;
             let mut times = Vec::new();
             for _ in 0..options.rounds {
                 times.push(
-                    round(&mut world, accident, Duration::from_secs(seconds + 3))
-                        .with_context(|| format!("{seconds} s, {what}"))?,
+                    round(&mut environment, failure, Duration::from_secs(seconds + 3))
+                        .with_context(|| format!("{seconds} s, {scenario}"))?,
                 );
             }
-            world.judge()?;
-            let of = |pick: fn(&Times) -> f64| Sample::of_ms(times.iter().map(pick));
+            environment.check_invariants()?;
+            let of = |pick: fn(&FailoverTimings) -> f64| LatencyDistribution::of_ms(times.iter().map(pick));
             let (verdict, served) = (of(|times| times.verdict), of(|times| times.served));
-            let row =
-                |measure: &str, value: f64| Row::new(NAME, format!("{seconds} s: {what} → {measure}"), value, "ms");
+            let row = |measure: &str, value: f64| {
+                BenchmarkResultRow::new(NAME, format!("{seconds} s: {scenario} → {measure}"), value, "ms")
+            };
             rows.push(row(&format!("verdict, median of {}", verdict.count()), verdict.median()));
             let served_row = row("first write served, median", served.median());
-            let limit = match accident {
-                Accident::Loss => (lease.surely_over().0 as f64, "the lease, surely over"),
-                Accident::Death => (HOLDS_FOR.0 as f64, "how long it must hold"),
+            let limit = match failure {
+                PrimaryFailure::HostFailure => (lease.guaranteed_expiry().0 as f64, "lease expiry"),
+                PrimaryFailure::ComponentCrash => (FAILURE_THRESHOLD.0 as f64, "failure threshold"),
             };
-            rows.push(served_row.beside(limit.0, limit.1, served.median() / limit.0));
+            rows.push(served_row.with_baseline(limit.0, limit.1, served.median() / limit.0));
             rows.push(row("first write served, slowest", served.max()));
         }
     }
     Ok(rows)
 }
 
-/// One accident, until the group is ready for the next one, on the other side. `quiet` passes before
-/// it, so that the grace after the last run is over.
-fn round(world: &mut World, accident: Accident, quiet: Duration) -> Result<Times> {
-    let Some(active) = world.active().into_iter().next() else { bail!("nobody is active: {}", world.story()) };
+/// Injects one failure into the primary and waits until the group has failed over and is healthy again. It first waits
+/// for `settle_time`, so that the grace period after the previous run has expired.
+fn round(
+    environment: &mut NetworkNamespaceLab,
+    failure: PrimaryFailure,
+    settle_time: Duration,
+) -> Result<FailoverTimings> {
+    let Some(active) = environment.active().into_iter().next() else {
+        bail!("no host is active: {}", environment.diagnostics())
+    };
     let (old, epoch) = (active.host, active.epoch);
     let new = if old == "h1" { "h2" } else { "h1" };
-    world.until_settled()?;
-    world.until_served(&old, epoch, quiet)?;
+    environment.until_settled()?;
+    environment.until_served(&old, epoch, settle_time)?;
     let (begun_ns, begun_ms) = (component::now_ns(), now_unix_ms());
-    match accident {
-        Accident::Death => ensure!(world.kill_component(&old), "the component does not run on {old}"),
-        Accident::Loss => {
-            world.network.pull(&old)?;
-            world.network.inhabitants(&old).kill()?;
+    match failure {
+        PrimaryFailure::ComponentCrash => {
+            ensure!(environment.kill_component(&old), "the component is not running on {old}")
+        }
+        PrimaryFailure::HostFailure => {
+            environment.network.unplug(&old)?;
+            environment.network.processes(&old).kill()?;
         }
     }
-    let taken = world.until_taken_over(new, epoch)?;
-    world.until_taken(new, taken, 1)?;
-    let first_ns = world.clients.acks().iter().filter(|ack| ack.epoch == taken).map(|ack| ack.at_ns).min();
-    let first_ns = first_ns.context("nothing was served")?;
-    let verdict_ms = verdict(world)?;
-    if accident == Accident::Loss {
-        world.network.heal()?;
-        world.cluster.start_agent(&world.registry, &old)?;
+    let new_epoch = environment.until_taken_over(new, epoch)?;
+    environment.until_acknowledged(new, new_epoch, 1)?;
+    let first_ns = environment.clients.acks().iter().filter(|ack| ack.epoch == new_epoch).map(|ack| ack.at_ns).min();
+    let first_ns = first_ns.context("no write was acknowledged after the failover")?;
+    let verdict_ms = failover_commit_ms(environment)?;
+    if failure == PrimaryFailure::HostFailure {
+        environment.network.heal()?;
+        environment.cluster.start_agent(&environment.registry, &old)?;
     }
-    world.until_settled()?;
-    world.say(&["auto", "rearm", group::GROUP, "--reason", "the next accident"])?;
-    Ok(Times {
-        verdict: verdict_ms.checked_sub(begun_ms).context("the verdict came before the accident")? as f64,
+    environment.until_settled()?;
+    environment.run_baton(&["auto", "rearm", group::GROUP, "--reason", "next benchmark round"])?;
+    Ok(FailoverTimings {
+        verdict: verdict_ms
+            .checked_sub(begun_ms)
+            .context("the failover was committed before the failure was injected")? as f64,
         served: (first_ns - begun_ns) as f64 / 1e6,
     })
 }
 
-/// When the newest run was committed, by the clock of the coordinator that proposed it: this machine's.
-fn verdict(world: &World) -> Result<u64> {
-    let runs = world.cluster.json(&["runs", group::GROUP])?;
+/// Returns the time at which the latest failover run was committed. The timestamp is comparable with local ones,
+/// because the coordinators run on this machine.
+fn failover_commit_ms(environment: &NetworkNamespaceLab) -> Result<u64> {
+    let runs = environment.cluster.json(&["runs", group::GROUP])?;
     let runs = runs.as_array().context("a list of runs")?;
     let newest = runs.iter().filter(|run| run["runbook"] == "failover");
     let newest = newest.max_by_key(|run| run["started"]["when"].as_u64()).context("no failover")?;
-    newest["started"]["when"].as_u64().with_context(|| format!("when it started: {newest}"))
+    newest["started"]["when"].as_u64().with_context(|| format!("the run has no start time: {newest}"))
 }
 
 fn now_unix_ms() -> u64 {

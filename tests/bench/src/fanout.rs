@@ -1,4 +1,4 @@
-//! One step over a thousand agents: from the operator's command to the last committed outcome.
+//! Benchmarks one step on a thousand agents, from the operator's command to the last committed outcome.
 
 use std::{
     fmt::Write as _,
@@ -9,57 +9,57 @@ use std::{
 use anyhow::{Result, ensure};
 
 use crate::{
-    crowd::{self, Crowd, host},
-    installation::{Installation, binaries},
+    fake_agents::{self, FakeAgentPool, host},
+    installation::{BenchInstallation, binaries},
     limits,
-    sample::Sample,
-    table::{Report, Row},
+    sample::LatencyDistribution,
+    table::{BenchmarkReport, BenchmarkResultRow},
 };
 
 const NAME: &str = "fanout";
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub struct Options {
-    /// How many agents, each with a session to all three coordinators.
+pub struct FanoutBenchmarkOptions {
+    /// Number of agents, each with a session to all three coordinators
     #[arg(long, default_value_t = 1000)]
     pub agents: usize,
     #[arg(long, default_value_t = 7)]
     pub rounds: usize,
 }
 
-pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Result<()> {
-    let Options { agents, rounds } = options;
+pub async fn run(options: FanoutBenchmarkOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
+    let FanoutBenchmarkOptions { agents, rounds } = options;
     ensure!(agents >= 2, "--agents must be at least 2");
     limits::raise_open_files(agents as u64 * 3 + 500)?;
-    let installation = Installation::start(directory, binaries()?)?;
-    let ground = installation.ground.path();
-    let identities = crowd::identities(&ground.join("baton/ca"), &ground.join("agents"), 0, agents)?;
+    let installation = BenchInstallation::start(directory, binaries()?)?;
+    let root = installation.environment.path();
+    let identities = fake_agents::identities(&root.join("baton/ca"), &root.join("agents"), 0, agents)?;
     installation.define(
         "many",
         &group(agents),
         "runbook: work\nsteps:\n  - on: everywhere\n    exec.run: { argv: [/bin/true] }\n",
     )?;
-    let crowd = Crowd::new();
-    crowd.join(&identities, &installation.addresses)?;
-    crowd.wait("every session", PATIENCE, |tally| tally.welcomed == agents * 3).await?;
-    crowd.wait("every agent obeys the leader", PATIENCE, |tally| tally.acknowledged >= agents).await?;
+    let pool = FakeAgentPool::new();
+    pool.join(&identities, &installation.addresses)?;
+    pool.wait("all sessions", TIMEOUT, |counters| counters.welcomed == agents * 3).await?;
+    pool.wait("all agents to acknowledge the leader", TIMEOUT, |counters| counters.acknowledged >= agents).await?;
     let mut operator = installation.operator()?;
     let (mut all, mut accepted, mut ordered) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
         let planned = operator.plan("many").await?;
-        let before = crowd.tally();
-        let begun = Instant::now();
+        let before = pool.counters();
+        let start_time = Instant::now();
         let started = operator.start(planned);
-        let orders = crowd.wait("every order", PATIENCE, |tally| tally.ordered >= before.ordered + agents);
-        let outcomes = crowd.wait("every outcome", PATIENCE, |tally| tally.forgotten >= before.forgotten + agents);
+        let orders = pool.wait("all orders", TIMEOUT, |counters| counters.ordered >= before.ordered + agents);
+        let outcomes = pool.wait("all outcomes", TIMEOUT, |counters| counters.forgotten >= before.forgotten + agents);
         let started = async { started.await.map(|run| (run, Instant::now())) };
         let ((run, answered), orders, outcomes) = tokio::try_join!(started, orders, outcomes)?;
-        operator.wait(&run, PATIENCE).await?;
-        accepted.push(answered - begun);
-        ordered.push(orders - begun);
-        all.push(outcomes - begun);
-        let after = crowd.tally();
+        operator.wait(&run, TIMEOUT).await?;
+        accepted.push(answered - start_time);
+        ordered.push(orders - start_time);
+        all.push(outcomes - start_time);
+        let after = pool.counters();
         ensure!(
             after.ordered == before.ordered + agents,
             "{} orders for {agents} tasks",
@@ -67,20 +67,30 @@ pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Res
         );
         ensure!(after.lost == 0, "{} sessions were lost", after.lost);
     }
-    let repeated = crowd.tally().repeated;
+    let repeated = pool.counters().repeated;
     if repeated > 0 {
         report
             .notes
-            .push(format!("fanout: {repeated} outcomes were told again, 3 s after they had not been committed"));
+            .push(format!("fanout: {repeated} outcomes were resent because they were not committed within 3 s"));
     }
-    let sample = Sample::of(all);
-    let what = |what: &str| format!("{agents} agents, start → {what}");
-    report.rows.push(Row::new(NAME, what("the run is accepted, median"), Sample::of(accepted).median(), "ms"));
-    report.rows.push(Row::new(NAME, what("the last order arrives, median"), Sample::of(ordered).median(), "ms"));
-    let row = Row::new(NAME, what("the last outcome committed, median"), sample.median(), "ms");
+    let sample = LatencyDistribution::of(all);
+    let label = |label: &str| format!("{agents} agents, start → {label}");
+    report.rows.push(BenchmarkResultRow::new(
+        NAME,
+        label("the run is accepted, median"),
+        LatencyDistribution::of(accepted).median(),
+        "ms",
+    ));
+    report.rows.push(BenchmarkResultRow::new(
+        NAME,
+        label("the last order arrives, median"),
+        LatencyDistribution::of(ordered).median(),
+        "ms",
+    ));
+    let row = BenchmarkResultRow::new(NAME, label("the last outcome committed, median"), sample.median(), "ms");
     report.rows.push(if agents == 1000 { row.at_most(1000.0, "ms") } else { row });
-    report.rows.push(Row::new(NAME, what("the last outcome committed, slowest"), sample.max(), "ms"));
-    crowd.leave().await;
+    report.rows.push(BenchmarkResultRow::new(NAME, label("the last outcome committed, slowest"), sample.max(), "ms"));
+    pool.disconnect().await;
     Ok(())
 }
 

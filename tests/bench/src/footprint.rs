@@ -1,4 +1,4 @@
-//! How much memory and disk an idle agent takes.
+//! Measures the memory and disk usage of an idle agent.
 
 use std::{
     fs,
@@ -8,65 +8,70 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::cluster::{AgentSetting, Binaries};
+use baton_lab::cluster::{BatonBinaries, TestAgentConfig};
 
 use crate::{
-    installation::{Installation, binaries},
-    table::{Report, Row},
+    installation::{BenchInstallation, binaries},
+    table::{BenchmarkReport, BenchmarkResultRow},
     usage,
 };
 
 const NAME: &str = "agent";
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The profile of what is shipped to hosts.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The cargo profile of the released agent.
 const PROFILE: &str = "dist-agent";
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub struct Options {
-    /// Milliseconds that the agent has nothing to do before it is looked at, and while.
+pub struct AgentFootprintBenchmarkOptions {
+    /// Milliseconds to observe the idle agent
     #[arg(long, default_value_t = 15_000)]
     pub watch_ms: u64,
 }
 
-pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Result<()> {
+pub async fn run(
+    options: AgentFootprintBenchmarkOptions,
+    directory: &Path,
+    report: &mut BenchmarkReport,
+) -> Result<()> {
     let binaries = binaries()?;
-    let agent = match shipped(&binaries)? {
+    let agent = match release_agent(&binaries)? {
         Some(agent) => agent,
         None => {
             report.notes.push(format!(
-                "agent: not built with profile {PROFILE}, so the one beside this program stands for it (cargo build --profile {PROFILE} -p baton-agent)"
+                "agent: no build with profile {PROFILE} found, so the agent next to this binary was \
+                 measured (cargo build --profile {PROFILE} -p baton-agent)"
             ));
             binaries.agent.clone()
         }
     };
-    let bytes = fs::metadata(&agent).with_context(|| format!("look at {}", agent.display()))?.len();
-    let mut installation = Installation::start(directory, Binaries { agent, ..binaries })?;
-    let Installation { cluster, ground, .. } = &mut installation;
-    cluster.add_agent(&ground.registry, "lone", &AgentSetting::default())?;
-    cluster.wait_for_agents(&["lone"], PATIENCE)?;
+    let bytes = fs::metadata(&agent).with_context(|| format!("stat {}", agent.display()))?.len();
+    let mut installation = BenchInstallation::start(directory, BatonBinaries { agent, ..binaries })?;
+    let BenchInstallation { cluster, environment: ground, .. } = &mut installation;
+    cluster.add_agent(&ground.registry, "lone", &TestAgentConfig::default())?;
+    cluster.wait_for_agents(&["lone"], TIMEOUT)?;
     let pid = installation.agent_pid("lone")?;
     let load = usage::load(pid, Duration::from_millis(options.watch_ms)).await?;
     let memory = usage::memory(pid)?;
-    report.rows.push(Row::new(NAME, "on disk", bytes as f64 / 1e6, "MB").at_most(6.0, "MB"));
-    let resident = Row::new(NAME, "idle, resident, three sessions", memory.resident / 1024.0, "MiB");
+    report.rows.push(BenchmarkResultRow::new(NAME, "on disk", bytes as f64 / 1e6, "MB").at_most(6.0, "MB"));
+    let resident = BenchmarkResultRow::new(NAME, "idle, resident, three sessions", memory.resident / 1024.0, "MiB");
     report.rows.push(resident.at_most(10.0, "MiB"));
-    report.rows.push(Row::new(NAME, "idle, of it anonymous", memory.anonymous / 1024.0, "MiB"));
-    report.rows.push(Row::new(NAME, "idle, CPU", load * 100.0, "% of a core"));
+    report.rows.push(BenchmarkResultRow::new(NAME, "idle, anonymous memory", memory.anonymous / 1024.0, "MiB"));
+    report.rows.push(BenchmarkResultRow::new(NAME, "idle, CPU", load * 100.0, "% of a core"));
     Ok(())
 }
 
-/// The agent as it is shipped. If cargo started this program, cargo builds it
-/// now; otherwise it may be there from before.
-fn shipped(binaries: &Binaries) -> Result<Option<PathBuf>> {
+/// Finds the release build of the agent. Under cargo, builds it first; otherwise uses an existing build, if any.
+fn release_agent(binaries: &BatonBinaries) -> Result<Option<PathBuf>> {
     if let Some(cargo) = std::env::var_os("CARGO") {
         eprintln!("building the agent with profile {PROFILE}");
         let built = Command::new(cargo)
             .args(["build", "--quiet", "--profile", PROFILE, "-p", "baton-agent", "--bin", "baton-agent"])
             .status()
             .context("run cargo build")?;
-        ensure!(built.success(), "cargo build ended with {built}");
+        ensure!(built.success(), "cargo build failed with {built}");
     }
-    let target = binaries.agent.parent().and_then(Path::parent).context("this program is not in a target folder")?;
+    let target =
+        binaries.agent.parent().and_then(Path::parent).context("this binary is not in a cargo target directory")?;
     let agent = target.join(PROFILE).join("baton-agent");
     Ok(agent.is_file().then_some(agent))
 }

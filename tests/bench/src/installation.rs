@@ -1,4 +1,4 @@
-//! An installation of the shipped programs, and an operator who plans and starts runs in it.
+//! A Baton installation made of the real binaries, and an operator client that plans and starts runs in it.
 
 use std::{
     io::{Read as _, Write as _},
@@ -9,104 +9,107 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use baton_lab::{
-    cluster::{self, Binaries, Cluster},
+    cluster::{self, BatonBinaries, TestBatonCluster},
     horizon,
 };
-use baton_platform::{address::Address, identity::Role};
+use baton_platform::{address::HostPort, identity::OperatorRole};
 use baton_proto::v1::{GetRequest, PlanRequest, StartRequest, operator_client::OperatorClient};
 use serde_json::Value;
 use tonic::transport::Channel;
 
-use crate::ground::{self, Ground};
+use crate::environment::{self, BenchmarkEnvironment};
 
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Three coordinators and the operator. The processes are killed when it is dropped.
-pub struct Installation {
-    pub cluster: Cluster,
-    pub addresses: Vec<Address>,
-    pub ground: Ground,
+/// Three running coordinators. The processes are killed when it is dropped.
+pub struct BenchInstallation {
+    pub cluster: TestBatonCluster,
+    pub addresses: Vec<HostPort>,
+    pub environment: BenchmarkEnvironment,
 }
 
-impl Installation {
-    pub fn start(directory: &Path, binaries: Binaries) -> Result<Self> {
-        let ground = Ground::take(directory)?;
-        let folder = ground.path().join("baton");
-        let mut places = cluster::Ground::loopback(ground.range());
-        places.pace += "\n[http]\nlisten = \"127.0.0.1:0\"\nmetrics = true\n";
-        let cluster = Cluster::start_on(places, &ground.registry, &folder, binaries)?;
+impl BenchInstallation {
+    pub fn start(directory: &Path, binaries: BatonBinaries) -> Result<Self> {
+        let bench_environment = BenchmarkEnvironment::create(directory)?;
+        let baton_directory = bench_environment.path().join("baton");
+        let mut layout = cluster::TestClusterNetwork::loopback(bench_environment.range());
+        layout.timing_config += "\n[http]\nlisten = \"127.0.0.1:0\"\nmetrics = true\n";
+        let cluster = TestBatonCluster::start_on(layout, &bench_environment.registry, &baton_directory, binaries)?;
         let environment = cluster.environment();
         let listed = environment.iter().find(|(variable, _)| variable == "BATON_COORDINATORS");
         let listed =
-            listed.map(|(_, value)| value.as_str()).context("the lab does not say where its coordinators are")?;
+            listed.map(|(_, value)| value.as_str()).context("the lab environment does not set BATON_COORDINATORS")?;
         let addresses = listed
             .split(',')
-            .map(|address| address.parse::<Address>().map_err(|error| anyhow::anyhow!("{error}")))
+            .map(|address| address.parse::<HostPort>().map_err(|error| anyhow::anyhow!("{error}")))
             .collect::<Result<_>>()?;
-        Ok(Self { cluster, addresses, ground })
+        Ok(Self { cluster, addresses, environment: bench_environment })
     }
 
-    /// The process of coordinator `number` (from 0).
+    /// The PID of coordinator `number`, counted from 0.
     pub fn coordinator_pid(&self, number: usize) -> Result<i32> {
         let configuration = format!("/c{}/coordinator.toml", number + 1);
-        let members = self.ground.registry.members()?;
-        let found = members.iter().find(|process| process.command.iter().any(|word| word.ends_with(&configuration)));
-        found.map(|process| process.id.pid).with_context(|| format!("coordinator {number} does not run"))
+        let members = self.environment.registry.members()?;
+        let found =
+            members.iter().find(|process| process.command.iter().any(|argument| argument.ends_with(&configuration)));
+        found.map(|process| process.id.pid).with_context(|| format!("coordinator {number} is not running"))
     }
 
-    /// What coordinator `number` tells Prometheus.
+    /// Fetches the Prometheus metrics of coordinator `number`.
     pub fn metrics(&self, number: usize) -> Result<String> {
         let log = std::fs::read_to_string(self.cluster.coordinator_log(number))?;
-        let (_, address) =
-            log.rsplit_once("HTTP for load balancers and monitors address=").context("nobody listens")?;
+        let (_, address) = log
+            .rsplit_once("serving HTTP health checks and metrics address=")
+            .context("no HTTP listener in the log")?;
         let mut stream = TcpStream::connect(address.lines().next().unwrap_or_default())?;
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     }
 
     pub fn agent_pid(&self, host: &str) -> Result<i32> {
         let configuration = format!("/{host}/agent.toml");
-        let members = self.ground.registry.members()?;
-        let found = members.iter().find(|process| process.command.iter().any(|word| word.ends_with(&configuration)));
-        found.map(|process| process.id.pid).with_context(|| format!("the agent of {host} does not run"))
+        let members = self.environment.registry.members()?;
+        let found =
+            members.iter().find(|process| process.command.iter().any(|argument| argument.ends_with(&configuration)));
+        found.map(|process| process.id.pid).with_context(|| format!("the agent on {host} is not running"))
     }
 
-    /// Writes a group's file and its one runbook's, and applies them.
+    /// Writes a group file and its single runbook, and applies them.
     pub fn define(&self, group: &str, text: &str, runbook: &str) -> Result<()> {
-        let file = self.ground.path().join(format!("{group}.yaml"));
+        let file = self.environment.path().join(format!("{group}.yaml"));
         std::fs::write(&file, text)?;
-        std::fs::write(self.ground.path().join("work.yaml"), runbook)?;
-        let said = self.cluster.baton(&["apply", &file.display().to_string()])?;
+        std::fs::write(self.environment.path().join("work.yaml"), runbook)?;
+        let output = self.cluster.baton(&["apply", &file.display().to_string()])?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        ensure!(said.status.success(), "baton apply: {}{}", text(&said.stdout), text(&said.stderr));
+        ensure!(output.status.success(), "baton apply: {}{}", text(&output.stdout), text(&output.stderr));
         Ok(())
     }
 
-    /// Talks to the coordinator that leads now.
-    pub fn operator(&self) -> Result<Operator> {
-        let identity = self.cluster.operator("operator", Role::Admin)?;
+    /// Returns an operator client for the current leader.
+    pub fn operator(&self) -> Result<BenchmarkOperatorClient> {
+        let identity = self.cluster.operator("operator", OperatorRole::Admin)?;
         let leader = self.cluster.leader()?;
-        let channel = ground::connector(&identity)?.channel(&self.addresses[leader]);
+        let channel = environment::connector(&identity)?.channel(&self.addresses[leader]);
         let client = OperatorClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        Ok(Operator { client: client.max_encoding_message_size(MESSAGE_BYTES_MAX) })
+        Ok(BenchmarkOperatorClient { client: client.max_encoding_message_size(MESSAGE_BYTES_MAX) })
     }
 }
 
-/// See [`Installation::operator`].
-pub struct Operator {
+/// An operator API client that is connected to the leader of a benchmark installation.
+pub struct BenchmarkOperatorClient {
     client: OperatorClient<Channel>,
 }
 
-impl Operator {
+impl BenchmarkOperatorClient {
     /// Plans the runbook `work`, and returns the request that starts it.
     pub async fn plan(&mut self, group: &str) -> Result<StartRequest> {
-        let wish = PlanRequest { group: group.to_owned(), runbook: "work".to_owned(), ..PlanRequest::default() };
-        let document = self.client.plan(wish.clone()).await.context("plan")?.into_inner().document;
+        let request = PlanRequest { group: group.to_owned(), runbook: "work".to_owned(), ..PlanRequest::default() };
+        let document = self.client.plan(request.clone()).await.context("plan")?.into_inner().document;
         let view: Value = serde_json::from_slice(&document).context("read the plan")?;
         let digest = view["digest"].as_str().context("the plan has no digest")?.to_owned();
-        Ok(StartRequest { plan: Some(wish), digest, ..StartRequest::default() })
+        Ok(StartRequest { plan: Some(request), digest, ..StartRequest::default() })
     }
 
     /// Starts the run, and returns its id.
@@ -115,7 +118,7 @@ impl Operator {
     }
 
     /// Waits until a run has succeeded.
-    pub async fn wait(&mut self, run: &str, within: Duration) -> Result<()> {
+    pub async fn wait(&mut self, run: &str, timeout: Duration) -> Result<()> {
         let begun = std::time::Instant::now();
         loop {
             let get = GetRequest { kind: "run".to_owned(), name: run.to_owned() };
@@ -124,16 +127,19 @@ impl Operator {
             let phase = &view["phase"];
             match phase.as_str().or_else(|| phase["phase"].as_str()) {
                 Some("succeeded") => return Ok(()),
-                Some("running") if begun.elapsed() < within => tokio::time::sleep(Duration::from_millis(20)).await,
-                _ => bail!("run {run} has not succeeded: {phase}"),
+                Some("running") if begun.elapsed() < timeout => tokio::time::sleep(Duration::from_millis(20)).await,
+                _ => bail!("run {run} did not succeed: {phase}"),
             }
         }
     }
 }
 
-/// The programs that `cargo bench-all` has built together with this one.
-pub fn binaries() -> Result<Binaries> {
-    // It ends whatever is left of a benchmark that was killed.
-    ensure!(horizon::helper().is_some(), "baton-lab is not beside this program: start it with \"cargo bench-all\"");
-    Binaries::beside_this()
+/// The binaries that `cargo bench-all` built together with this one.
+pub fn binaries() -> Result<BatonBinaries> {
+    // The `baton-lab` binary is required, because it cleans up leftover processes if the benchmark is killed.
+    ensure!(
+        horizon::find_lab_binary().is_some(),
+        "baton-lab was not found next to this binary: run the benchmark with \"cargo bench-all\""
+    );
+    BatonBinaries::locate()
 }

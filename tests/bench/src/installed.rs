@@ -1,9 +1,9 @@
-//! Finds the programs of other tools that a benchmark compares with Baton. It installs none of them.
+//! Locates third-party binaries that the benchmarks compare with Baton. Does not install them.
 
 use std::path::PathBuf;
 
-/// The path of the program, if it is installed.
+/// Finds a binary on `PATH`.
 pub fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|folder| folder.join(name)).find(|program| program.is_file())
+    std::env::split_paths(&path).map(|directory| directory.join(name)).find(|program| program.is_file())
 }

@@ -1,66 +1,66 @@
-//! The interface that both clusters serve, and the client that asks both in the same way.
+//! The key-value API and client used to benchmark both Baton's Raft log and etcd.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use baton_platform::{address::Address, tls::Connector};
+use baton_platform::{address::HostPort, tls::MtlsConnector};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use tonic::{Status, transport::Channel};
 
-use crate::sample::Sample;
+use crate::sample::LatencyDistribution;
 
 tonic::include_proto!("etcdserverpb");
 
 use kv_client::KvClient;
 use maintenance_client::MaintenanceClient;
 
-/// The size of what is written: that of a small command of Baton.
+/// The value size, similar to a small Baton command.
 pub const VALUE_BYTES: usize = 256;
-/// So many keys are written again and again, in both clusters.
+/// The number of keys that the benchmark repeatedly overwrites, in both Baton's Raft log and etcd.
 const KEYS: usize = 1000;
-/// A call that takes longer counts as failed.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// A request that takes longer counts as failed.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A cluster as its clients see it.
-pub struct Service {
+/// A client's view of a key-value cluster.
+pub struct KvCluster {
     pub name: &'static str,
-    connector: Connector,
-    addresses: Vec<Address>,
+    connector: MtlsConnector,
+    addresses: Vec<HostPort>,
 }
 
-/// What one client asks for, over and over.
+/// The operation that a client repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Work {
+pub enum KvOperation {
     Put,
-    /// Linearizable.
+    /// A linearizable read.
     Get,
 }
 
-/// What was measured in one window of time.
-pub struct Window {
+/// The results of one measurement window.
+pub struct MeasurementIntervalResult {
     pub per_second: f64,
-    pub times: Sample,
+    pub times: LatencyDistribution,
 }
 
-impl Service {
-    pub fn new(name: &'static str, connector: Connector, addresses: Vec<Address>) -> Self {
+impl KvCluster {
+    pub fn new(name: &'static str, connector: MtlsConnector, addresses: Vec<HostPort>) -> Self {
         Self { name, connector, addresses }
     }
 
-    /// A client of the node at `number`, with a connection of its own.
+    /// Returns a client for node `number`, with its own connection.
     pub fn client(&self, number: usize) -> KvClient<Channel> {
         KvClient::new(self.connector.channel(&self.addresses[number]))
     }
 
     pub async fn status(&self, number: usize) -> Result<StatusResponse, Status> {
         let mut client = MaintenanceClient::new(self.connector.channel(&self.addresses[number]));
-        let asked = tokio::time::timeout(Duration::from_secs(1), client.status(StatusRequest {}));
-        Ok(asked.await.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner())
+        let request = tokio::time::timeout(Duration::from_secs(1), client.status(StatusRequest {}));
+        Ok(request.await.map_err(|_| Status::deadline_exceeded("the status request timed out"))??.into_inner())
     }
 
-    /// Which node leads; waits for one.
-    pub async fn leader(&self, within: Duration) -> Result<usize> {
+    /// Waits for a leader and returns its index.
+    pub async fn leader(&self, timeout: Duration) -> Result<usize> {
         let begun = Instant::now();
         loop {
             let mut last = None;
@@ -73,26 +73,26 @@ impl Service {
                     Err(status) => last = Some(status),
                 }
             }
-            if begun.elapsed() > within {
-                bail!("{} has no leader within {within:?}; the last answer: {last:?}", self.name);
+            if begun.elapsed() > timeout {
+                bail!("{} elected no leader within {timeout:?}; last error: {last:?}", self.name);
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// Clients of the leader, each with its connection made.
-    pub async fn clients(&self, many: usize) -> Result<Vec<KvClient<Channel>>> {
+    /// Returns clients that are already connected to the leader.
+    pub async fn clients(&self, count: usize) -> Result<Vec<KvClient<Channel>>> {
         let begun = Instant::now();
         loop {
             let leader = self.leader(Duration::from_secs(30)).await?;
-            let made = (0..many).map(|number| async move {
+            let connecting = (0..count).map(|number| async move {
                 let mut client = self.client(leader);
-                ask(&mut client, Work::Put, number).await?;
+                send_request(&mut client, KvOperation::Put, number).await?;
                 Ok::<_, Status>(client)
             });
-            match try_join_all(made).await {
+            match try_join_all(connecting).await {
                 Ok(clients) => return Ok(clients),
-                // A leader that has just been elected may not be sure of its followers yet.
+                // A newly elected leader may not have confirmed its quorum yet.
                 Err(_) if begun.elapsed() < Duration::from_secs(30) => {
                     tokio::time::sleep(Duration::from_millis(50)).await
                 }
@@ -102,35 +102,41 @@ impl Service {
     }
 }
 
-/// One call.
-pub async fn ask(client: &mut KvClient<Channel>, work: Work, number: usize) -> Result<(), Status> {
+/// Sends one request.
+pub async fn send_request(client: &mut KvClient<Channel>, operation: KvOperation, number: usize) -> Result<(), Status> {
     let key = Bytes::from(format!("key{:04}", number % KEYS));
-    let asked = async {
-        match work {
-            Work::Put => {
+    let request = async {
+        match operation {
+            KvOperation::Put => {
                 let value = Bytes::from_static(&[0x42; VALUE_BYTES]);
                 client.put(PutRequest { key, value }).await.map(drop)
             }
-            Work::Get => client.range(RangeRequest { key }).await.map(drop),
+            KvOperation::Get => client.range(RangeRequest { key }).await.map(drop),
         }
     };
-    tokio::time::timeout(PATIENCE, asked).await.map_err(|_| Status::deadline_exceeded("no answer"))?
+    tokio::time::timeout(REQUEST_TIMEOUT, request)
+        .await
+        .map_err(|_| Status::deadline_exceeded("the request timed out"))?
 }
 
-/// Every client asks again as soon as it is answered, for so long.
-pub async fn window(clients: &[KvClient<Channel>], work: Work, length: Duration) -> Result<Window> {
+/// Runs all clients in a closed loop for `length`.
+pub async fn measure_window(
+    clients: &[KvClient<Channel>],
+    operation: KvOperation,
+    length: Duration,
+) -> Result<MeasurementIntervalResult> {
     let begun = Instant::now();
     let tasks: Vec<_> = clients
         .iter()
         .cloned()
         .enumerate()
-        .map(|(which, mut client)| {
+        .map(|(client_index, mut client)| {
             tokio::spawn(async move {
                 let mut times = Vec::new();
-                let mut number = which * 7919;
+                let mut number = client_index * 7919;
                 while begun.elapsed() < length {
                     let at = Instant::now();
-                    ask(&mut client, work, number).await?;
+                    send_request(&mut client, operation, number).await?;
                     times.push(at.elapsed());
                     number += 1;
                 }
@@ -140,7 +146,10 @@ pub async fn window(clients: &[KvClient<Channel>], work: Work, length: Duration)
         .collect();
     let mut times = Vec::new();
     for task in tasks {
-        times.extend(task.await.context("run a client")?.context("ask")?);
+        times.extend(task.await.context("run a client")?.context("send a request")?);
     }
-    Ok(Window { per_second: times.len() as f64 / begun.elapsed().as_secs_f64(), times: Sample::of(times) })
+    Ok(MeasurementIntervalResult {
+        per_second: times.len() as f64 / begun.elapsed().as_secs_f64(),
+        times: LatencyDistribution::of(times),
+    })
 }

@@ -1,6 +1,6 @@
-//! What the benchmark counts with: percentiles, its table, and the memory and processor time of a process.
+//! Measurement utilities: percentiles, the results table, and a process's memory and CPU usage.
 //!
-//! This is a library beside the program, so that its tests compile no cluster.
+//! This is a separate library so that its tests do not compile the cluster code.
 
 pub mod sample;
 pub mod table;

@@ -1,9 +1,9 @@
-//! How many files this process, and what it starts, may have open.
+//! The open-files limit of this process and its children.
 
 use anyhow::{Result, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the limit to what is needed, or fails if the system does not allow that.
+/// Raises the limit to `needed`, or fails if the hard limit is too low.
 pub fn raise_open_files(needed: u64) -> Result<()> {
     let now = getrlimit(Resource::Nofile);
     if now.current.is_none_or(|current| current >= needed) {
@@ -11,7 +11,7 @@ pub fn raise_open_files(needed: u64) -> Result<()> {
     }
     ensure!(
         now.maximum.is_none_or(|maximum| maximum >= needed),
-        "{needed} open files are needed, and the hard limit is {}: raise it (ulimit -Hn)",
+        "the benchmark needs {needed} open files, but the hard limit is {}: raise it (ulimit -Hn)",
         now.maximum.unwrap_or_default()
     );
     setrlimit(Resource::Nofile, Rlimit { current: Some(needed), maximum: now.maximum })?;

@@ -1,17 +1,17 @@
-//! `cargo bench-all`: measures how fast Baton is and what it costs, in one table,
-//! with what it is compared with in the same run.
+//! `cargo bench-all`: measures Baton's performance and resource usage, and prints one table with baselines from the
+//! same run.
 //!
-//! Processes, certificates and the disk are real. What is aimed at stands beside each figure. No test runs this,
-//! because a busy machine is no defect.
+//! Processes, certificates and the disk are real. Each figure is shown with its target. No test runs this, because a
+//! busy machine would cause false failures.
 
 mod commit;
-mod crowd;
+mod fake_agents;
 mod disk;
 mod etcd;
 mod failover;
 mod fanout;
 mod footprint;
-mod ground;
+mod environment;
 mod installation;
 mod installed;
 mod kv;
@@ -36,55 +36,55 @@ use anyhow::{Context as _, Result};
 use baton_bench::{sample, table, usage};
 use clap::{Args, Parser, Subcommand};
 
-use crate::table::{Machine, Report};
+use crate::table::{BenchmarkReport, MachineLoad};
 
 /// Measure Baton on this machine
 #[derive(Debug, Parser)]
 #[command(name = "cargo bench-all", bin_name = "cargo bench-all")]
-struct Arguments {
-    /// One JSON document instead of the table
+struct BenchArgs {
+    /// Print one JSON document instead of the table
     #[arg(long, global = true)]
     json: bool,
-    /// Where the clusters keep their data: on the disk that is meant
+    /// Directory for the clusters' data, on the disk to measure
     #[arg(long, global = true, value_name = "FOLDER")]
     directory: Option<PathBuf>,
-    /// One of them alone; all without it
+    /// Benchmark to run (default: all)
     #[command(subcommand)]
     only: Option<Benchmark>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Benchmark {
-    /// Commits and linearizable reads of three nodes, beside etcd and the disk
-    Commit(commit::Options),
-    /// SIGKILL of the leader → the first commit on the next one
-    LeaderLoss(leader_loss::Options),
-    /// The end of one task's effect → the start of the next on another agent
-    Step(step::Options),
-    /// One step over a thousand agents
-    Fanout(fanout::Options),
-    /// Memory and CPU of an idle session
-    Sessions(sessions::Options),
-    /// An idle agent's memory, and its size on disk
-    Agent(footprint::Options),
-    /// A component's death or its host's loss → the verdict → the first write served on the other side
-    Failover(failover::Options),
-    /// What a thousand watched components cost their agent and the leader
-    Probing(probing::Options),
-    /// Status, plan and apply with many groups, hosts and steps
-    Size(size::Options),
-    /// The first page of `baton web` with many groups and hosts, and what it costs the leader
-    Page(page::Options),
-    /// PostgreSQL's primary is moved, killed and lost; beside a bare script, Patroni, repmgr and pg_auto_failover
-    Postgresql(postgresql::Options),
+    /// Commits and linearizable reads on three nodes, compared with etcd and the raw disk
+    Commit(commit::CommitOptions),
+    /// Time from SIGKILL of the leader to the first commit on its successor
+    LeaderLoss(leader_loss::LeaderLossBenchmarkOptions),
+    /// Time from the end of one task to the start of the next on another agent
+    Step(step::StepLatencyOptions),
+    /// Time to run one step on a thousand agents
+    Fanout(fanout::FanoutBenchmarkOptions),
+    /// Memory and CPU usage per idle session
+    Sessions(sessions::IdleSessionBenchmarkOptions),
+    /// Memory usage and binary size of an idle agent
+    Agent(footprint::AgentFootprintBenchmarkOptions),
+    /// Time from a component crash or host failure to the failover decision and the first write
+    Failover(failover::FailoverOptions),
+    /// Cost of probing a thousand components, for the agent and the leader
+    Probing(probing::HealthProbeBenchmarkOptions),
+    /// Latency of status, plan and apply with many groups, hosts and steps
+    Size(size::ScaleBenchmarkOptions),
+    /// Load time of the `baton web` start page with many groups and hosts, and its cost to the leader
+    Page(page::WebPageBenchmarkOptions),
+    /// PostgreSQL switchover and failover downtime, compared with a bare script, Patroni, repmgr and pg_auto_failover
+    Postgresql(postgresql::PostgresqlBenchmarkOptions),
     #[command(hide = true)]
-    Node(node::Arguments),
+    Node(node::RaftNodeCommandArgs),
     #[command(hide = true)]
     Stamp { path: PathBuf },
 }
 
 fn main() -> ExitCode {
-    match begin() {
+    match run_main() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -93,32 +93,36 @@ fn main() -> ExitCode {
     }
 }
 
-fn begin() -> Result<()> {
-    // This comes before everything else, because the start of this process is measured.
-    let mut words = std::env::args_os().skip(1);
-    if words.next().is_some_and(|word| word == "stamp")
-        && let Some(path) = words.next()
+fn run_main() -> Result<()> {
+    // Handle the `stamp` helper subcommand before anything else, because the step latency benchmark measures its
+    // startup time.
+    let mut args = std::env::args_os().skip(1);
+    if args.next().is_some_and(|arg| arg == "stamp")
+        && let Some(path) = args.next()
     {
         return stamp::write(Path::new(&path));
     }
-    let arguments = Arguments::parse();
+    let arguments = BenchArgs::parse();
     baton_platform::tls::install_crypto_provider();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
     runtime.block_on(perform(arguments))
 }
 
-async fn perform(arguments: Arguments) -> Result<()> {
+async fn perform(arguments: BenchArgs) -> Result<()> {
     let directory = match arguments.directory {
         Some(directory) => std::path::absolute(directory)?,
-        // Beside this program: a temporary folder may be in memory, where an fsync costs nothing.
-        None => std::env::current_exe()?.parent().context("this program is in no folder")?.to_owned(),
+        // Default to this binary's directory: a temporary directory may be in memory, where fsync is free.
+        None => std::env::current_exe()?.parent().context("this binary has no parent directory")?.to_owned(),
     };
-    let mut report = Report { machine: Machine { load_before: load(), ..Machine::default() }, ..Report::default() };
-    let done = match arguments.only {
+    let mut report = BenchmarkReport {
+        machine: MachineLoad { load_before: load(), ..MachineLoad::default() },
+        ..BenchmarkReport::default()
+    };
+    let result = match arguments.only {
         Some(Benchmark::Node(arguments)) => return node::run(arguments).await,
         Some(Benchmark::Stamp { path }) => return stamp::write(&path),
-        Some(one) => run(vec![one], &directory, &mut report).await,
-        None => run(every()?, &directory, &mut report).await,
+        Some(benchmark) => run(vec![benchmark], &directory, &mut report).await,
+        None => run(all_benchmarks()?, &directory, &mut report).await,
     };
     report.machine.cores = std::thread::available_parallelism().map_or(0, usize::from);
     report.machine.load_after = load();
@@ -127,19 +131,19 @@ async fn perform(arguments: Arguments) -> Result<()> {
     } else {
         print!("{}", report.table());
     }
-    // What was measured before a failure took long, and is printed all the same.
-    done
+    // Results measured before a failure are printed anyway, because they took long to collect.
+    result
 }
 
-async fn run(benchmarks: Vec<Benchmark>, directory: &Path, report: &mut Report) -> Result<()> {
-    for one in benchmarks {
-        one.run(directory, report).await?;
+async fn run(benchmarks: Vec<Benchmark>, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
+    for benchmark in benchmarks {
+        benchmark.run(directory, report).await?;
     }
     Ok(())
 }
 
-/// All of them, each with its defaults.
-fn every() -> Result<Vec<Benchmark>> {
+/// Returns all benchmarks with their default options.
+fn all_benchmarks() -> Result<Vec<Benchmark>> {
     fn defaults<T: Args + clap::FromArgMatches>() -> Result<T> {
         let matches = T::augment_args(clap::Command::new("defaults")).try_get_matches_from(["defaults"])?;
         Ok(T::from_arg_matches(&matches)?)
@@ -160,7 +164,7 @@ fn every() -> Result<Vec<Benchmark>> {
 }
 
 impl Benchmark {
-    async fn run(self, directory: &Path, report: &mut Report) -> Result<()> {
+    async fn run(self, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
         let name = match &self {
             Benchmark::Commit(_) => "commit",
             Benchmark::LeaderLoss(_) => "leader-loss",

@@ -1,7 +1,7 @@
-//! One node of the log with a plain map of keys above it: the part of Baton that can be compared with etcd.
+//! One Raft log node with a simple key-value map on top: the part of Baton that is comparable with etcd.
 //!
-//! Runs as a process of its own, started by [`crate::nodes`]: this program with `node` as its first word. Log, TLS and
-//! server are those of the coordinator, with its defaults.
+//! Runs as a separate process, which [`crate::nodes`] starts with the `node` subcommand. It uses the coordinator's log,
+//! TLS and server code with their defaults.
 
 use std::{
     collections::BTreeMap,
@@ -12,13 +12,13 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_log::{Application, AppliedEntry, Log, Node, Options, ProposeError, Storage};
+use baton_log::{AppliedEntry, ProposeError, RaftApplication, RaftLog, RaftNode, RaftOptions, StorageOptions};
 use baton_platform::{
-    address::Address,
-    dial::TcpDial,
+    address::HostPort,
+    dial::TcpDialer,
     identity::require_coordinator,
-    listen::TcpListen,
-    tls::{AcceptOptions, ConnectOptions, Connector, Incoming, ReloadableTls},
+    listen::TcpConnectionListener,
+    tls::{ConnectOptions, IncomingTlsConnections, MtlsConnector, ReloadableTlsIdentity, TlsAcceptOptions},
 };
 use bytes::Bytes;
 use clap::Args;
@@ -34,28 +34,28 @@ use crate::kv::{
 
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// How a node is started.
+/// Arguments of the `node` subcommand.
 #[derive(Debug, Args)]
-pub struct Arguments {
+pub struct RaftNodeCommandArgs {
     #[arg(long)]
     pub id: u64,
     #[arg(long)]
     pub identity: PathBuf,
     #[arg(long)]
     pub data: PathBuf,
-    /// Every node's address, in the order of their numbers, which begin at 1.
+    /// Addresses of all nodes, ordered by id, starting at 1
     #[arg(long, value_delimiter = ',')]
     pub members: Vec<SocketAddr>,
-    /// Make the cluster.
+    /// Initialize the cluster
     #[arg(long)]
     pub bootstrap: bool,
 }
 
-/// The keys.
+/// The replicated key-value map.
 #[derive(Default)]
-struct Keys(BTreeMap<Bytes, Bytes>);
+struct KvState(BTreeMap<Bytes, Bytes>);
 
-impl Application for Keys {
+impl RaftApplication for KvState {
     fn apply(&mut self, entry: AppliedEntry<'_>) -> Result<Vec<u8>, String> {
         let put = PutRequest::decode(entry.payload).expect("only this program writes to its log");
         self.0.insert(put.key, put.value);
@@ -75,12 +75,12 @@ impl Application for Keys {
 }
 
 #[derive(Clone)]
-struct Server {
+struct KvNodeService {
     id: u64,
-    log: Log<Keys>,
+    log: RaftLog<KvState>,
 }
 
-impl Server {
+impl KvNodeService {
     fn header(&self) -> Option<ResponseHeader> {
         Some(ResponseHeader { member_id: self.id })
     }
@@ -94,7 +94,7 @@ fn status_of(error: ProposeError) -> Status {
 }
 
 #[tonic::async_trait]
-impl Kv for Server {
+impl Kv for KvNodeService {
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
         let payload = request.into_inner().encode_to_vec();
         self.log.propose(payload, PROPOSE_DEADLINE).await.map_err(status_of)?;
@@ -111,7 +111,7 @@ impl Kv for Server {
 }
 
 #[tonic::async_trait]
-impl Maintenance for Server {
+impl Maintenance for KvNodeService {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let leader = self.log.leadership().borrow().leader_id.unwrap_or(0);
         let raft_index = *self.log.applied().borrow();
@@ -119,31 +119,31 @@ impl Maintenance for Server {
     }
 }
 
-/// Serves until it is killed.
-pub async fn run(arguments: Arguments) -> Result<()> {
+/// Serves requests until the process is killed.
+pub async fn run(arguments: RaftNodeCommandArgs) -> Result<()> {
     let number = usize::try_from(arguments.id)?;
-    ensure!((1..=arguments.members.len()).contains(&number), "--id must be one of --members");
+    ensure!((1..=arguments.members.len()).contains(&number), "--id must be between 1 and the number of --members");
     let listen = arguments.members[number - 1];
-    let tls = ReloadableTls::load(&arguments.identity)?;
-    let connector = Connector::new(Arc::new(TcpDial), tls.clone(), ConnectOptions::default());
-    let peers = move |_: u64, node: &Node| {
-        let address: Address = node.address.parse().map_err(|error| format!("{error}"))?;
+    let tls = ReloadableTlsIdentity::load(&arguments.identity)?;
+    let connector = MtlsConnector::new(Arc::new(TcpDialer), tls.clone(), ConnectOptions::default());
+    let peers = move |_: u64, node: &RaftNode| {
+        let address: HostPort = node.address.parse().map_err(|error| format!("{error}"))?;
         Ok(connector.channel(&address))
     };
-    let options = Options::new(arguments.id, format!("c{}", arguments.id));
-    let log = Log::open(options, storage(&arguments.data)?, Keys::default(), peers).await?;
-    let listener = TcpListen::bind(listen).await.with_context(|| format!("listen on {listen}"))?;
+    let options = RaftOptions::new(arguments.id, format!("c{}", arguments.id));
+    let log = RaftLog::open(options, storage(&arguments.data)?, KvState::default(), peers).await?;
+    let listener = TcpConnectionListener::bind(listen).await.with_context(|| format!("listen on {listen}"))?;
     if arguments.bootstrap && !log.is_initialized().await? {
         let members = (1..).zip(&arguments.members);
         let node =
-            |(id, address): (u64, &SocketAddr)| (id, Node { name: format!("c{id}"), address: address.to_string() });
+            |(id, address): (u64, &SocketAddr)| (id, RaftNode { name: format!("c{id}"), address: address.to_string() });
         log.initialize(members.map(node).collect()).await?;
     }
-    let accept = AcceptOptions::default();
-    let incoming = Incoming::start(listener, tls, accept.clone(), CancellationToken::new());
+    let accept = TlsAcceptOptions::default();
+    let incoming = IncomingTlsConnections::start(listener, tls, accept.clone(), CancellationToken::new());
     let authorize =
         Arc::new(|request: &Request<()>| require_coordinator(request).map(drop).map_err(tonic::Status::from));
-    let server = Server { id: arguments.id, log: log.clone() };
+    let server = KvNodeService { id: arguments.id, log: log.clone() };
     accept
         .server()
         .add_service(log.raft_service(authorize))
@@ -154,7 +154,7 @@ pub async fn run(arguments: Arguments) -> Result<()> {
         .context("serve")
 }
 
-fn storage(data: &Path) -> Result<Storage> {
-    std::fs::create_dir_all(data).with_context(|| format!("make {}", data.display()))?;
-    Ok(Storage::file(data.join("log.redb")))
+fn storage(data: &Path) -> Result<StorageOptions> {
+    std::fs::create_dir_all(data).with_context(|| format!("create {}", data.display()))?;
+    Ok(StorageOptions::file(data.join("log.redb")))
 }

@@ -1,5 +1,5 @@
-//! The first page of `baton web`: how soon it is there with many groups and hosts, and what it costs the leader while it
-//! stays open.
+//! Benchmarks the start page of `baton web` with many groups and hosts: its load time, and its cost to the leader while
+//! it stays open.
 
 use std::{
     fmt::Write as _,
@@ -12,66 +12,73 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::{cluster, processes::Daemon};
+use baton_lab::{cluster, processes::TestChildProcess};
 
 use crate::{
-    crowd::{self, Crowd, host},
-    installation::{Installation, binaries},
+    fake_agents::{self, FakeAgentPool, host},
+    installation::{BenchInstallation, binaries},
     limits,
     sample::median,
-    table::{Report, Row},
+    table::{BenchmarkReport, BenchmarkResultRow},
     usage,
 };
 
 const NAME: &str = "page";
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const GROUPS: usize = 200;
 /// Every second group has a third host.
 const HOSTS: usize = GROUPS / 2 * 5;
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Options {
-    /// How often the page is loaded
+pub struct WebPageBenchmarkOptions {
+    /// Number of times to load the page
     #[arg(long, default_value_t = 9)]
     pub rounds: usize,
-    /// Milliseconds over which processor time is measured, once without the page and once with it
+    /// Milliseconds over which to measure CPU usage, once with the page closed and once with it open
     #[arg(long, default_value_t = 30_000)]
     pub watch_ms: u64,
 }
 
-pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Result<()> {
+pub async fn run(options: WebPageBenchmarkOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
     ensure!(options.rounds > 0, "--rounds must be at least 1");
     limits::raise_open_files(HOSTS as u64 * 3 + 500)?;
-    let installation = Installation::start(directory, binaries()?)?;
-    let ground = installation.ground.path();
-    let identities = crowd::identities(&ground.join("baton/ca"), &ground.join("agents"), 0, HOSTS)?;
-    let crowd = Crowd::new();
-    crowd.join(&identities, &installation.addresses)?;
-    crowd.wait("every session", PATIENCE, |tally| tally.welcomed == HOSTS * 3).await?;
-    // All three coordinators have answered by now. Before that, files with newer keys are refused.
+    let installation = BenchInstallation::start(directory, binaries()?)?;
+    let root = installation.environment.path();
+    let identities = fake_agents::identities(&root.join("baton/ca"), &root.join("agents"), 0, HOSTS)?;
+    let pool = FakeAgentPool::new();
+    pool.join(&identities, &installation.addresses)?;
+    pool.wait("all sessions", TIMEOUT, |counters| counters.welcomed == HOSTS * 3).await?;
+    // Define the groups only now that all three coordinators have responded. Before that, the cluster rejects files
+    // that use newer configuration keys.
     define(&installation)?;
 
-    let log = ground.join("web.log");
+    let log = root.join("web.log");
     let command = installation.cluster.command(&["web", "--no-open"]);
-    let _web = Daemon::start(&installation.ground.registry, "baton web", None, command, &log)?;
-    let printed = cluster::until(PATIENCE, "address of the pages", || {
-        let said = fs::read_to_string(&log)?;
-        let address = said.lines().find_map(|line| line.strip_prefix("http://")).context("none is printed")?;
+    let _web = TestChildProcess::start(&installation.environment.registry, "baton web", None, command, &log)?;
+    let printed = cluster::poll_until(TIMEOUT, "address of the pages", || {
+        let output = fs::read_to_string(&log)?;
+        let address = output
+            .lines()
+            .find_map(|line| line.strip_prefix("http://"))
+            .context("baton web has not printed its address")?;
         Ok(address.to_owned())
     })?;
-    let (server, once) = printed.split_once('/').context("the address has no path")?;
-    let led = get(server, &format!("/{once}"))?;
-    let first = led.lines().find_map(|line| line.strip_prefix("location: ")).context("the address leads nowhere")?;
+    let (server, login_path) = printed.split_once('/').context("the address has no path")?;
+    let redirect = get(server, &format!("/{login_path}"))?;
+    let first =
+        redirect.lines().find_map(|line| line.strip_prefix("location: ")).context("the login URL did not redirect")?;
 
     let mut times = Vec::new();
     for _ in 0..options.rounds {
         let begun = Instant::now();
         let page = get(server, first)?;
         times.push(begun.elapsed().as_secs_f64() * 1000.0);
-        ensure!(page.contains(&format!("/group/g{}\"", GROUPS - 1)), "the page lacks a group: {page}");
+        ensure!(page.contains(&format!("/group/g{}\"", GROUPS - 1)), "a group is missing from the page: {page}");
     }
-    let what = format!("{GROUPS} groups, {HOSTS} hosts");
-    report.rows.push(Row::new(NAME, format!("{what}: the first page"), median(times), "ms").at_most(1000.0, "ms"));
+    let label = format!("{GROUPS} groups, {HOSTS} hosts");
+    report
+        .rows
+        .push(BenchmarkResultRow::new(NAME, format!("{label}: start page"), median(times), "ms").at_most(1000.0, "ms"));
 
     let leading = installation.cluster.leader()?;
     let (leader, length) = (installation.coordinator_pid(leading)?, Duration::from_millis(options.watch_ms));
@@ -79,23 +86,27 @@ pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Res
     let live = keep_open(server, &format!("{first}live/groups"))?;
     let with = usage::load(leader, length).await?;
     live.shutdown(Shutdown::Both)?;
-    ensure!(installation.cluster.leader()? == leading, "another coordinator leads by now");
-    let costs =
-        Row::new(NAME, format!("{what}: the leader, for an open page"), (with - without) * 100.0, "% of a core");
+    ensure!(installation.cluster.leader()? == leading, "the leader changed during the measurement");
+    let costs = BenchmarkResultRow::new(
+        NAME,
+        format!("{label}: leader CPU per open page"),
+        (with - without) * 100.0,
+        "% of a core",
+    );
     report.rows.push(costs.at_most(5.0, "% of a core"));
-    crowd.leave().await;
+    pool.disconnect().await;
     Ok(())
 }
 
 fn get(server: &str, path: &str) -> Result<String> {
     let mut stream = TcpStream::connect(server)?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {server}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
-/// Reads what keeps a page up to date, as a browser does, until the connection is shut down.
+/// Reads a page's live updates, as a browser does, until the connection is shut down.
 fn keep_open(server: &str, path: &str) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(server)?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {server}\r\n\r\n")?;
@@ -104,25 +115,25 @@ fn keep_open(server: &str, path: &str) -> Result<TcpStream> {
     Ok(stream)
 }
 
-fn define(installation: &Installation) -> Result<()> {
-    let folder = installation.ground.path();
-    fs::write(folder.join("work.yaml"), "runbook: work\nsteps:\n  - role.transfer: {}\n")?;
+fn define(installation: &BenchInstallation) -> Result<()> {
+    let directory = installation.environment.path();
+    fs::write(directory.join("work.yaml"), "runbook: work\nsteps:\n  - role.transfer: {}\n")?;
     let mut apply = vec!["--timeout".to_owned(), "120s".to_owned(), "apply".to_owned()];
     let mut hosts = (0..HOSTS).map(host);
     for number in 0..GROUPS {
         let own: Vec<String> = hosts.by_ref().take(2 + number % 2).collect();
-        let file = folder.join(format!("g{number}.yaml"));
-        fs::write(&file, text(number, &own)?)?;
+        let file = directory.join(format!("g{number}.yaml"));
+        fs::write(&file, group_yaml(number, &own)?)?;
         apply.push(file.display().to_string());
     }
     let apply: Vec<&str> = apply.iter().map(String::as_str).collect();
-    let said = installation.cluster.baton(&apply)?;
-    ensure!(said.status.success(), "baton apply: {}", String::from_utf8_lossy(&said.stderr));
+    let output = installation.cluster.baton(&apply)?;
+    ensure!(output.status.success(), "baton apply: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
 
-/// The runbook is not tried by itself meanwhile: that would be measured too.
-fn text(number: usize, hosts: &[String]) -> Result<String> {
+/// Builds a group file. Periodic runbook readiness checks are disabled, because they would distort the measurement.
+fn group_yaml(number: usize, hosts: &[String]) -> Result<String> {
     let mut text = format!(
         "group: g{number}\ndescription: one of many\nprimary: a\nmembers:\n  a: {{ site: west, hosts: {{ app: {} }} }}\n  b: {{ site: east, hosts: {{ app: {} }} }}\n",
         hosts[0], hosts[1]

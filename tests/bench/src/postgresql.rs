@@ -1,10 +1,9 @@
-//! How long clients of PostgreSQL can write nowhere: when its primary moves as planned, when its server is killed, and
-//! when its host is lost. Baton is compared with a bare script, and with Patroni, repmgr and pg_auto_failover if they
-//! are installed.
+//! Measures PostgreSQL write downtime during a switchover, a server crash and a host failure. Compares Baton with a
+//! bare script, and with Patroni, repmgr and pg_auto_failover if they are installed.
 //!
-//! Each tool has its own pair of real servers on this machine. They take turns, so whatever slows a round slows all of
-//! them. Clients measure the time from the last acknowledged write to the first one that was begun afterwards. The
-//! benchmark fails if Baton loses a write; writes that other tools lose are counted.
+//! Each tool has its own pair of real servers on this machine. The tools take turns, so background load affects all of
+//! them. Clients measure the time from the last acknowledged write to the first successful write started afterwards.
+//! The benchmark fails if Baton loses a write. Writes lost by other tools are only counted.
 
 use std::{
     collections::BTreeMap,
@@ -15,13 +14,13 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use baton_lab::{
-    packages::{self, Programs},
-    postgresql::{LEASE, Outage, Server, Writer},
+    packages::{self, DatabaseBinaries},
+    postgresql::{LEASE, ObservedOutage, PostgresServer, PostgresWriteClients},
 };
 
 use crate::{
-    sample::{Sample, median},
-    table::{Report, Row},
+    sample::{LatencyDistribution, median},
+    table::{BenchmarkReport, BenchmarkResultRow},
 };
 
 mod auto_failover;
@@ -29,292 +28,319 @@ mod baton;
 mod contender;
 mod patroni;
 mod repmgr;
-mod resident;
+mod external_process;
 mod script;
 
-use contender::{Contender, Event};
+use contender::{FailoverTool, OutageEvent};
 
 const BENCHMARK: &str = "postgresql";
-const WITHIN: Duration = Duration::from_secs(60);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 const WARM_UP: Duration = Duration::from_millis(300);
-/// How long a pair may take after an event until all is as before.
-const TO_SETTLE: Duration = Duration::from_secs(120);
-/// The pause between two looks at a condition.
-const LOOK: Duration = Duration::from_millis(100);
-/// A tool that fails this often in a row is left out.
-const FAILURES: usize = 3;
-/// How much longer than the lease an outage may last if the host is lost.
-const BESIDE_THE_LEASE: Duration = Duration::from_secs(5);
+/// Time allowed for a pair to become healthy again after an event.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The interval between two checks of a condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A tool is skipped after this many consecutive failures.
+const CONSECUTIVE_FAILURES_MAX: usize = 3;
+/// How far the downtime may exceed the lease duration after a host failure.
+const LEASE_MARGIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Options {
-    /// Planned moves of each.
+pub struct PostgresqlBenchmarkOptions {
+    /// Number of switchovers per tool
     #[arg(long, default_value_t = 20)]
     pub rounds: usize,
-    /// Servers that are killed, of each.
+    /// Number of server crashes per tool
     #[arg(long, default_value_t = 20)]
     pub killed: usize,
-    /// Hosts that are lost, of each.
+    /// Number of host failures per tool
     #[arg(long, default_value_t = 20)]
     pub lost: usize,
-    /// Only these beside Baton.
-    #[arg(long, value_delimiter = ',', default_values_t = [Peer::Script, Peer::Patroni, Peer::Repmgr, Peer::PgAutoFailover])]
-    pub beside: Vec<Peer>,
+    /// Tools to compare with Baton
+    #[arg(long, value_delimiter = ',', default_values_t = [ComparedFailoverTool::Script, ComparedFailoverTool::Patroni, ComparedFailoverTool::Repmgr, ComparedFailoverTool::PgAutoFailover])]
+    pub beside: Vec<ComparedFailoverTool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Peer {
+pub enum ComparedFailoverTool {
     Script,
     Patroni,
     Repmgr,
     PgAutoFailover,
 }
 
-impl std::fmt::Display for Peer {
+impl std::fmt::Display for ComparedFailoverTool {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Peer::Script => "script",
-            Peer::Patroni => "patroni",
-            Peer::Repmgr => "repmgr",
-            Peer::PgAutoFailover => "pg-auto-failover",
+            ComparedFailoverTool::Script => "script",
+            ComparedFailoverTool::Patroni => "patroni",
+            ComparedFailoverTool::Repmgr => "repmgr",
+            ComparedFailoverTool::PgAutoFailover => "pg-auto-failover",
         })
     }
 }
 
-/// A tool with its results.
-struct Score {
-    contender: Box<dyn Contender>,
-    /// How long each outage lasted, by event and round.
-    times: BTreeMap<(Event, usize), Duration>,
-    /// Acknowledged writes that were gone afterwards.
-    lost: BTreeMap<Event, usize>,
-    /// How many rounds in a row it has failed.
+/// One failover tool and its benchmark results.
+struct FailoverToolBenchmarkResults {
+    contender: Box<dyn FailoverTool>,
+    /// The downtime, by event and round.
+    times: BTreeMap<(OutageEvent, usize), Duration>,
+    /// The number of acknowledged writes that were lost, by event.
+    lost: BTreeMap<OutageEvent, usize>,
+    /// The number of consecutive failed rounds.
     failures: usize,
 }
 
-/// How the clients saw one event.
-struct Seen {
-    outage: Outage,
+/// The clients' measurements for one event.
+struct OutageMeasurement {
+    outage: ObservedOutage,
     lost: usize,
 }
 
-pub async fn run(options: Options, report: &mut Report) -> Result<()> {
+pub async fn run(options: PostgresqlBenchmarkOptions, report: &mut BenchmarkReport) -> Result<()> {
     ensure!(options.rounds > 0, "--rounds must be at least 1");
     let programs = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
-    // This folder is on a disk, and the user postgres can enter it.
+    // Make the directory accessible to the postgres user.
     let open = std::fs::Permissions::from_mode(0o755);
-    let folder = tempfile::Builder::new().prefix("baton-bench-").permissions(open).tempdir_in("/var/tmp")?;
-    let mut scores = vec![Score::of(Box::new(baton::Baton::begin(&part(folder.path(), "baton")?, &programs).await?))];
-    for peer in &options.beside {
-        eprintln!("a pair for {peer}");
-        match begin(*peer, &part(folder.path(), &peer.to_string())?, &programs).await {
+    let root = tempfile::Builder::new().prefix("baton-bench-").permissions(open).tempdir_in("/var/tmp")?;
+    let mut scores = vec![FailoverToolBenchmarkResults::new(Box::new(
+        baton::BatonBenchmarkDriver::start(&create_subdirectory(root.path(), "baton")?, &programs).await?,
+    ))];
+    for tool in &options.beside {
+        eprintln!("setting up servers for {tool}");
+        match set_up_tool(*tool, &create_subdirectory(root.path(), &tool.to_string())?, &programs).await {
             Ok(contender) => {
-                report.notes.push(format!("{BENCHMARK}: {}: {}", contender.name(), contender.about()));
-                scores.push(Score::of(contender));
+                report.notes.push(format!("{BENCHMARK}: {}: {}", contender.name(), contender.description()));
+                scores.push(FailoverToolBenchmarkResults::new(contender));
             }
             Err(error) => {
-                eprintln!("{peer} is left out: {error:#}");
-                report.notes.push(format!("{BENCHMARK}: {peer} is left out: {error:#}"));
+                eprintln!("skipping {tool}: {error:#}");
+                report.notes.push(format!("{BENCHMARK}: {tool} was skipped: {error:#}"));
             }
         }
     }
-    report.notes.push(format!("{BENCHMARK}: Baton: {}", scores[0].contender.about()));
-    let mut done = Ok(());
-    for (event, rounds) in
-        [(Event::Planned, options.rounds), (Event::Killed, options.killed), (Event::Lost, options.lost)]
-    {
+    report.notes.push(format!("{BENCHMARK}: Baton: {}", scores[0].contender.description()));
+    let mut outcome = Ok(());
+    for (event, rounds) in [
+        (OutageEvent::Switchover, options.rounds),
+        (OutageEvent::ServerKilled, options.killed),
+        (OutageEvent::HostLost, options.lost),
+    ] {
         if rounds == 0 {
             continue;
         }
-        done = take_turns(event, rounds, &mut scores, report).await;
-        // After a failure of Baton too: the rounds before it took long.
+        outcome = run_rounds(event, rounds, &mut scores, report).await;
+        // Report the results even if Baton failed, because the earlier rounds took long.
         report.rows.extend(rows(event, &scores));
-        if let Some(steps) = scores[0].contender.steps() {
-            report.notes.push(format!("{BENCHMARK}: {}: the steps of Baton's last run: {steps}", told(event)));
+        if let Some(steps) = scores[0].contender.step_timings() {
+            report.notes.push(format!("{BENCHMARK}: {}: the steps of Baton's last run: {steps}", event_label(event)));
         }
-        if done.is_err() {
+        if outcome.is_err() {
             break;
         }
     }
     for score in &scores {
         for (event, lost) in score.lost.iter().filter(|(_, lost)| **lost > 0) {
             let name = score.contender.name();
-            report.notes.push(format!("{BENCHMARK}: {name} has lost {lost} acknowledged writes: {}", told(*event)));
+            report.notes.push(format!("{BENCHMARK}: {name} lost {lost} acknowledged writes: {}", event_label(*event)));
         }
     }
-    done
+    outcome
 }
 
-async fn take_turns(event: Event, rounds: usize, scores: &mut [Score], report: &mut Report) -> Result<()> {
+async fn run_rounds(
+    event: OutageEvent,
+    rounds: usize,
+    scores: &mut [FailoverToolBenchmarkResults],
+    report: &mut BenchmarkReport,
+) -> Result<()> {
     for score in scores.iter_mut() {
         score.failures = 0;
-        score.contender.expect(event)?;
+        score.contender.configure_for(event)?;
     }
     for round in 0..rounds {
-        // They take turns to be first, because the later ones find a warmer machine.
+        // Rotate which tool goes first, because later ones benefit from warm caches.
         for turn in 0..scores.len() {
-            let place = (round + turn) % scores.len();
-            scores[place].go(event, round, place == 0, report).await?;
+            let index = (round + turn) % scores.len();
+            scores[index].run_round(event, round, index == 0, report).await?;
         }
     }
     Ok(())
 }
 
-fn part(folder: &Path, name: &str) -> Result<std::path::PathBuf> {
-    let path = folder.join(name);
+fn create_subdirectory(root: &Path, name: &str) -> Result<std::path::PathBuf> {
+    let path = root.join(name);
     std::fs::create_dir_all(&path)?;
     Ok(path)
 }
 
-/// Sets up a tool and its pair. The error says what is not installed, or contains the end of the tool's log.
-async fn begin(peer: Peer, directory: &Path, programs: &Programs) -> Result<Box<dyn Contender>> {
-    Ok(match peer {
-        Peer::Script => Box::new(script::Script::begin(directory, programs).await?),
-        Peer::Patroni => Box::new(patroni::Patroni::begin(directory, programs).await?),
-        Peer::Repmgr => Box::new(repmgr::Repmgr::begin(directory, programs).await?),
-        Peer::PgAutoFailover => Box::new(auto_failover::AutoFailover::begin(directory, programs).await?),
+/// Sets up a tool and its server pair. The error names the missing package, or includes the tail of the tool's log.
+async fn set_up_tool(
+    tool: ComparedFailoverTool,
+    directory: &Path,
+    programs: &DatabaseBinaries,
+) -> Result<Box<dyn FailoverTool>> {
+    Ok(match tool {
+        ComparedFailoverTool::Script => Box::new(script::ShellScriptBenchmarkDriver::start(directory, programs).await?),
+        ComparedFailoverTool::Patroni => Box::new(patroni::PatroniBenchmarkDriver::start(directory, programs).await?),
+        ComparedFailoverTool::Repmgr => Box::new(repmgr::RepmgrBenchmarkDriver::start(directory, programs).await?),
+        ComparedFailoverTool::PgAutoFailover => {
+            Box::new(auto_failover::PgAutoFailoverCluster::begin(directory, programs).await?)
+        }
     })
 }
 
-impl Score {
-    fn of(contender: Box<dyn Contender>) -> Self {
+impl FailoverToolBenchmarkResults {
+    fn new(contender: Box<dyn FailoverTool>) -> Self {
         Self { contender, times: BTreeMap::new(), lost: BTreeMap::new(), failures: 0 }
     }
 
-    /// Runs one round. A failure of Baton ends the benchmark; that of another tool is only reported.
-    async fn go(&mut self, event: Event, round: usize, is_ours: bool, report: &mut Report) -> Result<()> {
-        if self.failures >= FAILURES {
+    /// Runs one round. A Baton failure aborts the benchmark. Failures of other tools are only reported.
+    async fn run_round(
+        &mut self,
+        event: OutageEvent,
+        round: usize,
+        is_ours: bool,
+        report: &mut BenchmarkReport,
+    ) -> Result<()> {
+        if self.failures >= CONSECUTIVE_FAILURES_MAX {
             return Ok(());
         }
         let name = self.contender.name();
-        let seen = endure(self.contender.as_mut(), event).await;
-        match with_logs(seen, || self.contender.last_words()) {
-            Ok(Seen { outage, lost }) => {
-                eprintln!("{event:?} {}: {name} {} ms, {lost} writes lost", round + 1, outage.lasted.as_millis());
-                let is_sound = lost == 0 && outage.overlapping == 0;
-                ensure!(!is_ours || is_sound, "{lost} acknowledged writes are lost, or two took writes: {outage:?}");
+        let measured = measure_event(self.contender.as_mut(), event).await;
+        match with_logs(measured, || self.contender.log_tail()) {
+            Ok(OutageMeasurement { outage, lost }) => {
+                eprintln!("{event:?} {}: {name} {} ms, {lost} writes lost", round + 1, outage.duration.as_millis());
+                let is_safe = lost == 0 && outage.overlapping == 0;
+                ensure!(!is_ours || is_safe, "data loss or split brain: {lost} acknowledged writes lost, {outage:?}");
                 self.failures = 0;
-                self.times.insert((event, round), outage.lasted);
+                self.times.insert((event, round), outage.duration);
                 *self.lost.entry(event).or_default() += lost;
             }
             Err(error) if is_ours => return Err(error),
             Err(error) => {
                 eprintln!("{event:?} {}: {name} failed: {error:#}", round + 1);
                 self.failures += 1;
-                if self.failures == FAILURES {
-                    report.notes.push(format!("{BENCHMARK}: {name} is left out from round {}: {error:#}", round + 1));
+                if self.failures == CONSECUTIVE_FAILURES_MAX {
+                    report
+                        .notes
+                        .push(format!("{BENCHMARK}: {name} was skipped from round {} on: {error:#}", round + 1));
                 }
             }
         }
         Ok(())
     }
 
-    fn sample(&self, event: Event) -> Sample {
-        Sample::of(self.times.iter().filter(|((of, _), _)| *of == event).map(|(_, time)| *time))
+    fn sample(&self, event: OutageEvent) -> LatencyDistribution {
+        LatencyDistribution::of(self.times.iter().filter(|((of, _), _)| *of == event).map(|(_, time)| *time))
     }
 }
 
-/// Lets one event happen to a healthy pair, and returns when the pair is healthy again.
-async fn endure(contender: &mut dyn Contender, event: Event) -> Result<Seen> {
+/// Triggers one switchover or failure on a healthy primary and standby, and measures the outage. Returns when both
+/// servers are healthy again.
+async fn measure_event(contender: &mut dyn FailoverTool, event: OutageEvent) -> Result<OutageMeasurement> {
     let servers = contender.world().servers.clone();
-    let old = settled(contender, &servers).await?;
+    let old = wait_until_healthy(contender, &servers).await?;
     let new = 1 - old;
     let quiet = contender.prepare(event)?;
-    let writer = Writer::start(&servers, old).await?;
+    let writer = PostgresWriteClients::start(&servers, old).await?;
     tokio::time::sleep(WARM_UP + quiet).await;
     let begun = Instant::now();
     let outage = match event {
-        Event::Planned => {
-            contender.switch(old, new)?;
-            writer.served_by(new, begun, WITHIN).await?;
+        OutageEvent::Switchover => {
+            contender.switch_over(old, new)?;
+            writer.wait_for_ack(new, begun, FAILOVER_TIMEOUT).await?;
             writer.outage(old, new, begun)?
         }
-        Event::Killed | Event::Lost => {
+        OutageEvent::ServerKilled | OutageEvent::HostLost => {
             match event {
-                Event::Killed => servers[old].kill()?,
-                _ => contender.lose(old)?,
+                OutageEvent::ServerKilled => servers[old].kill()?,
+                _ => contender.crash_host(old)?,
             }
             let dead = Instant::now();
-            contender.react(new)?;
-            until(WITHIN, "write that is taken", async || anyhow::Ok(writer.interruption(dead).is_some())).await?;
-            writer.interruption(dead).context("it was there a moment ago")?
+            contender.complete_failover(new)?;
+            until(FAILOVER_TIMEOUT, "successful write", async || anyhow::Ok(writer.interruption(dead).is_some()))
+                .await?;
+            writer.interruption(dead).context("the measured outage is no longer available")?
         }
     };
-    let primary = primary(&servers).await.context("nobody takes writes afterwards")?;
+    let primary = primary(&servers).await.context("no server accepts writes after the failover")?;
     let lost = writer.lost(primary).await?.len();
     drop(writer);
-    // If the tool started the old primary again in its place, there is nothing to restore.
-    if event != Event::Planned && primary != old {
-        contender.restore(event, old, primary)?;
+    // If the tool restarted the old primary in place, there is nothing to restore.
+    if event != OutageEvent::Switchover && primary != old {
+        contender.rejoin_old_primary(event, old, primary)?;
     }
-    settled(contender, &servers).await?;
-    Ok(Seen { outage, lost })
+    wait_until_healthy(contender, &servers).await?;
+    Ok(OutageMeasurement { outage, lost })
 }
 
 /// Appends the last log lines of the tool and its servers to an error.
-fn with_logs<T>(tried: Result<T>, logs: impl FnOnce() -> String) -> Result<T> {
-    tried.map_err(|error| anyhow!("{error:#}\n{}", logs()))
+fn with_logs<T>(result: Result<T>, logs: impl FnOnce() -> String) -> Result<T> {
+    result.map_err(|error| anyhow!("{error:#}\n{}", logs()))
 }
 
 /// The index of the server that accepts writes.
-async fn primary(servers: &[Server]) -> Result<usize> {
-    for (place, server) in servers.iter().enumerate() {
-        if server.writes().await.unwrap_or(false) {
-            return Ok(place);
+async fn primary(servers: &[PostgresServer]) -> Result<usize> {
+    for (index, server) in servers.iter().enumerate() {
+        if server.is_writable().await.unwrap_or(false) {
+            return Ok(index);
         }
     }
-    bail!("no server takes writes")
+    bail!("no server accepts writes")
 }
 
-/// Waits until one server follows the other, and the tool is ready to move the primary. Returns the index of the
+/// Waits until one server replicates from the other and the tool is ready for a switchover. Returns the index of the
 /// primary.
-async fn settled(contender: &dyn Contender, servers: &[Server]) -> Result<usize> {
-    let is_so = async || {
+async fn wait_until_healthy(contender: &dyn FailoverTool, servers: &[PostgresServer]) -> Result<usize> {
+    let condition = async || {
         let primary = primary(servers).await?;
-        servers[primary].is_followed_within(LOOK, 1).await?;
+        servers[primary].wait_for_standbys_within(POLL_INTERVAL, 1).await?;
         contender.is_ready(primary)
     };
-    until(TO_SETTLE, "pair that is well", is_so).await?;
+    until(SETTLE_TIMEOUT, "healthy server pair", condition).await?;
     primary(servers).await
 }
 
-/// Waits until the condition holds. Errors in the meantime are reported only if it never does.
-async fn until(within: Duration, what: &str, is_so: impl AsyncFn() -> Result<bool>) -> Result<()> {
-    let end = Instant::now() + within;
+/// Polls until the condition is true. Intermediate errors are reported only on timeout.
+async fn until(timeout: Duration, description: &str, condition: impl AsyncFn() -> Result<bool>) -> Result<()> {
+    let end = Instant::now() + timeout;
     loop {
-        let asked = is_so().await;
-        if matches!(asked, Ok(true)) {
+        let result = condition().await;
+        if matches!(result, Ok(true)) {
             return Ok(());
         }
         if Instant::now() > end {
-            asked.with_context(|| format!("no {what} within {within:?}"))?;
-            bail!("no {what} within {within:?}");
+            result.with_context(|| format!("no {description} within {timeout:?}"))?;
+            bail!("no {description} within {timeout:?}");
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn told(event: Event) -> &'static str {
+fn event_label(event: OutageEvent) -> &'static str {
     match event {
-        Event::Planned => "planned move",
-        Event::Killed => "server killed, its host lives",
-        Event::Lost => "host lost",
+        OutageEvent::Switchover => "switchover",
+        OutageEvent::ServerKilled => "server crash",
+        OutageEvent::HostLost => "host failure",
     }
 }
 
-/// The rows of the report: Baton's median with its aim, beside the median of each other tool.
-fn rows(event: Event, scores: &[Score]) -> Vec<Row> {
+/// Builds the report rows: Baton's median with its target, compared with each other tool's median.
+fn rows(event: OutageEvent, scores: &[FailoverToolBenchmarkResults]) -> Vec<BenchmarkResultRow> {
     let (ours, others) = scores.split_first().expect("Baton is there");
     let sample = ours.sample(event);
     if sample.count() == 0 {
         return Vec::new();
     }
-    let row = |what: &str, value: f64| Row::new(BENCHMARK, format!("{}, {what}", told(event)), value, "ms");
-    let median_row = || row("no write anywhere, p50", sample.median());
+    let row = |description: &str, value: f64| {
+        BenchmarkResultRow::new(BENCHMARK, format!("{}, {description}", event_label(event)), value, "ms")
+    };
+    let median_row = || row("write downtime, p50", sample.median());
     let mut rows = match event {
-        Event::Planned => Vec::new(),
-        Event::Killed => vec![median_row().at_most(1_000.0, "ms")],
-        Event::Lost => vec![median_row().at_most((LEASE + BESIDE_THE_LEASE).as_secs_f64() * 1_000.0, "ms")],
+        OutageEvent::Switchover => Vec::new(),
+        OutageEvent::ServerKilled => vec![median_row().at_most(1_000.0, "ms")],
+        OutageEvent::HostLost => vec![median_row().at_most((LEASE + LEASE_MARGIN).as_secs_f64() * 1_000.0, "ms")],
     };
     for other in others {
         let (name, theirs) = (other.contender.name(), other.sample(event));
@@ -325,16 +351,18 @@ fn rows(event: Event, scores: &[Score]) -> Vec<Row> {
             continue;
         }
         let ratio = median(ratios);
-        let row = median_row().beside(theirs.median(), name, ratio);
+        let row = median_row().with_baseline(theirs.median(), name, ratio);
         rows.push(match (name, event) {
-            ("bare script", Event::Planned) => row.wish("≤ 2 × script".to_owned(), ratio <= 2.0),
-            ("Patroni" | "pg_auto_failover", _) => row.wish(format!("< {name}"), sample.median() < theirs.median()),
+            ("bare script", OutageEvent::Switchover) => row.with_target("≤ 2 × script".to_owned(), ratio <= 2.0),
+            ("Patroni" | "pg_auto_failover", _) => {
+                row.with_target(format!("< {name}"), sample.median() < theirs.median())
+            }
             _ => row,
         });
     }
     if rows.is_empty() {
         rows.push(median_row());
     }
-    rows.push(row("the longest", sample.max()));
+    rows.push(row("maximum", sample.max()));
     rows
 }

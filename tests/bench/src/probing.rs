@@ -1,7 +1,7 @@
-//! What watching costs: a thousand components of one host, asked every five seconds.
+//! Measures the cost of health probes: 1000 components on one host, each probed every five seconds.
 //!
-//! A real agent and real coordinators; the components are a port of this program, or the coordinators' processes, so that their own work
-//! is next to nothing. Beside it stands the same host with nothing to watch.
+//! The agent and coordinators are real. The components are a port of this program or the coordinators' processes, so
+//! their own load is negligible. The baseline is the same host with no components.
 
 use std::{
     fmt::Write as _,
@@ -12,50 +12,50 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::cluster::{AgentSetting, Binaries, until};
+use baton_lab::cluster::{BatonBinaries, TestAgentConfig, poll_until};
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::Value;
 
 use crate::{
-    installation::{Installation, binaries},
-    table::{Report, Row},
+    installation::{BenchInstallation, binaries},
+    table::{BenchmarkReport, BenchmarkResultRow},
     usage,
 };
 
 const NAME: &str = "probing";
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const HOST: &str = "watched";
-/// A group has at most so many components.
-const EACH: usize = baton_model::group::COMPONENTS_MAX;
+/// Maximum number of components in a group.
+const COMPONENTS_PER_GROUP: usize = baton_model::group::COMPONENTS_MAX;
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Options {
-    /// How they are asked.
+pub struct HealthProbeBenchmarkOptions {
+    /// Probe types to measure.
     #[arg(long, value_delimiter = ',', default_values = ["tcp", "process"], value_parser = ["tcp", "process"])]
     pub kinds: Vec<String>,
     #[arg(long, default_value_t = 1000)]
     pub components: usize,
-    /// Seconds between two questions to one of them.
+    /// Seconds between two probes of the same component.
     #[arg(long, default_value_t = 5)]
     pub every: u64,
-    /// Milliseconds over which processor time is measured.
+    /// Duration of the CPU measurement, in milliseconds.
     #[arg(long, default_value_t = 30_000)]
     pub watch_ms: u64,
 }
 
-/// What two processes take of a core, and the agent's memory in KiB.
-struct Cost {
+/// CPU usage of the agent and the leader as a fraction of a core, and the agent's memory in KiB.
+struct ProbeResourceUsage {
     agent: f64,
     leader: f64,
     resident: f64,
 }
 
-pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Result<()> {
+pub async fn run(options: HealthProbeBenchmarkOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
     ensure!(options.components > 0 && options.every > 0, "--components and --every must be at least 1");
     let binaries = binaries()?;
     for kind in &options.kinds {
-        // Each kind has an installation of its own, so that no memory is left from the one before.
-        let mut installation = Installation::start(directory, binaries.clone())?;
+        // Use a fresh installation for each probe type, so that memory from the previous one is not counted.
+        let mut installation = BenchInstallation::start(directory, binaries.clone())?;
         measure(&options, kind, &binaries, &mut installation, report)
             .await
             .with_context(|| format!("{kind} probes"))?;
@@ -64,66 +64,77 @@ pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Res
 }
 
 async fn measure(
-    options: &Options,
+    options: &HealthProbeBenchmarkOptions,
     kind: &str,
-    binaries: &Binaries,
-    installation: &mut Installation,
-    report: &mut Report,
+    binaries: &BatonBinaries,
+    installation: &mut BenchInstallation,
+    report: &mut BenchmarkReport,
 ) -> Result<()> {
-    // A program that runs anyway, and is no ancestor of the agent: an agent never takes its ancestors for a component.
+    // Probe a process that is running anyway and is not an ancestor of the agent: process probes ignore the agent's
+    // ancestors.
     let program = &binaries.coordinator;
-    let port = answer(installation.ground.address(10, 0))?;
+    let port = spawn_listener(installation.environment.address(10, 0))?;
     let probe = match kind {
         "tcp" => format!("{{ tcp: {{ host: {}, port: {} }} }}", port.ip(), port.port()),
         _ => format!("{{ process: {{ program: {program:?} }} }}"),
     };
     let policy = format!("programs = [{program:?}]\n");
-    let setting = AgentSetting { policy, ..AgentSetting::default() };
-    installation.cluster.add_agent(&installation.ground.registry, HOST, &setting)?;
-    installation.cluster.wait_for_agents(&[HOST], PATIENCE)?;
-    let length = Duration::from_millis(options.watch_ms);
-    let without = cost(installation, length).await?;
-    define(installation, options, kind, &probe)?;
-    // The measurement begins when every component has been asked and is healthy.
-    until(PATIENCE, "every component healthy", || healthy(installation, options.components))?;
-    let with = cost(installation, length).await?;
+    let setting = TestAgentConfig { policy, ..TestAgentConfig::default() };
+    installation.cluster.add_agent(&installation.environment.registry, HOST, &setting)?;
+    installation.cluster.wait_for_agents(&[HOST], TIMEOUT)?;
+    let duration = Duration::from_millis(options.watch_ms);
+    let without = measure_usage(installation, duration).await?;
+    define_groups(installation, options, kind, &probe)?;
+    // Start measuring once every component has been probed and is healthy.
+    poll_until(TIMEOUT, "every component healthy", || check_healthy(installation, options.components))?;
+    let with = measure_usage(installation, duration).await?;
     let row = |measure: &str, value: f64, unit| {
-        Row::new(NAME, format!("{} × {kind} every {} s: {measure}", options.components, options.every), value, unit)
+        BenchmarkResultRow::new(
+            NAME,
+            format!("{} × {kind} every {} s: {measure}", options.components, options.every),
+            value,
+            unit,
+        )
     };
     let share = |measure: &str, with: f64, without: f64| {
         let row = row(measure, with * 100.0, "% of a core");
-        // Less than a tick of the clock is nothing to compare with.
-        if without > 0.0 { row.beside(without * 100.0, "nothing watched", with / without) } else { row }
+        // Compare with the no-probe baseline only if its CPU usage was large enough to measure.
+        if without > 0.0 { row.with_baseline(without * 100.0, "no probes", with / without) } else { row }
     };
-    report.rows.push(share("the agent, CPU", with.agent, without.agent));
-    let questions = options.components as f64 / options.every as f64;
-    let question = (with.agent - without.agent) * 1e6 / questions;
-    let asked = row("a question, CPU of the agent", question, "µs");
+    report.rows.push(share("agent CPU", with.agent, without.agent));
+    let probes_per_second = options.components as f64 / options.every as f64;
+    let cpu_per_probe = (with.agent - without.agent) * 1e6 / probes_per_second;
+    let probe_row = row("agent CPU per probe", cpu_per_probe, "µs");
     report.rows.push(match kind {
         "tcp" => {
-            let bare = bare_connection(port)?;
-            asked.beside(bare, "a bare connect and close", question / bare)
+            let bare = measure_bare_connection(port)?;
+            probe_row.with_baseline(bare, "a bare connect and close", cpu_per_probe / bare)
         }
-        _ => asked,
+        _ => probe_row,
     });
-    report.rows.push(share("the leader, CPU", with.leader, without.leader));
-    let more = (with.resident - without.resident) / options.components as f64;
-    report.rows.push(row("the agent, resident memory each", more, "KiB"));
+    report.rows.push(share("leader CPU", with.leader, without.leader));
+    let memory_per_component = (with.resident - without.resident) / options.components as f64;
+    report.rows.push(row("agent resident memory per component", memory_per_component, "KiB"));
     Ok(())
 }
 
-async fn cost(installation: &Installation, length: Duration) -> Result<Cost> {
+async fn measure_usage(installation: &BenchInstallation, duration: Duration) -> Result<ProbeResourceUsage> {
     let agent = installation.agent_pid(HOST)?;
     let leader = installation.coordinator_pid(installation.cluster.leader()?)?;
-    let (one, two) = (usage::load(agent, length), usage::load(leader, length));
-    let (agent_load, leader_load) = tokio::join!(one, two);
-    Ok(Cost { agent: agent_load?, leader: leader_load?, resident: usage::memory(agent)?.resident })
+    let (agent_cpu, leader_cpu) = (usage::load(agent, duration), usage::load(leader, duration));
+    let (agent_load, leader_load) = tokio::join!(agent_cpu, leader_cpu);
+    Ok(ProbeResourceUsage { agent: agent_load?, leader: leader_load?, resident: usage::memory(agent)?.resident })
 }
 
-/// Groups of as many components as a group may have.
-fn define(installation: &Installation, options: &Options, kind: &str, probe: &str) -> Result<()> {
+/// Defines groups that each have the maximum number of components.
+fn define_groups(
+    installation: &BenchInstallation,
+    options: &HealthProbeBenchmarkOptions,
+    kind: &str,
+    probe: &str,
+) -> Result<()> {
     let numbers: Vec<usize> = (0..options.components).collect();
-    for (group, numbers) in numbers.chunks(EACH).enumerate() {
+    for (group, numbers) in numbers.chunks(COMPONENTS_PER_GROUP).enumerate() {
         let group = format!("{kind}-{group}");
         let other = format!("nobody-{group}");
         let mut text = format!(
@@ -139,24 +150,24 @@ fn define(installation: &Installation, options: &Options, kind: &str, probe: &st
     Ok(())
 }
 
-/// Fails unless the coordinators show so many healthy components.
-fn healthy(installation: &Installation, wanted: usize) -> Result<()> {
+/// Fails unless the coordinators report exactly `expected` healthy components.
+fn check_healthy(installation: &BenchInstallation, expected: usize) -> Result<()> {
     let status = installation.cluster.json(&["status"])?;
     let groups = status["groups"].as_array().or(status.as_array()).context("a list of groups")?;
     let components = groups.iter().flat_map(|group| group["components"].as_array()).flatten();
-    let here: Vec<&Value> = components.filter(|component| component["host"] == HOST).collect();
-    let well = here.iter().filter(|component| component["health"] == "healthy").count();
-    let other = here.iter().find(|component| component["health"] != "healthy");
+    let on_host: Vec<&Value> = components.filter(|component| component["host"] == HOST).collect();
+    let healthy_count = on_host.iter().filter(|component| component["health"] == "healthy").count();
+    let other = on_host.iter().find(|component| component["health"] != "healthy");
     ensure!(
-        well == wanted && here.len() == wanted,
-        "{well} of {} are healthy; one of the others: {other:?}",
-        here.len()
+        healthy_count == expected && on_host.len() == expected,
+        "{healthy_count} of {} components are healthy; first unhealthy component: {other:?}",
+        on_host.len()
     );
     Ok(())
 }
 
-/// The processor time in microseconds that a connection costs its caller, without anything around it.
-fn bare_connection(port: SocketAddr) -> Result<f64> {
+/// Returns the client's CPU time for a bare TCP connect and close, in microseconds.
+fn measure_bare_connection(port: SocketAddr) -> Result<f64> {
     const TIMES: u32 = 2000;
     let spent = || {
         let now = clock_gettime(ClockId::ThreadCPUTime);
@@ -169,8 +180,8 @@ fn bare_connection(port: SocketAddr) -> Result<f64> {
     Ok((spent() - before) / f64::from(TIMES))
 }
 
-/// A port that accepts every connection and says nothing, for as long as this program runs.
-fn answer(address: SocketAddr) -> Result<SocketAddr> {
+/// Listens on a port for the lifetime of this program, accepting and closing every connection.
+fn spawn_listener(address: SocketAddr) -> Result<SocketAddr> {
     let listener = TcpListener::bind(address)?;
     let bound = listener.local_addr()?;
     thread::spawn(move || listener.incoming().for_each(drop));

@@ -1,70 +1,76 @@
-//! What an agent that has nothing to do costs the coordinator that it is connected to.
+//! Measures the cost of an idle agent session on its coordinator.
 
 use std::{path::Path, time::Duration};
 
 use anyhow::{Result, ensure};
 
 use crate::{
-    crowd::{self, Crowd},
-    installation::{Installation, binaries},
+    fake_agents::{self, FakeAgentPool},
+    installation::{BenchInstallation, binaries},
     limits,
-    table::{Report, Row},
+    table::{BenchmarkReport, BenchmarkResultRow},
     usage,
 };
 
 const NAME: &str = "sessions";
-const PATIENCE: Duration = Duration::from_secs(300);
-/// How long the effects of many handshakes take to settle.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// Time for the load from many handshakes to settle.
 const SETTLE: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Clone, clap::Args)]
-pub struct Options {
-    /// Numbers of agents to measure at, rising.
+pub struct IdleSessionBenchmarkOptions {
+    /// Agent counts to measure at, in ascending order.
     #[arg(long = "sessions", value_delimiter = ',', default_values_t = [1000, 5000])]
     pub steps: Vec<usize>,
-    /// Milliseconds over which processor time is measured.
+    /// Duration of the CPU measurement, in milliseconds.
     #[arg(long, default_value_t = 15_000)]
     pub watch_ms: u64,
 }
 
-pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Result<()> {
-    let most = options.steps.iter().copied().max().unwrap_or(0);
-    ensure!(options.steps.is_sorted() && most > 0, "--sessions must be numbers that rise");
-    limits::raise_open_files(most as u64 + 500)?;
-    let installation = Installation::start(directory, binaries()?)?;
+pub async fn run(options: IdleSessionBenchmarkOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
+    let max_sessions = options.steps.iter().copied().max().unwrap_or(0);
+    ensure!(options.steps.is_sorted() && max_sessions > 0, "--sessions must be positive numbers in ascending order");
+    limits::raise_open_files(max_sessions as u64 + 500)?;
+    let installation = BenchInstallation::start(directory, binaries()?)?;
     let leader = installation.cluster.leader()?;
     let pid = installation.coordinator_pid(leader)?;
-    let ground = installation.ground.path();
-    let length = Duration::from_millis(options.watch_ms);
+    let ground = installation.environment.path();
+    let duration = Duration::from_millis(options.watch_ms);
     tokio::time::sleep(SETTLE).await;
     let empty = usage::memory(pid)?;
-    let idle = usage::load(pid, length).await?;
-    report.rows.push(Row::new(NAME, "the leader without sessions, resident", empty.resident / 1024.0, "MiB"));
-    report.rows.push(Row::new(NAME, "the leader without sessions, CPU", idle * 100.0, "% of a core"));
-    let crowd = Crowd::new();
-    let mut present = 0;
+    let idle = usage::load(pid, duration).await?;
+    report.rows.push(BenchmarkResultRow::new(
+        NAME,
+        "leader without sessions, resident memory",
+        empty.resident / 1024.0,
+        "MiB",
+    ));
+    report.rows.push(BenchmarkResultRow::new(NAME, "leader without sessions, CPU", idle * 100.0, "% of a core"));
+    let crowd = FakeAgentPool::new();
+    let mut connected = 0;
     for step in options.steps {
-        let identities = crowd::identities(&ground.join("baton/ca"), &ground.join("agents"), present, step)?;
+        let identities = fake_agents::identities(&ground.join("baton/ca"), &ground.join("agents"), connected, step)?;
         crowd.join(&identities, std::slice::from_ref(&installation.addresses[leader]))?;
-        present = step;
-        crowd.wait("every session", PATIENCE, |tally| tally.welcomed == present).await?;
+        connected = step;
+        crowd.wait("every session", TIMEOUT, |counters| counters.welcomed == connected).await?;
         tokio::time::sleep(SETTLE).await;
-        let load = usage::load(pid, length).await?;
+        let load = usage::load(pid, duration).await?;
         let full = usage::memory(pid)?;
-        ensure!(crowd.tally().lost == 0, "{} sessions were lost", crowd.tally().lost);
-        let each = |kib: f64| kib / present as f64;
+        ensure!(crowd.counters().lost == 0, "{} sessions were lost", crowd.counters().lost);
+        let each = |kib: f64| kib / connected as f64;
         let memory = each(full.resident - empty.resident);
-        let row = Row::new(NAME, format!("{present} idle sessions, resident memory each"), memory, "KiB");
-        report.rows.push(if present == 5000 { row.at_most(50.0, "KiB") } else { row });
-        report.rows.push(Row::new(
+        let row =
+            BenchmarkResultRow::new(NAME, format!("{connected} idle sessions, resident memory each"), memory, "KiB");
+        report.rows.push(if connected == 5000 { row.at_most(50.0, "KiB") } else { row });
+        report.rows.push(BenchmarkResultRow::new(
             NAME,
-            format!("{present} idle sessions, CPU of all"),
+            format!("{connected} idle sessions, total CPU"),
             (load - idle) * 100.0,
             "% of a core",
         ));
-        let each = (load - idle) * 1e6 / present as f64;
-        report.rows.push(Row::new(NAME, format!("{present} idle sessions, CPU each"), each, "µs/s"));
+        let each = (load - idle) * 1e6 / connected as f64;
+        report.rows.push(BenchmarkResultRow::new(NAME, format!("{connected} idle sessions, CPU each"), each, "µs/s"));
     }
-    crowd.leave().await;
+    crowd.disconnect().await;
     Ok(())
 }

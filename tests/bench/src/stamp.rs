@@ -1,14 +1,14 @@
-//! A program whose effect is a file that says when it began and when it was done, by the clock of the machine. Runs as
-//! an action on an agent, started by [`crate::step`]: this program with `stamp` as its first word.
+//! A helper program that writes its start and end times, by the monotonic clock, to a file. [`crate::step`] runs it as
+//! an action on an agent: this binary with `stamp` as the first argument.
 
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 use rustix::time::{ClockId, clock_gettime};
 
-/// When a program began its work, and when its effect was there.
+/// The start and end time of one run of the helper program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stamp {
+pub struct StepTimestamps {
     pub began: Duration,
     pub ended: Duration,
 }
@@ -19,18 +19,18 @@ pub fn now() -> Duration {
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
 
-/// Writes the file: this is the program's effect.
+/// Writes the timestamp file, which is the program's only effect.
 pub fn write(path: &Path) -> Result<()> {
     let began = now();
     let text = format!("{} {}\n", began.as_nanos(), now().as_nanos());
     std::fs::write(path, text).with_context(|| format!("write {}", path.display()))
 }
 
-pub fn read(path: &Path) -> Result<Stamp> {
+pub fn read(path: &Path) -> Result<StepTimestamps> {
     let text = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
     let mut numbers = text.split_whitespace().map(str::parse::<u64>);
     let (Some(Ok(began)), Some(Ok(ended))) = (numbers.next(), numbers.next()) else {
-        anyhow::bail!("{} does not hold a stamp", path.display())
+        anyhow::bail!("{} does not contain two timestamps", path.display())
     };
-    Ok(Stamp { began: Duration::from_nanos(began), ended: Duration::from_nanos(ended) })
+    Ok(StepTimestamps { began: Duration::from_nanos(began), ended: Duration::from_nanos(ended) })
 }

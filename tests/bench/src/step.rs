@@ -1,104 +1,115 @@
-//! From the end of one task's effect to the start of the next on another agent, with real coordinators and agents.
+//! Measures the latency from the end of one task to the start of the next on another agent, with real coordinators and
+//! agents.
 //!
-//! In between lie: the first agent's journal, the report, one commit, the order, the second agent's journal (twice), and
-//! the start of a program, which is measured by itself too. Beside it one commit as a client sees it.
+//! This covers the first agent's journal write, its report, one Raft commit, the order, two journal writes on the
+//! second agent, and a process start, which is also measured separately. The baseline is one commit as seen by a
+//! client.
 
 use std::{fmt::Write as _, fs, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use baton_lab::cluster::AgentSetting;
+use baton_lab::cluster::TestAgentConfig;
 
 use crate::{
-    ground::Ground,
-    installation::{Installation, binaries},
-    kv::{Work, window},
-    nodes::Nodes,
-    sample::Sample,
+    environment::BenchmarkEnvironment,
+    installation::{BenchInstallation, binaries},
+    kv::{KvOperation, measure_window},
+    nodes::RaftNodeCluster,
+    sample::LatencyDistribution,
     stamp,
-    table::{Report, Row},
+    table::{BenchmarkReport, BenchmarkResultRow},
 };
 
 const NAME: &str = "step";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const HOSTS: [&str; 2] = ["left", "right"];
 
 #[derive(Debug, Clone, Copy, clap::Args)]
-pub struct Options {
-    /// Steps of one run, each on the other agent.
+pub struct StepLatencyOptions {
+    /// Number of steps per run. Steps alternate between the two agents.
     #[arg(long, default_value_t = 30)]
     pub steps: usize,
     #[arg(long, default_value_t = 7)]
     pub runs: usize,
 }
 
-pub async fn run(options: Options, directory: &Path, report: &mut Report) -> Result<()> {
+pub async fn run(options: StepLatencyOptions, directory: &Path, report: &mut BenchmarkReport) -> Result<()> {
     ensure!(options.steps >= 2, "--steps must be at least 2");
-    let mut installation = Installation::start(directory, binaries()?)?;
+    let mut installation = BenchInstallation::start(directory, binaries()?)?;
     let program = std::env::current_exe()?;
-    let stamps = installation.ground.path().join("stamps");
+    let stamps = installation.environment.path().join("stamps");
     fs::create_dir_all(&stamps)?;
     let policy = format!("programs = [{:?}]\n", program.display().to_string());
     for host in HOSTS {
-        let setting = AgentSetting { policy: policy.clone(), ..AgentSetting::default() };
-        let Installation { cluster, ground, .. } = &mut installation;
+        let setting = TestAgentConfig { policy: policy.clone(), ..TestAgentConfig::default() };
+        let BenchInstallation { cluster, environment: ground, .. } = &mut installation;
         cluster.add_agent(&ground.registry, host, &setting)?;
     }
-    installation.cluster.wait_for_agents(&HOSTS, PATIENCE)?;
+    installation.cluster.wait_for_agents(&HOSTS, TIMEOUT)?;
     installation.define("pair", GROUP, &runbook(options.steps, &program, &stamps))?;
     let mut operator = installation.operator()?;
     let (mut gaps, mut commits) = (Vec::new(), Vec::new());
-    // The other cluster has a folder and addresses of its own; while one is measured the other has nothing to do.
-    let ground = Ground::take(directory)?;
-    let nodes = Nodes::start(&ground)?;
+    // The second cluster has its own directory and addresses. Each cluster is idle while the other is measured.
+    let ground = BenchmarkEnvironment::create(directory)?;
+    let nodes = RaftNodeCluster::start(&ground)?;
     let clients = nodes.service(&ground)?.clients(1).await?;
     for _ in 0..options.runs {
         let planned = operator.plan("pair").await?;
         let run = operator.start(planned).await?;
-        operator.wait(&run, PATIENCE).await?;
-        let mut before: Option<stamp::Stamp> = None;
+        operator.wait(&run, TIMEOUT).await?;
+        let mut before: Option<stamp::StepTimestamps> = None;
         for number in 0..options.steps {
             let path = stamps.join(number.to_string());
             let stamp = stamp::read(&path)?;
             fs::remove_file(&path)?;
             if let Some(before) = before {
                 gaps.push(
-                    stamp.began.checked_sub(before.ended).context("a step began before the one before it ended")?,
+                    stamp.began.checked_sub(before.ended).context("a step started before the previous step ended")?,
                 );
             }
             before = Some(stamp);
         }
-        commits.push(window(&clients, Work::Put, Duration::from_secs(1)).await?.times.median());
+        commits.push(measure_window(&clients, KvOperation::Put, Duration::from_secs(1)).await?.times.median());
     }
-    let alone = Sample::of((0..50).map(|_| start_alone(&program, &stamps)).collect::<Result<Vec<_>>>()?).median();
-    let gap = Sample::of(gaps);
-    let commit = Sample::of_ms(commits).median();
+    let spawn_time = LatencyDistribution::of(
+        (0..50).map(|_| measure_process_overhead(&program, &stamps)).collect::<Result<Vec<_>>>()?,
+    )
+    .median();
+    let gap = LatencyDistribution::of(gaps);
+    let commit = LatencyDistribution::of_ms(commits).median();
     let count = gap.count();
-    report.rows.push(Row::new(NAME, "one commit, 1 client, p50", commit, "ms"));
-    report.rows.push(Row::new(NAME, "a program started and collected without Baton, p50", alone, "ms"));
-    report.rows.push(Row::new(
+    report.rows.push(BenchmarkResultRow::new(NAME, "one commit, 1 client, p50", commit, "ms"));
+    report.rows.push(BenchmarkResultRow::new(NAME, "process start and wait without Baton, p50", spawn_time, "ms"));
+    report.rows.push(BenchmarkResultRow::new(
         NAME,
-        format!("effect → next effect on the other agent, p50 of {count}"),
+        format!("step end → next step start on the other agent, p50 of {count}"),
         gap.median(),
         "ms",
     ));
-    report.rows.push(Row::new(NAME, "effect → next effect on the other agent, p99", gap.percentile(0.99), "ms"));
-    report.rows.push(Row::new(NAME, "the same p50 in commits", gap.median() / commit, "commits"));
-    let rest = (gap.median() - alone).max(0.0) / commit;
-    report
-        .rows
-        .push(Row::new(NAME, "without the program's own start, in commits", rest, "commits").at_most(2.0, "commits"));
+    report.rows.push(BenchmarkResultRow::new(
+        NAME,
+        "step end → next step start on the other agent, p99",
+        gap.percentile(0.99),
+        "ms",
+    ));
+    report.rows.push(BenchmarkResultRow::new(NAME, "step-to-step p50, in commits", gap.median() / commit, "commits"));
+    let rest = (gap.median() - spawn_time).max(0.0) / commit;
+    report.rows.push(
+        BenchmarkResultRow::new(NAME, "step-to-step p50 excluding process start, in commits", rest, "commits")
+            .at_most(2.0, "commits"),
+    );
     Ok(())
 }
 
-/// What starting such a program and learning of its end costs without Baton.
-fn start_alone(program: &Path, stamps: &Path) -> Result<Duration> {
+/// Measures the time to spawn the helper program and wait for its exit, without Baton.
+fn measure_process_overhead(program: &Path, stamps: &Path) -> Result<Duration> {
     let path = stamps.join("alone");
-    let begun = stamp::now();
+    let started = stamp::now();
     let ended = Command::new(program).arg("stamp").arg(&path).status()?;
-    let over = stamp::now();
-    ensure!(ended.success(), "a stamp ended with {ended}");
+    let finished = stamp::now();
+    ensure!(ended.success(), "the stamp helper exited with {ended}");
     let stamp = stamp::read(&path)?;
-    Ok((stamp.began - begun) + (over - stamp.ended))
+    Ok((stamp.began - started) + (finished - stamp.ended))
 }
 
 const GROUP: &str = "group: pair\nprimary: a\n\

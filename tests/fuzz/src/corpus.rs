@@ -1,4 +1,4 @@
-//! Real input: the files of this repository, and texts that stand in them.
+//! Seed inputs for fuzzing: this repository's files, and strings extracted from them.
 
 use std::{
     fs,
@@ -10,43 +10,44 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Every file below `place` whose name ends with `ending`, by path.
+/// Returns all files under `directory` whose names end in `suffix`, sorted by path.
 ///
 /// # Panics
-/// Where there is none: a target without a corpus finds nothing.
-pub fn files(place: &str, ending: &str) -> Vec<(PathBuf, Vec<u8>)> {
+///
+/// Panics if no file matches, because a fuzz target needs seed inputs to find bugs.
+pub fn files(directory: &str, suffix: &str) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
-    collect(&root().join(place), ending, &mut found);
+    collect(&root().join(directory), suffix, &mut found);
     found.sort();
-    assert!(!found.is_empty(), "no {ending} below {place}");
+    assert!(!found.is_empty(), "no {suffix} files under {directory}");
     found.into_iter().filter_map(|path| Some((path.clone(), fs::read(path).ok()?))).collect()
 }
 
-fn collect(place: &Path, ending: &str, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(place).into_iter().flatten().flatten() {
+fn collect(directory: &Path, suffix: &str, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.is_dir() {
-            collect(&path, ending, found);
-        } else if path.to_string_lossy().ends_with(ending) {
+            collect(&path, suffix, found);
+        } else if path.to_string_lossy().ends_with(suffix) {
             found.push(path);
         }
     }
 }
 
-/// Their contents.
-pub fn texts(place: &str, ending: &str) -> Vec<Vec<u8>> {
-    files(place, ending).into_iter().map(|(_, text)| text).collect()
+/// Like [`files`], but returns only the contents.
+pub fn texts(directory: &str, suffix: &str) -> Vec<Vec<u8>> {
+    files(directory, suffix).into_iter().map(|(_, text)| text).collect()
 }
 
-/// Groups and runbooks: the shipped ones, and those that are wrong in every way that a test knows.
-pub fn written() -> Vec<Vec<u8>> {
-    ["deploy/runbooks", "shared/model/tests"].iter().flat_map(|place| texts(place, ".yaml")).collect()
+/// Returns the contents of all group and runbook YAML files: the shipped ones and the invalid test fixtures.
+pub fn yaml_files() -> Vec<Vec<u8>> {
+    ["deploy/runbooks", "shared/model/tests"].iter().flat_map(|directory| texts(directory, ".yaml")).collect()
 }
 
-/// What stands in `${…}`, and in `when` and `expect`.
+/// Returns seed expressions, extracted from `${…}` templates and from `when` and `expect` conditions.
 pub fn expressions() -> Vec<Vec<u8>> {
     let mut found = Vec::new();
-    for text in written() {
+    for text in yaml_files() {
         let text = String::from_utf8_lossy(&text).into_owned();
         for part in text.split("${").skip(1) {
             found.extend(part.split('}').next().map(|inside| inside.as_bytes().to_vec()));
@@ -59,12 +60,13 @@ pub fn expressions() -> Vec<Vec<u8>> {
     found
 }
 
-/// Texts of Rust sources below `place` that hold one of `words`.
-pub fn literals(place: &str, words: &[&str]) -> Vec<Vec<u8>> {
+/// String literals in the Rust sources under `directory` that contain one of `keywords`.
+pub fn literals(directory: &str, keywords: &[&str]) -> Vec<Vec<u8>> {
     let mut found = Vec::new();
-    for text in texts(place, ".rs") {
+    for text in texts(directory, ".rs") {
         let text = String::from_utf8_lossy(&text).into_owned();
-        let inside = text.split('"').skip(1).step_by(2).filter(|inside| words.iter().any(|word| inside.contains(word)));
+        let inside =
+            text.split('"').skip(1).step_by(2).filter(|inside| keywords.iter().any(|word| inside.contains(word)));
         found.extend(inside.map(|inside| inside.replace("\\n", "\n").replace("\\\\", "\\").into_bytes()));
     }
     found

@@ -1,13 +1,13 @@
-//! Feeds parsers with all kinds of bytes: real files and messages, taken apart and put together wrongly, and noise.
+//! Fuzzes the parsers with mutated real files and messages, and with random bytes.
 //!
-//! All parsers are tried alike: for a time, with a seed that is printed, and with more of what led somewhere new. A
-//! refusal is no find. Finds are a panic, an overflowed stack, and a text that costs a parser seconds; and, where a
-//! target says so, a value that is not the same after it was written and read again.
+//! Every parser is fuzzed the same way: for a fixed time, with a printed seed, favouring inputs that produced new
+//! results. Rejecting an input is not a failure. Failures are panics, stack overflows, inputs that take seconds to
+//! parse and, where a target checks it, values that do not round-trip.
 //!
-//! Read in this order:
+//! The modules are listed in the suggested reading order.
 
-pub mod chance;
+pub mod rng;
 pub mod mutation;
 pub mod corpus;
 pub mod target;
-pub mod hunt;
+pub mod fuzzer;

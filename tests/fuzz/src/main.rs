@@ -1,5 +1,5 @@
-//! `cargo fuzz-parsers`: feeds every parser with all kinds of bytes, each in a process of its own, because an
-//! overflowed stack takes its process along. A find is kept as a file, and printed with its seed.
+//! `cargo fuzz-parsers`: fuzzes each parser in its own process, because a stack overflow aborts the process. A failing
+//! case is saved to a file and printed with its seed.
 
 use std::{
     fs,
@@ -10,35 +10,35 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use baton_fuzz::{
-    hunt::{self, Find, Note},
+    fuzzer::{self, CurrentFuzzInputFile, FuzzFailure},
     target,
 };
 use clap::Parser;
 
-/// Feeds Baton's parsers, and the simulator's, with whatever bytes
+/// Fuzz the parsers of Baton and of the SQL Server simulator
 #[derive(Debug, Parser)]
-struct Arguments {
-    /// The parsers; all of them without it
+struct FuzzArgs {
+    /// Targets to fuzz (default: all)
     targets: Vec<String>,
-    /// For each of them
+    /// Seconds to fuzz each target
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// The same seed makes the same cases; one from the clock without it
+    /// Random seed; the same seed generates the same cases (default: the current time)
     #[arg(long)]
     seed: Option<u64>,
-    /// Name the parsers, and do nothing
+    /// List the targets and exit
     #[arg(long)]
     list: bool,
-    /// Feed this file to the one parser that is named
+    /// Replay this file against a single target
     #[arg(long, value_name = "FILE")]
     replay: Option<PathBuf>,
-    /// Hunt in this very process, and note each case here
+    /// Fuzz in this process, writing each case to this file first
     #[arg(long, hide = true, value_name = "FILE")]
     note: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
-    match perform(&Arguments::parse()) {
+    match run(&FuzzArgs::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -48,10 +48,10 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether nothing was found.
-fn perform(arguments: &Arguments) -> Result<bool> {
+/// Returns true if no failure was found.
+fn run(arguments: &FuzzArgs) -> Result<bool> {
     if arguments.list {
-        target::all().iter().for_each(|target| println!("{:<14} {}", target.name, target.what));
+        target::all().iter().for_each(|target| println!("{:<14} {}", target.name, target.description));
         return Ok(true);
     }
     let clock = || std::time::UNIX_EPOCH.elapsed().map_or(1, |since| since.as_secs());
@@ -59,38 +59,42 @@ fn perform(arguments: &Arguments) -> Result<bool> {
     if let [name] = arguments.targets.as_slice() {
         if let Some(file) = &arguments.replay {
             let case = fs::read(file).with_context(|| format!("read {}", file.display()))?;
-            return Ok(told(name, hunt::feed(hunt::named(name)?, &case).map(|()| "nothing found".to_owned())));
+            return Ok(print_result(
+                name,
+                fuzzer::feed(fuzzer::find_target(name)?, &case).map(|()| "no failure".to_owned()),
+            ));
         }
         if let Some(note) = &arguments.note {
             std::panic::set_hook(Box::new(|_| {}));
             let time = Duration::from_secs(arguments.seconds);
-            let hunted = hunt::hunt(hunt::named(name)?, seed, time, Some(&Note::at(note)?));
-            if let Err(find) = &hunted {
-                keep(note, &find.case)?;
+            let result =
+                fuzzer::fuzz(fuzzer::find_target(name)?, seed, time, Some(&CurrentFuzzInputFile::create(note)?));
+            if let Err(failure) = &result {
+                save_case(note, &failure.case)?;
             }
-            return Ok(told(name, hunted.map(|figures| figures.to_string())));
+            return Ok(print_result(name, result.map(|stats| stats.to_string())));
         }
     } else if arguments.replay.is_some() {
-        bail!("name the one parser that the file is for");
+        bail!("--replay requires exactly one target");
     }
     let names: Vec<&str> = match arguments.targets.as_slice() {
         [] => target::all().iter().map(|target| target.name).collect(),
-        named => named.iter().map(|name| Ok(hunt::named(name)?.name)).collect::<Result<_>>()?,
+        named => named.iter().map(|name| Ok(fuzzer::find_target(name)?.name)).collect::<Result<_>>()?,
     };
     println!("seed {seed}, {} s each: {}", arguments.seconds, names.join(", "));
-    let place = tempfile::Builder::new().prefix("baton-fuzz-").tempdir()?.keep();
+    let directory = tempfile::Builder::new().prefix("baton-fuzz-").tempdir()?.keep();
     let mut clean = true;
     for name in names {
-        clean &= in_a_process(name, seed, arguments.seconds, &place)?;
+        clean &= fuzz_in_subprocess(name, seed, arguments.seconds, &directory)?;
     }
     if clean {
-        fs::remove_dir_all(&place)?;
+        fs::remove_dir_all(&directory)?;
     }
     Ok(clean)
 }
 
-fn in_a_process(name: &str, seed: u64, seconds: u64, place: &Path) -> Result<bool> {
-    let note = place.join(name);
+fn fuzz_in_subprocess(name: &str, seed: u64, seconds: u64, directory: &Path) -> Result<bool> {
+    let note = directory.join(name);
     let mut command = Command::new(std::env::current_exe()?);
     command.args([name, "--seed", &seed.to_string(), "--seconds", &seconds.to_string(), "--note"]).arg(&note);
     let mut child = command.spawn()?;
@@ -102,35 +106,35 @@ fn in_a_process(name: &str, seed: u64, seconds: u64, place: &Path) -> Result<boo
         if Instant::now() > end {
             child.kill()?;
             child.wait()?;
-            println!("{name}: one case has no end; it is kept in {}", keep_noted(&note)?);
+            println!("{name}: a case hung; it is saved in {}", save_last_case(&note)?);
             return Ok(false);
         }
         std::thread::sleep(Duration::from_millis(50));
     };
     match status.code() {
         Some(0) => return Ok(true),
-        Some(1) => println!("  seed {seed}; the case is kept in {}", note.with_extension("case").display()),
-        _ => println!("{name}: FOUND: {status}; seed {seed}; the case is kept in {}", keep_noted(&note)?),
+        Some(1) => println!("  seed {seed}; the case is saved in {}", note.with_extension("case").display()),
+        _ => println!("{name}: FOUND: {status}; seed {seed}; the case is saved in {}", save_last_case(&note)?),
     }
     Ok(false)
 }
 
-fn keep(note: &Path, case: &[u8]) -> Result<()> {
-    fs::write(note.with_extension("case"), case).context("keep the case")
+fn save_case(note: &Path, case: &[u8]) -> Result<()> {
+    fs::write(note.with_extension("case"), case).context("save the failing case")
 }
 
-fn keep_noted(note: &Path) -> Result<String> {
-    keep(note, &Note::read(note).unwrap_or_default())?;
+fn save_last_case(note: &Path) -> Result<String> {
+    save_case(note, &CurrentFuzzInputFile::read(note).unwrap_or_default())?;
     Ok(note.with_extension("case").display().to_string())
 }
 
-fn told(name: &str, hunted: Result<String, Find>) -> bool {
-    match hunted {
-        Ok(words) => {
-            println!("{name}: {words}");
+fn print_result(name: &str, result: Result<String, FuzzFailure>) -> bool {
+    match result {
+        Ok(summary) => {
+            println!("{name}: {summary}");
             true
         }
-        Err(Find { what, case }) => {
+        Err(FuzzFailure { message: what, case }) => {
             let shown = String::from_utf8_lossy(&case).chars().take(400).collect::<String>();
             println!("{name}: FOUND: {what}\n  {} bytes: {shown:?}", case.len());
             false

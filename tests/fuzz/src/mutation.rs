@@ -1,16 +1,17 @@
-//! Makes cases that are nearly real out of real files and messages. Pure: (pool, words, chance) → bytes.
+//! Generates almost-valid cases by mutating real files and messages. Pure: (pool, dictionary, RNG) → bytes.
 
-use crate::chance::Chance;
+use crate::rng::FuzzRng;
 
 mod document;
 
-/// Cases are cut to this length, because longer ones find nothing more. Nested ones may become longer.
+/// Fuzz inputs are truncated to this length, because longer ones find no new bugs. Only the deeply nested inputs may be
+/// longer.
 pub const BYTES_MAX: usize = 24 * 1024;
-/// How often something is nested at most.
+/// Maximum nesting depth.
 const NESTED_MAX: usize = 12_000;
 
-/// What upsets parsers whatever they parse.
-const ANYWHERE: &[&str] = &[
+/// Tokens that tend to break any parser.
+const SPECIAL_TOKENS: &[&str] = &[
     "",
     "\0",
     "\n",
@@ -67,8 +68,8 @@ const ANYWHERE: &[&str] = &[
     "*a",
 ];
 
-/// What opens a nested part, and what closes it.
-const NESTS: &[(&str, &str)] = &[
+/// Pairs of opening and closing delimiters.
+const NESTING_DELIMITERS: &[(&str, &str)] = &[
     ("[", "]"),
     ("{", "}"),
     ("(", ")"),
@@ -89,148 +90,148 @@ const NESTS: &[(&str, &str)] = &[
     ("\n ", ""),
 ];
 
-/// The words in the corpus: letters, digits and a few signs that are written together.
-pub fn words(corpus: &[Vec<u8>]) -> Vec<Vec<u8>> {
+/// Extracts the dictionary from the corpus: runs of letters, digits and a few punctuation characters.
+pub fn dictionary(corpus: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'@');
-    let mut words: Vec<Vec<u8>> = corpus
+    let mut tokens: Vec<Vec<u8>> = corpus
         .iter()
         .flat_map(|text| text.split(|byte| !is_word(byte)))
         .filter(|word| (1..=40).contains(&word.len()))
         .map(<[u8]>::to_vec)
         .collect();
-    words.sort_unstable();
-    words.dedup();
-    words
+    tokens.sort_unstable();
+    tokens.dedup();
+    tokens
 }
 
-/// The next case.
-pub fn case(pool: &[Vec<u8>], words: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
-    if chance.once_in(40) {
-        let length = chance.below(512);
-        return (0..length).map(|_| chance.byte()).collect();
+/// Generates the next case.
+pub fn generate_case(pool: &[Vec<u8>], tokens: &[Vec<u8>], rng: &mut FuzzRng) -> Vec<u8> {
+    if rng.once_in(40) {
+        let length = rng.below(512);
+        return (0..length).map(|_| rng.byte()).collect();
     }
-    if chance.once_in(60) {
-        return of_words(words, chance);
+    if rng.once_in(60) {
+        return random_tokens(tokens, rng);
     }
-    let mut bytes = chance.of(pool).cloned().unwrap_or_default();
-    if chance.once_in(2)
-        && let Some(other) = document::changed(&bytes, words, chance)
+    let mut bytes = rng.choose(pool).cloned().unwrap_or_default();
+    if rng.once_in(2)
+        && let Some(other) = document::mutate(&bytes, tokens, rng)
     {
         return other;
     }
-    let most = if chance.once_in(4) { 24 } else { 4 };
-    let steps = 1 + chance.below(most);
+    let max = if rng.once_in(4) { 24 } else { 4 };
+    let steps = 1 + rng.below(max);
     for _ in 0..steps {
-        step(&mut bytes, pool, words, chance);
+        mutate_once(&mut bytes, pool, tokens, rng);
     }
     bytes.truncate(BYTES_MAX);
-    if chance.once_in(200) { nested(&bytes, words, chance) } else { bytes }
+    if rng.once_in(200) { nested(&bytes, tokens, rng) } else { bytes }
 }
 
-fn of_words(words: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
+fn random_tokens(tokens: &[Vec<u8>], rng: &mut FuzzRng) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for _ in 0..chance.below(60) {
-        bytes.extend(token(words, chance));
-        if !chance.once_in(3) {
+    for _ in 0..rng.below(60) {
+        bytes.extend(token(tokens, rng));
+        if !rng.once_in(3) {
             bytes.push(b' ');
         }
     }
     bytes
 }
 
-fn token(words: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
-    let word = || ANYWHERE[0].as_bytes().to_vec();
-    if chance.once_in(2) {
-        chance.of(words).cloned().unwrap_or_else(word)
+fn token(tokens: &[Vec<u8>], rng: &mut FuzzRng) -> Vec<u8> {
+    let word = || SPECIAL_TOKENS[0].as_bytes().to_vec();
+    if rng.once_in(2) {
+        rng.choose(tokens).cloned().unwrap_or_else(word)
     } else {
-        chance.of(ANYWHERE).map_or_else(word, |text| text.as_bytes().to_vec())
+        rng.choose(SPECIAL_TOKENS).map_or_else(word, |text| text.as_bytes().to_vec())
     }
 }
 
-/// Nests something many times that a person would write once.
-fn nested(inner: &[u8], words: &[Vec<u8>], chance: &mut Chance) -> Vec<u8> {
-    let Some((open, close)) = chance.of(NESTS) else { return inner.to_vec() };
-    let depth = 1 + chance.below(NESTED_MAX);
-    let mut bytes = if chance.once_in(2) { inner[..inner.len().min(200)].to_vec() } else { Vec::new() };
-    let before = if chance.once_in(2) { token(words, chance) } else { Vec::new() };
+/// Generates a deeply nested input.
+fn nested(inner: &[u8], tokens: &[Vec<u8>], rng: &mut FuzzRng) -> Vec<u8> {
+    let Some((open, close)) = rng.choose(NESTING_DELIMITERS) else { return inner.to_vec() };
+    let depth = 1 + rng.below(NESTED_MAX);
+    let mut bytes = if rng.once_in(2) { inner[..inner.len().min(200)].to_vec() } else { Vec::new() };
+    let before = if rng.once_in(2) { token(tokens, rng) } else { Vec::new() };
     let mut whole = before;
     (0..depth).for_each(|_| whole.extend_from_slice(open.as_bytes()));
     whole.append(&mut bytes);
-    if !chance.once_in(3) {
+    if !rng.once_in(3) {
         (0..depth).for_each(|_| whole.extend_from_slice(close.as_bytes()));
     }
     whole
 }
 
-/// A place between two bytes.
-fn place(bytes: &[u8], chance: &mut Chance) -> usize {
-    chance.below(bytes.len() + 1)
+/// A random position between two bytes.
+fn random_position(bytes: &[u8], rng: &mut FuzzRng) -> usize {
+    rng.below(bytes.len() + 1)
 }
 
-/// Some of the bytes; more often few than many.
-fn part(bytes: &[u8], chance: &mut Chance) -> std::ops::Range<usize> {
-    let start = place(bytes, chance);
-    let most = if chance.once_in(4) { bytes.len() } else { 16 };
-    start..(start + chance.below(most + 1)).min(bytes.len())
+/// A random range, usually short.
+fn random_range(bytes: &[u8], rng: &mut FuzzRng) -> std::ops::Range<usize> {
+    let start = random_position(bytes, rng);
+    let max = if rng.once_in(4) { bytes.len() } else { 16 };
+    start..(start + rng.below(max + 1)).min(bytes.len())
 }
 
-/// A whole line, where there are lines.
-fn line(bytes: &[u8], chance: &mut Chance) -> std::ops::Range<usize> {
-    let at = place(bytes, chance);
+/// The range of a random line.
+fn random_line(bytes: &[u8], rng: &mut FuzzRng) -> std::ops::Range<usize> {
+    let at = random_position(bytes, rng);
     let start = bytes[..at].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let end = bytes[at..].iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |end| at + end + 1);
     start..end
 }
 
-fn step(bytes: &mut Vec<u8>, pool: &[Vec<u8>], words: &[Vec<u8>], chance: &mut Chance) {
-    match chance.below(11) {
+fn mutate_once(bytes: &mut Vec<u8>, pool: &[Vec<u8>], tokens: &[Vec<u8>], rng: &mut FuzzRng) {
+    match rng.below(11) {
         0 => {
-            let at = chance.below(bytes.len());
-            let mask = 1 << chance.below(8);
+            let at = rng.below(bytes.len());
+            let mask = 1 << rng.below(8);
             if let Some(byte) = bytes.get_mut(at) {
                 *byte ^= mask;
             }
         }
         1 => {
-            let (at, fresh) = (chance.below(bytes.len()), chance.byte());
+            let (at, fresh) = (rng.below(bytes.len()), rng.byte());
             if let Some(byte) = bytes.get_mut(at) {
                 *byte = fresh;
             }
         }
-        2 => drop(bytes.drain(part(bytes, chance))),
-        3 => drop(bytes.drain(line(bytes, chance))),
+        2 => drop(bytes.drain(random_range(bytes, rng))),
+        3 => drop(bytes.drain(random_line(bytes, rng))),
         4 => {
-            let copied = bytes[line(bytes, chance)].to_vec();
-            let at = line(bytes, chance).start;
+            let copied = bytes[random_line(bytes, rng)].to_vec();
+            let at = random_line(bytes, rng).start;
             bytes.splice(at..at, copied);
         }
         5 => {
-            let copied = bytes[part(bytes, chance)].to_vec();
-            let at = place(bytes, chance);
+            let copied = bytes[random_range(bytes, rng)].to_vec();
+            let at = random_position(bytes, rng);
             bytes.splice(at..at, copied);
         }
         6 => {
-            let at = place(bytes, chance);
-            bytes.splice(at..at, token(words, chance));
+            let at = random_position(bytes, rng);
+            bytes.splice(at..at, token(tokens, rng));
         }
         7 => {
-            let range = part(bytes, chance);
-            bytes.splice(range, token(words, chance));
+            let range = random_range(bytes, rng);
+            bytes.splice(range, token(tokens, rng));
         }
-        // One word replaces another, so that the shape stays.
+        // This mutation replaces a whole word, which preserves the structure of the input.
         8 => {
-            let at = place(bytes, chance);
+            let at = random_position(bytes, rng);
             let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
             let start = bytes[..at].iter().rposition(|byte| !is_word(byte)).map_or(0, |end| end + 1);
             let end = bytes[at..].iter().position(|byte| !is_word(byte)).map_or(bytes.len(), |end| at + end);
-            bytes.splice(start..end, token(words, chance));
+            bytes.splice(start..end, token(tokens, rng));
         }
         9 => {
-            let Some(other) = chance.of(pool) else { return };
-            let copied = other[part(other, chance)].to_vec();
-            let range = part(bytes, chance);
+            let Some(other) = rng.choose(pool) else { return };
+            let copied = other[random_range(other, rng)].to_vec();
+            let range = random_range(bytes, rng);
             bytes.splice(range, copied);
         }
-        _ => bytes.truncate(place(bytes, chance)),
+        _ => bytes.truncate(random_position(bytes, rng)),
     }
 }

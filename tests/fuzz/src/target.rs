@@ -1,41 +1,41 @@
-//! Every parser that is tried: what it begins with, and how a case is fed to it.
+//! The fuzz targets: each parser's seed corpus and how to feed it a case.
 //!
-//! A target returns the shape of its answer. Similar answers have the same shape, so a
-//! new shape shows that a case led somewhere new.
+//! A target returns the shape of its result. Similar results have the same shape, so a new shape indicates that a case
+//! reached new behaviour.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 mod simulator;
 mod language;
-mod typed;
+mod user_input;
 mod wire;
 mod host;
-mod shown;
+mod rendering;
 
-/// A parser.
-pub struct Target {
+/// A parser to fuzz.
+pub struct FuzzTarget {
     pub name: &'static str,
-    pub what: &'static str,
-    /// Real input to begin with.
+    pub description: &'static str,
+    /// Returns the seed corpus.
     pub corpus: fn() -> Vec<Vec<u8>>,
-    /// Feeds a case, and returns the shape of the answer.
+    /// Runs the parser on one input. Returns a hash that classifies the result (its shape).
     pub feed: fn(&[u8]) -> u64,
 }
 
-/// All of them: the simulator's first.
-pub fn all() -> &'static [Target] {
+/// Returns all targets, starting with the SQL Server simulator's.
+pub fn all() -> &'static [FuzzTarget] {
     const COUNT: usize = simulator::ALL.len()
         + language::ALL.len()
-        + typed::ALL.len()
+        + user_input::ALL.len()
         + wire::ALL.len()
         + host::ALL.len()
-        + shown::ALL.len();
-    static ALL: std::sync::LazyLock<Vec<Target>> = std::sync::LazyLock::new(|| {
+        + rendering::ALL.len();
+    static ALL: std::sync::LazyLock<Vec<FuzzTarget>> = std::sync::LazyLock::new(|| {
         let mut all = Vec::with_capacity(COUNT);
-        for some in [simulator::ALL, language::ALL, typed::ALL, wire::ALL, host::ALL, shown::ALL] {
-            all.extend(some.iter().map(|Target { name, what, corpus, feed }| Target {
+        for some in [simulator::ALL, language::ALL, user_input::ALL, wire::ALL, host::ALL, rendering::ALL] {
+            all.extend(some.iter().map(|FuzzTarget { name, description: what, corpus, feed }| FuzzTarget {
                 name,
-                what,
+                description: what,
                 corpus: *corpus,
                 feed: *feed,
             }));
@@ -45,16 +45,16 @@ pub fn all() -> &'static [Target] {
     &ALL
 }
 
-/// A text as a parser of texts is given one: what is no UTF-8 never reaches it.
+/// Converts a case to text. Text parsers never receive invalid UTF-8.
 fn text(case: &[u8]) -> String {
     String::from_utf8_lossy(case).into_owned()
 }
 
-/// The shape of an answer, without numbers and quoted text: answers that differ only in these are alike.
-fn shape(answer: &str) -> u64 {
+/// Hashes a result, ignoring digits and quoted text, so that similar results have the same shape.
+fn shape(result: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     let mut quoted = false;
-    for c in answer.chars().take(2_000) {
+    for c in result.chars().take(2_000) {
         quoted ^= matches!(c, '"' | '`');
         if !quoted && !c.is_ascii_digit() {
             c.hash(&mut hasher);
@@ -63,14 +63,14 @@ fn shape(answer: &str) -> u64 {
     hasher.finish()
 }
 
-fn shape_of<T: std::fmt::Debug, E: std::fmt::Display>(answer: Result<T, E>) -> u64 {
-    match answer {
+fn shape_of<T: std::fmt::Debug, E: std::fmt::Display>(result: Result<T, E>) -> u64 {
+    match result {
         Ok(value) => shape(&format!("{value:?}").chars().take(400).collect::<String>()),
         Err(error) => shape(&error.to_string()),
     }
 }
 
-/// Several answers as one.
-fn all_of(shapes: impl IntoIterator<Item = u64>) -> u64 {
+/// Combines the hashes (shapes) of several parser results into one hash.
+fn combine_shapes(shapes: impl IntoIterator<Item = u64>) -> u64 {
     shapes.into_iter().fold(0, |sum: u64, shape| sum.rotate_left(7) ^ shape)
 }

@@ -1,43 +1,49 @@
-//! Each parser is fed with all kinds of bytes for a moment, and none may be brought down.
-//! `cargo fuzz-parsers --seconds 60` takes more time. A parser that breaks must be found.
+//! Fuzzes each parser briefly; none may fail. `cargo fuzz-parsers --seconds 60` runs longer. Also checks that the
+//! fuzzer detects a broken parser.
 
 use std::time::Duration;
 
 use baton_fuzz::{
-    hunt::{feed, hunt},
-    target::{self, Target},
+    fuzzer::{feed, fuzz},
+    target::{self, FuzzTarget},
 };
 
-/// Seconds for each parser.
+/// The fuzzing time per parser.
 fn time() -> Duration {
     let seconds = std::env::var("BATON_FUZZ_SECONDS").ok().and_then(|text| text.parse().ok());
     Duration::from_secs_f64(seconds.unwrap_or(0.5))
 }
 
 #[test]
-fn no_parser_is_brought_down_by_whatever_bytes() {
+fn parsers_survive_short_fuzzing_run() {
     let seed = std::env::var("BATON_FUZZ_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(20_26_11);
     for target in target::all() {
-        match hunt(target, seed, time(), None) {
-            Ok(figures) => {
-                eprintln!("{}: {figures}", target.name);
-                assert!(figures.cases > 0 && figures.shapes > 1, "{} answers everything alike: {figures}", target.name);
+        match fuzz(target, seed, time(), None) {
+            Ok(stats) => {
+                eprintln!("{}: {stats}", target.name);
+                assert!(stats.cases > 0 && stats.shapes > 1, "{} produced only one result shape: {stats}", target.name);
             }
-            Err(find) => {
-                panic!("{} (seed {seed}): {}: {:?}", target.name, find.what, String::from_utf8_lossy(&find.case))
+            Err(failure) => {
+                panic!(
+                    "{} (seed {seed}): {}: {:?}",
+                    target.name,
+                    failure.message,
+                    String::from_utf8_lossy(&failure.case)
+                )
             }
         }
     }
 }
 
-/// The files of the repository must be understood: a target that refuses all of them would only test refusals.
+/// Each fuzz target must handle the repository's own files. A target that rejected them all would test only its error
+/// paths.
 #[test]
-fn what_is_real_is_understood() {
+fn unmodified_seed_inputs_pass_every_fuzz_target() {
     for target in target::all() {
         let corpus = (target.corpus)();
-        assert!(!corpus.is_empty(), "{} begins with nothing", target.name);
+        assert!(!corpus.is_empty(), "{} has an empty corpus", target.name);
         for case in &corpus {
-            feed(target, case).unwrap_or_else(|find| panic!("{}: {}", target.name, find.what));
+            feed(target, case).unwrap_or_else(|failure| panic!("{}: {}", target.name, failure.message));
         }
     }
 }
@@ -47,24 +53,24 @@ fn seeded() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_parser_that_breaks_is_found_and_so_is_one_that_takes_too_long() {
-    let breaks = Target {
+fn fuzzer_detects_panicking_and_slow_parsers() {
+    let panicking = FuzzTarget {
         name: "breaks",
-        what: "",
+        description: "",
         corpus: seeded,
         feed: |case| {
             assert!(!case.windows(2).any(|two| two == b"[["), "two brackets");
             0
         },
     };
-    let find = hunt(&breaks, 1, Duration::from_secs(20), None).expect_err("found");
-    assert!(find.what.contains("two brackets"), "{}", find.what);
-    assert!(feed(&breaks, &find.case).is_err(), "the case does it again");
-    assert!(feed(&breaks, b"[ [").is_ok());
+    let failure = fuzz(&panicking, 1, Duration::from_secs(20), None).expect_err("found");
+    assert!(failure.message.contains("two brackets"), "{}", failure.message);
+    assert!(feed(&panicking, &failure.case).is_err(), "the saved case reproduces the failure");
+    assert!(feed(&panicking, b"[ [").is_ok());
 
-    let slow = Target {
+    let slow = FuzzTarget {
         name: "slow",
-        what: "",
+        description: "",
         corpus: seeded,
         feed: |case| {
             let mut sum = 1_u64;
@@ -77,6 +83,6 @@ fn a_parser_that_breaks_is_found_and_so_is_one_that_takes_too_long() {
             sum
         },
     };
-    let find = hunt(&slow, 1, Duration::from_secs(30), None).expect_err("found");
-    assert!(find.what.contains("of the processor's time"), "{}", find.what);
+    let failure = fuzz(&slow, 1, Duration::from_secs(30), None).expect_err("found");
+    assert!(failure.message.contains("of CPU time"), "{}", failure.message);
 }

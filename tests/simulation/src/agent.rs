@@ -1,92 +1,93 @@
-//! A simulated agent: the real parts, put together as in `baton-agent`, on a simulated host, disk and network.
+//! A simulated agent: the real components, assembled as in `baton-agent`, on a simulated host, disk and network.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use baton_agent::{
-    distrust::Distrust,
-    executor::{self, Executor, crash::Crash},
-    guard,
-    host::Host,
-    journal::Journal,
-    performer::Performer,
+    executor::{self, TaskExecutor, failpoints::FailpointHook},
+    fencing::{
+        supervisor,
+        watchdog::{Watchdog, WatchdogMode, WatchdogOptions},
+    },
+    host::HostEnvironment,
     policy::Policy,
+    runner::ActionRunner,
     secrets::SecretStore,
-    session,
-    shared_state::SharedHostState,
-    watchdog::{Mode, Watchdog, WatchdogOptions},
+    session::{self, revoked_coordinators::RevokedCoordinators},
+    state::{journal::Journal, shared_state::SharedHostState},
 };
 use baton_model::ids::HostName;
 use baton_platform::{
-    address::Address,
+    address::HostPort,
     backoff::BackoffOptions,
-    random::Random,
-    tls::{ConnectOptions, Connector, ReloadableTls},
+    random::RandomSource,
+    tls::{ConnectOptions, MtlsConnector, ReloadableTlsIdentity},
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock::MachineClock, deed::Doors, disk::Disk, network::Network};
+use crate::{clock::MachineClock, deed::SimulatedHostAccess, disk::SimulatedDisk, network::SimulatedNetwork};
 
 const POLICY: &str = "services = ['*']\nprograms = ['/sim/*']\npaths = ['/sim/*']\ndatabases = ['*']";
 
-/// What one life of the agent process starts with.
-pub struct Agent {
-    pub doors: Doors,
+/// The configuration and resources for one simulated agent process, from its start to its exit.
+pub struct SimulatedAgent {
+    pub host_access: SimulatedHostAccess,
     pub clock: MachineClock,
-    pub disk: Disk,
-    pub network: Network,
+    pub disk: SimulatedDisk,
+    pub network: SimulatedNetwork,
     pub node: usize,
-    pub tls: Arc<ReloadableTls>,
-    pub crash: Arc<dyn Crash>,
+    pub tls: Arc<ReloadableTlsIdentity>,
+    pub crash: Arc<dyn FailpointHook>,
     pub directory: PathBuf,
-    pub coordinators: Vec<Address>,
+    pub coordinators: Vec<HostPort>,
     pub seed: u64,
-    /// `machine` names the current boot of the machine; `rebooted` says that no agent has run since then.
+    /// Identifies the machine's current boot. The related field `rebooted` is true if no agent has run since that boot.
     pub machine: String,
     pub rebooted: bool,
     pub has_watchdog: bool,
-    /// Whether the agent learns of coordinators that its configuration does not name.
-    pub learns: bool,
+    /// Whether the agent discovers coordinators that its configuration does not list.
+    pub discovers_coordinators: bool,
 }
 
-impl Agent {
-    /// Runs until the journal fails.
+impl SimulatedAgent {
+    /// Runs the simulated agent. Returns only if its journal fails.
     pub async fn run(self) -> Result<(), String> {
-        let life = self.doors.life.clone();
+        let life = self.host_access.life.clone();
         let clock = Arc::new(self.clock.clone());
         let mut journal = Journal::open_backend(self.disk.open(&life)).map_err(|error| error.to_string())?;
         let now_ms = baton_platform::clock::Clock::boot_ms(clock.as_ref());
         journal.begin_waiting_on(&self.machine, self.rebooted, now_ms).map_err(|error| error.to_string())?;
         let host_state = SharedHostState::new(clock.clone(), journal.ledger());
-        let random = Random::from_seed(self.seed);
+        let random = RandomSource::from_seed(self.seed);
         let policy = Policy::parse(&self.directory.join("policy.toml"), POLICY).map_err(|error| error.to_string())?;
-        let host = Host { respondent: Some(Arc::new(self.doors.clone())), ..Host::default() };
-        let host_name = self.doors.host.parse::<HostName>().map_err(|error| error.to_string())?;
-        let performer = Performer {
+        let host =
+            HostEnvironment { simulator: Some(Arc::new(self.host_access.clone())), ..HostEnvironment::default() };
+        let host_name = self.host_access.host.parse::<HostName>().map_err(|error| error.to_string())?;
+        let performer = ActionRunner {
             policy: Arc::new(ArcSwap::from_pointee(policy)),
             secrets: Arc::new(SecretStore::new(Default::default())),
             host,
-            bind: self.doors.bind(),
+            bind: self.host_access.bind(),
         };
-        let options = executor::Options {
+        let options = executor::ExecutorOptions {
             host_name: host_name.clone(),
             state_directory: self.directory.clone(),
-            performer: performer.clone(),
+            runner: performer.clone(),
             clock: clock.clone(),
             tasks_max: 8,
             observations_max: 8,
             crash: self.crash.clone(),
             host_state: host_state.clone(),
         };
-        let (executor, handle) = Executor::new(options, journal);
+        let (executor, handle) = TaskExecutor::new(options, journal);
         let stop = CancellationToken::new();
         let watchdog = if self.has_watchdog {
-            Watchdog::over(Box::new(self.doors.clone()))
+            Watchdog::simulated(Box::new(self.host_access.clone()))
         } else {
-            let none = WatchdogOptions { mode: Mode::Off, ..WatchdogOptions::default() };
+            let none = WatchdogOptions { mode: WatchdogMode::Off, ..WatchdogOptions::default() };
             Watchdog::new(none)
         };
-        let guarding = guard::Options {
+        let guarding = supervisor::SupervisorOptions {
             host_name,
             performer,
             clock: clock.clone(),
@@ -95,10 +96,10 @@ impl Agent {
             random: random.fork(),
             watchdog,
         };
-        tokio::spawn(guard::run(guarding, host_state.clone(), CancellationToken::new()));
+        tokio::spawn(supervisor::run(guarding, host_state.clone(), CancellationToken::new()));
         let connector =
-            Connector::new(self.network.dialler(self.node, &life), self.tls.clone(), ConnectOptions::default());
-        let session = session::Options {
+            MtlsConnector::new(self.network.dialler(self.node, &life), self.tls.clone(), ConnectOptions::default());
+        let session = session::CoordinatorSessionOptions {
             connector,
             clock,
             boot: format!("{:016x}", random.next_u64()),
@@ -111,22 +112,23 @@ impl Agent {
             confirmations: Default::default(),
             gauge: Default::default(),
             directory: Default::default(),
-            distrust: Distrust::new(self.coordinators.len()),
+            distrust: RevokedCoordinators::new(self.coordinators.len()),
         };
         for address in &self.coordinators {
-            tokio::spawn(session::hold(session.clone(), address.clone(), handle.clone(), stop.clone()));
+            tokio::spawn(session::maintain_session(session.clone(), address.clone(), handle.clone(), stop.clone()));
         }
-        if self.learns {
+        if self.discovers_coordinators {
             std::fs::create_dir_all(&self.directory).map_err(|error| error.to_string())?;
             let file = self.coordinators.clone();
-            tokio::spawn(session::directory::keep(session, file, handle.clone(), stop.clone()));
+            tokio::spawn(session::discovery::maintain_discovered_sessions(session, file, handle.clone(), stop.clone()));
         }
         drop(handle);
         let ended = executor.run(stop.clone()).await;
         stop.cancel();
-        // Like the real program, an agent without a journal ends only when nothing exclusive runs on its host any more.
+        // After a journal failure, keep the agent alive until no exclusive component runs on its host, as the real
+        // agent does.
         if ended.is_err() {
-            guard::until_harmless(&host_state).await;
+            supervisor::wait_until_fenced(&host_state).await;
         }
         ended.map_err(|error| error.to_string())
     }

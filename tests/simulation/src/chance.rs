@@ -1,16 +1,18 @@
-//! Random numbers that do not depend on what was drawn before: each sequence comes from the seed and from names.
+//! Independent random streams, each derived from the seed and a list of names.
 //!
-//! Taking one fault out of a plan therefore changes nothing about the others, so plans can be made smaller.
+//! Because the streams are independent, removing one fault from a simulation plan does not change the others. Shrinking
+//! a failing plan relies on this.
 
 use crate::entropy::mix;
 
-/// A sequence of random numbers. Each list of names has its own.
+/// A deterministic random number generator derived from the seed and a list of names. Different lists give independent
+/// streams.
 #[derive(Debug, Clone)]
-pub struct Chance {
+pub struct NamedRandomStream {
     state: u64,
 }
 
-impl Chance {
+impl NamedRandomStream {
     pub fn of(seed: u64, names: &[&str]) -> Self {
         let mut state = mix(seed.wrapping_add(0x51_7C_C1_B7_27_22_0A_95));
         for name in names {
@@ -22,14 +24,14 @@ impl Chance {
         Self { state }
     }
 
-    pub fn draw(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         mix(self.state)
     }
 
-    /// From 0 to `limit`, both included.
+    /// Returns a number from 0 to `limit`, inclusive.
     pub fn up_to(&mut self, limit: u64) -> u64 {
-        self.draw() % (limit + 1)
+        self.next_u64() % (limit + 1)
     }
 
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
@@ -37,11 +39,11 @@ impl Chance {
     }
 
     pub fn one_in(&mut self, n: u64) -> bool {
-        self.draw().is_multiple_of(n)
+        self.next_u64().is_multiple_of(n)
     }
 
     pub fn percent(&mut self, percent: u64) -> bool {
-        self.draw() % 100 < percent
+        self.next_u64() % 100 < percent
     }
 
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {

@@ -1,4 +1,4 @@
-//! A machine's clocks: they count local time, which drifts, jumps and begins anew with the machine.
+//! A simulated machine's clocks. They count local time, which drifts, jumps and resets on reboot.
 
 use std::sync::{
     Arc,
@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use crate::entropy::BEGIN_UNIX_MS;
 
-/// How far the wall clock of a machine is off. Clones are the same.
+/// The offset of a machine's wall clock. Clones share state.
 #[derive(Debug, Clone, Default)]
-pub struct WallOffset(Arc<AtomicI64>);
+pub struct WallClockOffset(Arc<AtomicI64>);
 
-impl WallOffset {
+impl WallClockOffset {
     pub fn set_ms(&self, ms: i64) {
         self.0.store(ms, Ordering::SeqCst);
     }
@@ -23,9 +23,9 @@ impl WallOffset {
 /// The clocks as one process on the machine sees them. Create and read them inside the runtime of that process.
 #[derive(Debug, Clone)]
 pub struct MachineClock {
-    pub offset: WallOffset,
-    /// When the process started, by the machine's own clock: `boot_ms` after the
-    /// machine did, `lived_ms` after the world began.
+    pub offset: WallClockOffset,
+    /// The milliseconds from the machine's boot to the start of this process, by the machine's own clock. `lived_ms` is
+    /// the same moment measured from the start of the simulation.
     pub boot_ms: u64,
     pub lived_ms: u64,
     pub started: Instant,

@@ -1,4 +1,4 @@
-//! A coordinator of the simulation: the whole node, over a simulated network, clock and disk.
+//! A simulated coordinator: the complete real node on a simulated network, clock and disk.
 
 use std::{
     collections::BTreeMap,
@@ -8,70 +8,75 @@ use std::{
 };
 
 use baton_coordinator::{
-    anew,
-    config::{Config, Delivery, Member, Notices, Raft, Secrets},
+    cluster::restore,
+    config::{
+        AgentDeliveryConfig, CoordinatorConfig, CoordinatorMemberConfig, NotificationsConfig, RaftConfig, SecretsConfig,
+    },
     node,
-    replica::ApplyObserver,
+    state::replica::ApplyObserver,
 };
-use baton_log::Storage;
-use baton_platform::tls::{ConnectOptions, Connector, ReloadableTls};
+use baton_log::StorageOptions;
+use baton_platform::tls::{ConnectOptions, MtlsConnector, ReloadableTlsIdentity};
 use tokio_util::sync::CancellationToken;
 
-use crate::{clock::MachineClock, disk::Disk, life::Life, network::Network};
+use crate::{
+    clock::MachineClock, disk::SimulatedDisk, incarnation::SimulatedProcessInstance, network::SimulatedNetwork,
+};
 
-/// The coordinators with which a world begins.
+/// The initial coordinators of a simulation.
 pub const NAMES: [&str; 3] = ["c1", "c2", "c3"];
-/// More coordinators, which run in some worlds until an operator adds them to the cluster.
-pub const NEWCOMERS: [&str; 2] = ["c4", "c5"];
+/// Spare coordinators that run in some simulations until an operator adds them to the cluster.
+pub const SPARE_COORDINATORS: [&str; 2] = ["c4", "c5"];
 pub const CLUSTER: &str = "simulated";
 pub const PORT: u16 = 7400;
-/// The ending of a backup that waits beside a coordinator's data folder to be restored.
-pub const BACKUP: &str = "baton";
-/// The file of the log in the data folder.
-const LOG: &str = "log.redb";
+/// The file extension of a backup that is waiting next to a coordinator's data directory to be restored.
+pub const BACKUP_EXTENSION: &str = "baton";
+/// The Raft log's file name in the data directory.
+const LOG_FILE: &str = "log.redb";
 
-/// What one life of the coordinator process starts with.
-pub struct Coordinator {
-    pub life: Arc<Life>,
+/// The configuration and resources for one simulated coordinator process, from its start to its exit.
+pub struct SimulatedCoordinator {
+    pub life: Arc<SimulatedProcessInstance>,
     pub clock: MachineClock,
-    pub disk: Disk,
-    pub network: Network,
+    pub disk: SimulatedDisk,
+    pub network: SimulatedNetwork,
     pub node: usize,
-    pub tls: Arc<ReloadableTls>,
+    pub tls: Arc<ReloadableTlsIdentity>,
     pub observer: Arc<dyn ApplyObserver>,
-    /// Entries between two snapshots.
+    /// The number of Raft log entries between two snapshots.
     pub snapshot_every: u64,
-    /// The folder for files beside the log, in worlds in which the cluster may begin anew. It is in the real file
+    /// The directory for files other than the Raft log, in simulations with disaster recovery. It is on the real file
     /// system, so simulated power cuts do not affect it.
     pub data: Option<PathBuf>,
-    /// Whether `[members]` also lists the newcomers, as an operator writes it once they may have joined.
+    /// Whether the `[members]` table of this coordinator's configuration also lists the spare coordinators.
     pub lists_all: bool,
 }
 
-impl Coordinator {
-    fn config(&self) -> Config {
+impl SimulatedCoordinator {
+    fn config(&self) -> CoordinatorConfig {
         let number = |name: &str| name.trim_start_matches('c').parse::<u64>().expect("a c and its number");
-        let member = |name: &str| Member { name: name.to_owned(), address: format!("{name}:{PORT}") };
+        let member = |name: &str| CoordinatorMemberConfig { name: name.to_owned(), address: format!("{name}:{PORT}") };
         let own = self.life.name.as_str();
-        let known = NAMES.into_iter().chain(NEWCOMERS.into_iter().filter(|_| self.lists_all)).chain([own]);
-        let members: BTreeMap<String, Member> = known.map(|name| (number(name).to_string(), member(name))).collect();
-        Config {
+        let known = NAMES.into_iter().chain(SPARE_COORDINATORS.into_iter().filter(|_| self.lists_all)).chain([own]);
+        let members: BTreeMap<String, CoordinatorMemberConfig> =
+            known.map(|name| (number(name).to_string(), member(name))).collect();
+        CoordinatorConfig {
             cluster: CLUSTER.to_owned(),
             id: number(own),
             listen: ([10, 0, 0, 1], PORT).into(),
             identity: PathBuf::new(),
             data: self.data.clone().unwrap_or_default(),
             members,
-            raft: Raft {
+            raft: RaftConfig {
                 heartbeat_ms: 250,
                 election_min_ms: 700,
                 election_max_ms: 1_100,
                 snapshot_every: self.snapshot_every,
             },
-            delivery: Delivery { heartbeat_ms: 1_000, unreachable_after_ms: 4_000 },
+            delivery: AgentDeliveryConfig { heartbeat_ms: 1_000, unreachable_after_ms: 4_000 },
             http: None,
-            notices: Notices::default(),
-            secrets: Secrets::default(),
+            notices: NotificationsConfig::default(),
+            secrets: SecretsConfig::default(),
             credentials_directory: None,
         }
     }
@@ -79,59 +84,59 @@ impl Coordinator {
     pub async fn run(self) -> Result<(), String> {
         let config = self.config();
         if let Some(data) = &self.data {
-            let backup = data.with_extension(BACKUP);
+            let backup = data.with_extension(BACKUP_EXTENSION);
             if backup.exists() {
                 self.restore(&config, data, &backup).await?;
-            } else if anew::is_wished(data) {
-                self.begin_anew(&config, data).await?;
+            } else if restore::is_requested(data) {
+                self.force_quorum(&config, data).await?;
             }
         }
-        let world = node::World {
+        let world = node::CoordinatorDependencies {
             clock: Arc::new(self.clock.clone()),
             connector: self.connector(),
             tls: self.tls.clone(),
             dial: self.network.dialler(self.node, &self.life),
             listener: self.network.listen(self.node, &self.life),
-            storage: Storage::backend(self.disk.open(&self.life)).inline_commit(),
+            storage: StorageOptions::backend(self.disk.open(&self.life)).inline_commit(),
             data: self.data.clone(),
-            pages: None,
+            http_listener: None,
             observer: Some(self.observer.clone()),
         };
         let bootstrap = self.life.name == NAMES[0];
         node::run(config, world, bootstrap, CancellationToken::new()).await.map_err(|error| format!("{error:#}"))
     }
 
-    fn connector(&self) -> Connector {
+    fn connector(&self) -> MtlsConnector {
         let dial = self.network.dialler(self.node, &self.life);
-        Connector::new(dial, self.tls.clone(), ConnectOptions::default())
+        MtlsConnector::new(dial, self.tls.clone(), ConnectOptions::default())
     }
 
-    /// Begins the cluster anew with this coordinator alone, after the majority was lost.
-    /// The log becomes a real file for that time.
-    async fn begin_anew(&self, config: &Config, data: &Path) -> Result<(), String> {
-        let log = data.join(LOG);
-        fs::write(&log, self.disk.content()).map_err(|error| failed(&log, &error))?;
-        let itself = node::itself(config).map_err(|error| format!("{error:#}"))?;
-        anew::carry_out(config, itself, &[]).await.map_err(|fault| fault.to_string())?;
-        self.take_in(&log)
+    /// Forces a new quorum with this coordinator alone, after the majority was lost. The Raft log is temporarily copied
+    /// to a real file.
+    async fn force_quorum(&self, config: &CoordinatorConfig, data: &Path) -> Result<(), String> {
+        let log = data.join(LOG_FILE);
+        fs::write(&log, self.disk.content()).map_err(|error| format_io_error(&log, &error))?;
+        let own_node = node::local_node(config).map_err(|error| format!("{error:#}"))?;
+        restore::execute_pending(config, own_node, &[]).await.map_err(|fault| fault.to_string())?;
+        self.import_log(&log)
     }
 
-    /// Begins the cluster anew with a backup, as `baton-coordinator --restore` does.
-    async fn restore(&self, config: &Config, data: &Path, backup: &Path) -> Result<(), String> {
-        let (itself, connector) = (node::itself(config).map_err(|error| format!("{error:#}"))?, self.connector());
-        anew::survivors(config, &itself, &connector).await.map_err(|fault| fault.to_string())?;
-        anew::restore(config, itself, backup, &self.clock).await.map_err(|fault| fault.to_string())?;
-        self.take_in(&data.join(LOG))?;
-        fs::remove_file(backup).map_err(|error| failed(backup, &error))
+    /// Restores the cluster from a backup, as `baton-coordinator --restore` does.
+    async fn restore(&self, config: &CoordinatorConfig, data: &Path, backup: &Path) -> Result<(), String> {
+        let (own_node, connector) = (node::local_node(config).map_err(|error| format!("{error:#}"))?, self.connector());
+        restore::check_surviving_logs(config, &own_node, &connector).await.map_err(|fault| fault.to_string())?;
+        restore::restore(config, own_node, backup, &self.clock).await.map_err(|fault| fault.to_string())?;
+        self.import_log(&data.join(LOG_FILE))?;
+        fs::remove_file(backup).map_err(|error| format_io_error(backup, &error))
     }
 
     /// Moves the log from the real file to the simulated disk.
-    fn take_in(&self, log: &Path) -> Result<(), String> {
-        self.disk.replace(fs::read(log).map_err(|error| failed(log, &error))?);
-        fs::remove_file(log).map_err(|error| failed(log, &error))
+    fn import_log(&self, log: &Path) -> Result<(), String> {
+        self.disk.replace(fs::read(log).map_err(|error| format_io_error(log, &error))?);
+        fs::remove_file(log).map_err(|error| format_io_error(log, &error))
     }
 }
 
-fn failed(file: &Path, error: &io::Error) -> String {
+fn format_io_error(file: &Path, error: &io::Error) -> String {
     format!("{}: {error}", file.display())
 }

@@ -1,79 +1,80 @@
-//! Simulated actions: the executor runs them in place of the real ones, and they change the [`Ground`].
+//! Simulated actions, which the agent's executor runs in place of the real ones. They change the [`SimulatedHosts`].
 //!
-//! Some can be observed and some cannot, and each can fail, hang or end unclear. They keep the contract of [`Perform`]:
-//! cancelling an action also ends what it started, and a failure that is called certain is certain. Whether an action
-//! may be repeated follows the rule of the real action, because the executor relies on it.
+//! The agent can observe the effect of some actions but not of others. Each can fail, hang or have an unknown outcome.
+//! They follow the contract of [`HostAction`]: cancelling an action also stops what it started, and an action that
+//! reports a definite failure had no effect. Each is idempotent exactly when the real action is, because the executor
+//! relies on that.
 
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use baton_agent::{
-    action::{Context, Effect, Failure, Perform},
-    host::Respond,
-    performer::Bind,
-    probe::Answer,
-    watchdog::Timer,
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    fencing::watchdog::SimulatedWatchdog,
+    host::HostSimulator,
+    probe::ProbeResult,
+    runner::ActionFactory,
 };
 use baton_model::{
     action::Action,
     group::ComponentProbe,
-    outcome::{Fault, Observation},
-    time::Span,
+    outcome::{DryRunObservation, Fault},
+    time::TimeSpan,
 };
 
 use crate::{
-    ground::{Ending, Ground, Waiting, Work},
-    life::Life,
-    world::TICK_MS,
+    ground::{HostJobHandle, HostOperation, SimulatedHosts, SimulatedJobOutcome},
+    incarnation::SimulatedProcessInstance,
+    simulator::TICK_MS,
 };
 
-/// How long an observation waits for a start or stop that is under way.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// The watchdog resets the host this much later than the agent asks for, as with a real device. The
-/// agent first has time to kill what does not stop.
-const BEYOND_MS: u64 = 2_000;
+/// How long a check of a service's state waits for a start or stop that is in progress.
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The watchdog resets the host this much later than the agent requests, like a real device. This gives the agent time
+/// to kill services that do not stop.
+const WATCHDOG_GRACE_MS: u64 = 2_000;
 
-/// One process's access to its host.
+/// One process's access to its simulated host.
 #[derive(Clone)]
-pub struct Doors {
-    pub ground: Ground,
+pub struct SimulatedHostAccess {
+    pub ground: SimulatedHosts,
     pub host: String,
-    pub life: Arc<Life>,
+    pub life: Arc<SimulatedProcessInstance>,
 }
 
-enum Kind {
-    Do { work: Work, observable: bool, repeatable: bool, blind: bool },
+enum SimulatedActionKind {
+    Change { work: HostOperation, observable: bool, repeatable: bool, blind: bool },
     Check { service: String, runs: bool },
 }
 
-struct Deed {
-    doors: Doors,
-    kind: Kind,
+struct SimulatedAction {
+    access: SimulatedHostAccess,
+    kind: SimulatedActionKind,
 }
 
-impl Doors {
-    pub fn bind(&self) -> Bind {
-        let doors = self.clone();
+impl SimulatedHostAccess {
+    pub fn bind(&self) -> ActionFactory {
+        let access = self.clone();
         Arc::new(move |action| {
-            let kind = kind(action)?;
-            Ok(Box::new(Deed { doors: doors.clone(), kind }) as Box<dyn Perform>)
+            let kind = action_kind(action)?;
+            Ok(Box::new(SimulatedAction { access: access.clone(), kind }) as Box<dyn HostAction>)
         })
     }
 }
 
-fn kind(action: &Action) -> Result<Kind, Fault> {
-    let service = |work| Kind::Do { work, observable: true, repeatable: true, blind: true };
+fn action_kind(action: &Action) -> Result<SimulatedActionKind, Fault> {
+    let service = |work| SimulatedActionKind::Change { work, observable: true, repeatable: true, blind: true };
     Ok(match action {
-        Action::ServiceStart(start) => service(Work::Start(start.name.clone())),
-        Action::ServiceStop(stop) => service(Work::Stop(stop.name.clone())),
-        Action::ServiceRunning(running) => Kind::Check { service: running.name.clone(), runs: true },
-        Action::ServiceStopped(stopped) => Kind::Check { service: stopped.name.clone(), runs: false },
+        Action::ServiceStart(start) => service(HostOperation::Start(start.name.clone())),
+        Action::ServiceStop(stop) => service(HostOperation::Stop(stop.name.clone())),
+        Action::ServiceRunning(running) => SimulatedActionKind::Check { service: running.name.clone(), runs: true },
+        Action::ServiceStopped(stopped) => SimulatedActionKind::Check { service: stopped.name.clone(), runs: false },
         Action::SqlExec(exec) => {
             let key = exec.statements.first().and_then(|statement| statement.params.first());
             let key = key.and_then(|key| key.as_str()).unwrap_or_default().to_owned();
             let observable = exec.unless.is_some();
-            Kind::Do {
-                work: Work::Insert(key),
+            SimulatedActionKind::Change {
+                work: HostOperation::Insert(key),
                 observable,
                 repeatable: observable || exec.repeatable,
                 blind: exec.repeatable,
@@ -82,14 +83,14 @@ fn kind(action: &Action) -> Result<Kind, Fault> {
         Action::ExecRun(run) => {
             let key = run.argv.get(1).cloned().unwrap_or_default();
             let observable = run.creates.is_some() || run.unless.is_some();
-            Kind::Do {
-                work: Work::Once(key),
+            SimulatedActionKind::Change {
+                work: HostOperation::Once(key),
                 observable,
                 repeatable: observable || run.repeatable,
                 blind: run.repeatable,
             }
         }
-        other => return Err(fault(format!("the simulated hosts know no {}", other.name()))),
+        other => return Err(fault(format!("action {} is not supported by the simulation", other.name()))),
     })
 }
 
@@ -97,14 +98,14 @@ fn fault(message: String) -> Fault {
     Fault::new("BTN-0498", message, "")
 }
 
-impl Deed {
+impl SimulatedAction {
     fn runs(&self, service: &str) -> bool {
-        self.doors.ground.runs(&self.doors.host, service)
+        self.access.ground.runs(&self.access.host, service)
     }
 
-    async fn settled(&self, service: &str) -> bool {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
-        while self.doors.ground.changes(&self.doors.host, service) {
+    async fn wait_until_stable(&self, service: &str) -> bool {
+        let deadline = tokio::time::Instant::now() + OBSERVE_TIMEOUT;
+        while self.access.ground.is_changing(&self.access.host, service) {
             if tokio::time::Instant::now() >= deadline {
                 return false;
             }
@@ -113,140 +114,142 @@ impl Deed {
         true
     }
 
-    async fn in_place(&self, work: &Work) -> Option<bool> {
-        let host = &self.doors.host;
+    async fn is_in_desired_state(&self, work: &HostOperation) -> Option<bool> {
+        let host = &self.access.host;
         Some(match work {
-            Work::Start(service) if self.settled(service).await => self.runs(service),
-            Work::Stop(service) if self.settled(service).await => !self.runs(service),
-            Work::Start(_) | Work::Stop(_) => return None,
-            Work::Insert(key) | Work::Once(key) => self.doors.ground.is_marked(host, key),
+            HostOperation::Start(service) if self.wait_until_stable(service).await => self.runs(service),
+            HostOperation::Stop(service) if self.wait_until_stable(service).await => !self.runs(service),
+            HostOperation::Start(_) | HostOperation::Stop(_) => return None,
+            HostOperation::Insert(key) | HostOperation::Once(key) => self.access.ground.is_marked(host, key),
         })
     }
 }
 
-/// A running job. It ends when nobody waits for it any more.
-struct Held<'a> {
-    doors: &'a Doors,
-    waiting: Waiting,
+/// A running job, which is cancelled on drop.
+struct RunningJobGuard<'a> {
+    access: &'a SimulatedHostAccess,
+    waiting: HostJobHandle,
 }
 
-impl Drop for Held<'_> {
+impl Drop for RunningJobGuard<'_> {
     fn drop(&mut self) {
-        // A dead process cannot end anything.
-        if !self.doors.life.is_over() {
-            self.doors.ground.end(&self.doors.host, self.waiting.id);
+        // A dead process cannot cancel its jobs.
+        if !self.access.life.is_dead() {
+            self.access.ground.cancel_job(&self.access.host, self.waiting.id);
         }
     }
 }
 
 #[async_trait]
-impl Perform for Deed {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let Kind::Do { work, observable, .. } = &self.kind else {
-            return Ok(Observation::CannotTell { why: "a check".to_owned() });
+impl HostAction for SimulatedAction {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let SimulatedActionKind::Change { work, observable, .. } = &self.kind else {
+            return Ok(DryRunObservation::CannotTell { why: "the action is only a check".to_owned() });
         };
-        let Doors { ground, host, life } = &self.doors;
+        let SimulatedHostAccess { ground: hosts, host, life } = &self.access;
         if let Some(task) = context.task() {
-            ground.end_leftovers(host, task, life);
+            hosts.kill_orphans(host, task, life);
         }
-        let mut chance = ground.chance(&["observe", host, &format!("{work:?}")]);
-        tokio::time::sleep(Duration::from_millis(TICK_MS * chance.up_to(3))).await;
+        let mut rng = hosts.rng(&["observe", host, &format!("{work:?}")]);
+        tokio::time::sleep(Duration::from_millis(TICK_MS * rng.up_to(3))).await;
         if !observable {
-            return Ok(Observation::CannotTell { why: "it leaves no trace".to_owned() });
+            return Ok(DryRunObservation::CannotTell { why: "the effect cannot be observed".to_owned() });
         }
-        if !ground.is_calm() && context.task().is_some() {
-            match chance.up_to(99) {
-                0..=1 => return Ok(Observation::CannotTell { why: "it did not answer".to_owned() }),
-                2 => return Err(fault("it cannot be asked".to_owned())),
+        if !hosts.are_faults_disabled() && context.task().is_some() {
+            match rng.up_to(99) {
+                0..=1 => return Ok(DryRunObservation::CannotTell { why: "the host did not respond".to_owned() }),
+                2 => return Err(fault("the host could not be queried".to_owned())),
                 _ => {}
             }
         }
-        Ok(match self.in_place(work).await {
-            Some(true) => Observation::InPlace { note: format!("{work:?}") },
-            Some(false) => Observation::Differs { change: format!("{work:?}") },
-            None => Observation::CannotTell { why: "it is changing".to_owned() },
+        Ok(match self.is_in_desired_state(work).await {
+            Some(true) => DryRunObservation::InPlace { note: format!("{work:?}") },
+            Some(false) => DryRunObservation::Differs { change: format!("{work:?}") },
+            None => DryRunObservation::CannotTell { why: "the service is starting or stopping".to_owned() },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let Doors { ground, host, life } = &self.doors;
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let SimulatedHostAccess { ground: hosts, host, life } = &self.access;
         match &self.kind {
-            Kind::Check { service, runs } => loop {
+            SimulatedActionKind::Check { service, runs } => loop {
                 if self.runs(service) == *runs {
-                    return Ok(Effect::new(format!("{service} is as it should be")));
+                    return Ok(ActionEffect::new(format!("{service} is in the expected state")));
                 }
                 tokio::select! {
-                    () = context.cancelled() => return Err(fault(format!("{service} is not as it should be")).into()),
+                    () = context.cancelled() => return Err(fault(format!("{service} is not in the expected state")).into()),
                     () = tokio::time::sleep(Duration::from_millis(10 * TICK_MS)) => {}
                 }
             },
-            Kind::Do { work, .. } => {
-                let held = Held {
-                    doors: &self.doors,
-                    waiting: ground.begin(host, work.clone(), context.task().cloned(), life),
+            SimulatedActionKind::Change { work, .. } => {
+                let guard = RunningJobGuard {
+                    access: &self.access,
+                    waiting: hosts.start_job(host, work.clone(), context.task().cloned(), life),
                 };
-                let ending = tokio::select! {
+                let outcome = tokio::select! {
                     biased;
-                    ending = held.waiting.ended() => ending,
-                    () = context.cancelled() => Ending::Unclear,
+                    outcome = guard.waiting.wait() => outcome,
+                    () = context.cancelled() => SimulatedJobOutcome::Unclear,
                 };
-                match ending {
-                    Ending::Done => Ok(Effect::new(format!("{work:?}"))),
-                    Ending::Failed => Err(fault(format!("{work:?} failed")).into()),
-                    Ending::Unclear => Err(Failure::Unclear(fault(format!("{work:?} ended nobody knows how")))),
+                match outcome {
+                    SimulatedJobOutcome::Done => Ok(ActionEffect::new(format!("{work:?}"))),
+                    SimulatedJobOutcome::Failed => Err(fault(format!("{work:?} failed")).into()),
+                    SimulatedJobOutcome::Unclear => {
+                        Err(ActionFailure::UnknownOutcome(fault(format!("the outcome of {work:?} is unknown"))))
+                    }
                 }
             }
         }
     }
 
     fn repeatable(&self) -> bool {
-        matches!(self.kind, Kind::Do { repeatable: true, .. } | Kind::Check { .. })
+        matches!(self.kind, SimulatedActionKind::Change { repeatable: true, .. } | SimulatedActionKind::Check { .. })
     }
 
-    fn repeatable_blind(&self) -> bool {
-        matches!(self.kind, Kind::Do { blind: true, .. } | Kind::Check { .. })
+    fn repeatable_without_check(&self) -> bool {
+        matches!(self.kind, SimulatedActionKind::Change { blind: true, .. } | SimulatedActionKind::Check { .. })
     }
 
-    fn only_observes(&self) -> bool {
-        matches!(self.kind, Kind::Check { .. })
+    fn is_read_only(&self) -> bool {
+        matches!(self.kind, SimulatedActionKind::Check { .. })
     }
 }
 
 #[async_trait]
-impl Respond for Doors {
-    async fn answer(&self, probe: &ComponentProbe) -> Answer {
-        let mut chance = self.ground.chance(&["probe", &self.host]);
-        tokio::time::sleep(Duration::from_millis(TICK_MS * chance.up_to(2))).await;
+impl HostSimulator for SimulatedHostAccess {
+    async fn answer(&self, probe: &ComponentProbe) -> ProbeResult {
+        let mut rng = self.ground.rng(&["probe", &self.host]);
+        tokio::time::sleep(Duration::from_millis(TICK_MS * rng.up_to(2))).await;
         match probe {
             ComponentProbe::Service(service) if self.ground.runs(&self.host, &service.name) => {
-                Answer::Healthy("it runs".to_owned())
+                ProbeResult::Healthy("the service is running".to_owned())
             }
-            ComponentProbe::Service(_) => Answer::Unhealthy("it does not run".to_owned()),
-            _ => Answer::CannotTell("the simulated hosts have services alone".to_owned()),
+            ComponentProbe::Service(_) => ProbeResult::Unhealthy("the service is not running".to_owned()),
+            _ => ProbeResult::Unknown("the simulation supports only service probes".to_owned()),
         }
     }
 
     async fn kill(&self, service: &str) -> Result<(), Fault> {
-        let mut chance = self.ground.chance(&["kill", &self.host]);
-        tokio::time::sleep(Duration::from_millis(TICK_MS * chance.up_to(5))).await;
-        if !self.life.is_over() {
+        let mut rng = self.ground.rng(&["kill", &self.host]);
+        tokio::time::sleep(Duration::from_millis(TICK_MS * rng.up_to(5))).await;
+        if !self.life.is_dead() {
             self.ground.kill(&self.host, service);
         }
         Ok(())
     }
 }
 
-/// The host's watchdog, as the agent holds it.
-impl Timer for Doors {
-    fn alive(&mut self, within: Span) {
-        if !self.life.is_over() {
-            self.ground.watch(&self.host, Some((within.0 + BEYOND_MS) / TICK_MS));
+/// The agent's handle to the host's watchdog.
+impl SimulatedWatchdog for SimulatedHostAccess {
+    fn feed(&mut self, within: TimeSpan) {
+        if !self.life.is_dead() {
+            self.ground.set_watchdog(&self.host, Some((within.0 + WATCHDOG_GRACE_MS) / TICK_MS));
         }
     }
 
     fn close(&mut self) {
-        if !self.life.is_over() {
-            self.ground.watch(&self.host, None);
+        if !self.life.is_dead() {
+            self.ground.set_watchdog(&self.host, None);
         }
     }
 }
@@ -256,17 +259,19 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::story::Story;
+    use crate::trace::SimulationTrace;
 
-    /// The answers by which the executor decides whether it may run an action again.
-    fn rules(perform: &dyn Perform) -> [bool; 3] {
-        [perform.repeatable(), perform.repeatable_blind(), perform.only_observes()]
+    /// Returns the properties by which the executor decides whether it may repeat an action.
+    fn repeat_rules(perform: &dyn HostAction) -> [bool; 3] {
+        [perform.repeatable(), perform.repeatable_without_check(), perform.is_read_only()]
     }
 
     #[test]
-    fn a_deed_may_be_done_again_where_the_real_action_may() {
-        let ground = Ground::new(1, &["e1"], Story::default());
-        let simulated = Doors { ground, host: "e1".to_owned(), life: Life::begin("e1") }.bind();
+    fn simulated_actions_have_same_idempotency_as_real_actions() {
+        let hosts = SimulatedHosts::new(1, &["e1"], SimulationTrace::default());
+        let simulated =
+            SimulatedHostAccess { ground: hosts, host: "e1".to_owned(), life: SimulatedProcessInstance::start("e1") }
+                .bind();
         let connection = json!({ "host": "e1", "database": "ledger", "user": "baton" });
         let statements = json!([{ "sql": "insert", "params": ["key"] }]);
         let unless = json!({ "sql": "is it there?" });
@@ -288,8 +293,8 @@ mod tests {
         for (name, params) in all {
             let action = Action::parse(name, &params).unwrap_or_else(|error| panic!("{name}: {error}"));
             let real = baton_agent::action::bind(&action).unwrap_or_else(|fault| panic!("{name}: {fault}"));
-            let deed = simulated(&action).unwrap_or_else(|fault| panic!("{name}: {fault}"));
-            assert_eq!(rules(deed.as_ref()), rules(real.as_ref()), "{name} {params}");
+            let simulated_action = simulated(&action).unwrap_or_else(|fault| panic!("{name}: {fault}"));
+            assert_eq!(repeat_rules(simulated_action.as_ref()), repeat_rules(real.as_ref()), "{name} {params}");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! A disk in memory that loses what was not synced, as a power cut does.
+//! An in-memory disk that loses unsynced writes on a simulated power cut.
 //!
-//! At the cut, any of the unsynced writes may have reached the disk, in no particular order, and some only up to a
-//! sector. What was synced survives every cut.
+//! At the cut, any subset of the unsynced writes may survive, and some may be torn at a sector boundary. Synced data
+//! always survives.
 
 use std::{
     fmt, io,
@@ -10,75 +10,77 @@ use std::{
 
 use redb::StorageBackend;
 
-use crate::{chance::Chance, life::Life};
+use crate::{chance::NamedRandomStream, incarnation::SimulatedProcessInstance};
 
 const SECTOR: usize = 512;
 
-/// The disk. Clones are the same disk.
+/// A simulated disk. Clones share state.
 #[derive(Clone, Default)]
-pub struct Disk(Arc<Mutex<Platter>>);
+pub struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
 #[derive(Default)]
-struct Platter {
+struct DiskState {
     durable: Vec<u8>,
     live: Vec<u8>,
-    unsynced: Vec<Write>,
+    unsynced: Vec<UnsyncedDiskWrite>,
     syncs: u64,
     die_at_sync: Option<u64>,
     /// How long each sync takes.
     slow_ms: u64,
 }
 
-enum Write {
+enum UnsyncedDiskWrite {
     Data(usize, Vec<u8>),
     Length(usize),
 }
 
-impl Disk {
+impl SimulatedDisk {
     /// Opens the file on the disk for a process.
-    pub fn open(&self, life: &Arc<Life>) -> DiskFile {
-        DiskFile { life: life.clone(), disk: self.clone() }
+    pub fn open(&self, life: &Arc<SimulatedProcessInstance>) -> SimulatedDiskFile {
+        SimulatedDiskFile { life: life.clone(), disk: self.clone() }
     }
 
-    /// The power goes. Chance decides which of the unsynced writes survive, some of them only in part.
-    pub fn cut(&self, chance: &mut Chance) {
-        let mut platter = self.lock();
-        let survival = chance.up_to(4);
-        for write in std::mem::take(&mut platter.unsynced) {
-            let torn = chance.one_in(8);
-            if survival == 0 || chance.up_to(4) > survival {
+    /// Cuts the power. A random subset of the unsynced writes survives, some only partially.
+    pub fn cut_power(&self, rng: &mut NamedRandomStream) {
+        let mut state = self.lock();
+        let survival = rng.up_to(4);
+        for write in std::mem::take(&mut state.unsynced) {
+            let torn = rng.one_in(8);
+            if survival == 0 || rng.up_to(4) > survival {
                 continue;
             }
             match write {
-                Write::Data(offset, mut data) if torn && data.len() > SECTOR => {
+                UnsyncedDiskWrite::Data(offset, mut data) if torn && data.len() > SECTOR => {
                     let sectors = (data.len() / SECTOR) as u64;
-                    data.truncate(SECTOR * chance.up_to(sectors) as usize);
-                    Write::Data(offset, data).to(&mut platter.durable);
+                    data.truncate(SECTOR * rng.up_to(sectors) as usize);
+                    UnsyncedDiskWrite::Data(offset, data).apply_to(&mut state.durable);
                 }
-                whole => whole.to(&mut platter.durable),
+                whole => whole.apply_to(&mut state.durable),
             }
         }
-        // redb writes its magic number last, and a file of the product gets its name only after that.
-        if !platter.durable.starts_with(b"redb") {
-            platter.durable.clear();
+        // A file without redb's magic number was never fully created: redb writes that number last, and only then does
+        // Baton rename the file into place.
+        if !state.durable.starts_with(b"redb") {
+            state.durable.clear();
         }
-        platter.live = platter.durable.clone();
-        platter.die_at_sync = None;
+        state.live = state.durable.clone();
+        state.die_at_sync = None;
     }
 
-    /// The process has ended and its machine goes on, so what it wrote stays written.
-    pub fn keep(&self) {
-        let mut platter = self.lock();
-        platter.die_at_sync = None;
+    /// Handles a process exit without a power cut: all writes are preserved.
+    pub fn keep_writes(&self) {
+        let mut state = self.lock();
+        state.die_at_sync = None;
     }
 
-    /// Ends the process that has the file open at its `n`th sync from now. That sync does not happen.
+    /// Kills the process that has the file open at its `n`th sync from now. That sync does not happen.
     pub fn die_at_sync(&self, n: u64) {
-        let mut platter = self.lock();
-        platter.die_at_sync = Some(platter.syncs + n);
+        let mut state = self.lock();
+        state.die_at_sync = Some(state.syncs + n);
     }
 
-    /// The sync at which the process ends, counted since the world began.
+    /// Returns the number of the disk sync at which the process will be killed, counted from the start of the
+    /// simulation.
     pub fn dies_at(&self) -> Option<u64> {
         self.lock().die_at_sync
     }
@@ -87,19 +89,19 @@ impl Disk {
         self.lock().die_at_sync = sync;
     }
 
-    /// The file's content, with what is not synced yet.
+    /// Returns the file's content, including unsynced writes.
     pub fn content(&self) -> Vec<u8> {
         self.lock().live.clone()
     }
 
-    /// Replaces the file's content; the new one is synced.
+    /// Replaces the file's content durably.
     pub fn replace(&self, content: Vec<u8>) {
-        let mut platter = self.lock();
-        platter.unsynced.clear();
-        (platter.durable, platter.live) = (content.clone(), content);
+        let mut state = self.lock();
+        state.unsynced.clear();
+        (state.durable, state.live) = (content.clone(), content);
     }
 
-    pub fn slow(&self, ms: u64) {
+    pub fn set_sync_delay(&self, ms: u64) {
         self.lock().slow_ms = ms;
     }
 
@@ -107,16 +109,16 @@ impl Disk {
         self.lock().syncs
     }
 
-    fn lock(&self) -> MutexGuard<'_, Platter> {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Write {
-    fn to(&self, image: &mut Vec<u8>) {
+impl UnsyncedDiskWrite {
+    fn apply_to(&self, image: &mut Vec<u8>) {
         match self {
-            Write::Length(length) => image.resize(*length, 0),
-            Write::Data(offset, data) => {
+            UnsyncedDiskWrite::Length(length) => image.resize(*length, 0),
+            UnsyncedDiskWrite::Data(offset, data) => {
                 if image.len() < offset + data.len() {
                     image.resize(offset + data.len(), 0);
                 }
@@ -126,65 +128,65 @@ impl Write {
     }
 }
 
-/// An open file.
-pub struct DiskFile {
-    disk: Disk,
-    life: Arc<Life>,
+/// An open file on a simulated disk.
+pub struct SimulatedDiskFile {
+    disk: SimulatedDisk,
+    life: Arc<SimulatedProcessInstance>,
 }
 
-impl fmt::Debug for DiskFile {
+impl fmt::Debug for SimulatedDiskFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("DiskFile")
     }
 }
 
-impl DiskFile {
-    fn platter(&self) -> io::Result<MutexGuard<'_, Platter>> {
-        if self.life.is_over() {
-            return Err(io::Error::other("the process is over"));
+impl SimulatedDiskFile {
+    fn lock_state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        if self.life.is_dead() {
+            return Err(io::Error::other("the process has exited"));
         }
         Ok(self.disk.lock())
     }
 
-    fn write(&self, write: Write) -> io::Result<()> {
-        let mut platter = self.platter()?;
-        write.to(&mut platter.live);
-        platter.unsynced.push(write);
+    fn write(&self, write: UnsyncedDiskWrite) -> io::Result<()> {
+        let mut state = self.lock_state()?;
+        write.apply_to(&mut state.live);
+        state.unsynced.push(write);
         Ok(())
     }
 }
 
-impl StorageBackend for DiskFile {
+impl StorageBackend for SimulatedDiskFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.platter()?.live.len() as u64)
+        Ok(self.lock_state()?.live.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let platter = self.platter()?;
+        let state = self.lock_state()?;
         let range = offset as usize..offset as usize + out.len();
-        out.copy_from_slice(platter.live.get(range).ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(state.live.get(range).ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.write(Write::Length(len as usize))
+        self.write(UnsyncedDiskWrite::Length(len as usize))
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.write(Write::Data(offset as usize, data.to_vec()))
+        self.write(UnsyncedDiskWrite::Data(offset as usize, data.to_vec()))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut platter = self.platter()?;
-        platter.syncs += 1;
-        if platter.die_at_sync == Some(platter.syncs) {
-            drop(platter);
-            self.life.end();
-            return Err(io::Error::other("the power is gone"));
+        let mut state = self.lock_state()?;
+        state.syncs += 1;
+        if state.die_at_sync == Some(state.syncs) {
+            drop(state);
+            self.life.kill();
+            return Err(io::Error::other("simulated power loss"));
         }
-        self.life.stall(platter.slow_ms);
-        for write in std::mem::take(&mut platter.unsynced) {
-            write.to(&mut platter.durable);
+        self.life.stall(state.slow_ms);
+        for write in std::mem::take(&mut state.unsynced) {
+            write.apply_to(&mut state.durable);
         }
         Ok(())
     }

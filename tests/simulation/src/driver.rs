@@ -1,6 +1,6 @@
-//! Runs many worlds: each seed in a process of its own, as many at once as there are processors.
+//! Runs many simulations, each seed in its own process, with one process per CPU.
 //!
-//! Each world needs a process of its own, because global state (thread-local generators, counters) must start afresh.
+//! Separate processes are required because global state (thread-local generators, counters) must start fresh.
 
 use std::{
     io::Write as _,
@@ -15,21 +15,21 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{plan::Plan, verdict::Verdict};
+use crate::{plan::SimulationPlan, verdict::SimulationResult};
 
-/// How long one world may take in real time. One that takes longer is caught in a loop.
-const PATIENCE: Duration = Duration::from_secs(600);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-const TELL_EVERY: Duration = Duration::from_secs(5);
-/// The invariant that is violated if a death was not where it should be. No world reports it, so a smaller plan cannot
-/// fail in the same way.
-pub const MISSED: &str = "entries";
+/// The real-time limit of one simulation. One that exceeds it is stuck in a loop.
+const SIMULATION_TIMEOUT: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The invariant name reported when an injected crash did not happen at the planned point. Only the runner reports this
+/// failure, so shrinking the plan cannot reproduce it.
+pub const MISSED_CRASH_INVARIANT: &str = "entries";
 
-/// The results of all worlds together.
+/// The aggregated results of all simulations.
 #[derive(Debug, Default, Clone)]
-pub struct Summary {
+pub struct SimulationSummary {
     pub seeds: u64,
-    pub failed: Vec<Verdict>,
+    pub failed: Vec<SimulationResult>,
     pub simulated_seconds: f64,
     pub events: u64,
     pub entries: u64,
@@ -40,8 +40,8 @@ pub struct Summary {
     pub wall: Duration,
 }
 
-impl Summary {
-    fn add(&mut self, verdict: Verdict) {
+impl SimulationSummary {
+    fn add(&mut self, verdict: SimulationResult) {
         self.seeds += 1;
         self.simulated_seconds += verdict.seconds;
         self.events += verdict.events;
@@ -55,9 +55,9 @@ impl Summary {
         }
     }
 
-    pub fn words(&self) -> String {
+    pub fn format(&self) -> String {
         format!(
-            "{} seeds, {} failed; {:.1} simulated hours, {} runs of runbooks, {} effects, {} deaths of processes, {} entries, {} messages; {:.0} s, {:.2} s of the processor a seed",
+            "{} seeds, {} failed; {:.1} simulated hours, {} runbook runs, {} effects, {} process crashes, {} log entries, {} messages; {:.0} s, {:.2} CPU s per seed",
             self.seeds,
             self.failed.len(),
             self.simulated_seconds / 3_600.0,
@@ -72,118 +72,127 @@ impl Summary {
     }
 }
 
-/// How worlds are run.
+/// Runs simulations in child processes.
 #[derive(Debug, Clone)]
-pub struct Driver {
+pub struct SimulationRunner {
     program: PathBuf,
     pub jobs: usize,
     /// Whether to stop at the first failure.
-    pub first: bool,
+    pub fail_fast: bool,
     /// Whether to print the progress on stderr.
-    pub tells: bool,
-    /// Environment variables that each world's process gets in addition; `arguments` likewise.
+    pub prints_progress: bool,
+    /// Extra environment variables for each simulation process. `arguments` holds extra arguments.
     pub environment: Vec<(String, String)>,
     pub arguments: Vec<String>,
 }
 
-impl Driver {
-    /// Runs each world with `program`, by default this very one, and `jobs` of
-    /// them at once, by default one a processor.
+impl SimulationRunner {
+    /// `program` defaults to the current executable, and `jobs` to the number of CPUs.
     pub fn new(program: Option<PathBuf>, jobs: Option<usize>) -> Result<Self> {
         let program = match program {
             Some(program) => program,
-            None => std::env::current_exe().context("find this program")?,
+            None => std::env::current_exe().context("locate the current executable")?,
         };
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self {
             program,
             jobs: jobs.unwrap_or(processors).max(1),
-            first: false,
-            tells: true,
+            fail_fast: false,
+            prints_progress: true,
             environment: Vec::new(),
             arguments: Vec::new(),
         })
     }
 
-    pub fn seeds(&self, from: u64, count: u64) -> Result<Summary> {
-        self.worlds(count, |at| self.one(from + at))
+    pub fn seeds(&self, from: u64, count: u64) -> Result<SimulationSummary> {
+        self.run_parallel(count, |index| self.run_seed(from + index))
     }
 
-    /// Changes the coordinators, with a death between every two entries of the log.
+    /// Tests cluster membership changes with a coordinator crash between every two Raft log entries.
     ///
-    /// Each change is first made without a death. That shows how many syncs there are until it is
-    /// done. Then the power is cut at each of them, and at last at the one that follows.
-    pub fn entries(&self) -> Result<Summary> {
-        let changes = Plan::undisturbed();
+    /// Each change first runs without a crash, to count its disk syncs. It then runs once per sync with a power cut at
+    /// that sync, and once more with the power cut one sync after the last.
+    pub fn entries(&self) -> Result<SimulationSummary> {
+        let changes = SimulationPlan::undisturbed();
         let counted = Mutex::new(Vec::new());
-        let undisturbed = self.worlds(changes.len() as u64, |at| {
-            let plan = &changes[at as usize];
-            let verdict = self.plan(plan);
+        let baseline = self.run_parallel(changes.len() as u64, |index| {
+            let plan = &changes[index as usize];
+            let verdict = self.run_plan(plan);
             match verdict.syncs {
-                Some(syncs) => counted.lock().expect("nothing panics while it adds").push((plan, syncs)),
-                None => return or_missed(verdict, plan, "nobody dies, and the change is not done"),
+                Some(syncs) => counted.lock().expect("the mutex is not poisoned").push((plan, syncs)),
+                None => {
+                    return fail_as_missed(
+                        verdict,
+                        plan,
+                        "the membership change did not complete even without a crash",
+                    );
+                }
             }
             verdict
         })?;
-        if !undisturbed.failed.is_empty() {
-            return Ok(undisturbed);
+        if !baseline.failed.is_empty() {
+            return Ok(baseline);
         }
-        let counted = counted.into_inner().expect("nothing panics while it adds");
-        let deaths: Vec<(&Plan, u64, u64)> = counted
+        let counted = counted.into_inner().expect("the mutex is not poisoned");
+        let crash_points: Vec<(&SimulationPlan, u64, u64)> = counted
             .into_iter()
             .flat_map(|(plan, syncs)| (1..=syncs + 1).map(move |sync| (plan, sync, syncs)))
             .collect();
-        self.worlds(deaths.len() as u64, |at| {
-            let (plan, sync, syncs) = deaths[at as usize];
+        self.run_parallel(crash_points.len() as u64, |index| {
+            let (plan, sync, syncs) = crash_points[index as usize];
             let plan = plan.cut_at(sync);
-            let mut verdict = self.plan(&plan);
+            let mut verdict = self.run_plan(&plan);
             if let Some(failure) = &mut verdict.failure {
-                // All deaths of a change have the same seed.
-                failure.what = format!("{} (death at sync {sync} of {syncs})", failure.what);
+                // Add the crash point to the message, because all crash points of a membership change share one seed.
+                failure.what = format!("{} (crash at sync {sync} of {syncs})", failure.what);
             }
             if sync <= syncs && verdict.cuts == 0 {
-                return or_missed(verdict, &plan, &format!("nobody died at sync {sync} of {syncs}"));
+                return fail_as_missed(verdict, &plan, &format!("no process crashed at sync {sync} of {syncs}"));
             }
             if sync > syncs && verdict.syncs.is_none_or(|done| done >= sync) {
-                return or_missed(verdict, &plan, &format!("the last death, at sync {sync}, is not behind the change"));
+                return fail_as_missed(
+                    verdict,
+                    &plan,
+                    &format!("the last crash, at sync {sync}, came before the change completed"),
+                );
             }
             verdict
         })
     }
 
-    fn worlds(&self, count: u64, run: impl Fn(u64) -> Verdict + Sync) -> Result<Summary> {
+    fn run_parallel(&self, count: u64, run: impl Fn(u64) -> SimulationResult + Sync) -> Result<SimulationSummary> {
         if count == 0 {
-            bail!("no seed is no proof: ask for one at least");
+            bail!("cannot run zero seeds: specify at least one");
         }
         let begun = Instant::now();
         let next = AtomicU64::new(0);
-        let summary = Mutex::new(Summary::default());
-        let told = Mutex::new(Instant::now());
+        let summary = Mutex::new(SimulationSummary::default());
+        let last_report = Mutex::new(Instant::now());
         std::thread::scope(|scope| {
             for _ in 0..self.jobs {
                 scope.spawn(|| {
                     loop {
-                        let at = next.fetch_add(1, Ordering::SeqCst);
-                        if at >= count {
+                        let index = next.fetch_add(1, Ordering::SeqCst);
+                        if index >= count {
                             return;
                         }
-                        let verdict = run(at);
+                        let verdict = run(index);
                         let seed = verdict.seed;
                         let failed =
                             verdict.failure.as_ref().map(|failure| format!("{}: {}", failure.invariant, failure.what));
-                        let mut summary = summary.lock().expect("nothing panics while it adds");
+                        let mut summary = summary.lock().expect("the mutex is not poisoned");
                         summary.add(verdict);
                         if let Some(failed) = failed {
-                            if self.tells {
+                            if self.prints_progress {
                                 eprintln!("seed {seed}: {failed}");
                             }
-                            if self.first {
+                            if self.fail_fast {
                                 next.store(count, Ordering::SeqCst);
                             }
                         }
-                        let mut told = told.lock().expect("nothing panics while it tells");
-                        if self.tells && told.elapsed() > TELL_EVERY {
-                            *told = Instant::now();
+                        let mut last_report = last_report.lock().expect("the mutex is not poisoned");
+                        if self.prints_progress && last_report.elapsed() > PROGRESS_INTERVAL {
+                            *last_report = Instant::now();
                             eprintln!(
                                 "{} of {count} seeds, {} failed, {:.0} s",
                                 summary.seeds,
@@ -195,29 +204,30 @@ impl Driver {
                 });
             }
         });
-        let mut summary = summary.into_inner().expect("nothing panics while it adds");
+        let mut summary = summary.into_inner().expect("the mutex is not poisoned");
         summary.wall = begun.elapsed();
         summary.failed.sort_by_key(|verdict| verdict.seed);
         Ok(summary)
     }
 
-    fn one(&self, seed: u64) -> Verdict {
+    fn run_seed(&self, seed: u64) -> SimulationResult {
         let arguments = ["--one".to_owned(), "--seed".to_owned(), seed.to_string()];
-        self.ask(&arguments).unwrap_or_else(|error| broken(Plan::of(seed), &format!("{error:#}")))
+        self.run_child(&arguments)
+            .unwrap_or_else(|error| harness_failure(SimulationPlan::from_seed(seed), &format!("{error:#}")))
     }
 
-    /// Runs one world with a plan that may differ from the one that its seed gives.
-    pub fn plan(&self, plan: &Plan) -> Verdict {
+    /// Runs one simulation with a plan that may differ from the one generated from its seed.
+    pub fn run_plan(&self, plan: &SimulationPlan) -> SimulationResult {
         let run = || {
-            let mut file = tempfile::NamedTempFile::new().context("make a file for the plan")?;
+            let mut file = tempfile::NamedTempFile::new().context("create a temporary file for the plan")?;
             file.write_all(&serde_json::to_vec(plan).context("write the plan")?).context("write the plan")?;
             file.flush().context("write the plan")?;
-            self.ask(&["--one".to_owned(), "--plan".to_owned(), path(file.path())])
+            self.run_child(&["--one".to_owned(), "--plan".to_owned(), path(file.path())])
         };
-        run().unwrap_or_else(|error| broken(plan.clone(), &format!("{error:#}")))
+        run().unwrap_or_else(|error| harness_failure(plan.clone(), &format!("{error:#}")))
     }
 
-    fn ask(&self, arguments: &[String]) -> Result<Verdict> {
+    fn run_child(&self, arguments: &[String]) -> Result<SimulationResult> {
         let mut child = Command::new(&self.program)
             .args(arguments)
             .args(&self.arguments)
@@ -232,23 +242,30 @@ impl Driver {
             let mut text = String::new();
             std::io::Read::read_to_string(&mut out, &mut text).map(|_| text)
         });
-        let mut error = child.stderr.take().context("read what it says")?;
-        let talk = std::thread::spawn(move || {
+        let mut error = child.stderr.take().context("read the simulation's stderr")?;
+        let stderr = std::thread::spawn(move || {
             let mut text = String::new();
             std::io::Read::read_to_string(&mut error, &mut text).map(|_| text)
         });
         let begun = Instant::now();
-        while child.try_wait().context("wait for the world")?.is_none() {
-            if begun.elapsed() > PATIENCE {
-                child.kill().context("end a world that does not end")?;
-                child.wait().context("wait for the world")?;
-                bail!("the world does not come to its end within {PATIENCE:?}");
+        while child.try_wait().context("wait for the simulation process")?.is_none() {
+            if begun.elapsed() > SIMULATION_TIMEOUT {
+                child.kill().context("kill the timed-out simulation")?;
+                child.wait().context("wait for the simulation process")?;
+                bail!("the simulation did not finish within {SIMULATION_TIMEOUT:?}");
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        let text = reader.join().map_err(|_| anyhow::anyhow!("the reader broke"))?.context("read the verdict")?;
-        let talk = talk.join().map_err(|_| anyhow::anyhow!("the reader broke"))?.context("read what it says")?;
-        serde_json::from_str(&text).with_context(|| format!("the world itself broke: {}", talk.trim()))
+        let text = reader
+            .join()
+            .map_err(|_| anyhow::anyhow!("the stdout reader thread panicked"))?
+            .context("read the verdict")?;
+        let stderr = stderr
+            .join()
+            .map_err(|_| anyhow::anyhow!("the stderr reader thread panicked"))?
+            .context("read the simulation's stderr")?;
+        serde_json::from_str(&text)
+            .with_context(|| format!("the simulation process returned no verdict: {}", stderr.trim()))
     }
 }
 
@@ -256,15 +273,22 @@ fn path(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// The verdict, unless nothing else failed: then it is that a death was not where it should be.
-fn or_missed(verdict: Verdict, plan: &Plan, what: &str) -> Verdict {
+/// Marks a simulation result as failed because the planned crash did not happen. A result that already is a failure is
+/// returned unchanged.
+fn fail_as_missed(verdict: SimulationResult, plan: &SimulationPlan, message: &str) -> SimulationResult {
     match verdict.failure {
         Some(_) => verdict,
-        None => Verdict::broken(plan.clone(), MISSED, what.to_owned(), verdict.seconds, Vec::new()),
+        None => SimulationResult::broken(
+            plan.clone(),
+            MISSED_CRASH_INVARIANT,
+            message.to_owned(),
+            verdict.seconds,
+            Vec::new(),
+        ),
     }
 }
 
-/// The verdict when the simulation itself failed.
-fn broken(plan: Plan, what: &str) -> Verdict {
-    Verdict::broken(plan, "simulation", what.to_owned(), 0.0, Vec::new())
+/// Builds the result for a failure of the simulation harness, as opposed to a violated invariant.
+fn harness_failure(plan: SimulationPlan, message: &str) -> SimulationResult {
+    SimulationResult::broken(plan, "simulation", message.to_owned(), 0.0, Vec::new())
 }

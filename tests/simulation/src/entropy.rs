@@ -1,8 +1,8 @@
-//! Randomness and time of the whole process: the C library's functions answer from the seed and the simulated clock.
+//! Overrides the C library's randomness and time functions with values from the seed and the simulated clock.
 //!
-//! Hash maps, the generators of tokio and openraft, the dates of certificates and standard instants all
-//! end here, so one number decides everything. Before [`take_over`] the kernel answers. This is the
-//! only file of the simulation with `unsafe` functions.
+//! Hash maps, the generators of tokio and openraft, certificate dates and standard instants all go through them, so the
+//! seed determines everything. Before [`enable_simulation`], calls go to the kernel. This is the simulation's only file with
+//! `unsafe` functions.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
@@ -13,16 +13,16 @@ static SIMULATED: AtomicBool = AtomicBool::new(false);
 static STATE: AtomicU64 = AtomicU64::new(0);
 static NOW_US: AtomicU64 = AtomicU64::new(0);
 
-/// What the wall clock shows when a world begins: some day in 2027.
+/// The wall-clock time at the start of a simulation, in 2027.
 pub const BEGIN_UNIX_MS: u64 = 1_800_000_000_000;
 
-/// From here on all randomness and time of this process are simulated. Call it first, while there is only one thread.
-pub fn take_over(seed: u64) {
+/// Simulates all randomness and time of this process from now on. Call it first, while there is only one thread.
+pub fn enable_simulation(seed: u64) {
     STATE.store(seed ^ 0x9E37_79B9_7F4A_7C15, Ordering::SeqCst);
     SIMULATED.store(true, Ordering::SeqCst);
 }
 
-/// Sets the true time since the world began.
+/// Sets the global simulated time, measured from the start of the simulation.
 pub fn set_now_us(now_us: u64) {
     NOW_US.store(now_us, Ordering::SeqCst);
 }
@@ -31,13 +31,13 @@ pub fn now_us() -> u64 {
     NOW_US.load(Ordering::SeqCst)
 }
 
-/// The real monotonic clock, also while time is simulated.
-pub fn wall() -> Duration {
+/// Reads the real monotonic clock, even while time is simulated.
+pub fn real_time() -> Duration {
     kernel_clock(libc::CLOCK_MONOTONIC)
 }
 
-/// The processor time of this process so far.
-pub fn processor() -> Duration {
+/// Returns the CPU time that this process has used.
+pub fn cpu_time() -> Duration {
     kernel_clock(libc::CLOCK_PROCESS_CPUTIME_ID)
 }
 
@@ -48,7 +48,7 @@ fn kernel_clock(clock: libc::clockid_t) -> Duration {
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// splitmix64.
+/// Returns the next random number from the SplitMix64 generator.
 fn next() -> u64 {
     let state = STATE.fetch_add(0x9E37_79B9_7F4A_7C15, Ordering::SeqCst).wrapping_add(0x9E37_79B9_7F4A_7C15);
     mix(state)

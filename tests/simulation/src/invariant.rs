@@ -1,6 +1,6 @@
-//! The invariants, one file each, which are checked after every event. They judge by what happened on the simulated
-//! hosts and by what all coordinators have committed together, never by what one process believes. [`leave`] has the
-//! exceptions, of which nothing is promised.
+//! The simulation's invariants, one per file, which are checked after every event. They use the simulated hosts' true
+//! state and the committed Raft entries, never a single process's view. [`leave`] defines the situations in which an
+//! invariant is not guaranteed.
 
 pub mod agreement;
 pub mod ends;
@@ -15,9 +15,9 @@ pub mod one_run;
 pub mod order;
 pub mod truth;
 
-/// The names of the promises in a verdict. A failure by any other name (a panic, a world
-/// that does not start) says nothing about them.
-pub const PROMISES: [&str; 11] = [
+/// The invariant names that a simulation result can report. A failure with any other name, such as a panic or a failure
+/// to start, is not an invariant violation.
+pub const INVARIANT_NAMES: [&str; 11] = [
     "agreement",
     "ends",
     "evidence",
@@ -31,14 +31,14 @@ pub const PROMISES: [&str; 11] = [
     "truth",
 ];
 
-/// A broken promise.
+/// A violated invariant, with a description.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
+pub struct InvariantViolation {
     pub invariant: String,
     pub what: String,
 }
 
-impl Violation {
+impl InvariantViolation {
     pub fn new(invariant: &str, what: impl Into<String>) -> Self {
         Self { invariant: invariant.to_owned(), what: what.into() }
     }

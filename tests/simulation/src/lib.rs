@@ -1,15 +1,15 @@
-//! Runs the real coordinators and agents in one thread over a simulated network, clock and
-//! disk. One number, the seed, decides everything.
+//! Deterministic simulation: runs the real coordinators and agents in one thread on a simulated network, clock and
+//! disk. The seed determines everything.
 //!
-//! What is real: everything from the operator's client over gRPC and TLS, consensus, engine, dispatcher and sessions to
-//! the agents' journal, executor, guard and lease. What is simulated: time, bytes on the way, disks, and what actions
-//! do to hosts. The modules stand in reading order; [`invariant`] has what is judged.
+//! Real: everything from the operator's client through gRPC, TLS, consensus, engine, dispatcher and sessions to the
+//! agents' journal, executor, guard and lease. Simulated: time, network delivery, disks, and the effects of actions on
+//! hosts. The modules are listed in reading order. [`invariant`] contains the checks.
 
 pub mod entropy;
 pub mod chance;
-pub mod life;
-pub mod story;
-pub mod telling;
+pub mod incarnation;
+pub mod trace;
+pub mod log_capture;
 
 pub mod clock;
 pub mod disk;
@@ -28,8 +28,8 @@ pub mod record;
 pub mod invariant;
 
 pub mod plan;
-pub mod seat;
-pub mod world;
+pub mod node;
+pub mod simulator;
 pub mod verdict;
 
 pub mod driver;

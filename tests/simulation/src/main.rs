@@ -1,76 +1,75 @@
-//! `baton-simulation`: runs worlds, one process each.
+//! `baton-simulation`: runs deterministic simulations, each in its own process.
 //!
-//! Exit codes: 0, nothing was violated; 1, something was; 2, it could not be run.
+//! Exit codes: 0 if all invariants held, 1 if one was violated, 2 if the simulation could not run.
 
 use std::{fs, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result};
 use baton_simulation::{
-    driver::{Driver, MISSED},
-    entropy, life, mutation,
-    plan::Plan,
+    driver::{MISSED_CRASH_INVARIANT, SimulationRunner},
+    entropy, incarnation, log_capture, mutation,
+    plan::SimulationPlan,
     shrink,
-    story::Story,
-    telling,
-    verdict::{Failure, Verdict},
-    world::World,
+    simulator::Simulator,
+    trace::SimulationTrace,
+    verdict::{SimulationFailure, SimulationResult},
 };
 use clap::Parser;
 
-/// Runs the real coordinators and agents in simulated worlds, and judges what they do.
+/// Run the real coordinators and agents in a deterministic simulation and check invariants
 #[derive(Debug, Parser)]
 #[command(name = "cargo sim")]
-struct Arguments {
-    /// How many seeds; 100 without it
+struct SimulationArgs {
+    /// Number of seeds to run (default: 100)
     #[arg(long, value_name = "N")]
     seeds: Option<u64>,
-    /// The first of them; from 1000000 on, seeds give sequences of recovery operations
+    /// First seed to run; seeds of 1000000 and above test sequences of disaster recovery operations
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     from: u64,
-    /// Worlds at once; one a processor without it
+    /// Number of simulations to run in parallel (default: one per CPU)
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
-    /// This one alone
+    /// Run only this seed
     #[arg(long, value_name = "SEED", conflicts_with = "plan")]
     seed: Option<u64>,
-    /// What happens is in this file, as a failing seed printed it
+    /// Replay the plan in this file, as printed for a failing seed
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// Change the coordinators, with the leader's death between every two entries
+    /// Test membership changes, crashing the leader after each log entry in turn
     #[arg(long, conflicts_with_all = ["seeds", "from", "seed", "plan", "mutations"])]
     entries: bool,
-    /// Tell the whole story, with what the coordinators and agents say themselves
+    /// Print the full trace, including coordinator and agent logs
     #[arg(long)]
     trace: bool,
-    /// Print what is planned to happen, and run nothing
+    /// Print the plan without running it
     #[arg(long)]
     show_plan: bool,
-    /// Leave failing plans as long as they are
+    /// Do not shrink failing plans
     #[arg(long)]
     no_shrink: bool,
-    /// Look for each of the bugs that are put in on purpose, in --seeds seeds (500 without it)
+    /// Run mutation tests: search --seeds seeds (default: 500) for each injected bug
     #[arg(long, conflicts_with_all = ["seed", "plan"])]
     mutations: bool,
-    /// These of them alone, by number
+    /// Test only the mutations with these numbers
     #[arg(long, value_name = "NUMBER", requires = "mutations")]
     only: Vec<String>,
-    /// Without the engine's own invariants
+    /// Disable the engine's internal invariant checks and use only the simulation's own
     #[arg(long, hide = true)]
     ground_alone: bool,
-    /// In this process; the verdict is printed as JSON
+    /// Run in this process and print the verdict as JSON
     #[arg(long, hide = true)]
     one: bool,
 }
 
-/// The processor time for one tick: a thousand times what one takes.
+/// CPU time limit for one tick, about a thousand times the typical cost.
 const SPIN_MAX: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const SPIN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const SEEDS: u64 = 100;
-/// For each bug that is put in on purpose.
-const SEEDS_OF_A_MUTATION: u64 = 500;
+/// Default number of seeds per mutation.
+const SEEDS_PER_MUTATION: u64 = 500;
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse()) {
+    match run(&SimulationArgs::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -80,99 +79,99 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether every promise was kept.
-fn run(arguments: &Arguments) -> Result<bool> {
+/// Returns whether all invariants held.
+fn run(arguments: &SimulationArgs) -> Result<bool> {
     if let Some(plan) = one_plan(arguments)? {
         if arguments.show_plan {
             println!("{}", serde_json::to_string(&plan).context("write the plan")?);
             return Ok(true);
         }
         if arguments.one || arguments.trace {
-            let verdict = here(plan, arguments)?;
+            let verdict = run_in_process(plan, arguments)?;
             if arguments.one {
                 println!("{}", serde_json::to_string(&verdict).context("write the verdict")?);
             } else {
-                println!("{}", told(&verdict));
+                println!("{}", format_verdict(&verdict));
             }
             return Ok(verdict.failure.is_none());
         }
-        let driver = Driver::new(None, arguments.jobs)?;
-        let verdict = driver.plan(&plan);
-        println!("{}", told(&verdict));
+        let driver = SimulationRunner::new(None, arguments.jobs)?;
+        let verdict = driver.run_plan(&plan);
+        println!("{}", format_verdict(&verdict));
         return Ok(match &verdict.failure {
             Some(failure) => {
-                show(&driver, failure, arguments.no_shrink)?;
+                print_failure(&driver, failure, arguments.no_shrink)?;
                 false
             }
             None => true,
         });
     }
-    let driver = Driver::new(None, arguments.jobs)?;
+    let driver = SimulationRunner::new(None, arguments.jobs)?;
     if arguments.mutations {
-        let within = arguments.seeds.unwrap_or(SEEDS_OF_A_MUTATION);
-        let all = mutation::hunt(&driver, arguments.from, within, &arguments.only)?;
-        println!("{}", all.iter().map(mutation::Found::words).collect::<Vec<_>>().join("\n"));
-        return Ok(all.iter().all(|found| found.by.is_some()));
+        let within = arguments.seeds.unwrap_or(SEEDS_PER_MUTATION);
+        let all = mutation::run_mutations(&driver, arguments.from, within, &arguments.only)?;
+        println!("{}", all.iter().map(mutation::MutationTestResult::summary).collect::<Vec<_>>().join("\n"));
+        return Ok(all.iter().all(|found| found.detected_by.is_some()));
     }
     let summary = match arguments.entries {
         true => driver.entries()?,
         false => driver.seeds(arguments.from, arguments.seeds.unwrap_or(SEEDS))?,
     };
     if let Some(first) = summary.failed.first().and_then(|verdict| verdict.failure.as_ref()) {
-        show(&driver, first, arguments.no_shrink)?;
+        print_failure(&driver, first, arguments.no_shrink)?;
     }
-    println!("{}", summary.words());
+    println!("{}", summary.format());
     Ok(summary.failed.is_empty())
 }
 
-fn one_plan(arguments: &Arguments) -> Result<Option<Plan>> {
+fn one_plan(arguments: &SimulationArgs) -> Result<Option<SimulationPlan>> {
     match (&arguments.plan, arguments.seed) {
         (Some(path), _) => {
             let text = fs::read_to_string(path).with_context(|| format!("read the plan {}", path.display()))?;
-            serde_json::from_str(&text).with_context(|| format!("understand the plan {}", path.display())).map(Some)
+            serde_json::from_str(&text).with_context(|| format!("parse the plan {}", path.display())).map(Some)
         }
-        (None, Some(seed)) => Ok(Some(Plan::of(seed))),
+        (None, Some(seed)) => Ok(Some(SimulationPlan::from_seed(seed))),
         (None, None) => Ok(None),
     }
 }
 
-/// Runs one world in this process, whose time and randomness stay simulated afterwards.
-fn here(plan: Plan, arguments: &Arguments) -> Result<Verdict> {
+/// Runs one simulation in this process. The process's time and randomness stay simulated afterwards.
+fn run_in_process(plan: SimulationPlan, arguments: &SimulationArgs) -> Result<SimulationResult> {
     let directory = tempfile::tempdir().context("make a directory for task files")?;
-    entropy::take_over(plan.seed);
+    entropy::enable_simulation(plan.seed);
     baton_platform::tls::install_crypto_provider();
-    life::listen_for_panics();
-    let story = Story::default();
+    incarnation::install_panic_hook();
+    let trace = SimulationTrace::default();
     if arguments.trace {
-        story.aloud();
-        telling::listen(&story);
+        trace.enable_printing();
+        log_capture::install(&trace);
     }
-    watch(&plan, &story, arguments.one);
-    let mut world = World::new(plan, story, directory.path())?;
+    spawn_spin_detector(&plan, &trace, arguments.one);
+    let mut simulation = Simulator::new(plan, trace, directory.path())?;
     if arguments.ground_alone {
-        world.judge_by_the_ground_alone();
+        simulation.disable_engine_invariants();
     }
-    Ok(world.run())
+    Ok(simulation.run())
 }
 
-/// Ends the process when the world is caught in a loop in which no time passes. Nothing inside the world could notice
-/// that, so a thread outside of it does.
-fn watch(plan: &Plan, story: &Story, as_json: bool) {
-    let (plan, story) = (plan.clone(), story.clone());
+/// Exits the process if the simulation busy-loops without advancing time. This cannot be detected from inside the
+/// simulation, so a separate thread checks it.
+fn spawn_spin_detector(plan: &SimulationPlan, trace: &SimulationTrace, as_json: bool) {
+    let (plan, trace) = (plan.clone(), trace.clone());
     std::thread::spawn(move || {
-        let mut seen = (entropy::now_us(), entropy::processor());
+        let mut last_progress = (entropy::now_us(), entropy::cpu_time());
         loop {
-            std::thread::sleep(LOOK_EVERY);
-            let (now_us, spent) = (entropy::now_us(), entropy::processor());
-            if now_us != seen.0 {
-                seen = (now_us, spent);
-            } else if spent - seen.1 > SPIN_MAX {
-                let what = format!("something goes round without an end: {SPIN_MAX:?} of the processor for one tick");
+            std::thread::sleep(SPIN_CHECK_INTERVAL);
+            let (now_us, spent) = (entropy::now_us(), entropy::cpu_time());
+            if now_us != last_progress.0 {
+                last_progress = (now_us, spent);
+            } else if spent - last_progress.1 > SPIN_MAX {
+                let message = format!("busy loop detected: one tick used {SPIN_MAX:?} of CPU time");
                 let at = now_us as f64 / 1_000_000.0;
-                let verdict = Verdict::spinning(plan, what, at, story.last_lines());
+                let verdict = SimulationResult::spinning(plan, message, at, trace.last_lines());
                 match serde_json::to_string(&verdict) {
                     Ok(json) if as_json => println!("{json}"),
-                    _ => println!("{}", told(&verdict)),
+                    _ => println!("{}", format_verdict(&verdict)),
                 }
                 std::process::exit(1);
             }
@@ -180,28 +179,32 @@ fn watch(plan: &Plan, story: &Story, as_json: bool) {
     });
 }
 
-fn told(verdict: &Verdict) -> String {
-    let how = match &verdict.failure {
+fn format_verdict(verdict: &SimulationResult) -> String {
+    let outcome = match &verdict.failure {
         Some(failure) => format!("VIOLATED at {:.2} s: {}: {}", failure.at, failure.invariant, failure.what),
-        None => "nothing was violated".to_owned(),
+        None => "no invariant violated".to_owned(),
     };
     format!(
-        "seed {}: {how}; {:.0} simulated seconds, {} runs, {} effects, {} deaths, {} entries, story {}",
+        "seed {}: {outcome}; {:.0} simulated seconds, {} runs, {} effects, {} crashes, {} entries, trace digest {}",
         verdict.seed, verdict.seconds, verdict.runs, verdict.effects, verdict.crashes, verdict.entries, verdict.digest
     )
 }
 
-/// Prints the smallest plan that fails in the same way, and what happened last.
-fn show(driver: &Driver, failure: &Failure, as_it_is: bool) -> Result<()> {
-    let small = if as_it_is || failure.invariant == MISSED { failure.clone() } else { shrink::shrink(driver, failure) };
-    println!("seed {}: {}: {}", small.plan.seed, small.invariant, small.what);
-    println!("the last that happened:");
-    small.last_lines.iter().for_each(|line| println!("  {line}"));
+/// Prints the smallest simulation plan that reproduces the failure, and the last lines of its trace.
+fn print_failure(driver: &SimulationRunner, failure: &SimulationFailure, no_shrink: bool) -> Result<()> {
+    let shrunk = if no_shrink || failure.invariant == MISSED_CRASH_INVARIANT {
+        failure.clone()
+    } else {
+        shrink::shrink(driver, failure)
+    };
+    println!("seed {}: {}: {}", shrunk.plan.seed, shrunk.invariant, shrunk.what);
+    println!("end of the trace:");
+    shrunk.last_lines.iter().for_each(|line| println!("  {line}"));
     println!(
-        "the plan, for --plan FILE ({} of {} events are left):",
-        small.plan.events.len(),
+        "plan to replay with --plan FILE ({} of {} events remain):",
+        shrunk.plan.events.len(),
         failure.plan.events.len()
     );
-    println!("{}", serde_json::to_string(&small.plan).context("write the plan")?);
+    println!("{}", serde_json::to_string(&shrunk.plan).context("write the plan")?);
     Ok(())
 }

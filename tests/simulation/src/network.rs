@@ -1,8 +1,9 @@
-//! The network: byte pipes between processes, with delays, cuts in either direction, resets and machines that are gone.
+//! The simulated network: byte pipes between processes, with latency, one-way partitions, resets and powered-off
+//! machines.
 //!
-//! The bytes of one connection keep their order, as with TCP; those of two connections do not. A link that is cut holds
-//! what was sent until it is healed, which may be long after the sender has died. Delays depend on the seed, the
-//! connection and the moment, and never on how many bytes are sent: those differ from run to run with the keys of TLS.
+//! As with TCP, bytes are ordered within a connection but not across connections. A partitioned link buffers traffic
+//! until it heals, possibly long after the sender has died. Latency depends on the seed, the connection and the tick,
+//! never on payload size, which varies between runs with the TLS keys.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,104 +15,120 @@ use std::{
 
 use async_trait::async_trait;
 use baton_platform::{
-    address::Address,
-    dial::{BoxedIo, Dial},
-    listen::Listen,
+    address::HostPort,
+    dial::{BoxedByteStream, Dialer},
+    listen::ConnectionListener,
 };
 use tokio::sync::oneshot;
 
-use crate::{chance::Chance, life::Life};
+use crate::{chance::NamedRandomStream, incarnation::SimulatedProcessInstance};
 
 mod connection;
 
-use connection::Connection;
+use connection::SimulatedConnection;
 
-/// A place in the network, by number.
-pub type Node = usize;
+/// The index of a node in the network.
+pub type NetworkNodeIndex = usize;
 
-/// The least delay in ticks, within a site and between two.
-const NEAR: u64 = 1;
-const FAR: u64 = 2;
+/// Minimum latency in ticks, within a site and between sites.
+const SAME_SITE_LATENCY: u64 = 1;
+const CROSS_SITE_LATENCY: u64 = 2;
 
-/// A cheap handle.
+/// A handle to the simulated network. Clones share state.
 #[derive(Clone)]
-pub struct Network(Arc<Mutex<State>>);
+pub struct SimulatedNetwork(Arc<Mutex<NetworkState>>);
 
-struct State {
+struct NetworkState {
     seed: u64,
     tick: u64,
-    nodes: Vec<Place>,
-    links: BTreeMap<(Node, Node), Link>,
-    pipes: BTreeMap<u64, Pipe>,
+    nodes: Vec<NetworkNode>,
+    links: BTreeMap<(NetworkNodeIndex, NetworkNodeIndex), NetworkLink>,
+    pipes: BTreeMap<u64, BytePipe>,
     next_pipe: u64,
-    events: BTreeMap<u64, VecDeque<Event>>,
-    /// Calls that nobody will answer: they hang until the caller gives up.
-    lost: Vec<Reply>,
+    events: BTreeMap<u64, VecDeque<SimulatedNetworkEvent>>,
+    /// Connection attempts that never get a response. They hang until the caller times out.
+    lost: Vec<ConnectReplySender>,
     delivered: u64,
 }
 
-struct Place {
+struct NetworkNode {
     name: String,
     site: String,
     /// The machine has power.
     powered: bool,
-    listener: Option<Listener>,
+    listener: Option<SimulatedListenerState>,
 }
 
-struct Listener {
-    life: Arc<Life>,
-    queue: VecDeque<(Connection, SocketAddr)>,
+struct SimulatedListenerState {
+    life: Arc<SimulatedProcessInstance>,
+    queue: VecDeque<(SimulatedConnection, SocketAddr)>,
     waker: Option<Waker>,
 }
 
 #[derive(Default)]
-struct Link {
+struct NetworkLink {
     cut: bool,
     slow: u64,
-    held: Vec<Event>,
+    held: Vec<SimulatedNetworkEvent>,
 }
 
 /// One direction of a connection.
-struct Pipe {
-    from: Node,
-    to: Node,
-    twin: u64,
+struct BytePipe {
+    from: NetworkNodeIndex,
+    to: NetworkNodeIndex,
+    reverse: u64,
     arrived: VecDeque<u8>,
-    ended: Option<End>,
+    ended: Option<ConnectionCloseReason>,
     reader: Option<Waker>,
-    /// The process that reads from it.
-    life: Arc<Life>,
+    /// The process that reads from this pipe.
+    life: Arc<SimulatedProcessInstance>,
     reader_gone: bool,
     last_due: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum End {
+enum ConnectionCloseReason {
     Eof,
     Reset,
 }
 
-type Reply = oneshot::Sender<io::Result<Connection>>;
+type ConnectReplySender = oneshot::Sender<io::Result<SimulatedConnection>>;
 
-enum Event {
-    Bytes { pipe: u64, bytes: Vec<u8> },
-    End { pipe: u64, end: End },
-    Call { from: Node, to: Node, life: Arc<Life>, reply: Reply },
-    Answer { from: Node, to: Node, reply: Reply, answer: io::Result<Connection> },
+enum SimulatedNetworkEvent {
+    Bytes {
+        pipe: u64,
+        bytes: Vec<u8>,
+    },
+    End {
+        pipe: u64,
+        end: ConnectionCloseReason,
+    },
+    Connect {
+        from: NetworkNodeIndex,
+        to: NetworkNodeIndex,
+        life: Arc<SimulatedProcessInstance>,
+        reply: ConnectReplySender,
+    },
+    ConnectResult {
+        from: NetworkNodeIndex,
+        to: NetworkNodeIndex,
+        reply: ConnectReplySender,
+        answer: io::Result<SimulatedConnection>,
+    },
 }
 
-impl Network {
+impl SimulatedNetwork {
     pub fn new(seed: u64, nodes: &[(&str, &str)]) -> Self {
-        let place = |(name, site): &(&str, &str)| Place {
+        let entry = |(name, site): &(&str, &str)| NetworkNode {
             name: (*name).to_owned(),
             site: (*site).to_owned(),
             powered: true,
             listener: None,
         };
-        Self(Arc::new(Mutex::new(State {
+        Self(Arc::new(Mutex::new(NetworkState {
             seed,
             tick: 0,
-            nodes: nodes.iter().map(place).collect(),
+            nodes: nodes.iter().map(entry).collect(),
             links: BTreeMap::new(),
             pipes: BTreeMap::new(),
             next_pipe: 0,
@@ -121,19 +138,19 @@ impl Network {
         })))
     }
 
-    /// What a process connects to others with.
-    pub fn dialler(&self, node: Node, life: &Arc<Life>) -> Arc<dyn Dial> {
-        Arc::new(SimulatedDial { network: self.clone(), node, life: life.clone() })
+    /// Returns the dialer for a process's outgoing connections.
+    pub fn dialler(&self, node: NetworkNodeIndex, life: &Arc<SimulatedProcessInstance>) -> Arc<dyn Dialer> {
+        Arc::new(SimulatedDialer { network: self.clone(), node, life: life.clone() })
     }
 
-    /// From now on others can connect to this process.
-    pub fn listen(&self, node: Node, life: &Arc<Life>) -> SimulatedListen {
-        let listener = Listener { life: life.clone(), queue: VecDeque::new(), waker: None };
+    /// Starts accepting connections for this process.
+    pub fn listen(&self, node: NetworkNodeIndex, life: &Arc<SimulatedProcessInstance>) -> SimulatedListener {
+        let listener = SimulatedListenerState { life: life.clone(), queue: VecDeque::new(), waker: None };
         self.lock().nodes[node].listener = Some(listener);
-        SimulatedListen { network: self.clone(), node }
+        SimulatedListener { network: self.clone(), node }
     }
 
-    /// Delivers what is due at this tick. Returns the number of events.
+    /// Delivers the events due at this tick and returns their count.
     pub fn deliver(&self, tick: u64) -> u64 {
         let mut wakers = Vec::new();
         let mut state = self.lock();
@@ -145,14 +162,14 @@ impl Network {
             }
         }
         let events = state.delivered - before;
-        // A waker may run code that calls this network.
+        // Release the lock before waking tasks, because a waker may call back into the simulated network.
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
         events
     }
 
-    /// Holds back what `from` sends to `to`, or lets it through again.
-    pub fn cut(&self, from: Node, to: Node, cut: bool) {
+    /// Partitions or heals the link from `from` to `to`. Traffic is buffered while it is partitioned.
+    pub fn cut(&self, from: NetworkNodeIndex, to: NetworkNodeIndex, cut: bool) {
         let mut state = self.lock();
         let link = state.links.entry((from, to)).or_default();
         link.cut = cut;
@@ -165,12 +182,12 @@ impl Network {
         }
     }
 
-    pub fn slow(&self, from: Node, to: Node, ticks: u64) {
+    pub fn slow(&self, from: NetworkNodeIndex, to: NetworkNodeIndex, ticks: u64) {
         self.lock().links.entry((from, to)).or_default().slow = ticks;
     }
 
-    /// Resets every connection between the two. Each end learns of it if it can be reached.
-    pub fn reset(&self, a: Node, b: Node) {
+    /// Resets all connections between two nodes. Each end sees the reset once it is reachable.
+    pub fn reset(&self, a: NetworkNodeIndex, b: NetworkNodeIndex) {
         let mut state = self.lock();
         let between: Vec<u64> = state
             .pipes
@@ -179,63 +196,65 @@ impl Network {
             .map(|(id, _)| *id)
             .collect();
         for pipe in between {
-            state.end(pipe, End::Reset);
+            state.end(pipe, ConnectionCloseReason::Reset);
         }
     }
 
-    /// A process has ended. `told`: its machine lives, and closes its connections for the others to see.
-    pub fn died(&self, node: Node, life: &Arc<Life>, told: bool) {
+    /// Handles a process exit. `notify_peers`: the machine is still up and resets the process's connections.
+    pub fn on_process_exit(&self, node: NetworkNodeIndex, life: &Arc<SimulatedProcessInstance>, notify_peers: bool) {
         let mut state = self.lock();
         state.nodes[node].listener = None;
         let own: Vec<(u64, u64)> = state
             .pipes
             .iter()
             .filter(|(_, pipe)| Arc::ptr_eq(&pipe.life, life))
-            .map(|(id, pipe)| (*id, pipe.twin))
+            .map(|(id, pipe)| (*id, pipe.reverse))
             .collect();
-        for (own, twin) in own {
+        for (own, reverse) in own {
             if let Some(pipe) = state.pipes.get_mut(&own) {
                 pipe.reader_gone = true;
             }
-            if told {
-                state.end(twin, End::Reset);
+            if notify_peers {
+                state.end(reverse, ConnectionCloseReason::Reset);
             }
         }
     }
 
-    pub fn power(&self, node: Node, powered: bool) {
+    pub fn power(&self, node: NetworkNodeIndex, powered: bool) {
         self.lock().nodes[node].powered = powered;
     }
 
-    pub fn site(&self, node: Node) -> String {
+    pub fn site(&self, node: NetworkNodeIndex) -> String {
         self.lock().nodes[node].site.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Event {
+impl SimulatedNetworkEvent {
     fn pipe(&self) -> Option<u64> {
         match self {
-            Event::Bytes { pipe, .. } | Event::End { pipe, .. } => Some(*pipe),
-            Event::Call { .. } | Event::Answer { .. } => None,
+            SimulatedNetworkEvent::Bytes { pipe, .. } | SimulatedNetworkEvent::End { pipe, .. } => Some(*pipe),
+            SimulatedNetworkEvent::Connect { .. } | SimulatedNetworkEvent::ConnectResult { .. } => None,
         }
     }
 }
 
-impl State {
-    fn latency(&self, from: Node, to: Node, salt: u64) -> u64 {
+impl NetworkState {
+    fn latency(&self, from: NetworkNodeIndex, to: NetworkNodeIndex, salt: u64) -> u64 {
         let near = self.nodes[from].site == self.nodes[to].site;
         let slow = self.links.get(&(from, to)).map_or(0, |link| link.slow);
-        let mut chance = Chance::of(self.seed ^ salt.rotate_left(17) ^ self.tick.rotate_left(40), &["delay"]);
-        let jitter = if chance.one_in(40) { chance.up_to(12) } else { chance.up_to(1) };
-        (if near { NEAR } else { FAR }) + jitter + if slow > 0 { chance.between(slow / 2, slow) } else { 0 }
+        let mut rng = NamedRandomStream::of(self.seed ^ salt.rotate_left(17) ^ self.tick.rotate_left(40), &["delay"]);
+        let jitter = if rng.one_in(40) { rng.up_to(12) } else { rng.up_to(1) };
+        (if near { SAME_SITE_LATENCY } else { CROSS_SITE_LATENCY })
+            + jitter
+            + if slow > 0 { rng.between(slow / 2, slow) } else { 0 }
     }
 
-    /// The tick at which something that is sent now arrives: never before what was sent earlier on the same pipe.
-    fn due(&mut self, from: Node, to: Node, pipe: Option<u64>) -> u64 {
+    /// The arrival tick for data sent now. Never earlier than data sent previously on the same pipe.
+    fn due(&mut self, from: NetworkNodeIndex, to: NetworkNodeIndex, pipe: Option<u64>) -> u64 {
         let mut due = self.tick + self.latency(from, to, pipe.unwrap_or(u64::MAX));
         if let Some(pipe) = pipe.and_then(|pipe| self.pipes.get_mut(&pipe)) {
             due = due.max(pipe.last_due);
@@ -244,32 +263,34 @@ impl State {
         due
     }
 
-    fn schedule(&mut self, due: u64, event: Event) {
+    fn schedule(&mut self, due: u64, event: SimulatedNetworkEvent) {
         self.events.entry(due).or_default().push_back(event);
     }
 
     fn send(&mut self, pipe: u64, bytes: &[u8]) {
         let Some((from, to)) = self.pipes.get(&pipe).map(|pipe| (pipe.from, pipe.to)) else { return };
         let due = self.due(from, to, Some(pipe));
-        self.schedule(due, Event::Bytes { pipe, bytes: bytes.to_vec() });
+        self.schedule(due, SimulatedNetworkEvent::Bytes { pipe, bytes: bytes.to_vec() });
     }
 
-    fn end(&mut self, pipe: u64, end: End) {
+    fn end(&mut self, pipe: u64, end: ConnectionCloseReason) {
         let Some((from, to)) = self.pipes.get(&pipe).map(|pipe| (pipe.from, pipe.to)) else { return };
         let due = self.due(from, to, Some(pipe));
-        self.schedule(due, Event::End { pipe, end });
+        self.schedule(due, SimulatedNetworkEvent::End { pipe, end });
     }
 
-    fn path(&self, event: &Event) -> Option<(Node, Node)> {
+    fn path(&self, event: &SimulatedNetworkEvent) -> Option<(NetworkNodeIndex, NetworkNodeIndex)> {
         match event {
-            Event::Bytes { pipe, .. } | Event::End { pipe, .. } => {
+            SimulatedNetworkEvent::Bytes { pipe, .. } | SimulatedNetworkEvent::End { pipe, .. } => {
                 self.pipes.get(pipe).map(|pipe| (pipe.from, pipe.to))
             }
-            Event::Call { from, to, .. } | Event::Answer { from, to, .. } => Some((*from, *to)),
+            SimulatedNetworkEvent::Connect { from, to, .. } | SimulatedNetworkEvent::ConnectResult { from, to, .. } => {
+                Some((*from, *to))
+            }
         }
     }
 
-    fn arrive(&mut self, event: Event, wakers: &mut Vec<Waker>) {
+    fn arrive(&mut self, event: SimulatedNetworkEvent, wakers: &mut Vec<Waker>) {
         let Some((from, to)) = self.path(&event) else { return };
         if let Some(link) = self.links.get_mut(&(from, to))
             && link.cut
@@ -279,42 +300,49 @@ impl State {
         }
         self.delivered += 1;
         match event {
-            Event::Call { from, to, life, reply } => self.call(from, to, &life, reply, wakers),
-            Event::Answer { reply, answer, .. } => {
-                // The caller may have given up.
-                if let Err(Ok(connection)) = reply.send(answer) {
+            SimulatedNetworkEvent::Connect { from, to, life, reply } => self.call(from, to, &life, reply, wakers),
+            SimulatedNetworkEvent::ConnectResult { reply, answer: result, .. } => {
+                // Sending the connection fails if the caller has stopped waiting for it.
+                if let Err(Ok(connection)) = reply.send(result) {
                     let (out, back) = connection.ends();
                     if let Some(back) = self.pipes.get_mut(&back) {
                         back.reader_gone = true;
                     }
-                    self.end(out, End::Eof);
+                    self.end(out, ConnectionCloseReason::Eof);
                 }
             }
             _ if !self.nodes[to].powered => {}
-            Event::Bytes { pipe, bytes } => {
+            SimulatedNetworkEvent::Bytes { pipe, bytes } => {
                 let pipe = self.pipes.get_mut(&pipe).expect("its path was found above");
-                if pipe.reader_gone || pipe.life.is_over() {
-                    let twin = pipe.twin;
-                    self.end(twin, End::Reset);
-                } else if pipe.ended != Some(End::Reset) {
+                if pipe.reader_gone || pipe.life.is_dead() {
+                    let reverse = pipe.reverse;
+                    self.end(reverse, ConnectionCloseReason::Reset);
+                } else if pipe.ended != Some(ConnectionCloseReason::Reset) {
                     pipe.arrived.extend(bytes);
                     wakers.extend(pipe.reader.take());
                 }
             }
-            Event::End { pipe: id, end } => {
+            SimulatedNetworkEvent::End { pipe: id, end } => {
                 let pipe = self.pipes.get_mut(&id).expect("its path was found above");
-                if pipe.ended != Some(End::Reset) {
+                if pipe.ended != Some(ConnectionCloseReason::Reset) {
                     pipe.ended = Some(end);
                     wakers.extend(pipe.reader.take());
                 }
-                if pipe.reader_gone && end == End::Eof {
+                if pipe.reader_gone && end == ConnectionCloseReason::Eof {
                     self.forget(id);
                 }
             }
         }
     }
 
-    fn call(&mut self, from: Node, to: Node, life: &Arc<Life>, reply: Reply, wakers: &mut Vec<Waker>) {
+    fn call(
+        &mut self,
+        from: NetworkNodeIndex,
+        to: NetworkNodeIndex,
+        life: &Arc<SimulatedProcessInstance>,
+        reply: ConnectReplySender,
+        wakers: &mut Vec<Waker>,
+    ) {
         if !self.nodes[to].powered {
             self.lost.push(reply);
             return;
@@ -323,19 +351,19 @@ impl State {
         let listening = self.nodes[to]
             .listener
             .as_ref()
-            .filter(|listener| !listener.life.is_over())
+            .filter(|listener| !listener.life.is_dead())
             .map(|listener| listener.life.clone());
         let Some(callee) = listening else {
-            let answer = Err(io::ErrorKind::ConnectionRefused.into());
-            self.schedule(due, Event::Answer { from: to, to: from, reply, answer });
+            let result = Err(io::ErrorKind::ConnectionRefused.into());
+            self.schedule(due, SimulatedNetworkEvent::ConnectResult { from: to, to: from, reply, answer: result });
             return;
         };
-        let (there, back) = (self.next_pipe, self.next_pipe + 1);
+        let (forward, back) = (self.next_pipe, self.next_pipe + 1);
         self.next_pipe += 2;
-        let pipe = |from, to, twin, life: &Arc<Life>| Pipe {
+        let pipe = |from, to, reverse, life: &Arc<SimulatedProcessInstance>| BytePipe {
             from,
             to,
-            twin,
+            reverse,
             arrived: VecDeque::new(),
             ended: None,
             reader: None,
@@ -343,72 +371,72 @@ impl State {
             reader_gone: false,
             last_due: 0,
         };
-        self.pipes.insert(there, pipe(from, to, back, &callee));
-        self.pipes.insert(back, pipe(to, from, there, life));
-        let peer = address_of(from, 1_000 + u16::try_from(there % 60_000).unwrap_or(0));
-        let theirs = Connection::half(back, there, callee);
-        let ours = Connection::half(there, back, life.clone());
+        self.pipes.insert(forward, pipe(from, to, back, &callee));
+        self.pipes.insert(back, pipe(to, from, forward, life));
+        let peer = address_of(from, 1_000 + u16::try_from(forward % 60_000).unwrap_or(0));
+        let theirs = SimulatedConnection::half(back, forward, callee);
+        let ours = SimulatedConnection::half(forward, back, life.clone());
         if let Some(listener) = &mut self.nodes[to].listener {
             listener.queue.push_back((theirs, peer));
             wakers.extend(listener.waker.take());
         }
-        self.schedule(due, Event::Answer { from: to, to: from, reply, answer: Ok(ours) });
+        self.schedule(due, SimulatedNetworkEvent::ConnectResult { from: to, to: from, reply, answer: Ok(ours) });
     }
 
-    /// Removes a connection when nobody reads either direction any more.
+    /// Removes a connection once both directions have lost their reader.
     fn forget(&mut self, pipe: u64) {
-        if let Some(twin) = self.pipes.get(&pipe).map(|pipe| pipe.twin)
-            && self.pipes.get(&twin).is_some_and(|twin| twin.reader_gone)
+        if let Some(reverse) = self.pipes.get(&pipe).map(|pipe| pipe.reverse)
+            && self.pipes.get(&reverse).is_some_and(|reverse| reverse.reader_gone)
         {
             self.pipes.remove(&pipe);
-            self.pipes.remove(&twin);
+            self.pipes.remove(&reverse);
         }
     }
 }
 
-fn address_of(node: Node, port: u16) -> SocketAddr {
+fn address_of(node: NetworkNodeIndex, port: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, u8::try_from(node + 1).unwrap_or(u8::MAX)], port))
 }
 
-struct SimulatedDial {
-    network: Network,
-    node: Node,
-    life: Arc<Life>,
+struct SimulatedDialer {
+    network: SimulatedNetwork,
+    node: NetworkNodeIndex,
+    life: Arc<SimulatedProcessInstance>,
 }
 
 #[async_trait]
-impl Dial for SimulatedDial {
-    async fn dial(&self, address: &Address) -> io::Result<BoxedIo> {
-        let answer = {
+impl Dialer for SimulatedDialer {
+    async fn dial(&self, address: &HostPort) -> io::Result<BoxedByteStream> {
+        let result = {
             let mut state = self.network.lock();
-            let to = state.nodes.iter().position(|place| place.name == address.host());
+            let to = state.nodes.iter().position(|entry| entry.name == address.host());
             let to = to.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("no such host: {address}")))?;
-            let (reply, answer) = oneshot::channel();
+            let (reply, result) = oneshot::channel();
             let due = state.due(self.node, to, None);
             let (from, life) = (self.node, self.life.clone());
-            state.schedule(due, Event::Call { from, to, life, reply });
-            answer
+            state.schedule(due, SimulatedNetworkEvent::Connect { from, to, life, reply });
+            result
         };
-        let connection = answer.await.map_err(|_| io::Error::from(io::ErrorKind::ConnectionReset))??;
+        let connection = result.await.map_err(|_| io::Error::from(io::ErrorKind::ConnectionReset))??;
         Ok(Box::new(connection.over(self.network.clone())))
     }
 }
 
-pub struct SimulatedListen {
-    network: Network,
-    node: Node,
+pub struct SimulatedListener {
+    network: SimulatedNetwork,
+    node: NetworkNodeIndex,
 }
 
 #[async_trait]
-impl Listen for SimulatedListen {
-    async fn accept(&mut self) -> io::Result<(BoxedIo, SocketAddr)> {
+impl ConnectionListener for SimulatedListener {
+    async fn accept(&mut self) -> io::Result<(BoxedByteStream, SocketAddr)> {
         let network = self.network.clone();
         std::future::poll_fn(|context| {
             let mut state = network.lock();
             let Some(listener) = &mut state.nodes[self.node].listener else { return Poll::Pending };
             match listener.queue.pop_front() {
                 Some((connection, peer)) => {
-                    let io: BoxedIo = Box::new(connection.over(network.clone()));
+                    let io: BoxedByteStream = Box::new(connection.over(network.clone()));
                     Poll::Ready(Ok((io, peer)))
                 }
                 None => {

@@ -1,6 +1,6 @@
-//! A simulated operator: the command's own client over the simulated network, and what it was answered.
+//! A simulated operator: runs the real CLI client over the simulated network and records the responses.
 //!
-//! What was acknowledged to an operator must not be lost, so the invariants compare these records with the log.
+//! An acknowledged request must never be lost, so the invariants compare these records with the log.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,26 +8,26 @@ use std::{
     time::Duration,
 };
 
-use baton_cli::{client::Client, failure::Failure};
+use baton_cli::{client::CoordinatorClient, failure::CliError};
 use baton_model::{
     ids::RunId,
-    view::{AppliedView, GroupView, PlanView, RunView, StatusView, StepWord},
+    view::{ApplyResultView, GroupView, PlanView, RunView, StepDisplayState, SystemStatusView},
 };
 use baton_proto::v1::{ActRequest, ApplyRequest, ClusterRequest, PlanRequest, SourceFile, StartRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use crate::{coordinator, ground::Ground, product, story::Story};
+use crate::{coordinator, ground::SimulatedHosts, product, trace::SimulationTrace};
 
 mod change;
 
-/// What an operator does.
+/// A command that a simulated operator issues.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Press {
+pub enum OperatorCommand {
     Apply,
-    /// Applies the files with a lease of `pair` that lasts so long.
+    /// Runs `baton apply` with a new lease duration for the group `pair`.
     Lease {
         seconds: u64,
     },
@@ -35,7 +35,7 @@ pub enum Press {
         group: String,
         runbook: String,
     },
-    /// With `--override GUARD`.
+    /// Starts a run with `--override GUARD`.
     StartWithout {
         group: String,
         runbook: String,
@@ -67,65 +67,65 @@ pub enum Press {
     Lead {
         to: String,
     },
-    /// `baton cluster add`, `replace` or `remove`, typed again until it is done.
+    /// `baton cluster add`, `replace` or `remove`, retried until it completes.
     Change {
         verb: String,
         names: Vec<String>,
     },
-    /// `baton cluster force-quorum`, typed again for up to a minute, without the preview that the command shows first.
+    /// Runs `baton cluster force-quorum` without the CLI's preview, retrying for up to a minute.
     GoOnAlone {
         who: String,
         gone: Vec<String>,
     },
-    /// `baton cluster backup`.
+    /// Takes a backup with `baton cluster backup`.
     BackUp,
     /// `baton cluster recover`, repeated for up to a minute.
     Recover,
-    /// `baton status`.
+    /// Runs `baton status`.
     Status,
-    /// Asks which coordinators belong to the cluster.
+    /// Lists the cluster's coordinators.
     Count,
-    /// Whatever it takes until the group has no open run.
+    /// Issues commands until the group has no open run.
     Mend {
         group: String,
     },
 }
 
-/// One request, and what came of it.
+/// A record of one operator request and its outcome.
 #[derive(Debug, Clone)]
-pub struct Pressed {
-    pub who: String,
+pub struct OperatorRequestRecord {
+    pub operator: String,
     pub verb: String,
     pub run: Option<RunId>,
-    /// The reason that the request gave. It is unique, so the request is found by it in the run's history.
+    /// The reason text sent with the request. It is unique, so it identifies the request in the run's history.
     pub token: String,
     pub sent: u64,
     /// Whether the coordinators acknowledged it.
-    pub taken: bool,
+    pub acknowledged: bool,
 }
 
-/// What all operators did. Clones are the same desk.
+/// The record of all operator requests. Clones share state.
 #[derive(Clone, Default)]
-pub struct Desk(Arc<Mutex<Vec<Pressed>>>, Arc<Mutex<Staff>>);
+pub struct OperatorRequestLog(Arc<Mutex<Vec<OperatorRequestRecord>>>, Arc<Mutex<OperatorClusterView>>);
 
-/// The cluster's coordinators, as operators were told.
-struct Staff {
+/// The operators' view of the coordinator cluster.
+struct OperatorClusterView {
     members: BTreeSet<String>,
-    /// The number of finished changes.
+    /// The number of completed membership changes.
     changes: usize,
     /// The last backup.
     backup: Option<Vec<u8>>,
-    /// When it was asked for.
+    /// The tick at which the last backup was requested.
     backup_tick: u64,
     /// The last status that an operator saw.
-    status: Option<StatusView>,
-    /// How many presses have ended, and the failure of the last one.
+    status: Option<SystemStatusView>,
+    /// The number of finished commands, and the error of the last one.
     finished: (usize, Option<String>),
-    /// For each coordinator in a finished change: whether it should belong to the cluster.
-    wanted: BTreeMap<String, bool>,
+    /// For each coordinator in a completed membership change: whether it should be a member.
+    expected_membership: BTreeMap<String, bool>,
 }
 
-impl Default for Staff {
+impl Default for OperatorClusterView {
     fn default() -> Self {
         let members = coordinator::NAMES.map(str::to_owned).into();
         Self {
@@ -135,146 +135,148 @@ impl Default for Staff {
             backup_tick: 0,
             status: None,
             finished: (0, None),
-            wanted: BTreeMap::new(),
+            expected_membership: BTreeMap::new(),
         }
     }
 }
 
-impl Desk {
-    fn lock(&self) -> MutexGuard<'_, Vec<Pressed>> {
+impl OperatorRequestLog {
+    fn lock(&self) -> MutexGuard<'_, Vec<OperatorRequestRecord>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn staff(&self) -> MutexGuard<'_, Staff> {
+    fn cluster_view(&self) -> MutexGuard<'_, OperatorClusterView> {
         self.1.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cluster's coordinators, as an operator saw them last.
+    /// The cluster's coordinators, as last seen by an operator.
     pub fn members(&self) -> BTreeSet<String> {
-        self.staff().members.clone()
+        self.cluster_view().members.clone()
     }
 
-    /// How many changes of the coordinators are done.
+    /// The number of completed membership changes.
     pub fn changes(&self) -> usize {
-        self.staff().changes
+        self.cluster_view().changes
     }
 
     /// The last backup that an operator took.
     pub fn backup(&self) -> Option<Vec<u8>> {
-        self.staff().backup.clone()
+        self.cluster_view().backup.clone()
     }
 
     pub fn backup_tick(&self) -> u64 {
-        self.staff().backup_tick
+        self.cluster_view().backup_tick
     }
 
-    pub fn status(&self) -> Option<StatusView> {
-        self.staff().status.clone()
+    pub fn status(&self) -> Option<SystemStatusView> {
+        self.cluster_view().status.clone()
     }
 
-    /// How many presses have ended, and why the last one failed, if it did.
+    /// The number of finished commands, and the error of the last one, if any.
     pub fn finished(&self) -> (usize, Option<String>) {
-        self.staff().finished.clone()
+        self.cluster_view().finished.clone()
     }
 
-    /// A recovery replaces the members, whatever operators were told before.
+    /// Clears the expected membership, because a disaster recovery overrides earlier acknowledged changes.
     pub fn forget_changes(&self) {
-        self.staff().wanted.clear();
+        self.cluster_view().expected_membership.clear();
     }
 
-    /// A coordinator that was added (true) or removed (false), and the cluster does not show it.
-    pub fn forgotten(&self) -> Option<(String, bool)> {
-        let staff = self.staff();
-        let found = staff.wanted.iter().find(|(name, belongs)| staff.members.contains(*name) != **belongs);
+    /// Finds an acknowledged membership change that the cluster does not reflect. Returns the coordinator's name, with
+    /// `true` for an addition or `false` for a removal.
+    pub fn lost_membership_change(&self) -> Option<(String, bool)> {
+        let cluster = self.cluster_view();
+        let found =
+            cluster.expected_membership.iter().find(|(name, belongs)| cluster.members.contains(*name) != **belongs);
         found.map(|(name, belongs)| (name.clone(), *belongs))
     }
 
-    pub fn all(&self) -> Vec<Pressed> {
+    pub fn all(&self) -> Vec<OperatorRequestRecord> {
         self.lock().clone()
     }
 
-    fn begin(&self, pressed: Pressed) -> usize {
+    fn begin(&self, record: OperatorRequestRecord) -> usize {
         let mut all = self.lock();
-        all.push(pressed);
+        all.push(record);
         all.len() - 1
     }
 
-    /// Whether an operator asked for a retry in this run between these ticks, whatever the answer was.
-    pub fn wanted_again(&self, run: &RunId, from: u64, to: u64) -> bool {
+    /// Whether an operator requested a retry of this run between these ticks, regardless of the response.
+    pub fn retry_requested(&self, run: &RunId, from: u64, to: u64) -> bool {
         let all = self.lock();
-        let again = all.iter().filter(|pressed| pressed.verb == "retry" && pressed.run.as_ref() == Some(run));
-        again.into_iter().any(|pressed| (from..=to).contains(&pressed.sent))
+        let again = all.iter().filter(|record| record.verb == "retry" && record.run.as_ref() == Some(run));
+        again.into_iter().any(|record| (from..=to).contains(&record.sent))
     }
 }
 
-pub struct Operator {
+pub struct SimulatedOperator {
     pub name: String,
-    pub client: Client,
-    pub desk: Desk,
-    pub ground: Ground,
-    pub story: Story,
-    pub presses: mpsc::UnboundedReceiver<Press>,
+    pub client: CoordinatorClient,
+    pub log: OperatorRequestLog,
+    pub ground: SimulatedHosts,
+    pub trace: SimulationTrace,
+    pub commands: mpsc::UnboundedReceiver<OperatorCommand>,
     pub number: u64,
 }
 
-impl Operator {
+impl SimulatedOperator {
     pub async fn run(mut self) {
-        while let Some(press) = self.presses.recv().await {
-            let failure = self.press(&press).await.err().map(|failure| failure.fault.to_string());
+        while let Some(command) = self.commands.recv().await {
+            let failure = self.execute(&command).await.err().map(|failure| failure.fault.to_string());
             if let Some(failure) = &failure {
-                self.story.tell(&self.name, format!("is refused {press:?}: {failure}"));
+                self.trace.record(&self.name, format!("{command:?} was rejected: {failure}"));
             }
-            let mut staff = self.desk.staff();
-            staff.finished = (staff.finished.0 + 1, failure);
+            let mut cluster = self.log.cluster_view();
+            cluster.finished = (cluster.finished.0 + 1, failure);
         }
     }
 
-    async fn press(&mut self, press: &Press) -> Result<(), Failure> {
-        match press {
-            Press::Apply => self.apply(product::files()).await,
-            Press::Lease { seconds } => self.apply(product::files_with_lease(*seconds)).await,
-            Press::Start { group, runbook } => self.start(group, runbook, None).await,
-            Press::StartWithout { group, runbook, guard } => self.start(group, runbook, Some(guard)).await,
-            Press::Retry { group } => self.word_of(group, "retry").await,
-            Press::Skip { group } => self.word_of(group, "skip").await,
-            Press::Resume { group } => self.word_of(group, "resume").await,
-            Press::Abort { group } => self.word_of(group, "abort").await,
-            Press::Confirm { group } => match self.open_run(group).await? {
+    async fn execute(&mut self, command: &OperatorCommand) -> Result<(), CliError> {
+        match command {
+            OperatorCommand::Apply => self.apply(product::files()).await,
+            OperatorCommand::Lease { seconds } => self.apply(product::files_with_lease(*seconds)).await,
+            OperatorCommand::Start { group, runbook } => self.start(group, runbook, None).await,
+            OperatorCommand::StartWithout { group, runbook, guard } => self.start(group, runbook, Some(guard)).await,
+            OperatorCommand::Retry { group } => self.act_on_open_run(group, "retry").await,
+            OperatorCommand::Skip { group } => self.act_on_open_run(group, "skip").await,
+            OperatorCommand::Resume { group } => self.act_on_open_run(group, "resume").await,
+            OperatorCommand::Abort { group } => self.act_on_open_run(group, "abort").await,
+            OperatorCommand::Confirm { group } => match self.open_run(group).await? {
                 Some(run) => self.confirm(&run).await,
                 None => Ok(()),
             },
-            Press::Auto { group, word } => {
-                let request = ActRequest { group: group.clone(), guard: word.clone(), ..self.request("auto") };
+            OperatorCommand::Auto { group, word: setting } => {
+                let request = ActRequest { group: group.clone(), guard: setting.clone(), ..self.request("auto") };
                 self.act(request, None).await
             }
-            Press::Override { group, guard } => match self.open_run(group).await? {
+            OperatorCommand::Override { group, guard } => match self.open_run(group).await? {
                 Some(run) => {
                     let request = ActRequest { run: run.to_string(), guard: guard.clone(), ..self.request("override") };
                     self.act(request, Some(run)).await
                 }
                 None => Ok(()),
             },
-            Press::Lead { to } => {
+            OperatorCommand::Lead { to } => {
                 let request =
                     ClusterRequest { verb: "transfer".to_owned(), to: to.clone(), ..ClusterRequest::default() };
                 let _: Value = self.client.cluster(request).await?;
                 Ok(())
             }
-            Press::Change { verb, names } => self.change(verb, names).await,
-            Press::GoOnAlone { who, gone } => self.go_on_alone(who, gone).await,
-            Press::BackUp => self.back_up().await,
-            Press::Recover => self.recover().await,
-            Press::Status => self.status().await,
-            Press::Count => self.count().await,
-            Press::Mend { group } => self.mend(group).await,
+            OperatorCommand::Change { verb, names } => self.change(verb, names).await,
+            OperatorCommand::GoOnAlone { who, gone } => self.force_quorum(who, gone).await,
+            OperatorCommand::BackUp => self.back_up().await,
+            OperatorCommand::Recover => self.recover().await,
+            OperatorCommand::Status => self.status().await,
+            OperatorCommand::Count => self.list_members().await,
+            OperatorCommand::Mend { group } => self.finish_open_run(group).await,
         }
     }
 
-    async fn apply(&mut self, files: Vec<SourceFile>) -> Result<(), Failure> {
+    async fn apply(&mut self, files: Vec<SourceFile>) -> Result<(), CliError> {
         let request =
             ApplyRequest { request_id: self.client.request_id(), files, reason: "as it is".to_owned(), dry_run: false };
-        let applied: AppliedView = self.client.apply(request).await?;
-        self.story.tell(&self.name, format!("has applied {} groups", applied.changes.len()));
+        let applied: ApplyResultView = self.client.apply(request).await?;
+        self.trace.record(&self.name, format!("applied {} groups", applied.changes.len()));
         Ok(())
     }
 
@@ -288,137 +290,137 @@ impl Operator {
         ActRequest { request_id: self.client.request_id(), verb: verb.to_owned(), reason, ..ActRequest::default() }
     }
 
-    async fn group(&mut self, group: &str) -> Result<GroupView, Failure> {
+    async fn group(&mut self, group: &str) -> Result<GroupView, CliError> {
         self.client.get("group", group).await
     }
 
-    async fn open_run(&mut self, group: &str) -> Result<Option<RunId>, Failure> {
+    async fn open_run(&mut self, group: &str) -> Result<Option<RunId>, CliError> {
         Ok(self.group(group).await?.open_run.map(|run| run.id))
     }
 
-    async fn word_of(&mut self, group: &str, verb: &str) -> Result<(), Failure> {
+    async fn act_on_open_run(&mut self, group: &str, verb: &str) -> Result<(), CliError> {
         match self.open_run(group).await? {
-            Some(run) => self.word(&run, verb, "").await,
+            Some(run) => self.act_on_run(&run, verb, "").await,
             None => Ok(()),
         }
     }
 
-    async fn word(&mut self, run: &RunId, verb: &str, step: &str) -> Result<(), Failure> {
+    async fn act_on_run(&mut self, run: &RunId, verb: &str, step: &str) -> Result<(), CliError> {
         let request = ActRequest { run: run.to_string(), step: step.to_owned(), ..self.request(verb) };
         self.act(request, Some(run.clone())).await
     }
 
-    async fn act(&mut self, request: ActRequest, run: Option<RunId>) -> Result<(), Failure> {
+    async fn act(&mut self, request: ActRequest, run: Option<RunId>) -> Result<(), CliError> {
         let (verb, token) = (request.verb.clone(), request.reason.clone());
         let on = run.as_ref().map_or_else(|| request.group.clone(), ToString::to_string);
-        self.story.tell(&self.name, format!("says {verb} {on} {} ({token})", request.step));
-        let pressed = Pressed {
-            who: self.name.clone(),
+        self.trace.record(&self.name, format!("requests {verb} {on} {} ({token})", request.step));
+        let record = OperatorRequestRecord {
+            operator: self.name.clone(),
             verb: verb.clone(),
             run,
             token: token.clone(),
             sent: self.ground.tick(),
-            taken: false,
+            acknowledged: false,
         };
-        let at = self.desk.begin(pressed);
+        let at = self.log.begin(record);
         let _: Value = self.client.act(request).await?;
-        self.desk.lock()[at].taken = true;
-        self.story.tell(&self.name, format!("is told that {verb} {on} ({token}) is taken"));
+        self.log.lock()[at].acknowledged = true;
+        self.trace.record(&self.name, format!("{verb} {on} ({token}) was acknowledged"));
         Ok(())
     }
 
-    async fn start(&mut self, group: &str, runbook: &str, without: Option<&str>) -> Result<(), Failure> {
+    async fn start(&mut self, group: &str, runbook: &str, override_guard: Option<&str>) -> Result<(), CliError> {
         let token = self.token();
-        let mut wish = PlanRequest {
+        let mut plan_request = PlanRequest {
             group: group.to_owned(),
             runbook: runbook.to_owned(),
             reason: token.clone(),
             ..PlanRequest::default()
         };
-        wish.overrides.extend(without.map(|guard| (guard.to_owned(), token.clone())));
+        plan_request.overrides.extend(override_guard.map(|guard| (guard.to_owned(), token.clone())));
         if group == "ledger" {
-            wish.inputs.insert("token".to_owned(), token.clone());
+            plan_request.inputs.insert("token".to_owned(), token.clone());
             let view = self.group(group).await?;
             let other = view.members.iter().find(|member| !member.primary);
-            wish.to = other.map(|member| member.name.to_string()).unwrap_or_default();
+            plan_request.to = other.map(|member| member.name.to_string()).unwrap_or_default();
         }
-        self.story.tell(&self.name, format!("wants {runbook} of {group} ({token})"));
-        let view: PlanView = self.client.plan(wish.clone()).await?;
+        self.trace.record(&self.name, format!("requests runbook {runbook} for {group} ({token})"));
+        let view: PlanView = self.client.plan(plan_request.clone()).await?;
         let request = StartRequest {
             request_id: self.client.request_id(),
-            plan: Some(wish),
+            plan: Some(plan_request),
             digest: view.digest.0.clone(),
             shown: serde_json::to_vec(&view.plan).expect("a plan has string keys").into(),
             ..StartRequest::default()
         };
-        let pressed = Pressed {
-            who: self.name.clone(),
+        let record = OperatorRequestRecord {
+            operator: self.name.clone(),
             verb: "start".to_owned(),
             run: None,
             token: token.clone(),
             sent: self.ground.tick(),
-            taken: false,
+            acknowledged: false,
         };
-        let at = self.desk.begin(pressed);
+        let at = self.log.begin(record);
         let started = self.client.start(request).await?;
-        let mut all = self.desk.lock();
-        all[at].taken = true;
+        let mut all = self.log.lock();
+        all[at].acknowledged = true;
         all[at].run = Some(started.run.clone());
         drop(all);
-        self.story.tell(&self.name, format!("is told that {} ({token}) has started", started.run));
+        self.trace.record(&self.name, format!("run {} ({token}) has started", started.run));
         Ok(())
     }
 
-    async fn confirm(&mut self, run: &RunId) -> Result<(), Failure> {
+    async fn confirm(&mut self, run: &RunId) -> Result<(), CliError> {
         let view: RunView = self.client.get("run", &run.to_string()).await?;
-        for step in view.steps.iter().filter(|step| step.state == StepWord::Waiting) {
-            self.word(run, "confirm", &step.id.0).await?;
+        for step in view.steps.iter().filter(|step| step.state == StepDisplayState::Waiting) {
+            self.act_on_run(run, "confirm", &step.id.0).await?;
         }
         Ok(())
     }
 
-    async fn mend(&mut self, group: &str) -> Result<(), Failure> {
-        let mut tried = 0;
+    async fn finish_open_run(&mut self, group: &str) -> Result<(), CliError> {
+        let mut attempts = 0;
         loop {
-            match self.mend_once(group, tried).await {
+            match self.advance_open_run(group, attempts).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
                 Err(failure) => {
-                    self.story.tell(&self.name, format!("mends {group}, and is refused: {}", failure.fault))
+                    self.trace.record(&self.name, format!("cleanup of {group} was rejected: {}", failure.fault))
                 }
             }
-            tried += 1;
+            attempts += 1;
             tokio::time::sleep(Duration::from_secs(2)).await;
         }
     }
 
-    /// Takes the next step towards a group without an open run. Returns whether it has none.
-    async fn mend_once(&mut self, group: &str, tried: u32) -> Result<bool, Failure> {
+    /// Takes one step towards closing the group's open run. Returns true once there is none.
+    async fn advance_open_run(&mut self, group: &str, attempts: u32) -> Result<bool, CliError> {
         let view = self.group(group).await?;
         if view.disputed.is_some() {
             self.recover().await?;
             return Ok(false);
         }
         if view.unsettled.is_some() {
-            self.say_who_is_primary(&view).await?;
+            self.confirm_actual_primary(&view).await?;
             return Ok(false);
         }
         let Some(summary) = view.open_run else { return Ok(true) };
         let run = summary.id;
         let view: RunView = self.client.get("run", &run.to_string()).await?;
-        for step in view.steps.iter().filter(|step| step.state == StepWord::Waiting) {
-            self.word(&run, "confirm", &step.id.0).await?;
+        for step in view.steps.iter().filter(|step| step.state == StepDisplayState::Waiting) {
+            self.act_on_run(&run, "confirm", &step.id.0).await?;
         }
         let phase = view.summary.phase.as_str();
         if phase.ends_with("halted") {
-            // First a retry; what still fails is skipped, and at last the run is aborted.
-            let verb = match tried % 8 {
+            // Retry first, then skip steps that keep failing, and finally abort the run.
+            let verb = match attempts % 8 {
                 0..=3 => "retry",
                 4 => "resume",
                 5 | 6 => "skip",
                 _ => "abort",
             };
-            self.word(&run, verb, "").await?;
+            self.act_on_run(&run, verb, "").await?;
         }
         Ok(false)
     }

@@ -1,95 +1,94 @@
-//! The plan of a world: what goes wrong and what operators do, made from the seed before anything runs.
+//! The plan of a simulation: injected faults and operator commands, generated from the seed in advance.
 //!
-//! It can be written to a file, made smaller and run again. Each event stands for itself, so
-//! taking one out changes nothing about the others.
+//! A plan can be saved, shrunk and replayed. Events are independent, so removing one does not affect the others.
 
 use serde::{Deserialize, Serialize};
 
-use crate::{chance::Chance, coordinator, ground::Habit, operator::Press, product};
+use crate::{chance::NamedRandomStream, coordinator, ground::ServiceStopFault, operator::OperatorCommand, product};
 
-mod misfortune;
+mod scenarios;
 pub mod sequence;
 
 pub const AGENTS: [&str; 4] = ["e1", "e2", "w1", "w2"];
 pub const OPERATORS: [&str; 2] = ["anna", "zoe"];
 pub const SITES: [&str; 3] = ["east", "west", "third"];
 
-/// All events of one world.
+/// All events of one simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plan {
+pub struct SimulationPlan {
     pub seed: u64,
-    /// How long things go wrong, in ticks.
+    /// The duration of the fault injection phase, in ticks.
     pub ticks: u64,
-    pub events: Vec<Event>,
+    pub events: Vec<PlannedSimulationEvent>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
-    /// Counted from when faults begin.
+pub struct PlannedSimulationEvent {
+    /// The tick at which the event happens, counted from the start of fault injection.
     pub tick: u64,
-    pub what: What,
+    pub what: PlannedEventKind,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum What {
+pub enum PlannedEventKind {
     Press {
         who: String,
-        press: Press,
+        press: OperatorCommand,
     },
-    Fault(Fault),
-    /// The next event waits until this one is complete.
-    Operation(sequence::Operation),
+    Fault(InjectedFault),
+    /// A disaster recovery operation. The next planned event waits until it is complete.
+    Operation(sequence::RecoveryOperation),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fault {
-    /// The process is killed; its machine lives.
+pub enum InjectedFault {
+    /// Kills the process. Its machine stays up.
     Kill {
         who: String,
     },
-    /// The machine loses its power for so many ticks, and everything that was not synced.
+    /// Powers the machine off for `ticks`. Unsynced writes are lost.
     PowerCut {
         who: String,
         ticks: u64,
     },
-    /// A power cut at the `n`th sync from now.
+    /// Cuts the machine's power at its `n`th disk sync from now.
     CutAtSync {
         who: String,
         n: u64,
         ticks: u64,
     },
-    /// The agent is killed when it comes to this point, after `n` times at which it was not.
+    /// Kills the agent at this crash point, after letting it pass `n` times.
     KillAtPoint {
         who: String,
         point: u8,
         n: u64,
     },
-    /// The process stands still.
+    /// Pauses the process.
     Pause {
         who: String,
         ticks: u64,
     },
-    /// Nothing that `from` sends arrives at `to`.
+    /// Partitions the link from `from` to `to`, in that direction only.
     Cut {
         from: String,
         to: String,
         ticks: u64,
     },
-    /// Nothing leaves it (`out`), nothing reaches it (`inward`), or both.
+    /// Blocks a node's outgoing traffic (`out`), incoming traffic (`inward`), or both.
     Isolate {
         who: String,
         out: bool,
         inward: bool,
         ticks: u64,
     },
-    /// A site is cut off from the others.
+    /// Partitions a site from the others.
     Split {
         site: String,
         ticks: u64,
     },
-    /// These reach each other, and nobody else.
+    /// Partitions these nodes from all others. They can still reach each other.
     Apart {
         whom: Vec<String>,
         ticks: u64,
@@ -100,7 +99,7 @@ pub enum Fault {
         by: u64,
         ticks: u64,
     },
-    /// Everything that is sent to it arrives late.
+    /// Delays all traffic to a node.
     Lag {
         who: String,
         by: u64,
@@ -115,7 +114,7 @@ pub enum Fault {
         who: String,
         ppm: i64,
     },
-    /// Its wall clock is set.
+    /// Steps the machine's wall clock.
     Jump {
         who: String,
         ms: i64,
@@ -125,134 +124,135 @@ pub enum Fault {
         ms: u64,
         ticks: u64,
     },
-    /// The machine is off for so many ticks, and comes back with an empty disk.
+    /// Powers the machine off for `ticks`. It restarts with an empty disk.
     LoseDisk {
         who: String,
         ticks: u64,
     },
-    /// All coordinators are off for so many ticks, and come back with empty disks. One of them begins the cluster anew
-    /// with the operators' last backup. If there is no backup, nothing happens.
+    /// Powers all coordinators off for `ticks`. They restart with empty disks, and one restores the cluster from the
+    /// last backup. Does nothing if there is no backup.
     LoseAllDisks {
         restored: String,
         ticks: u64,
     },
-    /// One more coordinator runs from the beginning of the world, and belongs to no cluster.
+    /// Runs an extra coordinator from the start, which has not joined a cluster.
     Waits {
         who: String,
     },
-    /// The service dies by itself.
+    /// The service crashes.
     Dies {
         host: String,
         service: String,
     },
-    /// The host has no watchdog, from the beginning of the world.
+    /// The host has no watchdog for the whole simulation.
     Unwatched {
         host: String,
     },
-    /// The host has no start condition: from now on exclusive services start with the machine,
-    /// before its agent, and nothing prevents their start.
+    /// Removes the host's start condition. From now on, its exclusive services start at boot, before the agent, and
+    /// nothing blocks them.
     StartsFreely {
         host: String,
     },
-    /// From now on the service does not stop as it should.
+    /// From now on the service fails to stop correctly.
     Stops {
         host: String,
         service: String,
-        habit: Habit,
+        habit: ServiceStopFault,
     },
-    /// Something other than a run starts the service: a person, or a watchdog of its own.
+    /// The service is started outside a run, by an operator or by its own supervisor.
     ComesUp {
         host: String,
         service: String,
     },
-    /// A hypervisor pauses the machine: its clocks and its watchdog stand still, too.
+    /// A hypervisor pauses the machine, including its clocks and its watchdog.
     StandsStill {
         host: String,
         ticks: u64,
     },
 }
 
-impl Plan {
-    pub fn of(seed: u64) -> Self {
+impl SimulationPlan {
+    pub fn from_seed(seed: u64) -> Self {
         if seed >= sequence::FIRST_SEED {
             return sequence::plan(seed);
         }
-        let mut chance = Chance::of(seed, &["plan"]);
-        let ticks = chance.between(2_000, 7_000);
+        let mut rng = NamedRandomStream::of(seed, &["plan"]);
+        let ticks = rng.between(2_000, 7_000);
         let mut events = Vec::new();
-        let mut add = |tick, what| events.push(Event { tick, what });
-        // Some worlds are rough, some nearly quiet, so that defects are found that need
-        // many faults, and defects that need few.
-        let (rough, busy) = (*chance.pick(&[4, 12, 30]), *chance.pick(&[15, 40]));
-        let (faults, presses) = (chance.up_to(rough), chance.between(6, busy));
-        let misfortune = misfortune::of(seed, ticks);
-        let (faults, presses) = if misfortune.alone { (0, 0) } else { (faults, presses) };
+        let mut add = |tick, kind| events.push(PlannedSimulationEvent { tick, what: kind });
+        // Vary the fault rate, to find both bugs that need many faults and bugs that need few.
+        let (faults_max, commands_max) = (*rng.pick(&[4, 12, 30]), *rng.pick(&[15, 40]));
+        let (faults, commands) = (rng.up_to(faults_max), rng.between(6, commands_max));
+        let scenario = scenarios::generate(seed, ticks);
+        let (faults, commands) = if scenario.exclusive { (0, 0) } else { (faults, commands) };
         for who in AGENTS.iter().chain(&coordinator::NAMES) {
-            if !chance.one_in(3) {
+            if !rng.one_in(3) {
                 continue;
             }
-            let ppm = chance.between(0, 6_000) as i64 - 3_000;
-            add(0, What::Fault(Fault::Drift { who: (*who).to_owned(), ppm }));
+            let ppm = rng.between(0, 6_000) as i64 - 3_000;
+            add(0, PlannedEventKind::Fault(InjectedFault::Drift { who: (*who).to_owned(), ppm }));
         }
         for _ in 0..faults {
-            let tick = chance.up_to(ticks);
-            add(tick, What::Fault(fault(&mut chance)));
+            let tick = rng.up_to(ticks);
+            add(tick, PlannedEventKind::Fault(random_fault(&mut rng)));
         }
-        for _ in 0..presses {
-            let tick = chance.up_to(ticks);
-            let who = (*chance.pick(&OPERATORS)).to_owned();
-            add(tick, What::Press { who, press: press(&mut chance) });
+        for _ in 0..commands {
+            let tick = rng.up_to(ticks);
+            let who = (*rng.pick(&OPERATORS)).to_owned();
+            add(tick, PlannedEventKind::Press { who, press: random_command(&mut rng) });
         }
-        events.extend(misfortune.events);
+        events.extend(scenario.events);
         events.sort_by_key(|event| event.tick);
-        Self { seed, ticks: ticks.max(misfortune.lasts), events }
+        Self { seed, ticks: ticks.max(scenario.min_ticks), events }
     }
 
-    /// Coordinators that run from the beginning, and belong to no cluster yet.
-    pub fn newcomers(&self) -> impl Iterator<Item = &'static str> {
-        let waits = |event: &Event, name: &str| matches!(&event.what, What::Fault(Fault::Waits { who }) if who == name);
+    /// Coordinators that run from the start but have not joined a cluster.
+    pub fn joining_nodes(&self) -> impl Iterator<Item = &'static str> {
+        let waits = |event: &PlannedSimulationEvent, name: &str| matches!(&event.what, PlannedEventKind::Fault(InjectedFault::Waits { who }) if who == name);
         let is_used = move |name: &&str| self.is_sequence() || self.events.iter().any(|event| waits(event, name));
-        coordinator::NEWCOMERS.into_iter().filter(is_used)
+        coordinator::SPARE_COORDINATORS.into_iter().filter(is_used)
     }
 
     /// Whether the plan is a sequence of recovery operations.
     pub fn is_sequence(&self) -> bool {
-        self.events.iter().any(|event| matches!(event.what, What::Operation(_)))
+        self.events.iter().any(|event| matches!(event.what, PlannedEventKind::Operation(_)))
     }
 
     /// Whether the set of coordinators changes.
     pub fn changes_coordinators(&self) -> bool {
-        self.may_begin_anew() || self.changes() > 0
+        self.may_recover_cluster() || self.changes() > 0
     }
 
-    /// How often an operator adds, replaces or removes coordinators.
+    /// The number of operator commands that add, replace or remove coordinators.
     pub fn changes(&self) -> usize {
-        let changes = |event: &&Event| matches!(&event.what, What::Press { press: Press::Change { .. }, .. });
+        let changes = |event: &&PlannedSimulationEvent| {
+            matches!(&event.what, PlannedEventKind::Press { press: OperatorCommand::Change { .. }, .. })
+        };
         self.events.iter().filter(changes).count()
     }
 
-    /// Whether the cluster may begin anew, on one coordinator alone or with a backup.
-    pub fn may_begin_anew(&self) -> bool {
-        let begins = |event: &Event| match &event.what {
-            What::Press { press, .. } => matches!(press, Press::GoOnAlone { .. }),
-            What::Fault(fault) => matches!(fault, Fault::LoseAllDisks { .. }),
-            What::Operation(_) => true,
+    /// Whether the plan may include a disaster recovery, by force-quorum or from a backup.
+    pub fn may_recover_cluster(&self) -> bool {
+        let begins = |event: &PlannedSimulationEvent| match &event.what {
+            PlannedEventKind::Press { press, .. } => matches!(press, OperatorCommand::GoOnAlone { .. }),
+            PlannedEventKind::Fault(fault) => matches!(fault, InjectedFault::LoseAllDisks { .. }),
+            PlannedEventKind::Operation(_) => true,
         };
         self.events.iter().any(begins)
     }
 
-    /// Plans that change the coordinators in every way. Each has a power cut that never comes, until
-    /// [`Self::cut_at`] sets its moment.
+    /// Returns a fault-free plan for every kind of membership change. Each contains an inactive power cut, which
+    /// [`Self::cut_at`] can schedule.
     pub fn undisturbed() -> Vec<Self> {
-        let all = misfortune::undisturbed();
-        all.map(|(seed, of)| Self { seed, ticks: of.lasts, events: of.events }).collect()
+        let all = scenarios::undisturbed();
+        all.map(|(seed, of)| Self { seed, ticks: of.min_ticks, events: of.events }).collect()
     }
 
-    /// The same world, in which the power is cut at this sync. Until then the same happens.
+    /// Returns the same plan with the power cut at this sync. The simulation is identical up to that point.
     pub fn cut_at(&self, sync: u64) -> Self {
         let mut plan = self.clone();
         for event in &mut plan.events {
-            if let What::Fault(Fault::CutAtSync { n, .. }) = &mut event.what {
+            if let PlannedEventKind::Fault(InjectedFault::CutAtSync { n, .. }) = &mut event.what {
                 *n = sync;
             }
         }
@@ -260,68 +260,83 @@ impl Plan {
     }
 
     pub fn has_watchdog(&self, host: &str) -> bool {
-        let lacks = |event: &Event| matches!(&event.what, What::Fault(Fault::Unwatched { host: of }) if of == host);
+        let lacks = |event: &PlannedSimulationEvent| matches!(&event.what, PlannedEventKind::Fault(InjectedFault::Unwatched { host: of }) if of == host);
         !self.events.iter().any(lacks)
     }
 }
 
-fn one(chance: &mut Chance, from: &[&str]) -> String {
-    (*chance.pick(from)).to_owned()
+fn pick_name(rng: &mut NamedRandomStream, from: &[&str]) -> String {
+    (*rng.pick(from)).to_owned()
 }
 
-fn anyone(chance: &mut Chance) -> String {
-    if chance.one_in(2) { one(chance, &AGENTS) } else { one(chance, &coordinator::NAMES) }
+fn pick_node(rng: &mut NamedRandomStream) -> String {
+    if rng.one_in(2) { pick_name(rng, &AGENTS) } else { pick_name(rng, &coordinator::NAMES) }
 }
 
-/// A duration in ticks: mostly some seconds, now and then longer than anybody waits.
-fn while_(chance: &mut Chance) -> u64 {
-    match chance.up_to(9) {
-        0..=3 => chance.between(10, 200),
-        4..=7 => chance.between(200, 1_200),
-        _ => chance.between(1_000, 4_000),
+/// A random duration in ticks: usually a few seconds, occasionally longer than every timeout.
+fn random_duration(rng: &mut NamedRandomStream) -> u64 {
+    match rng.up_to(9) {
+        0..=3 => rng.between(10, 200),
+        4..=7 => rng.between(200, 1_200),
+        _ => rng.between(1_000, 4_000),
     }
 }
 
-fn fault(chance: &mut Chance) -> Fault {
-    match chance.up_to(29) {
-        0..=2 => Fault::Kill { who: anyone(chance) },
-        3..=4 => Fault::PowerCut { who: anyone(chance), ticks: chance.between(100, 3_000) },
-        5..=7 => Fault::CutAtSync { who: anyone(chance), n: chance.between(1, 12), ticks: chance.between(100, 1_500) },
-        8..=10 => Fault::KillAtPoint { who: one(chance, &AGENTS), point: chance.up_to(5) as u8, n: chance.up_to(1) },
-        11..=12 => Fault::Pause { who: anyone(chance), ticks: while_(chance) / 2 },
-        13..=15 => Fault::Cut { from: anyone(chance), to: anyone(chance), ticks: while_(chance) },
+fn random_fault(rng: &mut NamedRandomStream) -> InjectedFault {
+    match rng.up_to(29) {
+        0..=2 => InjectedFault::Kill { who: pick_node(rng) },
+        3..=4 => InjectedFault::PowerCut { who: pick_node(rng), ticks: rng.between(100, 3_000) },
+        5..=7 => {
+            InjectedFault::CutAtSync { who: pick_node(rng), n: rng.between(1, 12), ticks: rng.between(100, 1_500) }
+        }
+        8..=10 => {
+            InjectedFault::KillAtPoint { who: pick_name(rng, &AGENTS), point: rng.up_to(5) as u8, n: rng.up_to(1) }
+        }
+        11..=12 => InjectedFault::Pause { who: pick_node(rng), ticks: random_duration(rng) / 2 },
+        13..=15 => InjectedFault::Cut { from: pick_node(rng), to: pick_node(rng), ticks: random_duration(rng) },
         16..=18 => {
-            let way = chance.up_to(2);
-            Fault::Isolate { who: anyone(chance), out: way != 0, inward: way != 1, ticks: while_(chance) }
+            let direction = rng.up_to(2);
+            InjectedFault::Isolate {
+                who: pick_node(rng),
+                out: direction != 0,
+                inward: direction != 1,
+                ticks: random_duration(rng),
+            }
         }
-        19..=20 => Fault::Split { site: one(chance, &SITES), ticks: while_(chance) },
-        21..=22 => {
-            Fault::Slow { from: anyone(chance), to: anyone(chance), by: chance.between(5, 150), ticks: while_(chance) }
-        }
-        23..=24 => Fault::Reset { a: anyone(chance), b: one(chance, &coordinator::NAMES) },
-        25 => Fault::Jump { who: anyone(chance), ms: chance.between(0, 7_200_000) as i64 - 3_600_000 },
-        26 => Fault::SlowDisk { who: anyone(chance), ms: chance.between(20, 900), ticks: chance.between(50, 800) },
+        19..=20 => InjectedFault::Split { site: pick_name(rng, &SITES), ticks: random_duration(rng) },
+        21..=22 => InjectedFault::Slow {
+            from: pick_node(rng),
+            to: pick_node(rng),
+            by: rng.between(5, 150),
+            ticks: random_duration(rng),
+        },
+        23..=24 => InjectedFault::Reset { a: pick_node(rng), b: pick_name(rng, &coordinator::NAMES) },
+        25 => InjectedFault::Jump { who: pick_node(rng), ms: rng.between(0, 7_200_000) as i64 - 3_600_000 },
+        26 => InjectedFault::SlowDisk { who: pick_node(rng), ms: rng.between(20, 900), ticks: rng.between(50, 800) },
         _ => {
-            let (_, service, members) = chance.pick(&product::EXCLUSIVE);
-            let hosts = chance.pick(members);
-            Fault::Dies { host: one(chance, hosts), service: (*service).to_owned() }
+            let (_, service, members) = rng.pick(&product::EXCLUSIVE);
+            let hosts = rng.pick(members);
+            InjectedFault::Dies { host: pick_name(rng, hosts), service: (*service).to_owned() }
         }
     }
 }
 
-fn press(chance: &mut Chance) -> Press {
-    let (group, runbooks) = chance.pick(&product::RUNBOOKS);
+fn random_command(rng: &mut NamedRandomStream) -> OperatorCommand {
+    let (group, runbooks) = rng.pick(&product::RUNBOOKS);
     let group = (*group).to_owned();
-    match chance.up_to(29) {
-        0..=12 => Press::Start { group, runbook: one(chance, runbooks) },
-        13..=16 => Press::Retry { group },
-        17..=18 => Press::Skip { group },
-        19 => Press::Resume { group },
-        20..=21 => Press::Abort { group },
-        22..=25 => Press::Confirm { group: "ledger".to_owned() },
-        26 => Press::Auto { group: "lone".to_owned(), word: one(chance, &["pause", "resume", "rearm", "rearm"]) },
-        27 => Press::Override { group, guard: "alive".to_owned() },
-        28 => Press::Lead { to: one(chance, &coordinator::NAMES) },
-        _ => Press::Apply,
+    match rng.up_to(29) {
+        0..=12 => OperatorCommand::Start { group, runbook: pick_name(rng, runbooks) },
+        13..=16 => OperatorCommand::Retry { group },
+        17..=18 => OperatorCommand::Skip { group },
+        19 => OperatorCommand::Resume { group },
+        20..=21 => OperatorCommand::Abort { group },
+        22..=25 => OperatorCommand::Confirm { group: "ledger".to_owned() },
+        26 => OperatorCommand::Auto {
+            group: "lone".to_owned(),
+            word: pick_name(rng, &["pause", "resume", "rearm", "rearm"]),
+        },
+        27 => OperatorCommand::Override { group, guard: "alive".to_owned() },
+        28 => OperatorCommand::Lead { to: pick_name(rng, &coordinator::NAMES) },
+        _ => OperatorCommand::Apply,
     }
 }

@@ -1,51 +1,51 @@
-//! A process: a runtime of its own on which time passes only when the world says so.
+//! A simulated process: its own runtime, on which time advances only under the simulator's control.
 //!
-//! The world stops it hard, pauses it and lets its clock run differently, all through the runtime. What runs on it is
-//! the real program, which does not know.
+//! The simulator kills it, pauses it and skews its clock through that runtime. It runs the real, unmodified product
+//! code.
 
 use std::{future::Future, sync::Arc, time::Duration};
 
 use tokio::{runtime::Runtime, time::Instant};
 
-use crate::life::{self, Life};
+use crate::incarnation::{self, SimulatedProcessInstance};
 
-pub struct Process {
-    pub life: Arc<Life>,
+pub struct SimulatedProcess {
+    pub incarnation: Arc<SimulatedProcessInstance>,
     runtime: Option<Runtime>,
     started: Instant,
-    lived: Duration,
-    /// How much longer the process stands still, in its machine's milliseconds.
+    uptime: Duration,
+    /// Remaining pause time, in milliseconds of its machine's clock.
     pub stalled_ms: u64,
 }
 
-impl Process {
-    /// `begin` creates the program. It is called on the runtime, where a clock can be read.
-    pub fn start<F>(life: Arc<Life>, begin: impl FnOnce() -> F) -> Self
+impl SimulatedProcess {
+    /// `begin` creates the program's future. It is called inside the runtime, where the clock is available.
+    pub fn start<F>(life: Arc<SimulatedProcessInstance>, begin: impl FnOnce() -> F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
     {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime without I/O needs only memory");
-        let started = life::within(&life, || {
+        let started = incarnation::run_as(&life, || {
             runtime.block_on(async {
                 let started = Instant::now();
                 tokio::spawn(begin());
                 started
             })
         });
-        Self { life, runtime: Some(runtime), started, lived: Duration::ZERO, stalled_ms: 0 }
+        Self { incarnation: life, runtime: Some(runtime), started, uptime: Duration::ZERO, stalled_ms: 0 }
     }
 
-    /// Lets so much time pass. For a process that stood still, all the time that it missed passes at once afterwards.
-    pub fn pass(&mut self, ms: u64) {
-        self.lived += Duration::from_millis(ms);
+    /// Advances the process by `ms`. After a pause, all missed time elapses at once.
+    pub fn advance(&mut self, ms: u64) {
+        self.uptime += Duration::from_millis(ms);
         let Some(runtime) = &self.runtime else { return };
         if self.stalled_ms > 0 {
             self.stalled_ms = self.stalled_ms.saturating_sub(ms);
             return;
         }
-        let until = self.started + self.lived;
-        life::within(&self.life, || {
+        let until = self.started + self.uptime;
+        incarnation::run_as(&self.incarnation, || {
             runtime.block_on(async {
                 let behind = until.saturating_duration_since(Instant::now());
                 if behind > Duration::from_millis(2 * ms) {
@@ -54,16 +54,16 @@ impl Process {
                 tokio::time::sleep_until(until).await;
             });
         });
-        self.stalled_ms += self.life.take_stall();
+        self.stalled_ms += self.incarnation.take_stall();
     }
 }
 
-impl Drop for Process {
-    /// Ends the process. What its destructors still try to do has no effect.
+impl Drop for SimulatedProcess {
+    /// Kills the process. Its destructors have no observable effect.
     fn drop(&mut self) {
-        self.life.end();
+        self.incarnation.kill();
         if let Some(runtime) = self.runtime.take() {
-            life::within(&self.life, || runtime.shutdown_background());
+            incarnation::run_as(&self.incarnation, || runtime.shutdown_background());
         }
     }
 }

@@ -1,8 +1,9 @@
-//! A small made-up product: what an operator of the simulated installation applies.
+//! The group and runbook files that operators apply in the simulation.
 //!
-//! `ledger` has no lease, and steps of every kind. `lone` is exclusive, has a lease and fails over automatically.
-//! `pair` is exclusive too, and has two hosts a member. Only an operator moves its role: with `switchover`, which stops
-//! it first, or with `takeover`, which does not.
+//! There are three groups. `ledger` has no lease and uses every kind of step. `lone` has an exclusive service and a
+//! lease, and fails over automatically. `pair` also has an exclusive service, and two hosts per member. Its primary
+//! role moves only on operator request: with `switchover`, which stops the service first, or with `takeover`, which
+//! does not.
 
 use baton_proto::v1::SourceFile;
 
@@ -10,11 +11,11 @@ pub const GROUPS: [&str; 3] = ["ledger", "lone", "pair"];
 /// The members of each group.
 pub const MEMBERS: [&str; 2] = ["east", "west"];
 
-/// What must not run on two members at once: the service, and each member's hosts.
+/// The exclusive services: group, service, and each member's hosts.
 pub const EXCLUSIVE: [(&str, &str, [&[&str]; 2]); 2] =
     [("lone", "solo", [&["e1"], &["w1"]]), ("pair", "duo", [&["e1", "e2"], &["w1", "w2"]])];
 
-/// The runbooks that operators start at random moments.
+/// The runbooks that operators start at random times.
 pub const RUNBOOKS: [(&str, &[&str]); 3] = [
     ("ledger", &["switchover", "count", "many"]),
     ("lone", &["failover", "switchback", "start"]),
@@ -229,7 +230,7 @@ steps:
     service.start: { name: duo }
 ";
 
-/// Every file, as the command would send them.
+/// All files, as `baton apply` would send them.
 pub fn files() -> Vec<SourceFile> {
     [
         ("ledger.yaml", LEDGER),
@@ -250,7 +251,7 @@ pub fn files() -> Vec<SourceFile> {
     .collect()
 }
 
-/// The same files, with a lease of `pair` that lasts so long.
+/// Returns the same files as [`files`], with a different lease duration for the group `pair`.
 pub fn files_with_lease(seconds: u64) -> Vec<SourceFile> {
     let mut files = files();
     for file in &mut files {

@@ -1,6 +1,6 @@
-//! What the coordinators have committed, put together from what each of them applies.
+//! Reconstructs the committed log from the entries that each coordinator applies.
 //!
-//! An entry counts as committed when the first coordinator applies it. All others must then apply the same.
+//! An entry counts as committed when the first coordinator applies it. All others must then apply the same entry.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,147 +8,147 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use baton_coordinator::replica::ApplyObserver;
+use baton_coordinator::state::replica::ApplyObserver;
 use baton_engine::{
-    apply::Position,
-    command::{Answer, Command, Proposal},
+    apply::LogPosition,
+    command::{LogCommand, Proposal, ProposalResult},
     invariant as engine,
-    state::{State, TaskStatus},
+    state::{ReplicatedState, TaskStatus},
 };
-use baton_model::{ids::TaskId, outcome::Outcome};
+use baton_model::{ids::TaskId, outcome::TaskOutcome};
 
 use crate::{
-    ground::Ground,
-    invariant::{Violation, agreement, one_primary, one_run, truth},
-    story::Story,
+    ground::SimulatedHosts,
+    invariant::{InvariantViolation, agreement, one_primary, one_run, truth},
+    trace::SimulationTrace,
 };
 
-/// An order as the log has it.
+/// A task order for an agent, as recorded in the Raft log.
 #[derive(Debug, Clone)]
-pub struct Order {
+pub struct CommittedTaskOrder {
     pub due: u64,
-    /// The tick from which the order must have no more effects, and why.
+    /// The tick after which the task order must no longer take effect, and the reason why it ended.
     pub closed: Option<(u64, String)>,
 }
 
-pub type Tasks = BTreeMap<TaskId, Order>;
+pub type OrdersByTask = BTreeMap<TaskId, CommittedTaskOrder>;
 
-/// Clones are the same record.
+/// The history of committed entries. Clones share state.
 #[derive(Clone)]
-pub struct Record(Arc<Mutex<Book>>);
+pub struct CommitHistory(Arc<Mutex<CommitHistoryState>>);
 
-struct Book {
-    ground: Ground,
-    story: Story,
-    latest: Arc<State>,
-    of: BTreeMap<String, State>,
-    tasks: Tasks,
-    chain: agreement::Chain,
-    primaries: one_primary::Primaries,
-    violations: Vec<Violation>,
+struct CommitHistoryState {
+    ground: SimulatedHosts,
+    trace: SimulationTrace,
+    latest: Arc<ReplicatedState>,
+    state_by_node: BTreeMap<String, ReplicatedState>,
+    tasks: OrdersByTask,
+    chain: agreement::AuditDigestsByIndex,
+    primaries: one_primary::PrimariesByEpoch,
+    violations: Vec<InvariantViolation>,
     entries: u64,
-    words: Words,
-    /// The entries that were lost each time the cluster began anew.
+    requests: CommittedRequests,
+    /// The index ranges lost in each disaster recovery.
     lost: Vec<Range<u64>>,
     without_engine: bool,
 }
 
-/// What became of each request, by the reason that its operator gave. No two requests have the same reason.
-pub type Words = BTreeMap<String, Said>;
+/// The outcome of each operator request, keyed by the request's unique reason text.
+pub type CommittedRequests = BTreeMap<String, CommittedRequest>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Said {
+pub struct CommittedRequest {
     index: u64,
     tick: u64,
     pub changed: bool,
-    /// The coordinator or the backup with which the cluster began anew did not have it.
+    /// Whether a disaster recovery lost this request, because the surviving coordinator or the backup did not have it.
     pub is_lost: bool,
 }
 
 /// Records what one coordinator applies.
-struct Watcher {
+struct CommitObserver {
     name: String,
-    record: Record,
+    record: CommitHistory,
 }
 
-impl Record {
-    pub fn new(ground: Ground, story: Story) -> Self {
-        Self(Arc::new(Mutex::new(Book {
+impl CommitHistory {
+    pub fn new(ground: SimulatedHosts, trace: SimulationTrace) -> Self {
+        Self(Arc::new(Mutex::new(CommitHistoryState {
             ground,
-            story,
+            trace,
             latest: Arc::default(),
-            of: BTreeMap::new(),
-            tasks: Tasks::new(),
-            chain: agreement::Chain::new(),
-            primaries: one_primary::Primaries::new(),
+            state_by_node: BTreeMap::new(),
+            tasks: OrdersByTask::new(),
+            chain: agreement::AuditDigestsByIndex::new(),
+            primaries: one_primary::PrimariesByEpoch::new(),
             violations: Vec::new(),
             entries: 0,
-            words: Words::new(),
+            requests: CommittedRequests::new(),
             lost: Vec::new(),
             without_engine: false,
         })))
     }
 
     pub fn observer(&self, name: &str) -> Arc<dyn ApplyObserver> {
-        Arc::new(Watcher { name: name.to_owned(), record: self.clone() })
+        Arc::new(CommitObserver { name: name.to_owned(), record: self.clone() })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Book> {
+    fn lock(&self) -> MutexGuard<'_, CommitHistoryState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn latest(&self) -> Arc<State> {
+    pub fn latest(&self) -> Arc<ReplicatedState> {
         self.lock().latest.clone()
     }
 
-    pub fn with_tasks<T>(&self, look: impl FnOnce(&Tasks) -> T) -> T {
-        look(&self.lock().tasks)
+    pub fn with_tasks<T>(&self, read: impl FnOnce(&OrdersByTask) -> T) -> T {
+        read(&self.lock().tasks)
     }
 
-    pub fn take_violation(&self) -> Option<Violation> {
-        let mut book = self.lock();
-        (!book.violations.is_empty()).then(|| book.violations.remove(0))
+    pub fn take_violation(&self) -> Option<InvariantViolation> {
+        let mut history = self.lock();
+        (!history.violations.is_empty()).then(|| history.violations.remove(0))
     }
 
     /// The index of the last entry that each coordinator has applied.
     pub fn applied(&self) -> BTreeMap<String, u64> {
-        self.lock().of.iter().map(|(name, state)| (name.clone(), state.index)).collect()
+        self.lock().state_by_node.iter().map(|(name, state)| (name.clone(), state.index)).collect()
     }
 
-    /// Compares the coordinators that belong to the cluster, which `members` names.
-    pub fn check_end(&self, members: &BTreeSet<String>) -> Option<Violation> {
-        let book = self.lock();
-        let all = book.of.iter().filter(|(name, _)| members.contains(*name));
+    /// Checks that the coordinators in `members` ended in the same state.
+    pub fn check_end(&self, members: &BTreeSet<String>) -> Option<InvariantViolation> {
+        let history = self.lock();
+        let all = history.state_by_node.iter().filter(|(name, _)| members.contains(*name));
         agreement::check_end(&all.collect())
     }
 
-    /// The coordinator has lost what it had, and has this state instead.
-    pub fn has_only(&self, name: &str, state: State) {
-        self.lock().of.insert(name.to_owned(), state);
+    /// Records that a coordinator lost its data and now has this state.
+    pub fn reset_node(&self, name: &str, state: ReplicatedState) {
+        self.lock().state_by_node.insert(name.to_owned(), state);
     }
 
-    /// All coordinators go back to `state`, which is from the tick `since`. Later entries are lost, and their indexes
-    /// may be used again.
-    pub fn rewind(&self, state: State, since: u64) {
-        let mut words = self.words();
-        words.values_mut().for_each(|said| said.is_lost |= said.tick >= since);
-        let mut book = self.lock();
-        (book.words, book.latest) = (words, Arc::new(state));
-        book.lost.clear();
-        book.chain.clear();
+    /// Rolls all coordinators back to `state`, taken at tick `since`. Later entries are lost, and their indexes may be
+    /// reused.
+    pub fn rewind(&self, state: ReplicatedState, since: u64) {
+        let mut requests = self.committed_requests();
+        requests.values_mut().for_each(|request| request.is_lost |= request.tick >= since);
+        let mut history = self.lock();
+        (history.requests, history.latest) = (requests, Arc::new(state));
+        history.lost.clear();
+        history.chain.clear();
     }
 
-    pub fn leave_the_engine_out(&self) {
+    pub fn disable_engine_invariants(&self) {
         self.lock().without_engine = true;
     }
 
-    pub fn words(&self) -> Words {
-        let book = self.lock();
-        let mut words = book.words.clone();
-        for said in words.values_mut() {
-            said.is_lost |= book.lost.iter().any(|lost| lost.contains(&said.index));
+    pub fn committed_requests(&self) -> CommittedRequests {
+        let history = self.lock();
+        let mut by_reason = history.requests.clone();
+        for request in by_reason.values_mut() {
+            request.is_lost |= history.lost.iter().any(|lost| lost.contains(&request.index));
         }
-        words
+        by_reason
     }
 
     pub fn entries(&self) -> u64 {
@@ -156,82 +156,98 @@ impl Record {
     }
 }
 
-impl ApplyObserver for Watcher {
-    fn applied(&self, position: Position, proposal: &Proposal, before: &State, after: &State, answer: &Answer) {
-        let mut book = self.record.lock();
-        let book = &mut *book;
-        book.violations.extend(agreement::check(&mut book.chain, &self.name, after));
-        book.of.insert(self.name.clone(), after.clone());
-        if !book.without_engine {
+impl ApplyObserver for CommitObserver {
+    fn applied(
+        &self,
+        position: LogPosition,
+        proposal: &Proposal,
+        before: &ReplicatedState,
+        after: &ReplicatedState,
+        answer: &ProposalResult,
+    ) {
+        let mut history = self.record.lock();
+        let history = &mut *history;
+        history.violations.extend(agreement::check(&mut history.chain, &self.name, after));
+        history.state_by_node.insert(self.name.clone(), after.clone());
+        if !history.without_engine {
             let found = engine::check(before, after, proposal).into_iter();
-            let found = found.map(|found| Violation::new(&format!("engine: {}", found.invariant), found.what));
-            book.violations.extend(found);
+            let found =
+                found.map(|found| InvariantViolation::new(&format!("engine: {}", found.invariant), found.message));
+            history.violations.extend(found);
         }
-        // Coordinators that were left behind may go on for a while. What they accept was accepted.
-        let is_newer = book.words.get(&proposal.author.why).is_none_or(|said| position.index > said.index);
-        if !matches!(answer, Answer::Refused { .. }) && is_newer {
-            let said = Said {
+        // Record a request again if it is accepted at a higher log index. Coordinators excluded by a disaster recovery
+        // may keep accepting requests for a while, and those count as accepted too.
+        let is_newer = history.requests.get(&proposal.author.why).is_none_or(|request| position.index > request.index);
+        if !matches!(answer, ProposalResult::Refused { .. }) && is_newer {
+            let request = CommittedRequest {
                 index: position.index,
-                tick: book.ground.tick(),
-                changed: *answer != Answer::Already,
+                tick: history.ground.tick(),
+                changed: *answer != ProposalResult::Already,
                 is_lost: false,
             };
-            book.words.insert(proposal.author.why.clone(), said);
+            history.requests.insert(proposal.author.why.clone(), request);
         }
-        if position.index <= book.latest.index {
+        if position.index <= history.latest.index {
             return;
         }
-        book.entries += 1;
-        book.violations.extend(one_primary::check(&mut book.primaries, before, after));
-        book.violations.extend(one_run::check(after));
-        let fenced = matches!(proposal.command, Command::AcknowledgeFence { .. });
-        let ended = follow(&mut book.tasks, before, after, fenced, book.ground.tick());
+        history.entries += 1;
+        history.violations.extend(one_primary::check(&mut history.primaries, before, after));
+        history.violations.extend(one_run::check(after));
+        let fenced = matches!(proposal.command, LogCommand::AcknowledgeFence { .. });
+        let ended = track_orders(&mut history.tasks, before, after, fenced, history.ground.tick());
         for (task, outcome) in ended {
-            let due = book.tasks.get(&task).map_or(0, |order| order.due);
-            book.violations.extend(truth::check(&task, outcome, due, after, &book.ground));
+            let due = history.tasks.get(&task).map_or(0, |order| order.due);
+            history.violations.extend(truth::check(&task, outcome, due, after, &history.ground));
         }
-        let answered = match answer {
-            Answer::Refused { fault } => format!(", refused: {fault}"),
+        let rejection = match answer {
+            ProposalResult::Refused { fault } => format!(", refused: {fault}"),
             _ => String::new(),
         };
-        book.story.tell(
+        history.trace.record(
             &self.name,
-            format!("commits {} by {}: {}{answered}", position.index, proposal.author.who, words(&proposal.command)),
+            format!(
+                "commits {} by {}: {}{rejection}",
+                position.index,
+                proposal.author.who,
+                summarize_command(&proposal.command)
+            ),
         );
         for (name, group) in &after.groups {
             if before.groups.get(name).is_some_and(|was| was.epoch != group.epoch) {
-                book.story.tell("", format!("== {} is primary of {name} in epoch {}", group.primary, group.epoch));
+                history.trace.record("", format!("== {} is primary of {name} in epoch {}", group.primary, group.epoch));
             }
         }
         for (id, run) in &after.runs {
             let was = before.runs.get(id).map(|run| run.phase.as_str());
             if was != Some(run.phase.as_str()) {
-                book.story.tell("", format!("== {id} ({}) is {}", run.plan.runbook, run.phase.as_str()));
+                history.trace.record("", format!("== {id} ({}) is {}", run.plan.runbook, run.phase.as_str()));
             }
         }
-        book.latest = Arc::new(after.clone());
+        history.latest = Arc::new(after.clone());
     }
 
-    fn restored(&self, state: &State) {
-        let mut book = self.record.lock();
-        let book = &mut *book;
-        book.violations.extend(agreement::check(&mut book.chain, &self.name, state));
-        let before = book.of.insert(self.name.clone(), state.clone());
-        if state.begun > book.latest.begun {
-            let had = before.map_or(0, |before| before.index);
-            book.story.tell(&self.name, format!("begins anew with what it had up to {had}"));
-            book.lost.push(had + 1..state.begun);
-            book.latest = Arc::new(state.clone());
+    fn restored(&self, state: &ReplicatedState) {
+        let mut history = self.record.lock();
+        let history = &mut *history;
+        history.violations.extend(agreement::check(&mut history.chain, &self.name, state));
+        let before = history.state_by_node.insert(self.name.clone(), state.clone());
+        if state.begun > history.latest.begun {
+            let last_index = before.map_or(0, |before| before.index);
+            history.trace.record(&self.name, format!("recovers the cluster from its state at index {last_index}"));
+            history.lost.push(last_index + 1..state.begun);
+            history.latest = Arc::new(state.clone());
         }
     }
 }
 
-/// The command in a few words, because a plan is long.
-fn words(command: &Command) -> String {
+/// A short description of a command, omitting the long plan.
+fn summarize_command(command: &LogCommand) -> String {
     match command {
-        Command::StartRun { plan, cause, .. } => format!("start {} of {} (cause {cause:?})", plan.runbook, plan.group),
-        Command::DefineGroup { group, .. } => format!("define {group}"),
-        Command::ReportTask { task, report } => {
+        LogCommand::StartRun { plan, cause, .. } => {
+            format!("start {} of {} (cause {cause:?})", plan.runbook, plan.group)
+        }
+        LogCommand::DefineGroup { group, .. } => format!("define {group}"),
+        LogCommand::ReportTask { task, report } => {
             format!("report {task}: {} {}", report.outcome.as_str(), report.summary)
         }
         other => {
@@ -242,15 +258,22 @@ fn words(command: &Command) -> String {
     }
 }
 
-/// Adds the orders that this entry made due, and closes those that it has certainly ended. Returns the
-/// tasks that ended, with their outcomes. `fenced`: the entry is a host's report that a fence is on its
-/// disk and nothing older runs there. Without it, an unknown outcome may also come from an agent that
-/// does not know how a task ended, and closes nothing.
-fn follow(tasks: &mut Tasks, before: &State, after: &State, fenced: bool, tick: u64) -> Vec<(TaskId, Outcome)> {
+/// Records the task orders that this log entry authorizes, and closes those that it definitely ends. Returns the
+/// finished tasks with their outcomes.
+///
+/// `fenced` means that the entry is a host's report that it has persisted a fence and runs no older task. Only then
+/// does an unknown outcome close an order, because the task might otherwise still be running.
+fn track_orders(
+    tasks: &mut OrdersByTask,
+    before: &ReplicatedState,
+    after: &ReplicatedState,
+    fenced: bool,
+    tick: u64,
+) -> Vec<(TaskId, TaskOutcome)> {
     let mut all = Vec::new();
     for (id, run) in &after.runs {
         let was = before.runs.get(id);
-        if was.is_some_and(|was| was.phase.is_over() && run.phase.is_over()) {
+        if was.is_some_and(|was| was.phase.is_finished() && run.phase.is_finished()) {
             continue;
         }
         for (step, state) in &run.steps {
@@ -260,28 +283,30 @@ fn follow(tasks: &mut Tasks, before: &State, after: &State, fenced: bool, tick: 
                     continue;
                 }
                 if matches!(task.status, TaskStatus::Due { .. }) {
-                    tasks.entry(run.task_id(step, task)).or_insert(Order { due: tick, closed: None });
+                    tasks.entry(run.task_id(step, task)).or_insert(CommittedTaskOrder { due: tick, closed: None });
                 }
                 if let TaskStatus::Ended { outcome } = task.status {
                     all.push((run.task_id(step, task), outcome));
                 }
                 let Some(earlier) = earlier.filter(|earlier| earlier.attempt > 0) else { continue };
-                let how = match (&earlier.status, &task.status) {
+                let reason = match (&earlier.status, &task.status) {
                     (TaskStatus::Fencing { .. }, TaskStatus::Fencing { .. }) => None,
-                    (TaskStatus::Fencing { .. }, TaskStatus::Ended { outcome: Outcome::Unknown }) if !fenced => None,
+                    (TaskStatus::Fencing { .. }, TaskStatus::Ended { outcome: TaskOutcome::Unknown }) if !fenced => {
+                        None
+                    }
                     (TaskStatus::Fencing { .. }, now) => Some(format!("the fence was acknowledged, and it is {now:?}")),
-                    (TaskStatus::Due { .. }, TaskStatus::Ended { outcome }) if *outcome != Outcome::Unknown => {
+                    (TaskStatus::Due { .. }, TaskStatus::Ended { outcome }) if *outcome != TaskOutcome::Unknown => {
                         Some(format!("its outcome is committed: {}", outcome.as_str()))
                     }
-                    (TaskStatus::Due { .. }, TaskStatus::Skipped { why }) => Some(format!("it was left out: {why}")),
-                    (TaskStatus::Ended { outcome: Outcome::Unknown }, TaskStatus::Ended { outcome }) => {
+                    (TaskStatus::Due { .. }, TaskStatus::Skipped { why }) => Some(format!("it was skipped: {why}")),
+                    (TaskStatus::Ended { outcome: TaskOutcome::Unknown }, TaskStatus::Ended { outcome }) => {
                         Some(format!("its late outcome is committed: {}", outcome.as_str()))
                     }
                     _ => None,
                 };
                 let order = tasks.get_mut(&run.task_id(step, earlier));
-                if let (Some(how), Some(order)) = (how, order) {
-                    order.closed.get_or_insert((tick, how));
+                if let (Some(reason), Some(order)) = (reason, order) {
+                    order.closed.get_or_insert((tick, reason));
                 }
             }
         }

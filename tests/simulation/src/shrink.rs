@@ -1,17 +1,17 @@
-//! Makes a plan that fails smaller, as long as it fails in the same way.
+//! Shrinks a failing plan while it keeps violating the same invariant.
 
-use crate::{driver::Driver, plan::Plan, verdict::Failure, world::TICK_MS};
+use crate::{driver::SimulationRunner, plan::SimulationPlan, simulator::TICK_MS, verdict::SimulationFailure};
 
-/// How many worlds may be run to make a plan smaller.
+/// Maximum number of simulations to run while shrinking.
 const TRIES_MAX: u32 = 200;
 
-/// Returns the smallest plan that was found, and how it fails.
-pub fn shrink(driver: &Driver, failure: &Failure) -> Failure {
+/// Returns the failure with the smallest plan found.
+pub fn shrink(driver: &SimulationRunner, failure: &SimulationFailure) -> SimulationFailure {
     let mut best = failure.clone();
     let mut tries = 0;
-    let mut attempt = |best: &mut Failure, plan: Plan| -> bool {
+    let mut attempt = |best: &mut SimulationFailure, plan: SimulationPlan| -> bool {
         tries += 1;
-        let verdict = driver.plan(&plan);
+        let verdict = driver.run_plan(&plan);
         match verdict.failure.filter(|found| found.invariant == best.invariant) {
             Some(found) => {
                 *best = found;
@@ -20,8 +20,8 @@ pub fn shrink(driver: &Driver, failure: &Failure) -> Failure {
             None => false,
         }
     };
-    // Events after the failure play no part in it. A run that does not end is noticed
-    // after the last event, so all events stay.
+    // Drop the events that come after the failure, because they cannot have caused it. A run that never finishes is
+    // detected only after the last event, so in that case all events are kept.
     let last = ((failure.at - failure.begun) * 1_000.0) as u64 / TICK_MS + 1;
     let mut early = failure.plan.clone();
     early.events.retain(|event| event.tick <= last);

@@ -1,54 +1,56 @@
-//! The result of one world, as its process reports it to the driver.
+//! The result of one simulation, as its process reports it to the driver.
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::Plan;
+use crate::plan::SimulationPlan;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct SimulationResult {
     pub seed: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub failure: Option<Failure>,
-    /// In simulated time.
+    pub failure: Option<SimulationFailure>,
+    /// The simulated duration.
     pub seconds: f64,
-    /// Messages that arrived, and effects on hosts.
+    /// The number of delivered messages plus effects on hosts.
     pub events: u64,
     pub entries: u64,
     pub runs: u64,
     pub effects: u64,
     pub crashes: u64,
-    /// Power cuts that came at their counted sync.
+    /// The number of power cuts triggered at their scheduled sync.
     pub cuts: u64,
-    /// When the last change of the coordinators was done: how many syncs the coordinator had made whose power is cut at
-    /// one of them.
+    /// The number of disk syncs that the coordinator chosen for a power cut had made by the end of the last membership
+    /// change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub syncs: Option<u64>,
-    /// The number of lines of the story and their digest, both the same for the same seed.
+    /// The number of lines in the trace. Like the trace's digest, it is the same in every run of a seed.
     pub lines: u64,
     pub digest: String,
-    /// Processor time.
+    /// CPU time used.
     pub cpu_seconds: f64,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct SimulationFailure {
     pub invariant: String,
     pub what: String,
-    /// When it was seen, in simulated seconds.
+    /// When the violation was detected, in simulated seconds.
     pub at: f64,
-    /// When things began to go wrong.
+    /// When fault injection began.
     #[serde(default)]
     pub begun: f64,
     pub last_lines: Vec<String>,
-    pub plan: Plan,
+    pub plan: SimulationPlan,
 }
 
-impl Verdict {
-    /// The verdict on a world that did not run to its end.
-    pub fn broken(plan: Plan, invariant: &str, what: String, at: f64, last_lines: Vec<String>) -> Self {
+impl SimulationResult {
+    /// The result for a simulation that did not complete.
+    pub fn broken(plan: SimulationPlan, invariant: &str, message: String, at: f64, last_lines: Vec<String>) -> Self {
         let seed = plan.seed;
-        // It is not known when things began to go wrong, so a smaller plan leaves out no event as too late.
-        let failure = Failure { invariant: invariant.to_owned(), what, at, begun: 0.0, last_lines, plan };
+        // The start time of fault injection is unknown. Report a value that keeps shrinking from discarding any event
+        // as happening after the failure.
+        let failure =
+            SimulationFailure { invariant: invariant.to_owned(), what: message, at, begun: 0.0, last_lines, plan };
         Self {
             seed,
             failure: Some(failure),
@@ -66,7 +68,7 @@ impl Verdict {
         }
     }
 
-    pub fn spinning(plan: Plan, what: String, at: f64, last_lines: Vec<String>) -> Self {
-        Self::broken(plan, "no spin", what, at, last_lines)
+    pub fn spinning(plan: SimulationPlan, message: String, at: f64, last_lines: Vec<String>) -> Self {
+        Self::broken(plan, "no spin", message, at, last_lines)
     }
 }

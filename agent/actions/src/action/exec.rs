@@ -1,24 +1,23 @@
-//! `exec.run`: runs a program with arguments, and never a shell string.
+//! `exec.run`: runs a program with an argument list, never a shell string.
 //!
-//! `host/program.rs` starts and ends the program; this file decides what its end means. The effect can be observed only
-//! through `creates` or `unless`. Programs that only look belong to [`check`].
+//! `host/program.rs` starts and stops the process; this file interprets its exit. The effect can be checked only
+//! through `creates` or `unless`. For read-only commands see [`check`].
 //!
-//! A client that its server refuses may end with the same exit code as one that found no server, and that may count as
-//! success. So if somebody relies on an effect that nobody observes, the exit code alone is not enough: see
-//! [`Perform::act_unseen`].
+//! A client that is denied access may exit with the same code as one that found no server, which may count as success.
+//! The exit code alone is therefore not enough when an unverifiable effect is relied on: see [`HostAction::act_unverified`].
 
 use std::path::Path;
 
 use async_trait::async_trait;
-use baton_model::action::exec::{Run, VAGUE};
-use baton_model::outcome::{Fault, Observation};
+use baton_model::action::exec::{AMBIGUOUS_EXIT_CODES, ExecRunParams};
+use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::{Value, json};
 
-use super::{Context, Effect, Failure, Perform};
+use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
 use crate::{
     host::{
-        blocking::{Call, ask_around},
-        program::{Capture, Ended, Program, client, line},
+        blocking::{BlockingCallHandle, run_skipping_hung_paths},
+        program::{OutputCaptureMode, ProgramOutput, ProgramSpec, db_client_errors, line},
     },
     secrets::passwords,
 };
@@ -26,151 +25,180 @@ use crate::{
 pub mod check;
 pub mod expectation;
 
-use expectation::Expectation;
+use expectation::ProgramOutputExpectation;
 
-/// The code for a program that ended successfully without proof of its effect.
-pub const UNPROVEN: &str = "BTN-0560";
+/// Error code for a command that exited successfully without evidence that it took effect.
+pub const UNVERIFIED_EFFECT_CODE: &str = "BTN-0560";
 
-/// Creates the action from its parameters, or returns what is wrong with them.
-pub fn bind(run: &Run) -> Result<Box<dyn Perform>, Fault> {
-    check_argv("exec.run", &run.argv)?;
-    expectation(run)?;
-    if let Some(unless) = &run.unless {
-        check_argv("unless of exec.run", &unless.argv)?;
-    }
-    Ok(Box::new(run.clone()))
-}
-
-/// Checks that a program is named by its absolute path, so that no search path decides what runs.
-pub fn check_argv(whose: &str, argv: &[String]) -> Result<(), Fault> {
+/// Requires an absolute program path, so that `PATH` does not decide what runs.
+pub fn check_argv(context_name: &str, argv: &[String]) -> Result<(), Fault> {
     match argv.first() {
         Some(program) if Path::new(program).is_absolute() => Ok(()),
-        seen => Err(Fault::new(
+        description => Err(Fault::new(
             "BTN-0531",
-            format!("{whose} names the program {:?}, which is not an absolute path.", seen.map_or("", String::as_str)),
-            "Begin argv with the program's absolute path.",
+            format!("{context_name}: program {:?} is not an absolute path.", description.map_or("", String::as_str)),
+            "Use the program's absolute path as the first element of argv.",
         )),
     }
 }
 
-fn shown(run: &Run) -> String {
+fn describe_command(run: &ExecRunParams) -> String {
     let user = run.user.as_ref().map(|user| format!(" as {user}")).unwrap_or_default();
-    format!("run {}{user}", passwords::in_arguments(&run.argv))
+    format!("run {}{user}", passwords::mask_arguments(&run.argv))
 }
 
-/// `0 or 3`.
-fn listed(codes: &[i32]) -> String {
+/// Formats exit codes as `0 or 3`.
+fn format_exit_codes(codes: &[i32]) -> String {
     codes.iter().map(i32::to_string).collect::<Vec<_>>().join(" or ")
 }
 
-fn expectation(run: &Run) -> Result<Option<Expectation>, Fault> {
-    run.expect.as_deref().map(|text| Expectation::parse("expect of exec.run", text)).transpose()
+fn parse_expectation(run: &ExecRunParams) -> Result<Option<ProgramOutputExpectation>, Fault> {
+    run.expect.as_deref().map(|text| ProgramOutputExpectation::parse("expect of exec.run", text)).transpose()
 }
 
-/// The exit codes that mean success; empty if the expectation judges them.
-fn good_codes<'a>(run: &'a Run, expect: Option<&Expectation>) -> &'a [i32] {
+/// The exit codes that mean success; empty if the `expect` expression checks the exit code.
+fn success_exit_codes<'a>(run: &'a ExecRunParams, expect: Option<&ProgramOutputExpectation>) -> &'a [i32] {
     match run.exit_codes.as_slice() {
-        [] if expect.is_some_and(Expectation::reads_code) => &[],
+        [] if expect.is_some_and(ProgramOutputExpectation::uses_exit_code) => &[],
         [] => &[0],
         given => given,
     }
 }
 
-/// Runs the program to its end and checks that it succeeded. `unseen` means that nobody will observe the effect.
-async fn run_to_end(run: &Run, unseen: bool, context: &Context) -> Result<Effect, Failure> {
-    let expect = expectation(run)?;
-    let mut program = Program::from_command(&run.command(), context).await?;
+/// Runs the program to completion and checks that it succeeded. `unverified` is true if the caller cannot verify the
+/// program's effect afterwards.
+async fn run_to_completion(
+    run: &ExecRunParams,
+    unverified: bool,
+    context: &ActionContext,
+) -> Result<ActionEffect, ActionFailure> {
+    let expect = parse_expectation(run)?;
+    let mut program = ProgramSpec::from_command(&run.command(), context).await?;
     if let Some(text) = &run.stdin {
         program.stdin = Some(context.resolve(text).await?);
     }
-    let listens = unseen || expect.is_some();
-    if listens {
-        program.capture = Capture::Copy;
+    let captures_output = unverified || expect.is_some();
+    if captures_output {
+        program.capture = OutputCaptureMode::Copy;
     }
-    context.progress(shown(run), None);
-    let ended = program.run(context).await?;
-    let failed = |code: &str, message: String, remedy: &str| Err(Failure::Failed(Fault::new(code, message, remedy)));
+    context.progress(describe_command(run), None);
+    let result = program.run(context).await?;
+    let failed =
+        |code: &str, message: String, remedy: &str| Err(ActionFailure::Failed(Fault::new(code, message, remedy)));
     let program = line::short(&run.argv);
-    let words = if listens { ended.quoted(context) } else { ended.last_words(context) };
-    let Some(code) = ended.code() else {
-        let message = format!("{program} was ended by {}{words}", ended.how());
-        return failed("BTN-0534", message, "Look in the host's log for who ended it (memory?), then retry the step.");
+    let output_excerpt =
+        if captures_output { result.quoted_last_line(context) } else { result.last_line_suffix(context) };
+    let Some(code) = result.code() else {
+        let message = format!("{program} was terminated by {}{output_excerpt}", result.format_status());
+        return failed(
+            "BTN-0534",
+            message,
+            "Check the system log for the cause, such as the OOM killer, then retry the step.",
+        );
     };
-    let good = good_codes(run, expect.as_ref());
-    if !good.is_empty() && !good.contains(&code) {
-        let message = format!("{program} ended with exit code {code}, not {}{words}", listed(good));
-        return failed("BTN-0533", message, "Put it right, then retry the step.");
+    let success_codes = success_exit_codes(run, expect.as_ref());
+    if !success_codes.is_empty() && !success_codes.contains(&code) {
+        let message = format!(
+            "{program} failed with exit code {code}, expected {}{output_excerpt}",
+            format_exit_codes(success_codes)
+        );
+        return failed("BTN-0533", message, "Fix the cause of the failure, then retry the step.");
     }
-    let seen = format!("{program} ended with exit code {code}{words}");
-    if let Some(wrong) = expect.as_ref().and_then(|expect| expect.wrong(&ended, code, context)) {
-        return failed("BTN-0559", format!("{seen}{wrong}"), "Put right what it says, then retry the step.");
+    let description = format!("{program} finished with exit code {code}{output_excerpt}");
+    if let Some(mismatch) = expect.as_ref().and_then(|expect| expect.mismatch(&result, code, context)) {
+        return failed(
+            "BTN-0559",
+            format!("{description}{mismatch}"),
+            "Fix the problem shown in the output, then retry the step.",
+        );
     }
-    let is_proven = match (unseen, &expect) {
+    let is_proven = match (unverified, &expect) {
         (false, _) => true,
-        // The text may appear together with a refusal: psql, for example, tries each address of a name.
-        (true, Some(expect)) if !expect.reads_no_words() => !client::was_refused(&ended),
-        (true, _) => is_proof(&ended, code).await,
+        // The output can match the expression and still contain an access-denied error, because a client such as psql
+        // tries each address of a host name. Such output does not prove that the command took effect.
+        (true, Some(expect)) if !expect.ignores_output() => !db_client_errors::was_refused(&result),
+        (true, _) => exit_proves_effect(&result, code).await,
     };
     if !is_proven {
-        let message = format!("{seen}: it may have been refused, and have stopped nothing");
-        let remedy =
-            "See that it is let in, or let the group file say what proves the end: expect, or stopped of the probe.";
-        return failed(UNPROVEN, message, remedy);
+        let message = format!("{description}: the command may have been denied access, so the stop is unconfirmed");
+        let remedy = "Check that the command can log in, or define how to confirm the stop in the group file: set \
+             \"expect\", or \"stopped\" in the probe.";
+        return failed(UNVERIFIED_EFFECT_CODE, message, remedy);
     }
-    Ok(Effect {
-        summary: format!("{} ended with {}", run.argv[0], ended.how()),
+    Ok(ActionEffect {
+        summary: format!("{} finished with {}", run.argv[0], result.format_status()),
         data: json!({ "exit_code": code }),
         changed: None,
     })
 }
 
-/// Whether a successful exit proves that the program has done its work, or had nothing to do.
-async fn is_proof(ended: &Ended, code: i32) -> bool {
-    !client::was_in_vain(ended) && (!VAGUE.contains(&code) || client::found_nobody(ended).await)
+/// Whether a successful exit proves that the command did its work or had nothing to do.
+async fn exit_proves_effect(result: &ProgramOutput, code: i32) -> bool {
+    !db_client_errors::was_not_executed(result)
+        && (!AMBIGUOUS_EXIT_CODES.contains(&code) || db_client_errors::found_no_listener(result).await)
 }
 
-/// Whether a path exists. The inner error says why that is unknown: a share that does not answer does not prove that
-/// the file is missing.
-async fn exists(path: &str, context: &Context) -> Result<Result<bool, String>, Fault> {
+/// Whether a path exists. The inner error means unknown: an unresponsive network share does not prove that the file is
+/// missing.
+async fn exists(path: &str, context: &ActionContext) -> Result<Result<bool, String>, Fault> {
     let path = context.allowed_path(path).await?;
-    let look = move |call: &Call| match call.enter(&path) {
+    let check = move |call: &BlockingCallHandle| match call.enter(&path) {
         Ok(()) => Ok(path.exists()),
-        Err(error) => Err(format!("whether {} exists is not known: {error}", path.display())),
+        Err(error) => Err(format!("cannot determine whether {} exists: {error}", path.display())),
     };
-    Ok(ask_around(context.patience(), look).await?)
+    Ok(run_skipping_hung_paths(context.lookup_timeout(), check).await?)
 }
 
 #[async_trait]
-impl Perform for Run {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for ExecRunParams {
+    fn validate(&self) -> Result<(), Fault> {
+        check_argv("exec.run", &self.argv)?;
+        parse_expectation(self)?;
+        if let Some(unless) = &self.unless {
+            check_argv("unless of exec.run", &unless.argv)?;
+        }
+        Ok(())
+    }
+
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         if let Some(path) = &self.creates {
             match exists(path, context).await? {
-                Ok(true) => return Ok(Observation::InPlace { note: format!("{path} exists") }),
+                Ok(true) => return Ok(DryRunObservation::InPlace { note: format!("{path} exists") }),
                 Ok(false) if self.unless.is_none() => {
-                    return Ok(Observation::Differs { change: format!("{} ({path} does not exist)", shown(self)) });
+                    return Ok(DryRunObservation::Differs {
+                        change: format!("{} ({path} does not exist)", describe_command(self)),
+                    });
                 }
-                Err(why) if self.unless.is_none() => return Ok(Observation::CannotTell { why }),
+                Err(reason) if self.unless.is_none() => return Ok(DryRunObservation::CannotTell { why: reason }),
                 Ok(false) | Err(_) => {}
             }
         }
         let Some(unless) = &self.unless else {
-            let why = format!("{}: whether it has run cannot be seen; it has no creates and no unless", shown(self));
-            return Ok(Observation::CannotTell { why });
+            let reason = format!(
+                "{}: cannot determine whether it has already run, because neither \"creates\" nor \"unless\" is set",
+                describe_command(self)
+            );
+            return Ok(DryRunObservation::CannotTell { why: reason });
         };
-        // The output is captured, because the answer to a question does not belong in the task's output.
-        let program = Program { capture: Capture::Answer, ..Program::from_command(unless, context).await? };
-        let asked = line::short(&unless.argv);
+        // Capture the output of the condition command separately, because it does not belong in the task's output.
+        let program =
+            ProgramSpec { capture: OutputCaptureMode::Response, ..ProgramSpec::from_command(unless, context).await? };
+        let command = line::short(&unless.argv);
         Ok(match program.run(context).await {
-            Ok(ended) if ended.is_success() => Observation::InPlace { note: format!("{asked} says so") },
-            Ok(ended) if ended.code().is_some() => {
-                Observation::Differs { change: format!("{} ({asked}: {})", shown(self), ended.how()) }
+            Ok(result) if result.is_success() => {
+                DryRunObservation::InPlace { note: format!("the \"unless\" command {command} succeeded") }
             }
-            Ok(ended) => Observation::CannotTell { why: format!("{asked} was ended by {}", ended.how()) },
-            // This is not an error: a guard that must stop something does so without an answer. The remedy is part of
-            // the text.
+            Ok(result) if result.code().is_some() => DryRunObservation::Differs {
+                change: format!("{} ({command}: {})", describe_command(self), result.format_status()),
+            },
+            Ok(result) => {
+                DryRunObservation::CannotTell { why: format!("{command} was terminated by {}", result.format_status()) }
+            }
+            // If the condition command cannot run, report an unknown state instead of an error, because the supervisor
+            // must still be able to stop the component.
             Err(error) => {
                 let Fault { message, remedy, .. } = error.fault();
-                Observation::CannotTell { why: format!("{message} {remedy}").trim_end().to_owned() }
+                DryRunObservation::CannotTell { why: format!("{message} {remedy}").trim_end().to_owned() }
             }
         })
     }
@@ -179,25 +207,27 @@ impl Perform for Run {
         self.argv.first().map(String::as_str)
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        run_to_end(self, false, context).await
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        run_to_completion(self, false, context).await
     }
 
-    async fn act_unseen(&self, context: &Context) -> Result<Effect, Failure> {
-        run_to_end(self, true, context).await
+    async fn act_unverified(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        run_to_completion(self, true, context).await
     }
 
-    /// The same data as after a run, because later steps may read it even if the run is repeated.
-    async fn found(&self, _: &Context) -> Result<Value, Fault> {
+    /// Returns result data in the same form as when the program runs, because later steps may read it even if a
+    /// repeated run skips the program.
+    async fn unchanged_data(&self, _: &ActionContext) -> Result<Value, Fault> {
         Ok(json!({ "exit_code": self.exit_codes.first().copied().unwrap_or(0) }))
     }
 
-    /// If there is a condition and it is not met, the program has not done its work.
+    /// The command may be run again if its `creates` or `unless` condition is unmet, because that shows that it has not
+    /// taken effect.
     fn repeatable(&self) -> bool {
         self.repeatable || self.creates.is_some() || self.unless.is_some()
     }
 
-    fn repeatable_blind(&self) -> bool {
+    fn repeatable_without_check(&self) -> bool {
         self.repeatable
     }
 }

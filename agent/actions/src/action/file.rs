@@ -1,232 +1,252 @@
-//! `file.*`: changes text and whole files atomically, and keeps the original for `undo`.
+//! `file.*`: edits or replaces files atomically, and saves the original for `undo`.
 //!
-//! All these actions work alike: read the file, compute its new content, compare, keep the original, write a new file
-//! beside it, rename. An [`Edit`] computes the content and never writes. No file is written in place, and no diff shows
-//! a secret.
+//! All these actions work alike: read the file, compute the new content, compare, save the original, write a temporary
+//! file and rename it. An [`FileEdit`] computes the content and never writes. No file is written in place, and no diff
+//! shows a secret.
 
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use baton_model::outcome::{Fault, Observation};
+use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::json;
 
-use super::{Context, Effect, Failure, Perform};
-use crate::{host::place, secrets::Secret};
+use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::{host::replace_file, secrets::Secret};
 
-mod desk;
+mod worker;
 mod digest;
 mod diff;
 mod edits;
 mod encoding;
 pub mod escapes;
-mod kept;
+mod undo_store;
 mod line;
 mod lines;
-mod mixed;
+mod mixed_encoding;
 mod original;
 pub mod properties;
 mod replace;
 mod restore;
 
-pub use original::Original;
-pub use restore::{Backup, Restore};
+pub use original::FileSnapshot;
+pub use restore::{FileBackupAction, FileRestoreAction};
 
-use desk::{Desk, work};
-use diff::Hidden;
-use place::{Manner, Owner, Put};
+use diff::DiffRedactions;
+use replace_file::{FileAttributes, FileOwner, FileWriteResult};
+use worker::{FileOperationWorker, run_file_operation};
 
-/// How often a file is read again if something else writes to it in the meantime.
-const LOOKS_MAX: usize = 5;
-/// The mode of a new file. One that holds a secret gets the second.
-const MODE: u32 = 0o644;
-const MODE_OF_SECRETS: u32 = 0o600;
+/// Maximum number of attempts when another process modifies the file concurrently.
+const EDIT_ATTEMPTS_MAX: usize = 5;
+/// The default mode of a new file that contains no secret.
+const DEFAULT_MODE: u32 = 0o644;
+const SECRET_FILE_MODE: u32 = 0o600;
 
-/// What a file should contain.
+/// The desired content of a file.
 #[derive(Debug, Default)]
-pub struct Wanted {
+pub struct DesiredFile {
     pub bytes: Vec<u8>,
     /// Mode and owner, used only if the file does not exist yet.
-    pub new: New,
-    pub hidden: Hidden,
-    /// What was done, for a person.
+    pub new_file: NewFileOptions,
+    pub hidden: DiffRedactions,
+    /// A summary of the edit for the operator.
     pub summary: String,
-    /// Why there is nothing to do, for a person, if that needs an explanation.
-    pub in_place: Option<String>,
-    /// Why a dry run cannot tell whether there is anything to do.
-    pub doubt: Option<String>,
+    /// Explains to the operator why no change is needed, if that is not obvious.
+    pub unchanged_reason: Option<String>,
+    /// Why a dry run cannot determine whether a change is needed.
+    pub unknown_reason: Option<String>,
 }
 
-impl Wanted {
-    /// Whether the file is already as wanted. A missing file may be what is wanted.
-    fn stands_in(&self, original: &Original) -> bool {
-        original.bytes.as_ref().map_or(self.in_place.is_some(), |bytes| *bytes == self.bytes)
+impl DesiredFile {
+    /// Whether the file is already in the desired state, which may be that it is absent.
+    fn matches(&self, original: &FileSnapshot) -> bool {
+        original.bytes.as_ref().map_or(self.unchanged_reason.is_some(), |bytes| *bytes == self.bytes)
     }
 }
 
 /// The mode and owner of a file that does not exist yet.
 #[derive(Debug, Default)]
-pub struct New {
+pub struct NewFileOptions {
     pub mode: Option<u32>,
-    pub owner: Option<Owner>,
+    pub owner: Option<FileOwner>,
     pub holds_secret: bool,
 }
 
-/// What an edit has looked up before the file is read.
+/// The secrets and owner that an edit resolves before the file is read.
 #[derive(Default)]
-pub struct Given {
-    /// The texts that it inserts, with their secrets filled in.
+pub struct ResolvedEditInputs {
+    /// The texts to insert, with secrets substituted.
     pub texts: Vec<Secret>,
-    pub owner: Option<Owner>,
+    pub owner: Option<FileOwner>,
 }
 
-/// Computes the wanted content of a file from its present content.
+/// Computes the desired content of a file from its current content.
 #[async_trait]
-pub trait Edit: Clone + Send + Sync + 'static {
+pub trait FileEdit: Clone + Send + Sync + 'static {
     fn path(&self) -> &str;
     /// Looks up secrets and accounts.
-    async fn given(&self, _context: &Context) -> Result<Given, Fault> {
-        Ok(Given::default())
+    async fn resolve_inputs(&self, _context: &ActionContext) -> Result<ResolvedEditInputs, Fault> {
+        Ok(ResolvedEditInputs::default())
     }
     /// Computes the content, without side effects.
-    fn wanted(&self, original: &Original, given: &Given, desk: &Desk<'_>) -> Result<Wanted, Fault>;
+    fn desired_content(
+        &self,
+        original: &FileSnapshot,
+        given: &ResolvedEditInputs,
+        worker: &FileOperationWorker<'_>,
+    ) -> Result<DesiredFile, Fault>;
 }
 
-/// Makes an edit an action.
-pub struct Editing<E>(pub E);
+/// Wraps a [`FileEdit`] so that it can run as a [`HostAction`].
+pub struct FileEditAction<E>(pub E);
 
-/// The file at an edit's path, and what it should contain.
-fn look<E: Edit>(edit: &E, given: &Given, desk: &Desk<'_>) -> Result<(PathBuf, Original, Wanted), Fault> {
-    let path = desk.path(edit.path())?;
-    let original = desk.read(&path)?;
-    let wanted = edit.wanted(&original, given, desk)?;
-    Ok((path, original, wanted))
+/// Reads the file at the edit's path and computes its desired content.
+fn plan_edit<E: FileEdit>(
+    edit: &E,
+    inputs: &ResolvedEditInputs,
+    worker: &FileOperationWorker<'_>,
+) -> Result<(PathBuf, FileSnapshot, DesiredFile), Fault> {
+    let path = worker.allowed_path(edit.path())?;
+    let original = worker.read(&path)?;
+    let desired = edit.desired_content(&original, inputs, worker)?;
+    Ok((path, original, desired))
 }
 
 #[async_trait]
-impl<E: Edit> Perform for Editing<E> {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let (edit, given) = (self.0.clone(), self.0.given(context).await?);
-        work(context, move |desk| observe(&edit, &given, desk)).await
+impl<E: FileEdit> HostAction for FileEditAction<E> {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let (edit, inputs) = (self.0.clone(), self.0.resolve_inputs(context).await?);
+        run_file_operation(context, move |worker| observe(&edit, &inputs, worker)).await
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let (edit, given) = (self.0.clone(), self.0.given(context).await?);
-        Ok(work(context, move |desk| act(&edit, &given, desk)).await?)
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let (edit, inputs) = (self.0.clone(), self.0.resolve_inputs(context).await?);
+        Ok(run_file_operation(context, move |worker| act(&edit, &inputs, worker)).await?)
     }
 
-    /// An edit describes the content that the file should have, so it can be repeated.
+    /// Edits are idempotent, because they describe the desired content.
     fn repeatable(&self) -> bool {
         true
     }
 }
 
-fn observe<E: Edit>(edit: &E, given: &Given, desk: &Desk<'_>) -> Result<Observation, Fault> {
-    let (path, original, wanted) = look(edit, given, desk)?;
-    if let Some(why) = &wanted.doubt {
-        return Ok(Observation::CannotTell { why: why.clone() });
+fn observe<E: FileEdit>(
+    edit: &E,
+    inputs: &ResolvedEditInputs,
+    worker: &FileOperationWorker<'_>,
+) -> Result<DryRunObservation, Fault> {
+    let (path, original, desired) = plan_edit(edit, inputs, worker)?;
+    if let Some(reason) = &desired.unknown_reason {
+        return Ok(DryRunObservation::CannotTell { why: reason.clone() });
     }
-    if wanted.stands_in(&original) {
-        let why = wanted.in_place.map(|why| format!(": {why}")).unwrap_or_default();
-        return Ok(Observation::InPlace { note: format!("{} is as it should be{why}", path.display()) });
+    if desired.matches(&original) {
+        let reason = desired.unchanged_reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        return Ok(DryRunObservation::InPlace { note: format!("{} is already up to date{reason}", path.display()) });
     }
-    if desk.originals.is_dry_run() {
-        desk.could_write(&path)?;
+    if worker.originals.is_dry_run() {
+        worker.check_writable(&path)?;
     }
-    let old = encoding::shown(original.bytes.as_deref().unwrap_or_default());
-    let new = encoding::shown(&wanted.bytes);
-    let mut change = diff::unified(&path, &old, &new, &wanted.hidden, &desk.redactor);
-    if !original.exists() && wanted.new.is_private() {
-        change.push_str("; it is new, and nobody but its owner may read it (mode 0600)");
+    let old = encoding::to_display_utf8(original.bytes.as_deref().unwrap_or_default());
+    let new = encoding::to_display_utf8(&desired.bytes);
+    let mut change = diff::unified_diff(&path, &old, &new, &desired.hidden, &worker.redactor);
+    if !original.exists() && desired.new_file.is_private() {
+        change.push_str("; the file is new and readable only by its owner (mode 0600)");
     }
-    Ok(Observation::Differs { change })
+    Ok(DryRunObservation::Differs { change })
 }
 
-fn act<E: Edit>(edit: &E, given: &Given, desk: &Desk<'_>) -> Result<Effect, Fault> {
-    let mut before: Option<Original> = None;
+fn act<E: FileEdit>(
+    edit: &E,
+    inputs: &ResolvedEditInputs,
+    worker: &FileOperationWorker<'_>,
+) -> Result<ActionEffect, Fault> {
+    let mut before: Option<FileSnapshot> = None;
     let mut path = PathBuf::new();
-    for _ in 0..LOOKS_MAX {
-        let (at, original, wanted) = look(edit, given, desk)?;
+    for _ in 0..EDIT_ATTEMPTS_MAX {
+        let (at, original, desired) = plan_edit(edit, inputs, worker)?;
         path = at;
-        if wanted.stands_in(&original) {
-            let summary = format!("{} was as it should be", path.display());
-            return Ok(Effect { summary, changed: Some(false), ..Effect::default() });
+        if desired.matches(&original) {
+            let summary = format!("{} was already up to date", path.display());
+            return Ok(ActionEffect { summary, changed: Some(false), ..ActionEffect::default() });
         }
-        kept::keep(&desk.originals, &path, &original, &wanted.bytes)?;
-        let manner = match original.exists() {
-            true => Manner {
+        undo_store::save_original(&worker.originals, &path, &original, &desired.bytes)?;
+        let attributes = match original.exists() {
+            true => FileAttributes {
                 mode: original.mode,
-                owner: Owner::IfAllowed(original.uid, original.gid),
+                owner: FileOwner::IfAllowed(original.uid, original.gid),
                 attributes: Some(&original.attributes),
             },
-            false => wanted.new.manner(&path, desk)?,
+            false => desired.new_file.file_attributes(&path, worker)?,
         };
-        // If two readings are equal, the file has not changed, even if its times say otherwise.
-        let is_steady = before.as_ref().is_some_and(|before| before.is_same(&original));
-        match desk.put(&path, &wanted.bytes, &manner, (!is_steady).then_some(&original))? {
-            Put::Done { doubt } => {
-                let doubt = doubt.map(|why| format!("; it may not outlive a power cut: {why}")).unwrap_or_default();
-                return Ok(Effect {
-                    summary: format!("{}: {}{doubt}", path.display(), wanted.summary),
+        // If two reads are identical, the file has not changed, whatever its timestamps say.
+        let is_unchanged = before.as_ref().is_some_and(|before| before.is_same(&original));
+        match worker.write(&path, &desired.bytes, &attributes, (!is_unchanged).then_some(&original))? {
+            FileWriteResult::Done { sync_error: doubt } => {
+                let doubt = doubt
+                    .map(|reason| format!("; the change may not survive a power failure: {reason}"))
+                    .unwrap_or_default();
+                return Ok(ActionEffect {
+                    summary: format!("{}: {}{doubt}", path.display(), desired.summary),
                     data: json!({ "path": path, "existed": original.exists() }),
                     changed: Some(true),
                 });
             }
-            Put::Overtaken => before = Some(original),
+            FileWriteResult::ConcurrentlyModified => before = Some(original),
         }
     }
-    Err(desk::restless(&path))
+    Err(worker::concurrent_write_error(&path))
 }
 
-impl New {
+impl NewFileOptions {
     /// Whether only the owner may read the file: it holds a secret, and the step gives no mode.
     fn is_private(&self) -> bool {
         self.holds_secret && self.mode.is_none()
     }
 
-    fn manner(&self, path: &Path, desk: &Desk<'_>) -> Result<Manner<'static>, Fault> {
+    fn file_attributes(&self, path: &Path, worker: &FileOperationWorker<'_>) -> Result<FileAttributes<'static>, Fault> {
         let owner = match self.owner {
             Some(owner) => owner,
-            // The owner of the folder can replace the file, and is often the user of the program that needs it.
-            None if self.is_private() => desk.owner_of_folder(path)?,
-            None => Owner::Process,
+            // A private file is given to the owner of its directory. That user can replace the file anyway, and often
+            // runs the program that needs it.
+            None if self.is_private() => worker.directory_owner(path)?,
+            None => FileOwner::Process,
         };
-        let mode = self.mode.unwrap_or(if self.holds_secret { MODE_OF_SECRETS } else { MODE });
-        Ok(Manner { mode, owner, attributes: None })
+        let mode = self.mode.unwrap_or(if self.holds_secret { SECRET_FILE_MODE } else { DEFAULT_MODE });
+        Ok(FileAttributes { mode, owner, attributes: None })
     }
 }
 
-/// Creates the actions from their parameters, or returns what is wrong with them.
+/// Constructors that validate the parameters and create the file actions.
 pub mod bind {
     use baton_model::action::file as parameters;
 
     use super::*;
 
-    pub fn properties(parameters: &parameters::Properties) -> Result<Box<dyn Perform>, Fault> {
+    pub fn properties(parameters: &parameters::FilePropertiesParams) -> Result<Box<dyn HostAction>, Fault> {
         edits::check_properties(parameters)?;
-        Ok(Box::new(Editing(parameters.clone())))
+        Ok(Box::new(FileEditAction(parameters.clone())))
     }
-    pub fn line(parameters: &parameters::Line) -> Result<Box<dyn Perform>, Fault> {
-        Ok(Box::new(Editing(line::LineEdit::new(parameters)?)))
+    pub fn line(parameters: &parameters::FileLineParams) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileEditAction(line::LineEdit::new(parameters)?)))
     }
-    pub fn replace(parameters: &parameters::Replace) -> Result<Box<dyn Perform>, Fault> {
-        replace::check(parameters)?;
-        Ok(Box::new(Editing(parameters.clone())))
+    pub fn replace(parameters: &parameters::FileReplaceParams) -> Result<Box<dyn HostAction>, Fault> {
+        replace::validate(parameters)?;
+        Ok(Box::new(FileEditAction(parameters.clone())))
     }
-    pub fn template(parameters: &parameters::Template) -> Result<Box<dyn Perform>, Fault> {
-        edits::mode_of(parameters)?;
-        Ok(Box::new(Editing(parameters.clone())))
+    pub fn template(parameters: &parameters::FileTemplateParams) -> Result<Box<dyn HostAction>, Fault> {
+        edits::parse_mode(parameters)?;
+        Ok(Box::new(FileEditAction(parameters.clone())))
     }
-    pub fn copy(parameters: &parameters::Copy) -> Result<Box<dyn Perform>, Fault> {
-        Ok(Box::new(Editing(parameters.clone())))
+    pub fn copy(parameters: &parameters::FileCopyParams) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileEditAction(parameters.clone())))
     }
-    pub fn backup(parameters: &parameters::Backup) -> Result<Box<dyn Perform>, Fault> {
-        Ok(Box::new(Backup(parameters.clone())))
+    pub fn backup(parameters: &parameters::FileBackupParams) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileBackupAction(parameters.clone())))
     }
-    pub fn restore(parameters: &parameters::Restore) -> Result<Box<dyn Perform>, Fault> {
-        Ok(Box::new(Restore(parameters.clone())))
+    pub fn restore(parameters: &parameters::FileRestoreParams) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(FileRestoreAction(parameters.clone())))
     }
-    pub fn digest(parameters: &parameters::Digest) -> Result<Box<dyn Perform>, Fault> {
-        Ok(Box::new(digest::Digests::new(parameters)?))
+    pub fn digest(parameters: &parameters::FileDigestParams) -> Result<Box<dyn HostAction>, Fault> {
+        Ok(Box::new(digest::FileDigestAction::new(parameters)?))
     }
 }
 

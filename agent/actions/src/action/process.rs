@@ -1,8 +1,9 @@
-//! `process.stop` and `process.running`: find processes by what they are, end them, and watch that they stay away.
+//! `process.stop` and `process.running`: find processes by selector, terminate them, and verify that they do not
+//! restart.
 //!
-//! The order is: watchdogs first, then TERM, a grace period, KILL, and a settle time in which restarted processes are
-//! caught. `host/processes.rs` reads and signals processes. A process counts as gone only when it is no longer there,
-//! not because a signal was sent.
+//! The order is: watchdogs first, then SIGTERM, a grace period, SIGKILL, and a settle time to catch restarts.
+//! `host/processes.rs` reads and signals processes. A process counts as stopped only once it has exited, not when a
+//! signal was sent.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,223 +11,243 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use baton_model::action::process::{Running, Selector, Stop};
-use baton_model::outcome::{Fault, Observation};
+use baton_model::action::process::{ProcessRunningParams, ProcessSelector, ProcessStopParams};
+use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Context, Effect, Failure, Perform};
-use crate::host::Host;
-use crate::host::blocking::{Call, ask_around};
-use crate::host::processes::{self, Found, Held, Matcher, Seen, SelectorError, Signal};
+use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
+use crate::host::HostEnvironment;
+use crate::host::blocking::{BlockingCallHandle, run_skipping_hung_paths};
+use crate::host::processes::{
+    self, ProcessHandle, ProcessInfo, ProcessMatcher, ProcessMatches, ProcessSelectorError, Signal,
+};
 use crate::host::program::line;
-use crate::host::services::{self, systemd::Systemd};
+use crate::host::services::{self, systemd::SystemdManager};
 use crate::policy::Policy;
 
-/// How long a process may take to disappear after KILL. Longer means that the kernel cannot end it.
-const KILLED: Duration = Duration::from_secs(5);
-/// How long a process may take to show its command line, and a share to show where the program is.
-const SAYS_WITHIN: Duration = Duration::from_secs(2);
-/// How long systemd may take to say whether it starts a service again. Without an answer the processes are ended.
-const SYSTEMD_SAYS_WITHIN: Duration = Duration::from_secs(5);
-/// The polling interval during the settle time. A restarted process that ends sooner than this is not noticed.
-const LOOK: Duration = Duration::from_millis(25);
+/// How long a process may take to exit after SIGKILL. After that it is stuck in the kernel.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for reading a process's command line, or resolving its executable on a network share.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for asking systemd whether it would restart a service. On timeout the processes are terminated anyway.
+const SYSTEMD_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Poll interval during the settle time. A restarted process that lives for less than this may be missed.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The remedy if a process matches a probe but may belong to another service.
-pub const WHOSE: &str =
-    "If it is another server, add user or arguments_contain to the probe; if not, end it on the host.";
+pub const AMBIGUOUS_PROCESS_REMEDY: &str = "If the process belongs to another service, add user or arguments_contain to the probe. Otherwise stop \
+     it on the host.";
 
-/// The processes that were ended, and how.
+/// The stopped processes, by the signal that stopped them.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Stopped {
+pub struct StoppedProcesses {
     pub terminated: Vec<String>,
-    /// Those that did not react to TERM.
+    /// Processes that ignored SIGTERM.
     pub killed: Vec<String>,
 }
 
-impl Stopped {
+impl StoppedProcesses {
     pub fn summary(&self) -> String {
         match (self.terminated.len(), self.killed.len()) {
-            (0, 0) => "none was running".to_owned(),
-            (_, 0) => format!("ended {}", self.terminated.join(", ")),
-            (0, _) => format!("killed {} after the grace", self.killed.join(", ")),
-            _ => format!("ended {}; killed {} after the grace", self.terminated.join(", "), self.killed.join(", ")),
+            (0, 0) => "no matching process was running".to_owned(),
+            (_, 0) => format!("terminated {}", self.terminated.join(", ")),
+            (0, _) => format!("killed {} after the grace period", self.killed.join(", ")),
+            _ => format!(
+                "terminated {}; killed {} after the grace period",
+                self.terminated.join(", "),
+                self.killed.join(", ")
+            ),
         }
     }
 }
 
 /// The processes of this host that match a selector.
-pub async fn found(selector: &Selector) -> Result<Vec<Seen>, Fault> {
-    let matcher = Matcher::new(selector).map_err(bad_selector)?;
-    Ok(processes::find(&matcher).await.map_err(bad_selector)?.seen)
+pub async fn find_matching(selector: &ProcessSelector) -> Result<Vec<ProcessInfo>, Fault> {
+    let matcher = ProcessMatcher::new(selector).map_err(bad_selector)?;
+    Ok(processes::find(&matcher).await.map_err(bad_selector)?.matching)
 }
 
-/// The processes that `process.stop` would end.
-pub async fn observe_stop(stop: &Stop) -> Result<Observation, Fault> {
+/// Reports the processes that `process.stop` would terminate.
+pub async fn observe_stop(stop: &ProcessStopParams) -> Result<DryRunObservation, Fault> {
     let (matcher, watchdogs) = matchers(stop)?;
-    let guarding = find_all(&watchdogs).await?;
+    let running_watchdogs = find_all(&watchdogs).await?;
     let running = find(&matcher).await?;
-    if running.seen.is_empty() && guarding.seen.is_empty() {
-        let none = || Observation::InPlace { note: format!("no process {} runs", described(&stop.selector())) };
-        let doubt = running.doubt().or(guarding.doubt()).or(running.elsewhere());
-        return Ok(doubt.map_or_else(none, |why| Observation::CannotTell { why }));
+    if running.matching.is_empty() && running_watchdogs.matching.is_empty() {
+        let none = || DryRunObservation::InPlace {
+            note: format!("no process {} is running", describe_selector(&stop.selector())),
+        };
+        let uncertainty = running.uncertainty().or(running_watchdogs.uncertainty()).or(running.container_uncertainty());
+        return Ok(uncertainty.map_or_else(none, |reason| DryRunObservation::CannotTell { why: reason }));
     }
-    let lines = guarding.seen.iter().map(|seen| ("watchdog", seen));
-    let lines = lines.chain(running.seen.iter().map(|seen| ("process", seen)));
-    let change: Vec<String> =
-        lines.map(|(what, seen)| format!("end {what} {seen}: {}", line::long(&seen.arguments))).collect();
-    Ok(Observation::Differs { change: change.join("\n") })
+    let lines = running_watchdogs.matching.iter().map(|process| ("watchdog", process));
+    let lines = lines.chain(running.matching.iter().map(|process| ("process", process)));
+    let change: Vec<String> = lines
+        .map(|(kind, process)| format!("terminate {kind} {process}: {}", line::long(&process.arguments)))
+        .collect();
+    Ok(DryRunObservation::Differs { change: change.join("\n") })
 }
 
-/// Whether the policy allows ending everything that `process.stop` would end now.
-pub async fn may_stop(stop: &Stop, policy: &Arc<Policy>) -> Result<(), Fault> {
+/// Checks that the policy allows terminating every process that `process.stop` would now select.
+pub async fn check_stop_permitted(stop: &ProcessStopParams, policy: &Arc<Policy>) -> Result<(), Fault> {
     let (matcher, watchdogs) = matchers(stop)?;
-    let mut found = find_all(&watchdogs).await?.seen;
-    found.extend(find(&matcher).await?.seen);
-    for seen in &found {
-        may_end(policy, seen).await?;
+    let mut found = find_all(&watchdogs).await?.matching;
+    found.extend(find(&matcher).await?.matching);
+    for process in &found {
+        check_terminate_permitted(policy, process).await?;
     }
     Ok(())
 }
 
-/// Ends the watchdogs, then the processes, and waits until they stay away. `progress` gets a line for each phase.
+/// Terminates the watchdogs, then the processes, and verifies that they do not restart. `progress` gets a line per
+/// phase.
 pub async fn stop(
-    stop: &Stop,
+    stop: &ProcessStopParams,
     policy: &Arc<Policy>,
     deadline: Instant,
     progress: &(dyn Fn(String) + Send + Sync),
-) -> Result<Stopped, Fault> {
+) -> Result<StoppedProcesses, Fault> {
     let (matcher, watchdogs) = matchers(stop)?;
-    let mut stopped = Stopped::default();
-    let guarding = find_all(&watchdogs).await?;
-    end_all(guarding.seen, stop, policy, deadline, progress, &mut stopped).await?;
-    // The processes need not all end at once. One that a dying process leaves behind, or that a watchdog started in
-    // between, counts as there from the beginning. Only a process that starts after all have ended was restarted.
+    let mut stopped = StoppedProcesses::default();
+    let running_watchdogs = find_all(&watchdogs).await?;
+    terminate_all(running_watchdogs.matching, stop, policy, deadline, progress, &mut stopped).await?;
+    // Search again, because processes do not all exit at once. A process started while others are still exiting is
+    // terminated like the original ones. Only one that starts after all have exited counts as a restart.
     let found = find(&matcher).await?;
-    if let Some(why) = found.elsewhere() {
-        let remedy = "Stop what runs in a container by a command or a service. Where it is none of the step's, give the step user or \
-                      arguments_contain.";
-        return Err(in_doubt(&stop.selector(), &why, remedy));
+    if let Some(reason) = found.container_uncertainty() {
+        let remedy = "Stop containerized processes with a command or a service. If this process is unrelated, add user \
+         or arguments_contain to the step.";
+        return Err(unconfirmed_stop_fault(&stop.selector(), &reason, remedy));
     }
-    let mut known = found.seen;
+    let mut targets = found.matching;
     for _ in 0..3 {
-        end_all(known, stop, policy, deadline, progress, &mut stopped).await?;
-        let gone = processes::now_ticks();
+        terminate_all(targets, stop, policy, deadline, progress, &mut stopped).await?;
+        let stopped_at = processes::now_ticks();
         let settled = Instant::now() + stop.settle.to_std();
-        let left = loop {
+        let remaining = loop {
             let found = find(&matcher).await?;
-            if !found.seen.is_empty() || Instant::now() >= settled {
+            if !found.matching.is_empty() || Instant::now() >= settled {
                 break found;
             }
-            tokio::time::sleep(LOOK.min(settled - Instant::now())).await;
+            tokio::time::sleep(POLL_INTERVAL.min(settled - Instant::now())).await;
         };
-        if let Some(why) = left.doubt() {
-            let remedy =
-                "See on the host what that process waits for, mostly a share whose server is gone; then retry.";
-            return Err(in_doubt(&stop.selector(), &why, remedy));
+        if let Some(reason) = remaining.uncertainty() {
+            let remedy = "Check on the host what the process is blocked on, usually an unreachable network share, \
+                 then retry.";
+            return Err(unconfirmed_stop_fault(&stop.selector(), &reason, remedy));
         }
-        if left.seen.is_empty() {
+        if remaining.matching.is_empty() {
             return Ok(stopped);
         }
-        if let Some(back) = left.seen.iter().find(|seen| seen.started_ticks > gone) {
-            return Err(respawned(back, stop).await);
+        if let Some(restarted) = remaining.matching.iter().find(|process| process.started_ticks > stopped_at) {
+            return Err(respawned(restarted, stop).await);
         }
-        known = left.seen;
+        targets = remaining.matching;
     }
-    match find(&matcher).await?.seen.first() {
-        Some(back) => Err(respawned(back, stop).await),
+    match find(&matcher).await?.matching.first() {
+        Some(restarted) => Err(respawned(restarted, stop).await),
         None => Ok(stopped),
     }
 }
 
-async fn find(matcher: &Matcher) -> Result<Found, Fault> {
-    let begun = Instant::now();
+async fn find(matcher: &ProcessMatcher) -> Result<ProcessMatches, Fault> {
+    let started = Instant::now();
     loop {
         let found = processes::find(matcher).await.map_err(bad_selector)?;
-        // On a busy host a process may show its command line late. One that hangs never does.
-        if found.doubt().is_none() || begun.elapsed() >= SAYS_WITHIN {
+        // Retry an inconclusive process search until the timeout: reading a command line can be slow on a busy host,
+        // and never completes for a hung process.
+        if found.uncertainty().is_none() || started.elapsed() >= INSPECT_TIMEOUT {
             return Ok(found);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn find_all(matchers: &[Matcher]) -> Result<Found, Fault> {
-    let mut all = Found::default();
+async fn find_all(matchers: &[ProcessMatcher]) -> Result<ProcessMatches, Fault> {
+    let mut all = ProcessMatches::default();
     for matcher in matchers {
         let found = find(matcher).await?;
-        all.seen.extend(found.seen);
-        all.silent.extend(found.silent);
-        all.unclear.extend(found.unclear);
+        all.matching.extend(found.matching);
+        all.unreadable.extend(found.unreadable);
+        all.resolve_errors.extend(found.resolve_errors);
     }
     Ok(all)
 }
 
-async fn end_all(
-    found: Vec<Seen>,
-    stop: &Stop,
+async fn terminate_all(
+    found: Vec<ProcessInfo>,
+    stop: &ProcessStopParams,
     policy: &Arc<Policy>,
     deadline: Instant,
     progress: &(dyn Fn(String) + Send + Sync),
-    stopped: &mut Stopped,
+    stopped: &mut StoppedProcesses,
 ) -> Result<(), Fault> {
-    // The policy is checked for all of them before the first signal.
-    for seen in &found {
-        may_end(policy, seen).await?;
+    // Check the policy for all processes before sending the first signal.
+    for observed in &found {
+        check_terminate_permitted(policy, observed).await?;
     }
-    let mut held = Vec::new();
-    for seen in &found {
-        held.extend(Held::hold(seen).map_err(|error| cannot_end(seen, &error.to_string()))?);
+    let mut handles = Vec::new();
+    for observed in &found {
+        handles.extend(
+            ProcessHandle::open(observed).map_err(|error| cannot_terminate_fault(observed, &error.to_string()))?,
+        );
     }
-    if held.is_empty() {
+    if handles.is_empty() {
         return Ok(());
     }
-    progress(format!("TERM to {}", held.iter().map(|held| held.seen.to_string()).collect::<Vec<_>>().join(", ")));
-    for process in &held {
-        process.signal(Signal::TERM).map_err(|error| cannot_end(&process.seen, &error.to_string()))?;
+    progress(format!(
+        "sending SIGTERM to {}",
+        handles.iter().map(|handles| handles.info.to_string()).collect::<Vec<_>>().join(", ")
+    ));
+    for process in &handles {
+        process.signal(Signal::TERM).map_err(|error| cannot_terminate_fault(&process.info, &error.to_string()))?;
     }
     let grace = (Instant::now() + stop.grace.to_std()).min(deadline);
-    let mut stubborn = Vec::new();
-    for process in held {
-        if gone_by(&process, grace).await {
-            stopped.terminated.push(process.seen.to_string());
+    let mut survivors = Vec::new();
+    for process in handles {
+        if exits_by(&process, grace).await {
+            stopped.terminated.push(process.info.to_string());
         } else {
-            stubborn.push(process);
+            survivors.push(process);
         }
     }
-    for process in &stubborn {
-        progress(format!("KILL to {}, which did not heed TERM within {}", process.seen, stop.grace));
-        process.signal(Signal::KILL).map_err(|error| cannot_end(&process.seen, &error.to_string()))?;
+    for process in &survivors {
+        progress(format!("sending SIGKILL to {}, which did not exit within {} of SIGTERM", process.info, stop.grace));
+        process.signal(Signal::KILL).map_err(|error| cannot_terminate_fault(&process.info, &error.to_string()))?;
     }
-    // The task's deadline does not shorten this, because the operator should know what was killed.
-    let killed = Instant::now() + KILLED;
-    for process in stubborn {
-        if !gone_by(&process, killed).await {
-            return Err(cannot_end(&process.seen, "it is still there 5s after KILL, so it hangs in the kernel"));
+    // The wait after SIGKILL ignores the task's deadline, so that the operator learns which processes were killed.
+    let killed = Instant::now() + KILL_TIMEOUT;
+    for process in survivors {
+        if !exits_by(&process, killed).await {
+            return Err(cannot_terminate_fault(
+                &process.info,
+                "it still exists 5s after SIGKILL, so it is stuck in the kernel",
+            ));
         }
-        stopped.killed.push(process.seen.to_string());
+        stopped.killed.push(process.info.to_string());
     }
     Ok(())
 }
 
-/// The services of systemd that the processes belong to. Some of them it starts again whenever they end, perhaps only
-/// after the settle time.
-struct Served {
-    systemd: Systemd,
+/// The systemd units that own the processes. systemd restarts some units whenever they exit, possibly after the settle
+/// time.
+struct OwningSystemdUnits {
+    systemd: SystemdManager,
     /// The processes by unit.
-    units: BTreeMap<String, Vec<Seen>>,
+    units: BTreeMap<String, Vec<ProcessInfo>>,
 }
 
-impl Served {
-    /// None if the processes belong to no service, or if systemd does not answer.
-    async fn of(stop: &Stop, host: &Host) -> Option<Self> {
+impl OwningSystemdUnits {
+    /// Finds the systemd units that own the selected processes. Returns `None` if there are none, or if systemd does
+    /// not respond.
+    async fn find(stop: &ProcessStopParams, host: &HostEnvironment) -> Option<Self> {
         let (matcher, watchdogs) = matchers(stop).ok()?;
-        let mut found = find_all(&watchdogs).await.ok()?.seen;
-        found.extend(find(&matcher).await.ok()?.seen);
-        let mut units: BTreeMap<String, Vec<Seen>> = BTreeMap::new();
-        for seen in found {
-            if let Some(unit) = processes::unit_of(seen.pid) {
-                units.entry(unit).or_default().push(seen);
+        let mut found = find_all(&watchdogs).await.ok()?.matching;
+        found.extend(find(&matcher).await.ok()?.matching);
+        let mut units: BTreeMap<String, Vec<ProcessInfo>> = BTreeMap::new();
+        for process in found {
+            if let Some(unit) = processes::unit_of(process.pid) {
+                units.entry(unit).or_default().push(process);
             }
         }
         if units.is_empty() {
@@ -236,135 +257,151 @@ impl Served {
         Some(Self { systemd, units })
     }
 
-    /// Fails if the end of one of the processes would only be a restart. A worker that is not its service's main process
-    /// can be ended.
-    async fn may_end(&self) -> Result<(), Fault> {
+    /// Fails if systemd would restart one of the processes after it is terminated. Worker processes that are not the
+    /// main process of their systemd unit pass this check.
+    async fn check_no_auto_restart(&self) -> Result<(), Fault> {
         for (unit, processes) in &self.units {
-            let main = self.systemd.revived(unit).await.ok().flatten();
-            if let Some(seen) = processes.iter().find(|seen| Some(seen.pid) == main) {
-                return Err(revived(unit, &format!("{seen} ({}) is not ended", shown(seen))));
+            let main = self.systemd.auto_restarted_pid(unit).await.ok().flatten();
+            if let Some(process) = processes.iter().find(|process| Some(process.pid) == main) {
+                return Err(auto_restart_fault(
+                    unit,
+                    &format!("refusing to terminate {process} ({})", short_command_line(process)),
+                ));
             }
         }
         Ok(())
     }
 
-    /// Fails if systemd is about to start one of the services again, for example because the process had to be killed.
-    async fn stay_away(&self) -> Result<(), Fault> {
+    /// Fails if systemd is about to restart one of the units, for example because its process had to be killed.
+    async fn check_no_pending_restart(&self) -> Result<(), Fault> {
         for (unit, processes) in &self.units {
-            if self.systemd.comes_back(unit).await.unwrap_or(false) {
-                let ended = processes.iter().map(Seen::to_string).collect::<Vec<_>>().join(", ");
-                return Err(revived(unit, &format!("{ended} ended, but not for long")));
+            if self.systemd.is_restart_pending(unit).await.unwrap_or(false) {
+                let ended = processes.iter().map(ProcessInfo::to_string).collect::<Vec<_>>().join(", ");
+                return Err(auto_restart_fault(unit, &format!("{ended} was terminated but will not stay stopped")));
             }
         }
         Ok(())
     }
 }
 
-fn revived(unit: &str, what: &str) -> Fault {
-    let message = format!("{what}: systemd starts the unit {unit} again when it ends.");
-    Fault::new("BTN-0520", message, format!("Use service.stop with the name {unit} in place of process.stop."))
+fn auto_restart_fault(unit: &str, kind: &str) -> Fault {
+    let message = format!("{kind}: systemd restarts the service unit {unit} when its process exits.");
+    Fault::new("BTN-0520", message, format!("Use service.stop with the name {unit} instead of process.stop."))
 }
 
-/// A process is found by its own name, but the policy is checked for the program that it really runs.
-async fn may_end(policy: &Arc<Policy>, seen: &Seen) -> Result<(), Fault> {
-    let (policy, seen) = (policy.clone(), seen.clone());
-    let ask = move |call: &Call| {
-        let enter = |place: &Path| call.enter(place);
-        let runs = seen.runs(&enter);
+/// Checks that the policy allows terminating the process. The policy is checked against the real executable, not
+/// against the name that the process reports.
+async fn check_terminate_permitted(policy: &Arc<Policy>, process: &ProcessInfo) -> Result<(), Fault> {
+    let (policy, process) = (policy.clone(), process.clone());
+    let ask = move |call: &BlockingCallHandle| {
+        let enter = |path: &Path| call.enter(path);
+        let runs = process.executed_files(&enter);
         let Some(executable) = runs.first() else {
-            return if seen.alive() { Err(cannot_end(&seen, "its executable cannot be seen")) } else { Ok(()) };
+            return if process.is_alive() {
+                Err(cannot_terminate_fault(&process, "its executable cannot be determined"))
+            } else {
+                Ok(())
+            };
         };
-        if runs.iter().any(|program| policy.executable_by(program, &enter).is_ok()) {
+        if runs.iter().any(|program| policy.check_executable_with_hook(program, &enter).is_ok()) {
             return Ok(());
         }
-        policy.executable_by(executable, &enter).map_err(|mut fault| {
-            fault.message = format!("{seen} is not ended: {}", fault.message);
+        policy.check_executable_with_hook(executable, &enter).map_err(|mut fault| {
+            fault.message = format!("refusing to terminate {process}: {}", fault.message);
             fault
         })
     };
-    ask_around(SAYS_WITHIN, ask).await?
+    run_skipping_hung_paths(INSPECT_TIMEOUT, ask).await?
 }
 
-/// Whether it has ended by then. A zombie counts as ended.
-async fn gone_by(process: &Held, moment: Instant) -> bool {
-    timeout_at(moment, process.exit().ended()).await.is_ok() || !process.seen.alive()
+/// Whether the process exits by the deadline. A zombie counts as exited.
+async fn exits_by(process: &ProcessHandle, deadline: Instant) -> bool {
+    timeout_at(deadline, process.exit_waiter().wait()).await.is_ok() || !process.info.is_alive()
 }
 
-/// Whether processes run, as `running` wants it, and the data about them.
-pub async fn observe_running(running: &Running) -> Result<(Observation, Value), Fault> {
+/// Checks whether matching processes are in the state that `running` requires, and returns their pids.
+pub async fn observe_running(running: &ProcessRunningParams) -> Result<(DryRunObservation, Value), Fault> {
     let selector = running.selector();
-    let found = find(&Matcher::new(&selector).map_err(bad_selector)?).await?;
-    let doubt = found.doubt().or(found.elsewhere());
-    let found = found.seen;
-    let data = json!({ "count": found.len(), "pids": found.iter().map(|seen| seen.pid).collect::<Vec<_>>() });
-    let names = found.iter().map(Seen::to_string).collect::<Vec<_>>().join(", ");
+    let found = find(&ProcessMatcher::new(&selector).map_err(bad_selector)?).await?;
+    let uncertainty = found.uncertainty().or(found.container_uncertainty());
+    let found = found.matching;
+    let data = json!({ "count": found.len(), "pids": found.iter().map(|process| process.pid).collect::<Vec<_>>() });
+    let names = found.iter().map(ProcessInfo::to_string).collect::<Vec<_>>().join(", ");
     let observation = match (running.running, found.is_empty()) {
-        (_, true) if doubt.is_some() => Observation::CannotTell { why: doubt.unwrap_or_default() },
-        (true, false) => Observation::InPlace { note: format!("{names} runs") },
-        (false, true) => Observation::InPlace { note: format!("no process {} runs", described(&selector)) },
-        (true, true) => Observation::Differs { change: format!("no process {} runs", described(&selector)) },
-        (false, false) => Observation::Differs { change: format!("{names} runs") },
+        (_, true) if uncertainty.is_some() => DryRunObservation::CannotTell { why: uncertainty.unwrap_or_default() },
+        (true, false) => DryRunObservation::InPlace { note: format!("{names} is running") },
+        (false, true) => {
+            DryRunObservation::InPlace { note: format!("no process {} is running", describe_selector(&selector)) }
+        }
+        (true, true) => {
+            DryRunObservation::Differs { change: format!("no process {} is running", describe_selector(&selector)) }
+        }
+        (false, false) => DryRunObservation::Differs { change: format!("{names} is running") },
     };
     Ok((observation, data))
 }
 
-/// The fault of `process.running` if the state is not as wanted.
-pub fn not_as_wished(running: &Running, seen: &str) -> Fault {
+/// The error for a failed `process.running` check.
+pub fn unexpected_state_fault(running: &ProcessRunningParams, process: &str) -> Fault {
     let remedy = match running.running {
-        true => "Start it, or take the step out.",
-        false => "End it with process.stop, or by hand, and retry.",
+        true => "Start the process, or remove the step.",
+        false => "Stop the process with process.stop or manually, then retry.",
     };
-    Fault::new("BTN-0514", format!("{seen}."), remedy)
+    Fault::new("BTN-0514", format!("the process check failed: {process}."), remedy)
 }
 
-fn matchers(stop: &Stop) -> Result<(Matcher, Vec<Matcher>), Fault> {
-    let matcher = Matcher::new(&stop.selector()).map_err(bad_selector)?;
-    let watchdogs = stop.watchdogs.iter().map(Matcher::new).collect::<Result<_, _>>().map_err(bad_selector)?;
+fn matchers(stop: &ProcessStopParams) -> Result<(ProcessMatcher, Vec<ProcessMatcher>), Fault> {
+    let matcher = ProcessMatcher::new(&stop.selector()).map_err(bad_selector)?;
+    let watchdogs = stop.watchdogs.iter().map(ProcessMatcher::new).collect::<Result<_, _>>().map_err(bad_selector)?;
     Ok((matcher, watchdogs))
 }
 
-pub(crate) fn bad_selector(error: SelectorError) -> Fault {
+pub(crate) fn bad_selector(error: ProcessSelectorError) -> Fault {
     match error {
-        SelectorError::Empty => Fault::new(
+        ProcessSelectorError::Empty => Fault::new(
             "BTN-0511",
-            format!("the processes are not named: {error}."),
-            "Give program, arguments_contain or user.",
+            format!("invalid process selector: {error}."),
+            "Set program, arguments_contain or user.",
         ),
-        SelectorError::NoSuchUser(_) => {
+        ProcessSelectorError::NoSuchUser(_) => {
             Fault::new("BTN-0516", format!("{error}."), "Correct the step's user, or create the user.")
         }
-        SelectorError::UnknownUser { .. } => Fault::new(
+        ProcessSelectorError::UnknownUser { .. } => Fault::new(
             "BTN-0475",
             format!("{error}."),
-            "See whether the host reaches its directory of accounts, then retry.",
+            "Check that the host can reach its user directory service, then retry.",
         ),
-        SelectorError::Unanswered(silence) => silence.into(),
+        ProcessSelectorError::Unresponsive(timeout_error) => timeout_error.into(),
     }
 }
 
-fn in_doubt(selector: &Selector, why: &str, remedy: &str) -> Fault {
-    let message = format!("whether every process {} is gone cannot be told: {why}.", described(selector));
+fn unconfirmed_stop_fault(selector: &ProcessSelector, reason: &str, remedy: &str) -> Fault {
+    let message = format!("cannot confirm that every process {} has stopped: {reason}.", describe_selector(selector));
     Fault::new("BTN-0470", message, remedy)
 }
 
-fn cannot_end(seen: &Seen, why: &str) -> Fault {
+fn cannot_terminate_fault(process: &ProcessInfo, reason: &str) -> Fault {
     Fault::new(
         "BTN-0512",
-        format!("cannot end {seen} ({}): {why}.", shown(seen)),
-        "End it by hand, then retry the step.",
+        format!("cannot terminate {process} ({}): {reason}.", short_command_line(process)),
+        "Stop the process manually, then retry the step.",
     )
 }
 
-async fn respawned(back: &Seen, stop: &Stop) -> Fault {
-    let origin = processes::origin_of(back).await;
+async fn respawned(restarted: &ProcessInfo, stop: &ProcessStopParams) -> Fault {
+    let origin = processes::describe_origin(restarted).await;
     Fault::new(
         "BTN-0513",
-        format!("{back} ({}) came back within {}; it was started by {origin}.", shown(back), stop.settle),
-        "Name what restarts it under watchdogs, or stop that service first, then retry the step.",
+        format!(
+            "{restarted} ({}) was restarted within {}; it was started by {origin}.",
+            short_command_line(restarted),
+            stop.settle
+        ),
+        "List the process that restarts it under watchdogs, or stop that service first, then retry the step.",
     )
 }
 
-pub(crate) fn described(selector: &Selector) -> String {
+pub(crate) fn describe_selector(selector: &ProcessSelector) -> String {
     let part = |name: &str, text: &Option<String>| text.as_ref().map(|text| format!("{name} {text:?}"));
     let parts = [
         selector.program.as_ref().map(|program| format!("{program:?}")),
@@ -374,88 +411,87 @@ pub(crate) fn described(selector: &Selector) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
-fn shown(seen: &Seen) -> String {
-    line::short(&seen.arguments)
-}
-
-/// Creates the actions from their parameters, or returns what is wrong with them.
-pub mod bind {
-    use super::*;
-
-    pub fn stop(parameters: &Stop) -> Result<Box<dyn Perform>, Fault> {
-        matchers(parameters)?;
-        Ok(Box::new(parameters.clone()))
-    }
-    pub fn running(parameters: &Running) -> Result<Box<dyn Perform>, Fault> {
-        Matcher::new(&parameters.selector()).map_err(bad_selector)?;
-        Ok(Box::new(parameters.clone()))
-    }
+fn short_command_line(process: &ProcessInfo) -> String {
+    line::short(&process.arguments)
 }
 
 #[async_trait]
-impl Perform for Stop {
-    async fn observe(&self, _: &Context) -> Result<Observation, Fault> {
+impl HostAction for ProcessStopParams {
+    fn validate(&self) -> Result<(), Fault> {
+        matchers(self).map(drop)
+    }
+
+    async fn observe(&self, _: &ActionContext) -> Result<DryRunObservation, Fault> {
         observe_stop(self).await
     }
 
-    async fn permitted(&self, context: &Context) -> Result<(), Fault> {
-        may_stop(self, context.policy()).await
+    async fn check_policy(&self, context: &ActionContext) -> Result<(), Fault> {
+        check_stop_permitted(self, context.policy()).await
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        // Only for steps. What the agent stops by itself must not run here: it is ended as often as it comes back.
-        let served = match context.task() {
-            Some(_) => timeout(SYSTEMD_SAYS_WITHIN, Served::of(self, context.host())).await.ok().flatten(),
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        // Only runbook steps check whether systemd would restart the process. When the agent fences a process, it
+        // terminates the process again after each restart.
+        let units = match context.task() {
+            Some(_) => {
+                timeout(SYSTEMD_QUERY_TIMEOUT, OwningSystemdUnits::find(self, context.host())).await.ok().flatten()
+            }
             None => None,
         };
-        if let Some(served) = &served {
-            timeout(SYSTEMD_SAYS_WITHIN, served.may_end()).await.unwrap_or(Ok(()))?;
+        if let Some(units) = &units {
+            timeout(SYSTEMD_QUERY_TIMEOUT, units.check_no_auto_restart()).await.unwrap_or(Ok(()))?;
         }
         let end =
             async { stop(self, context.policy(), context.deadline(), &|note| context.progress(note, None)).await };
         let stopped = tokio::select! {
             stopped = end => stopped?,
             () = context.cancelled() => {
-                let left = observe_stop(self).await?;
-                let seen = match left {
-                    Observation::Differs { change } => change,
-                    _ => "none of them runs at the moment".to_owned(),
+                let remaining = observe_stop(self).await?;
+                let process = match remaining {
+                    DryRunObservation::Differs { change } => change,
+                    _ => "no matching process is running now".to_owned(),
                 };
-                return Err(Failure::Unclear(Fault::new(
+                return Err(ActionFailure::UnknownOutcome(Fault::new(
                     "BTN-0517",
-                    format!("the task's time was over before {} were certainly gone; {seen}.", described(&self.selector())),
-                    "Give the step a timeout longer than grace and settle together, and retry it.",
+                    format!("the step timed out before {} was confirmed stopped; {process}.", describe_selector(&self.selector())),
+                    "Set the step's timeout above the sum of grace and settle, then retry it.",
                 )));
             }
         };
-        if let Some(served) = &served {
-            timeout(SYSTEMD_SAYS_WITHIN, served.stay_away()).await.unwrap_or(Ok(()))?;
+        if let Some(units) = &units {
+            timeout(SYSTEMD_QUERY_TIMEOUT, units.check_no_pending_restart()).await.unwrap_or(Ok(()))?;
         }
         let data = json!({ "ended": stopped.terminated, "killed": stopped.killed });
-        Ok(Effect { summary: stopped.summary(), data, changed: None })
+        Ok(ActionEffect { summary: stopped.summary(), data, changed: None })
     }
 
-    async fn found(&self, _: &Context) -> Result<Value, Fault> {
+    async fn unchanged_data(&self, _: &ActionContext) -> Result<Value, Fault> {
         Ok(json!({ "ended": [], "killed": [] }))
     }
 
-    /// It describes what must be gone, so it can be repeated.
+    /// Idempotent: the action describes which processes must not run.
     fn repeatable(&self) -> bool {
         true
     }
 }
 
 #[async_trait]
-impl Perform for Running {
-    async fn observe(&self, _: &Context) -> Result<Observation, Fault> {
+impl HostAction for ProcessRunningParams {
+    fn validate(&self) -> Result<(), Fault> {
+        ProcessMatcher::new(&self.selector()).map(drop).map_err(bad_selector)
+    }
+
+    async fn observe(&self, _: &ActionContext) -> Result<DryRunObservation, Fault> {
         observe_running(self).await.map(|(observation, _)| observation)
     }
 
-    async fn act(&self, _: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, _: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         match observe_running(self).await? {
-            (Observation::InPlace { note }, data) => Ok(Effect { summary: note, data, changed: Some(false) }),
-            (Observation::Differs { change: seen } | Observation::CannotTell { why: seen }, _) => {
-                Err(not_as_wished(self, &seen).into())
+            (DryRunObservation::InPlace { note }, data) => {
+                Ok(ActionEffect { summary: note, data, changed: Some(false) })
+            }
+            (DryRunObservation::Differs { change: process } | DryRunObservation::CannotTell { why: process }, _) => {
+                Err(unexpected_state_fault(self, &process).into())
             }
         }
     }
@@ -464,7 +500,7 @@ impl Perform for Running {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }

@@ -1,92 +1,95 @@
-//! `service.*`: starts, stops and checks services. After each request the action waits until the service is in the
-//! wanted state, and then until it is ready. An unknown state never counts as stopped. `host/services.rs` talks to the
-//! service managers.
+//! `service.*`: starts, stops and checks services. After each request the action waits for the desired state, then for
+//! readiness. An unknown state never counts as stopped. `host/services.rs` talks to the service managers.
 
 use std::{fs, path::PathBuf, time::Duration};
 
 use async_trait::async_trait;
-use baton_model::action::service::{Manager, Ready, Restart, Running, Start, Stop, Stopped};
-use baton_model::action::wait::Probe;
-use baton_model::outcome::{Fault, Observation};
+use baton_model::action::service::{
+    ServiceManagerSpec, ServiceReadiness, ServiceRestartParams, ServiceRunningParams, ServiceStartParams,
+    ServiceStopParams, ServiceStoppedParams,
+};
+use baton_model::action::wait::ReadinessProbe;
+use baton_model::outcome::{DryRunObservation, Fault};
 use tokio::time::Instant;
 
-use super::process::WHOSE;
+use super::process::AMBIGUOUS_PROCESS_REMEDY;
 use super::wait::{http, probe};
-use super::{Context, Effect, Failure, Pauses, Perform};
+use super::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff};
 use crate::host::{
     paths,
-    services::{self, ServiceManager, Started, State},
+    services::{self, ManagedServiceState, ServiceManager, ServiceStartOutcome},
 };
 
-/// The pause between two looks at the state; for a stop, the longest pause.
-const LOOK: Duration = Duration::from_millis(100);
-/// The pause between two readiness checks.
-const ASK: Duration = Duration::from_millis(250);
-/// A started service must still run after this time, because many fail only after their start was reported.
-const STAND: Duration = Duration::from_millis(300);
-/// The folder within the run's directory with a file for each service whose stop has begun, until it has ended.
-const STOPPING: &str = "stopping";
+/// Interval between state polls. For a stop, the maximum interval.
+const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const READINESS_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A started service must stay up this long, because many fail just after reporting a successful start.
+const MIN_UPTIME: Duration = Duration::from_millis(300);
+/// Subdirectory of the run directory that holds a marker file for each service with a stop in progress.
+const STOP_MARKER_DIRECTORY: &str = "stopping";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wish {
+enum DesiredServiceState {
     Running,
     Stopped,
     Restarted,
 }
 
-/// Any of the five actions.
-struct Service {
+/// Implements all five `service.*` actions.
+struct ServiceAction {
     name: String,
-    manager: Manager,
-    ready: Option<Ready>,
-    wish: Wish,
-    /// Only checks the state.
-    check: bool,
+    manager: ServiceManagerSpec,
+    ready: Option<ServiceReadiness>,
+    desired: DesiredServiceState,
+    /// Only check the state, without changing it.
+    is_check_only: bool,
 }
 
-/// Creates the actions from their parameters, or returns what is wrong with them.
+/// Validates the parameters and creates the actions.
 pub mod bind {
     use super::*;
 
-    pub fn start(p: &Start) -> Result<Box<dyn Perform>, Fault> {
-        checked(&p.name, &p.manager, p.ready.as_ref(), Wish::Running, false)
+    pub fn start(p: &ServiceStartParams) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&p.name, &p.manager, p.ready.as_ref(), DesiredServiceState::Running, false)
     }
-    pub fn stop(p: &Stop) -> Result<Box<dyn Perform>, Fault> {
-        checked(&p.name, &p.manager, None, Wish::Stopped, false)
+    pub fn stop(p: &ServiceStopParams) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&p.name, &p.manager, None, DesiredServiceState::Stopped, false)
     }
-    pub fn restart(p: &Restart) -> Result<Box<dyn Perform>, Fault> {
-        checked(&p.name, &p.manager, p.ready.as_ref(), Wish::Restarted, false)
+    pub fn restart(p: &ServiceRestartParams) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&p.name, &p.manager, p.ready.as_ref(), DesiredServiceState::Restarted, false)
     }
-    pub fn running(p: &Running) -> Result<Box<dyn Perform>, Fault> {
-        checked(&p.name, &p.manager, p.ready.as_ref(), Wish::Running, true)
+    pub fn running(p: &ServiceRunningParams) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&p.name, &p.manager, p.ready.as_ref(), DesiredServiceState::Running, true)
     }
-    pub fn stopped(p: &Stopped) -> Result<Box<dyn Perform>, Fault> {
-        checked(&p.name, &p.manager, None, Wish::Stopped, true)
+    pub fn stopped(p: &ServiceStoppedParams) -> Result<Box<dyn HostAction>, Fault> {
+        validate_and_build(&p.name, &p.manager, None, DesiredServiceState::Stopped, true)
     }
 }
 
-fn checked(
+fn validate_and_build(
     name: &str,
-    manager: &Manager,
-    ready: Option<&Ready>,
-    wish: Wish,
+    manager: &ServiceManagerSpec,
+    ready: Option<&ServiceReadiness>,
+    desired: DesiredServiceState,
     check: bool,
-) -> Result<Box<dyn Perform>, Fault> {
+) -> Result<Box<dyn HostAction>, Fault> {
     let others = ready.into_iter().flat_map(|ready| ready.services.iter().map(String::as_str));
-    if let Some(name) = std::iter::once(name).chain(others).find(|name| is_no_name(name)) {
+    if let Some(name) = std::iter::once(name).chain(others).find(|name| is_invalid_service_name(name)) {
         return Err(Fault::new(
             "BTN-0508",
-            format!("{name:?} is not the name of a service."),
-            "Give the unit's or the script's name, without a path.",
+            format!("{name:?} is not a valid service name."),
+            "Use the name of the systemd unit or init script, without a path.",
         ));
     }
-    if let Manager::Commands { start, stop, status } = manager {
-        // A product's own commands know only one service.
+    if let ServiceManagerSpec::Commands { start, stop, status } = manager {
+        // Custom commands control only one service, so they cannot check the other services listed in `ready.services`.
         if ready.is_some_and(|ready| !ready.services.is_empty()) {
             return Err(Fault::new(
                 "BTN-0508",
-                format!("ready.services of {name} are asked for by name, and manager.commands know no names."),
-                "Take ready.probe with a command that exits 0 when all of them run.",
+                format!(
+                    "{name}: ready.services cannot be used with manager.commands, which cannot query services by name."
+                ),
+                "Use ready.probe with a command that exits 0 when all of the services are running.",
             ));
         }
         for command in [start, stop, status] {
@@ -94,29 +97,36 @@ fn checked(
         }
     }
     match ready.and_then(|ready| ready.probe.as_ref()) {
-        Some(Probe::Http(wanted)) => http::check(wanted)?,
-        Some(Probe::Command(command)) => super::exec::check_argv(name, &command.argv)?,
-        Some(Probe::Tcp(_)) | None => {}
+        Some(ReadinessProbe::Http(wanted)) => http::check(wanted)?,
+        Some(ReadinessProbe::Command(command)) => super::exec::check_argv(name, &command.argv)?,
+        Some(ReadinessProbe::Tcp(_)) | None => {}
     }
-    Ok(Box::new(Service { name: name.to_owned(), manager: manager.clone(), ready: ready.cloned(), wish, check }))
+    Ok(Box::new(ServiceAction {
+        name: name.to_owned(),
+        manager: manager.clone(),
+        ready: ready.cloned(),
+        desired,
+        is_check_only: check,
+    }))
 }
 
-fn is_no_name(name: &str) -> bool {
+fn is_invalid_service_name(name: &str) -> bool {
     name.is_empty() || name.starts_with(['-', '.']) || name.contains(['/', '\0', '\n'])
 }
 
-impl Service {
-    async fn door(&self, context: &Context) -> Result<Box<dyn ServiceManager>, Fault> {
+impl ServiceAction {
+    async fn service_manager(&self, context: &ActionContext) -> Result<Box<dyn ServiceManager>, Fault> {
         services::manager(&self.manager, context).await
     }
 
-    /// Why the service is not ready: the services that do not run, or the answer of the probe. `None` if it is ready.
-    async fn unready(&self, door: &dyn ServiceManager, context: &Context) -> Option<String> {
+    /// Why the service is not ready (dependent services that are down, or the probe's result), or `None` if it is
+    /// ready.
+    async fn not_ready_reason(&self, manager: &dyn ServiceManager, context: &ActionContext) -> Option<String> {
         let ready = self.ready.as_ref()?;
         let mut down = Vec::new();
         for name in &ready.services {
-            match door.state(name, context).await {
-                Ok(State::Running(_)) => {}
+            match manager.state(name, context).await {
+                Ok(ManagedServiceState::Running(_)) => {}
                 Ok(state) => down.push(format!("{name} is {}", state.text())),
                 Err(fault) => down.push(format!("{name}: {}", fault.message)),
             }
@@ -124,307 +134,381 @@ impl Service {
         if !down.is_empty() {
             return Some(down.join("; "));
         }
-        match probe::ask(ready.probe.as_ref()?, context).await {
-            probe::Answer::Yes(_) => None,
-            probe::Answer::Refused(seen) | probe::Answer::NotYet(seen) | probe::Answer::Unasked(seen) => Some(seen),
+        match probe::run_probe(ready.probe.as_ref()?, context).await {
+            probe::ProbeOutcome::Passed(_) => None,
+            probe::ProbeOutcome::Refused(detail)
+            | probe::ProbeOutcome::NotYet(detail)
+            | probe::ProbeOutcome::NotRun(detail) => Some(detail),
         }
     }
 
-    /// A program of the service that runs although its manager calls it stopped.
-    async fn program(&self, context: &Context) -> Option<String> {
-        context.host().witnesses.as_ref()?.of(&self.name).await
+    /// Finds a process of the service that is running although its manager reports it stopped.
+    async fn find_stray_process(&self, context: &ActionContext) -> Option<String> {
+        context.host().stray_process_detector.as_ref()?.find_stray(&self.name).await
     }
 
-    fn missing(&self, seen: &str) -> Fault {
+    fn not_found_fault(&self, detail: &str) -> Fault {
         Fault::new(
             "BTN-0502",
-            format!("there is no service {}: {seen}.", self.name),
-            "Correct the name, or install it.",
+            format!("service {} was not found: {detail}.", self.name),
+            "Correct the name, or install the service.",
         )
     }
 
-    fn late(&self, verb: &str, code: &str, seen: &str) -> Failure {
-        Failure::Failed(Fault::new(
+    fn timeout_failure(&self, verb: &str, code: &str, detail: &str) -> ActionFailure {
+        ActionFailure::Failed(Fault::new(
             code,
-            format!("{} did not {verb} in time; last seen: {seen}.", self.name),
-            "Look at the service's own log on the host, then retry the step; or give it more time with timeout.",
+            format!("{} did not {verb} in time; last state: {detail}.", self.name),
+            "Check the service's log on the host, then retry the step, or increase its timeout.",
         ))
     }
 
-    /// Starts the service. Returns how it ended if it has already done its work.
-    async fn start(&self, door: &dyn ServiceManager, context: &Context) -> Result<Option<String>, Failure> {
+    /// Starts the service. Returns a note if it leaves no process to monitor, as a one-shot service does.
+    async fn start(
+        &self,
+        manager: &dyn ServiceManager,
+        context: &ActionContext,
+    ) -> Result<Option<String>, ActionFailure> {
         context.progress(format!("starting {}", self.name), None);
-        if let Started::Ended(how) = door.start(&self.name, context).await? {
+        if let ServiceStartOutcome::Completed(how) = manager.start(&self.name, context).await? {
             return Ok(Some(how));
         }
         let mut since: Option<Instant> = None;
         loop {
-            let state = door.state(&self.name, context).await?;
+            let state = manager.state(&self.name, context).await?;
             match &state {
-                State::Running(_) => {
-                    if since.get_or_insert_with(Instant::now).elapsed() >= STAND {
+                ManagedServiceState::Running(_) => {
+                    if since.get_or_insert_with(Instant::now).elapsed() >= MIN_UPTIME {
                         return Ok(None);
                     }
                 }
-                State::Exited(seen) => return Ok(Some(format!("it is {seen}, and keeps no process"))),
-                State::Unseen(seen) => return Ok(Some(format!("it is {seen}; whether it runs cannot be told"))),
-                // The service ran and then ended, so waiting longer does not help.
-                State::Stopped(seen) if since.is_some() => {
-                    let message = format!("{} was started and ended again at once: {seen}.", self.name);
-                    let remedy = "Look at the service's own log on the host, then retry the step.";
-                    return Err(Failure::Failed(Fault::new("BTN-0503", message, remedy)));
+                ManagedServiceState::Exited(detail) => {
+                    return Ok(Some(format!("it is {detail} and has no running process")));
                 }
-                State::Missing(seen) => return Err(self.missing(seen).into()),
-                State::Stopped(_) | State::Changing(_) | State::Unknown(_) => since = None,
+                ManagedServiceState::Untracked(detail) => {
+                    return Ok(Some(format!("it is {detail}; cannot determine whether it is running")));
+                }
+                // The service started and then exited, so waiting longer is pointless.
+                ManagedServiceState::Stopped(detail) if since.is_some() => {
+                    let message = format!("{} exited immediately after it was started: {detail}.", self.name);
+                    let remedy = "Check the service's log on the host, then retry the step.";
+                    return Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)));
+                }
+                ManagedServiceState::Missing(detail) => return Err(self.not_found_fault(detail).into()),
+                ManagedServiceState::Stopped(_)
+                | ManagedServiceState::Transitioning(_)
+                | ManagedServiceState::Unknown(_) => since = None,
             }
-            tokio::select! {
-                () = context.cancelled() => return Err(self.late("start", "BTN-0503", state.text())),
-                () = tokio::time::sleep(LOOK) => {}
+            if !context.sleep(STATE_POLL_INTERVAL).await {
+                return Err(self.timeout_failure("start", "BTN-0503", state.text()));
             }
         }
     }
 
-    /// Stops the service. Returns a remark for the operator if there is one.
-    async fn stop(&self, door: &dyn ServiceManager, context: &Context) -> Result<Option<String>, Failure> {
+    /// Stops the service. Returns an optional note for the operator.
+    async fn stop(
+        &self,
+        manager: &dyn ServiceManager,
+        context: &ActionContext,
+    ) -> Result<Option<String>, ActionFailure> {
         context.progress(format!("stopping {}", self.name), None);
-        let remark = door.stop(&self.name, context).await?;
-        let mut pauses = Pauses::up_to(LOOK);
+        let remark = manager.stop(&self.name, context).await?;
+        let mut backoff = PollBackoff::up_to(STATE_POLL_INTERVAL);
         loop {
-            let state = door.state(&self.name, context).await?;
-            let seen = match &state {
-                State::Stopped(_) | State::Missing(_) => match door.remains(&self.name, context).await {
-                    Ok(left) if left.is_empty() => return Ok(remark),
-                    Ok(left) => format!("{}, but it left {} running", state.text(), left.join(", ")),
-                    Err(fault) => format!("{}, and what it left running is not known: {}", state.text(), fault.message),
-                },
+            let state = manager.state(&self.name, context).await?;
+            let detail = match &state {
+                ManagedServiceState::Stopped(_) | ManagedServiceState::Missing(_) => {
+                    match manager.leftover_processes(&self.name, context).await {
+                        Ok(leftovers) if leftovers.is_empty() => return Ok(remark),
+                        Ok(leftovers) => format!("{}, but it left {} running", state.text(), leftovers.join(", ")),
+                        Err(fault) => {
+                            format!("{}, but the check for leftover processes failed: {}", state.text(), fault.message)
+                        }
+                    }
+                }
                 other => other.text().to_owned(),
             };
-            if !pauses.pause(context).await {
-                return Err(self.late("stop", "BTN-0504", &seen));
+            if !backoff.pause(context).await {
+                return Err(self.timeout_failure("stop", "BTN-0504", &detail));
             }
         }
     }
 
-    /// The file that exists while a stop of this run has not ended. `None` in a dry run.
-    fn mark(&self, context: &Context) -> Option<PathBuf> {
-        Some(context.run_directory()?.join(STOPPING).join(&*paths::folder(&self.name)))
+    /// The marker file that exists while a stop in this run is in progress. `None` in a dry run.
+    fn stop_marker_path(&self, context: &ActionContext) -> Option<PathBuf> {
+        Some(context.run_directory()?.join(STOP_MARKER_DIRECTORY).join(&*paths::directory_name(&self.name)))
     }
 
-    fn mark_stop(&self, context: &Context) {
-        let Some(mark) = self.mark(context) else { return };
-        let folder = mark.parent().map_or(Ok(()), fs::create_dir_all);
-        if let Err(error) = folder.and_then(|()| fs::write(&mark, "")) {
-            tracing::warn!(service = %self.name, %error, "cannot note that a stop begins; an abort may take it for running");
+    fn mark_stop(&self, context: &ActionContext) {
+        let Some(marker) = self.stop_marker_path(context) else { return };
+        let directory = marker.parent().map_or(Ok(()), fs::create_dir_all);
+        if let Err(error) = directory.and_then(|()| fs::write(&marker, "")) {
+            tracing::warn!(service = %self.name, %error, "cannot write the stop marker; an abort may treat the service as still running");
         }
     }
 
-    fn unmark_stop(&self, context: &Context) {
-        // If it stays, an abort stops the service once more before it starts it.
-        let _ = self.mark(context).map(fs::remove_file);
+    fn unmark_stop(&self, context: &ActionContext) {
+        // Ignore errors. If the marker file remains, an abort only stops the service once more before starting it.
+        let _ = self.stop_marker_path(context).map(fs::remove_file);
     }
 
-    /// Whether this undoes a stop that was interrupted, and the service may still end by itself. A script calls it
-    /// running until then. systemd knows better.
-    async fn may_still_end(&self, state: &State, door: &dyn ServiceManager, context: &Context) -> Result<bool, Fault> {
-        let starts = self.wish == Wish::Running && !self.check && matches!(state, State::Running(_));
-        if !starts || !context.is_undo() || !self.mark(context).is_some_and(|mark| mark.exists()) {
+    /// Whether this task undoes a stop that was interrupted, in which case the service may still be about to exit. An
+    /// init script reports such a service as running, whereas systemd reports the pending stop.
+    async fn has_interrupted_stop(
+        &self,
+        state: &ManagedServiceState,
+        manager: &dyn ServiceManager,
+        context: &ActionContext,
+    ) -> Result<bool, Fault> {
+        let starts = self.desired == DesiredServiceState::Running
+            && !self.is_check_only
+            && matches!(state, ManagedServiceState::Running(_));
+        if !starts || !context.is_undo() || !self.stop_marker_path(context).is_some_and(|marker| marker.exists()) {
             return Ok(false);
         }
-        let (_, is_known) = door.known_state(&self.name, context).await?;
+        let (_, is_known) = manager.state_with_certainty(&self.name, context).await?;
         Ok(!is_known)
     }
 
-    /// Completes an interrupted stop, and returns the state after it. A service that no stop ends keeps running.
-    async fn complete_stop(&self, door: &dyn ServiceManager, context: &Context) -> Result<State, Fault> {
-        let stopped = tokio::time::timeout(context.time_left() / 2, self.stop(door, context)).await;
+    /// Completes an interrupted stop, and returns the resulting state. A service that cannot be stopped keeps running.
+    async fn complete_stop(
+        &self,
+        manager: &dyn ServiceManager,
+        context: &ActionContext,
+    ) -> Result<ManagedServiceState, Fault> {
+        let stopped = tokio::time::timeout(context.time_left() / 2, self.stop(manager, context)).await;
         if let Ok(Err(failure)) = stopped {
-            context.output().line(format!("the stop that was interrupted cannot be completed: {failure}"));
+            context.output().line(format!("cannot complete the interrupted stop: {failure}"));
         }
-        door.state(&self.name, context).await
+        manager.state(&self.name, context).await
     }
 
-    /// Checks the state once. If the service runs, its readiness gets the time that the step gives it. After it has
-    /// become ready it is not asked again: it may be busy a moment later, and nothing would wait for it then.
-    async fn verify(&self, context: &Context) -> Result<Effect, Failure> {
-        let door = self.door(context).await?;
-        let state = door.state(&self.name, context).await?;
-        let unchanged = |note: String| Effect { changed: Some(false), ..Effect::new(note) };
-        if let State::Running(seen) = &state
+    /// Checks the service's state once and, if it is running, waits for it to become ready for as long as the step
+    /// allows. After one successful probe the service is not probed again, because it may be briefly busy and fail that
+    /// probe.
+    async fn verify(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let manager = self.service_manager(context).await?;
+        let state = manager.state(&self.name, context).await?;
+        let unchanged = |note: String| ActionEffect { changed: Some(false), ..ActionEffect::new(note) };
+        if let ManagedServiceState::Running(detail) = &state
             && self.ready.as_ref().is_some_and(|ready| ready.within.is_some())
         {
-            self.become_ready(door.as_ref(), context).await?;
-            return Ok(unchanged(format!("{} is {seen}", self.name)));
+            self.wait_until_ready(manager.as_ref(), context).await?;
+            return Ok(unchanged(format!("{} is {detail}", self.name)));
         }
-        match self.judge(state, door.as_ref(), context).await? {
-            Observation::InPlace { note } => Ok(unchanged(note)),
-            Observation::Differs { change } => Err(Failure::Failed(Fault::new(
+        match self.compare_state(state, manager.as_ref(), context).await? {
+            DryRunObservation::InPlace { note } => Ok(unchanged(note)),
+            DryRunObservation::Differs { change } => Err(ActionFailure::Failed(Fault::new(
                 "BTN-0507",
-                format!("{} is not as it must be; needed: {change}.", self.name),
-                "Bring it there, then retry the step.",
+                format!("{} is not in the expected state; required action: {change}.", self.name),
+                "Bring the service into the expected state, then retry the step.",
             ))),
-            Observation::CannotTell { why } => {
-                let remedy = "Look at the service on the host by hand.";
-                Err(Failure::Failed(Fault::new("BTN-0506", format!("{why}."), remedy)))
+            DryRunObservation::CannotTell { why: reason } => {
+                let remedy = "Check the service manually on the host.";
+                Err(ActionFailure::Failed(Fault::new(
+                    "BTN-0506",
+                    format!("cannot determine the state of the service: {reason}."),
+                    remedy,
+                )))
             }
         }
     }
 
-    /// Waits for the readiness probe as long as the service runs.
-    async fn become_ready(&self, door: &dyn ServiceManager, context: &Context) -> Result<(), Failure> {
+    /// Waits for the readiness probe to pass while the service is running.
+    async fn wait_until_ready(
+        &self,
+        manager: &dyn ServiceManager,
+        context: &ActionContext,
+    ) -> Result<(), ActionFailure> {
         let Some(ready) = &self.ready else { return Ok(()) };
         let end = Instant::now() + ready.within().to_std();
-        let mut told = String::new();
+        let mut last_reported = String::new();
         loop {
-            let Some(seen) = self.unready(door, context).await else { return Ok(()) };
-            if seen != told {
-                context.progress(format!("{} runs, not ready yet: {seen}", self.name), None);
-                told.clone_from(&seen);
+            let Some(detail) = self.not_ready_reason(manager, context).await else { return Ok(()) };
+            if detail != last_reported {
+                context.progress(format!("{} is running but not ready yet: {detail}", self.name), None);
+                last_reported.clone_from(&detail);
             }
-            if let State::Stopped(state) = door.state(&self.name, context).await? {
-                let message = format!("{} ended before it was ready: {state}; last seen: {seen}.", self.name);
-                let remedy = "Look at the service's own log on the host, then retry the step.";
-                return Err(Failure::Failed(Fault::new("BTN-0505", message, remedy)));
+            if let ManagedServiceState::Stopped(state) = manager.state(&self.name, context).await? {
+                let message =
+                    format!("{} exited before it was ready: {state}; last readiness check: {detail}.", self.name);
+                let remedy = "Check the service's log on the host, then retry the step.";
+                return Err(ActionFailure::Failed(Fault::new("BTN-0505", message, remedy)));
             }
-            let over = tokio::select! {
+            let timed_out = tokio::select! {
                 () = context.cancelled() => true,
                 () = tokio::time::sleep_until(end) => true,
-                () = tokio::time::sleep(ASK) => false,
+                () = tokio::time::sleep(READINESS_POLL_INTERVAL) => false,
             };
-            if over {
-                let message =
-                    format!("{} runs and was not ready within {}; last seen: {seen}.", self.name, ready.within());
-                let remedy =
-                    "Look at the service's own log on the host; give it more time with ready.within if it needs it.";
-                return Err(Failure::Failed(Fault::new("BTN-0505", message, remedy)));
+            if timed_out {
+                let message = format!(
+                    "{} is running but was not ready within {}; last readiness check: {detail}.",
+                    self.name,
+                    ready.within()
+                );
+                let remedy = "Check the service's log on the host. If it needs more time, increase ready.within.";
+                return Err(ActionFailure::Failed(Fault::new("BTN-0505", message, remedy)));
             }
         }
     }
 
-    /// Compares the service's state with the wanted one.
-    async fn judge(&self, state: State, door: &dyn ServiceManager, context: &Context) -> Result<Observation, Fault> {
+    /// Compares the service's state with the desired state.
+    async fn compare_state(
+        &self,
+        state: ManagedServiceState,
+        manager: &dyn ServiceManager,
+        context: &ActionContext,
+    ) -> Result<DryRunObservation, Fault> {
         let name = &self.name;
-        if self.wish == Wish::Restarted {
-            if let State::Missing(seen) = &state {
-                return Err(self.missing(seen));
+        if self.desired == DesiredServiceState::Restarted {
+            if let ManagedServiceState::Missing(detail) = &state {
+                return Err(self.not_found_fault(detail));
             }
-            let why = format!("whether {name} was restarted cannot be seen; it is {}", state.text());
-            return Ok(Observation::CannotTell { why });
+            let reason = format!("cannot determine whether {name} was restarted; it is {}", state.text());
+            return Ok(DryRunObservation::CannotTell { why: reason });
         }
-        Ok(match (self.wish, state) {
-            (_, State::Unknown(seen)) => {
-                Observation::CannotTell { why: format!("the state of {name} is unknown: {seen}") }
+        Ok(match (self.desired, state) {
+            (_, ManagedServiceState::Unknown(detail)) => {
+                DryRunObservation::CannotTell { why: format!("the state of {name} is unknown: {detail}") }
             }
-            (Wish::Running, State::Running(seen)) => match self.unready(door, context).await {
-                None => Observation::InPlace { note: format!("{name} is {seen}") },
-                Some(unready) => {
-                    Observation::Differs { change: format!("{name} runs; wait until it is ready: {unready}") }
+            (DesiredServiceState::Running, ManagedServiceState::Running(detail)) => {
+                match self.not_ready_reason(manager, context).await {
+                    None => DryRunObservation::InPlace { note: format!("{name} is {detail}") },
+                    Some(unready) => DryRunObservation::Differs {
+                        change: format!("{name} is running; wait until it is ready: {unready}"),
+                    },
                 }
-            },
-            // A start has nothing left to do here. Whether the service works cannot be seen.
-            (Wish::Running, State::Exited(seen)) if !self.check => {
-                Observation::InPlace { note: format!("{name} is {seen}: it was started, and keeps no process") }
             }
-            (Wish::Running, State::Unseen(seen)) if !self.check => Observation::CannotTell {
-                why: format!("{name} is {seen}; whether it runs cannot be told, so its script is told to start it"),
-            },
-            (Wish::Running, State::Exited(seen) | State::Unseen(seen)) => Observation::CannotTell {
+            // The service was started and left no running process, so there is nothing to start. Whether it works
+            // cannot be checked.
+            (DesiredServiceState::Running, ManagedServiceState::Exited(detail)) if !self.is_check_only => {
+                DryRunObservation::InPlace {
+                    note: format!("{name} is {detail}: it was started and has no running process"),
+                }
+            }
+            (DesiredServiceState::Running, ManagedServiceState::Untracked(detail)) if !self.is_check_only => {
+                DryRunObservation::CannotTell {
+                    why: format!(
+                        "{name} is {detail}; cannot determine whether it is running, so its start script will be run"
+                    ),
+                }
+            }
+            (
+                DesiredServiceState::Running,
+                ManagedServiceState::Exited(detail) | ManagedServiceState::Untracked(detail),
+            ) => DryRunObservation::CannotTell {
                 why: format!(
-                    "{name} is {seen} and keeps no process: name the unit that has one, or take process.running"
+                    "{name} is {detail} and has no running process: check the unit that owns the process, or \
+                     use process.running"
                 ),
             },
-            (Wish::Running, State::Missing(seen)) => return Err(self.missing(&seen)),
-            (Wish::Running, state) => {
-                // This is for a plan: the role may move here before the step runs.
-                let withheld = door.withheld(name, context).await.ok().flatten();
-                let until = withheld.map(|why| format!("; systemd starts it only where it may run, and now {why}"));
-                let change = format!("start {name}: it is {}{}", state.text(), until.unwrap_or_default());
-                Observation::Differs { change }
+            (DesiredServiceState::Running, ManagedServiceState::Missing(detail)) => {
+                return Err(self.not_found_fault(&detail));
             }
-            (_, State::Stopped(seen)) => match door.remains(name, context).await {
-                Ok(left) if left.is_empty() => match self.program(context).await {
-                    None => Observation::InPlace { note: format!("{name} is {seen}") },
-                    Some(runs) => {
-                        let cure = WHOSE.trim_end_matches('.');
-                        Observation::Differs { change: format!("stop {name}: it is {seen}, but {runs}. {cure}") }
+            (DesiredServiceState::Running, state) => {
+                // If systemd would refuse the start, only note that in the plan instead of failing, because this host
+                // may become primary before the step runs.
+                let withheld = manager.start_denial_reason(name, context).await.ok().flatten();
+                let until = withheld.map(|reason| {
+                    format!("; systemd starts it only on a host where it is allowed to run, and currently {reason}")
+                });
+                let change = format!("start {name}: it is {}{}", state.text(), until.unwrap_or_default());
+                DryRunObservation::Differs { change }
+            }
+            (_, ManagedServiceState::Stopped(detail)) => match manager.leftover_processes(name, context).await {
+                Ok(leftovers) if leftovers.is_empty() => match self.find_stray_process(context).await {
+                    None => DryRunObservation::InPlace { note: format!("{name} is {detail}") },
+                    Some(process) => {
+                        let remedy = AMBIGUOUS_PROCESS_REMEDY.trim_end_matches('.');
+                        DryRunObservation::Differs {
+                            change: format!("stop {name}: it is {detail}, but {process}. {remedy}"),
+                        }
                     }
                 },
-                Ok(left) => {
-                    Observation::Differs { change: format!("stop {name}: it is {seen}, but {} runs", left.join(", ")) }
-                }
-                Err(fault) => Observation::CannotTell {
-                    why: format!("{name} is {seen}, and what it left running is not known: {}", fault.message),
+                Ok(leftovers) => DryRunObservation::Differs {
+                    change: format!("stop {name}: it is {detail}, but {} is still running", leftovers.join(", ")),
+                },
+                Err(fault) => DryRunObservation::CannotTell {
+                    why: format!("{name} is {detail}, but the check for leftover processes failed: {}", fault.message),
                 },
             },
             // A misspelt name must not count as a stopped service.
-            (_, State::Missing(seen)) => return Err(self.missing(&seen)),
-            (_, state) => Observation::Differs { change: format!("stop {name}: it is {}", state.text()) },
+            (_, ManagedServiceState::Missing(detail)) => return Err(self.not_found_fault(&detail)),
+            (_, state) => DryRunObservation::Differs { change: format!("stop {name}: it is {}", state.text()) },
         })
     }
 }
 
 #[async_trait]
-impl Perform for Service {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let door = self.door(context).await?;
-        let state = door.state(&self.name, context).await?;
-        if self.may_still_end(&state, door.as_ref(), context).await? {
-            let change = format!("start {}: its stop was interrupted, and is completed first", self.name);
-            return Ok(Observation::Differs { change });
+impl HostAction for ServiceAction {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let manager = self.service_manager(context).await?;
+        let state = manager.state(&self.name, context).await?;
+        if self.has_interrupted_stop(&state, manager.as_ref(), context).await? {
+            let change = format!("start {}: its interrupted stop will be completed first", self.name);
+            return Ok(DryRunObservation::Differs { change });
         }
-        self.judge(state, door.as_ref(), context).await
+        self.compare_state(state, manager.as_ref(), context).await
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        if self.check {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        if self.is_check_only {
             return self.verify(context).await;
         }
-        let door = self.door(context).await?;
-        let state = door.state(&self.name, context).await?;
-        if let State::Missing(seen) = &state {
-            return Err(self.missing(seen).into());
+        let manager = self.service_manager(context).await?;
+        let state = manager.state(&self.name, context).await?;
+        if let ManagedServiceState::Missing(detail) = &state {
+            return Err(self.not_found_fault(detail).into());
         }
-        let begun = Instant::now();
-        let (summary, remark) = match self.wish {
-            Wish::Running => {
-                let state = match self.may_still_end(&state, door.as_ref(), context).await? {
-                    true => self.complete_stop(door.as_ref(), context).await?,
+        let started = Instant::now();
+        let (summary, remark) = match self.desired {
+            DesiredServiceState::Running => {
+                let state = match self.has_interrupted_stop(&state, manager.as_ref(), context).await? {
+                    true => self.complete_stop(manager.as_ref(), context).await?,
                     false => state,
                 };
                 self.unmark_stop(context);
-                let ran = matches!(state, State::Running(_) | State::Exited(_));
-                let remark = if ran { None } else { self.start(door.as_ref(), context).await? };
-                self.become_ready(door.as_ref(), context).await?;
-                (if ran { format!("{} ran already", self.name) } else { format!("started {}", self.name) }, remark)
+                let was_running = matches!(state, ManagedServiceState::Running(_) | ManagedServiceState::Exited(_));
+                let remark = if was_running { None } else { self.start(manager.as_ref(), context).await? };
+                self.wait_until_ready(manager.as_ref(), context).await?;
+                (
+                    if was_running {
+                        format!("{} was already running", self.name)
+                    } else {
+                        format!("started {}", self.name)
+                    },
+                    remark,
+                )
             }
-            Wish::Stopped => {
+            DesiredServiceState::Stopped => {
                 self.mark_stop(context);
-                let remark = self.stop(door.as_ref(), context).await?;
+                let remark = self.stop(manager.as_ref(), context).await?;
                 self.unmark_stop(context);
                 (format!("stopped {}", self.name), remark)
             }
-            Wish::Restarted => {
-                self.stop(door.as_ref(), context).await?;
-                let remark = self.start(door.as_ref(), context).await?;
-                self.become_ready(door.as_ref(), context).await?;
+            DesiredServiceState::Restarted => {
+                self.stop(manager.as_ref(), context).await?;
+                let remark = self.start(manager.as_ref(), context).await?;
+                self.wait_until_ready(manager.as_ref(), context).await?;
                 (format!("restarted {}", self.name), remark)
             }
         };
         let remark = remark.map(|remark| format!(": {remark}")).unwrap_or_default();
-        Ok(Effect::new(format!("{summary} in {:.1}s{remark}", begun.elapsed().as_secs_f64())))
+        Ok(ActionEffect::new(format!("{summary} in {:.1}s{remark}", started.elapsed().as_secs_f64())))
     }
 
-    /// Stops and starts describe the wanted state, so they can be repeated. A restart does not.
+    /// Start and stop are idempotent. Restart is not.
     fn repeatable(&self) -> bool {
-        self.wish != Wish::Restarted
+        self.desired != DesiredServiceState::Restarted
     }
 
     /// A repeated start or stop has no effect on a service that is already in that state.
-    fn repeatable_blind(&self) -> bool {
+    fn repeatable_without_check(&self) -> bool {
         self.repeatable()
     }
 
-    fn only_observes(&self) -> bool {
-        self.check
+    fn is_read_only(&self) -> bool {
+        self.is_check_only
     }
 }
 

@@ -1,18 +1,18 @@
-//! Slony-I on PostgreSQL. Each action has a file of its own; facts and their sources are in docs/actions.
+//! Actions for Slony-I on PostgreSQL, one per file. Facts and their sources are in docs/actions.
 //!
-//! Every action first reads the state of both sides and proves the direction of replication, and only then changes
-//! something. A repeated action finds its work done. Three sources are never enough on their own: a process that seems
-//! to run, the vendor's verification row, and the report of an earlier step.
+//! Every action reads the state of both nodes and verifies the direction of replication before it changes anything, and
+//! is idempotent. None relies solely on a process that appears to be running, the vendor's verification row, or an
+//! earlier step's result.
 
 use baton_model::{
-    action::slony::{CaughtUp, Origin, State},
-    outcome::{Fault, Observation},
+    action::slony::{SlonyCaughtUpParams, SlonyOriginParams, SlonyStateParams},
+    outcome::{DryRunObservation, Fault},
     passwords,
     replication::STATUS_KEY,
 };
 use serde_json::{Value, json};
 
-use crate::action::{Context, Effect, Failure, Perform, sql::fault};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault};
 
 mod advance;
 mod backup;
@@ -40,90 +40,94 @@ mod verify;
 #[cfg(test)]
 mod tests;
 
-use node::Node;
-use state::{look, relations};
+use node::SlonyNode;
+use state::{connect_and_read_status, read_relations};
 
-/// The vendor's verification query (Horizon DaaS, "Promote the Secondary Service Provider Appliance to Primary"), word
-/// for word except for the schema's name.
+/// The vendor's verification query (Horizon DaaS, "Promote the Secondary Service Provider Appliance to Primary"),
+/// verbatim except for the schema name.
 const VENDOR_QUERY: &str = "SELECT a.set_id, a.set_comment, (SELECT last_value FROM @.sl_local_node_id) AS local_id, CASE WHEN a.set_origin = (SELECT last_value FROM @.sl_local_node_id)THEN TRUE ELSE FALSE END AS master_node from @.sl_set a;";
 
-/// Joins the results of several databases.
-fn sentence(parts: &[(String, String)]) -> String {
+/// Joins per-database results into one summary.
+fn join_summaries(parts: &[(String, String)]) -> String {
     parts.iter().map(|(database, text)| format!("{database}: {text}")).collect::<Vec<_>>().join("; ")
 }
 
-/// In place if every database is; otherwise the changes that the others need.
-fn observed(parts: Vec<(String, Result<String, String>)>) -> Observation {
+/// Combines the per-database results: `InPlace` if every database is in the desired state, otherwise the changes that
+/// are needed.
+fn combine_observations(parts: Vec<(String, Result<String, String>)>) -> DryRunObservation {
     let differing: Vec<(String, String)> = parts
         .iter()
-        .filter_map(|(database, one)| one.as_ref().err().map(|change| (database.clone(), change.clone())))
+        .filter_map(|(database, item)| item.as_ref().err().map(|change| (database.clone(), change.clone())))
         .collect();
     if differing.is_empty() {
         let all: Vec<(String, String)> =
-            parts.into_iter().map(|(database, one)| (database, one.unwrap_or_default())).collect();
-        Observation::InPlace { note: sentence(&all) }
+            parts.into_iter().map(|(database, item)| (database, item.unwrap_or_default())).collect();
+        DryRunObservation::InPlace { note: join_summaries(&all) }
     } else {
-        Observation::Differs { change: sentence(&differing) }
+        DryRunObservation::Differs { change: join_summaries(&differing) }
     }
 }
 
-/// Checks that the group's primary is the origin: a copy in the wrong direction would wipe the good side.
-fn proven_by_role(origin: &str, primary: &str) -> Result<(), Fault> {
+/// Checks that the origin is the group's primary: a copy in the wrong direction would overwrite the good data.
+fn check_origin_is_primary(origin: &str, primary: &str) -> Result<(), Fault> {
     if origin == primary {
         return Ok(());
     }
     let message = format!(
-        "{origin} is not the primary, {primary} is: refused, the copy would go in the wrong direction and wipe {primary}"
+        "refusing to copy from {origin}: the primary is {primary}, and a copy in this direction would overwrite its data"
     );
     Err(Fault::new(
         "BTN-0740",
         message,
-        "Name the primary as origin. If the role is wrong, correct the role first: \"baton status GROUP\" shows it.",
+        "Use the primary as origin. If the recorded primary is wrong, correct it first; \"baton status \
+         GROUP\" shows it.",
     ))
 }
 
 #[async_trait::async_trait]
-impl Perform for State {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for SlonyStateParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let effect = self.read(context).await?;
-        Ok(Observation::InPlace { note: effect.summary })
+        Ok(DryRunObservation::InPlace { note: effect.summary })
     }
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         Ok(self.read(context).await?)
     }
     fn repeatable(&self) -> bool {
         true
     }
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-trait Read {
-    async fn read(&self, context: &Context) -> Result<Effect, Fault>;
+trait SlonyStateReader {
+    async fn read(&self, context: &ActionContext) -> Result<ActionEffect, Fault>;
 }
 
-impl Read for State {
-    async fn read(&self, context: &Context) -> Result<Effect, Fault> {
+impl SlonyStateReader for SlonyStateParams {
+    async fn read(&self, context: &ActionContext) -> Result<ActionEffect, Fault> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
         let mut statuses = Vec::new();
-        for node in Node::all(&self.server, &self.databases, &self.cluster, context).await? {
-            let (session, mut view) = look(&node, context).await?;
-            // Samples are stored in the log, and a path that Baton did not create may hold a password.
+        for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
+            let (session, mut view) = connect_and_read_status(&node, context).await?;
+            // Redact the Slony connection paths. Replication samples are stored in the Raft log, and a path that Baton
+            // did not create may contain a password.
             for path in view.iter_mut().flat_map(|view| &mut view.paths) {
-                path.conninfo = passwords::in_script(&path.conninfo);
+                path.conninfo = passwords::mask_script(&path.conninfo);
             }
             statuses.push((node.database.clone(), status::read(&session, &node, view.as_ref()).await?));
             let role = state::role(view.as_ref());
-            let relations = relations(&session, &node).await?;
-            let mut entry = json!({ "role": role, "tables_in_catalogue": relations.iter().filter(|one| one.is_table).count(),
-                "sequences_in_catalogue": relations.iter().filter(|one| !one.is_table).count() });
+            let relations = read_relations(&session, &node).await?;
+            let mut entry = json!({ "role": role, "tables_in_catalogue": relations.iter().filter(|item| item.is_table).count(),
+                "sequences_in_catalogue": relations.iter().filter(|item| !item.is_table).count() });
             let mut text = role.as_str().to_owned();
             if let Some(view) = &view {
                 entry["view"] = serde_json::to_value(view).unwrap_or(Value::Null);
                 if let Some(Value::Object(applied)) = entry["view"].get_mut("applied") {
-                    // A snapshot names every open transaction. It belongs to the evidence and not here.
+                    // Remove the transaction snapshot, which lists every open transaction. It belongs in the saved
+                    // evidence, not in this result.
                     applied.remove("snapshot");
                 }
                 if let Some(set) = view.set() {
@@ -135,62 +139,63 @@ impl Read for State {
                 match view.applied.as_ref().filter(|_| !view.is_origin()).and_then(|applied| applied.age_s) {
                     Some(age) => text.push_str(&format!(
                         ", {age:.1} s behind node {}",
-                        view.applied.as_ref().map_or(0, |one| one.origin)
+                        view.applied.as_ref().map_or(0, |item| item.origin)
                     )),
                     None if view.is_origin() => {}
-                    None => text.push_str(", position not known"),
+                    None => text.push_str(", position unknown"),
                 }
-                text.push_str(if view.slons > 0 { ", slon runs" } else { ", no slon is connected" });
+                text.push_str(if view.slons > 0 { ", slon is running" } else { ", no slon is connected" });
             }
             data.insert(node.database.clone(), entry);
             parts.push((node.label(), text));
         }
         data.insert(STATUS_KEY.to_owned(), json!(status::combine(&statuses)));
-        Ok(Effect { summary: sentence(&parts), data: Value::Object(data), changed: Some(false) })
+        Ok(ActionEffect { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) })
     }
 }
 
 #[async_trait::async_trait]
-impl Perform for Origin {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        match self.held(context).await? {
-            Ok(effect) => Ok(Observation::InPlace { note: effect.summary }),
-            Err(fault) => Ok(Observation::Differs { change: fault.message }),
+impl HostAction for SlonyOriginParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        match self.verify_origin(context).await? {
+            Ok(effect) => Ok(DryRunObservation::InPlace { note: effect.summary }),
+            Err(fault) => Ok(DryRunObservation::Differs { change: fault.message }),
         }
     }
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        Ok(self.held(context).await??)
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        Ok(self.verify_origin(context).await??)
     }
     fn repeatable(&self) -> bool {
         true
     }
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-trait Held {
-    async fn held(&self, context: &Context) -> Result<Result<Effect, Fault>, Fault>;
+trait SlonyOriginVerifier {
+    async fn verify_origin(&self, context: &ActionContext) -> Result<Result<ActionEffect, Fault>, Fault>;
 }
 
-impl Held for Origin {
-    /// The inner error means that the server answered, but not as expected.
-    async fn held(&self, context: &Context) -> Result<Result<Effect, Fault>, Fault> {
+impl SlonyOriginVerifier for SlonyOriginParams {
+    /// The inner error means that the server responded with an unexpected result.
+    async fn verify_origin(&self, context: &ActionContext) -> Result<Result<ActionEffect, Fault>, Fault> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
-        let wrong =
-            |text: String| Fault::new("BTN-0741", text, "See slony.state for both nodes before doing anything else.");
-        for node in Node::all(&self.server, &self.databases, &self.cluster, context).await? {
-            let (session, view) = look(&node, context).await?;
+        let mismatch = |text: String| {
+            Fault::new("BTN-0741", text, "Check both nodes with slony.state before doing anything else.")
+        };
+        for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
+            let (session, view) = connect_and_read_status(&node, context).await?;
             if view.is_none() {
-                return Ok(Err(wrong(format!(
-                    "{node} has no Slony schema: it is no node, and whoever connects can write"
+                return Ok(Err(mismatch(format!(
+                    "{node} has no Slony schema: it is not a Slony node, so any client can write to it"
                 ))));
             }
             let rows =
                 session.rows(&VENDOR_QUERY.replace('@', &node.schema()), &[]).await.map_err(|error| fault(&error))?;
             let [row] = rows.as_slice() else {
-                return Ok(Err(wrong(format!(
+                return Ok(Err(mismatch(format!(
                     "{node}: the verification query returned {} rows instead of 1",
                     rows.len()
                 ))));
@@ -203,11 +208,11 @@ impl Held for Origin {
                 if master { "t" } else { "f" }
             ));
             if master != self.is {
-                let seen = if master { "is the origin" } else { "is not the origin" };
-                return Ok(Err(wrong(format!("{node} {seen} of set {set} (local_id {local})"))));
+                let actual = if master { "is the origin" } else { "is not the origin" };
+                return Ok(Err(mismatch(format!("{node} {actual} of set {set} (local_id {local})"))));
             }
             if let Some(wanted) = self.local_id.filter(|wanted| *wanted != local) {
-                return Ok(Err(wrong(format!("{node} is node {local} and not {wanted}"))));
+                return Ok(Err(mismatch(format!("{node} has Slony node id {local}, expected {wanted}"))));
             }
             data.insert(
                 node.database.clone(),
@@ -215,39 +220,40 @@ impl Held for Origin {
             );
             parts.push((node.label(), format!("{set} | {comment} | {local} | {}", if master { "t" } else { "f" })));
         }
-        Ok(Ok(Effect { summary: sentence(&parts), data: Value::Object(data), changed: Some(false) }))
+        Ok(Ok(ActionEffect { summary: join_summaries(&parts), data: Value::Object(data), changed: Some(false) }))
     }
 }
 
 #[async_trait::async_trait]
-impl Perform for CaughtUp {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for SlonyCaughtUpParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut parts = Vec::new();
         for (origin, subscriber) in
-            pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?
+            node_pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?
         {
-            let pair = catch_up::Pair::open(&origin, &subscriber, context).await?;
+            let pair = catch_up::SlonyNodePair::open(&origin, &subscriber, context).await?;
             pair.check_coverage().await?;
-            let pending = pair.pending().await?;
+            let pending = pair.count_pending_changes().await?;
             parts.push((
                 origin.database.clone(),
                 match pending {
-                    0 => Ok(format!("{} has everything that {} had", subscriber.name, origin.name)),
-                    rows if pair.is_keeping_up().await? => {
-                        Ok(format!("{} keeps up with {}; {rows} changes are in transit", subscriber.name, origin.name))
-                    }
-                    rows => Err(format!("{} lacks {rows} changes of {}", subscriber.name, origin.name)),
+                    0 => Ok(format!("{} has applied all changes from {}", subscriber.name, origin.name)),
+                    rows if pair.is_keeping_up().await? => Ok(format!(
+                        "{} is keeping up with {}; {rows} changes are in transit",
+                        subscriber.name, origin.name
+                    )),
+                    rows => Err(format!("{} is missing {rows} changes from {}", subscriber.name, origin.name)),
                 },
             ));
         }
-        Ok(observed(parts))
+        Ok(combine_observations(parts))
     }
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut parts = Vec::new();
-        let nodes = pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?;
+        let nodes = node_pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?;
         let mut synced = Vec::new();
         for (origin, subscriber) in &nodes {
-            let pair = catch_up::Pair::open(origin, subscriber, context).await?;
+            let pair = catch_up::SlonyNodePair::open(origin, subscriber, context).await?;
             let event = pair.sync(context, context.time_left()).await?;
             parts.push((
                 origin.database.clone(),
@@ -255,34 +261,37 @@ impl Perform for CaughtUp {
             ));
             synced.push(pair);
         }
-        // Last, so that a failover that continues after this step has the replicated rows of every database.
+        // Check table coverage only after all databases are synchronized, so that a failover that continues despite a
+        // coverage error has the replicated rows of every database.
         for pair in synced {
             pair.check_coverage().await?;
         }
-        Ok(Effect { summary: sentence(&parts), data: Value::Null, changed: Some(false) })
+        Ok(ActionEffect { summary: join_summaries(&parts), data: Value::Null, changed: Some(false) })
     }
     fn repeatable(&self) -> bool {
         true
     }
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-/// The two nodes of each database.
-async fn pairs(
-    origin: &baton_model::action::slony::Server,
-    subscriber: &baton_model::action::slony::Server,
+/// The origin and subscriber nodes of each database.
+async fn node_pairs(
+    origin: &baton_model::action::slony::SlonyServer,
+    subscriber: &baton_model::action::slony::SlonyServer,
     databases: &[String],
     cluster: &str,
-    context: &Context,
-) -> Result<Vec<(Node, Node)>, Fault> {
+    context: &ActionContext,
+) -> Result<Vec<(SlonyNode, SlonyNode)>, Fault> {
     if origin.address == subscriber.address && origin.port == subscriber.port {
-        let message =
-            format!("{} and {} are the same server, {}:{}", origin.name, subscriber.name, origin.address, origin.port);
+        let message = format!(
+            "the Slony origin {} and subscriber {} are the same server, {}:{}",
+            origin.name, subscriber.name, origin.address, origin.port
+        );
         return Err(Fault::new("BTN-0730", message, "Correct the group file."));
     }
-    let origins = Node::all(origin, databases, cluster, context).await?;
-    let subscribers = Node::all(subscriber, databases, cluster, context).await?;
+    let origins = SlonyNode::all(origin, databases, cluster, context).await?;
+    let subscribers = SlonyNode::all(subscriber, databases, cluster, context).await?;
     Ok(origins.into_iter().zip(subscribers).collect())
 }

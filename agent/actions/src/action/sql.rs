@@ -1,25 +1,25 @@
-//! `sql.exec` and `sql.query`: execute the statements of a runbook's author, on a connection that the group defines.
+//! `sql.exec` and `sql.query`: run a runbook's SQL on a connection that the group defines.
 //!
-//! Values are bound as parameters and never become part of the text. One `sql.exec` is one transaction. In dry runs,
-//! prechecks and probes nothing changes.
+//! Values are bound as parameters and never interpolated. One `sql.exec` is one transaction. Dry runs, prechecks and
+//! probes are read-only.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 use baton_model::{
-    action::sql::{Exec, Query, Statement},
+    action::sql::{SqlExecParams, SqlQueryParams, SqlStatement},
     expression::Expression,
-    outcome::{Fault, Observation},
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
 use crate::{
-    action::{Context, Effect, Failure, Pauses, Perform},
-    host::postgres::Limits,
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
+    host::deadline::DatabaseOperationLimits,
 };
 
 mod cell;
-mod look;
+mod read_only;
 mod parameter;
 mod postgres;
 mod server;
@@ -28,36 +28,40 @@ pub(super) mod sqlserver;
 mod tests;
 
 pub(super) use postgres::{fault, lock_timeout, target};
-use server::Server;
+use server::SqlSession;
 
-/// The longest pause between two attempts of a query that waits.
-const POLL_EVERY: Duration = Duration::from_millis(500);
+/// Maximum interval between attempts of a query with `wait`.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// Creates the actions. Refuses a statement that would force an availability group: only `mssql.ag.force_failover` may
-/// do that, after an operator has accepted the loss.
+/// Creates the actions. Rejects a statement that forces an availability group failover: only `mssql.ag.force_failover`
+/// may do that, after an operator has accepted the data loss.
 pub mod bind {
     use baton_model::{
-        action::sql::{Exec, Query},
+        action::sql::{SqlExecParams, SqlQueryParams},
         outcome::Fault,
     };
 
-    use crate::action::Perform;
+    use crate::action::HostAction;
 
-    pub fn exec(params: &Exec) -> Result<Box<dyn Perform>, Fault> {
-        params.statements.iter().chain(&params.unless).try_for_each(|statement| never_forces(&statement.sql))?;
+    pub fn exec(params: &SqlExecParams) -> Result<Box<dyn HostAction>, Fault> {
+        params
+            .statements
+            .iter()
+            .chain(&params.unless)
+            .try_for_each(|statement| reject_forced_failover(&statement.sql))?;
         Ok(Box::new(params.clone()))
     }
 
-    pub fn query(params: &Query) -> Result<Box<dyn Perform>, Fault> {
-        never_forces(&params.sql)?;
+    pub fn query(params: &SqlQueryParams) -> Result<Box<dyn HostAction>, Fault> {
+        reject_forced_failover(&params.sql)?;
         Ok(Box::new(params.clone()))
     }
 
-    fn never_forces(sql: &str) -> Result<(), Fault> {
+    fn reject_forced_failover(sql: &str) -> Result<(), Fault> {
         if !sql.to_ascii_uppercase().contains("FORCE_FAILOVER_ALLOW_DATA_LOSS") {
             return Ok(());
         }
-        let message = "a statement of the step holds FORCE_FAILOVER_ALLOW_DATA_LOSS";
+        let message = "FORCE_FAILOVER_ALLOW_DATA_LOSS is not allowed in an SQL step";
         Err(Fault::new("BTN-0615", message, "Use mssql.ag.force_failover in a forced runbook."))
     }
 
@@ -68,8 +72,8 @@ pub mod bind {
         use super::*;
 
         #[test]
-        fn no_statement_forces_a_group() {
-            let exec = |sql: &str| -> Exec {
+        fn sql_exec_rejects_forced_availability_group_failover() {
+            let exec = |sql: &str| -> SqlExecParams {
                 let connection = json!({ "host": "a", "database": "master", "user": "u", "kind": "sqlserver" });
                 serde_json::from_value(json!({ "connection": connection, "statements": [{ "sql": sql }] })).unwrap()
             };
@@ -78,19 +82,19 @@ pub mod bind {
             assert_eq!(bind_code(exec("alter availability group [a] failover")), None);
         }
 
-        fn bind_code(params: Exec) -> Option<String> {
+        fn bind_code(params: SqlExecParams) -> Option<String> {
             super::exec(&params).err().map(|fault| fault.code)
         }
     }
 }
 
-/// The limits of a task's work on servers: its deadline and its cancellation.
-pub(super) fn limits(context: &Context) -> Limits {
-    Limits { cancel: context.cancel_token().clone(), deadline: context.deadline() }
+/// The task's deadline and cancellation token, for database operations.
+pub(super) fn limits(context: &ActionContext) -> DatabaseOperationLimits {
+    DatabaseOperationLimits { cancel: context.cancel_token().clone(), deadline: context.deadline() }
 }
 
 /// Whether the statement would begin or end a transaction itself.
-fn ends_transaction(sql: &str) -> bool {
+fn is_transaction_control(sql: &str) -> bool {
     let first =
         sql.trim_start().split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default().to_ascii_lowercase();
     matches!(
@@ -100,35 +104,37 @@ fn ends_transaction(sql: &str) -> bool {
 }
 
 #[async_trait]
-impl Perform for Exec {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for SqlExecParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let Some(unless) = &self.unless else {
-            return Ok(Observation::CannotTell { why: "statements without `unless` cannot be observed".to_owned() });
+            return Ok(DryRunObservation::CannotTell {
+                why: "cannot determine whether the statements have run: the step has no `unless`".to_owned(),
+            });
         };
-        look::permit(self.connection.kind, &unless.sql)?;
-        let mut session = Server::open(&self.connection, context).await?;
-        Ok(match truth(&mut session, unless).await? {
-            true => Observation::InPlace { note: format!("already so: {}", unless.sql) },
-            false => Observation::Differs {
+        read_only::reject_irreversible(self.connection.kind, &unless.sql)?;
+        let mut session = SqlSession::open(&self.connection, context).await?;
+        Ok(match evaluate_unless(&mut session, unless).await? {
+            true => DryRunObservation::InPlace { note: format!("`unless` is already true: {}", unless.sql) },
+            false => DryRunObservation::Differs {
                 change: self.statements.iter().map(|statement| statement.sql.as_str()).collect::<Vec<_>>().join("; "),
             },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        if let Some(wrong) = self.statements.iter().find(|statement| ends_transaction(&statement.sql)) {
-            let message = format!("{:?} does not belong here: sql.exec is one transaction of its own", wrong.sql);
-            return Err(Fault::new("BTN-0719", message, "Take it out of the step.").into());
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        if let Some(invalid) = self.statements.iter().find(|statement| is_transaction_control(&statement.sql)) {
+            let message = format!("{:?} is not allowed: sql.exec manages its own transaction", invalid.sql);
+            return Err(Fault::new("BTN-0719", message, "Remove the statement from the step.").into());
         }
-        self.unless.iter().try_for_each(|unless| look::permit(self.connection.kind, &unless.sql))?;
-        let mut session = Server::open(&self.connection, context).await?;
+        self.unless.iter().try_for_each(|unless| read_only::reject_irreversible(self.connection.kind, &unless.sql))?;
+        let mut session = SqlSession::open(&self.connection, context).await?;
         if let Some(unless) = &self.unless {
-            // The COMMIT of an agent that was killed may still be under way. Its session holds this lock until it ends,
-            // and only then does the condition show whether the COMMIT succeeded.
-            session.hold(self.lock(), self.lock_timeout).await?;
-            if truth(&mut session, unless).await? {
-                let summary = format!("{}: already so: {}", session.label(), unless.sql);
-                return Ok(Effect { summary, data: Value::Null, changed: Some(false) });
+            // Wait for any session of a killed agent to close, because its COMMIT may still be in progress. Only then
+            // does the `unless` query show whether that COMMIT succeeded.
+            session.acquire_lock(self.lock_key(), self.lock_timeout).await?;
+            if evaluate_unless(&mut session, unless).await? {
+                let summary = format!("{}: `unless` is already true: {}", session.label(), unless.sql);
+                return Ok(ActionEffect { summary, data: Value::Null, changed: Some(false) });
             }
         }
         session.begin(self.lock_timeout).await?;
@@ -147,7 +153,7 @@ impl Perform for Exec {
                 return Err(Fault::new(
                     "BTN-0720",
                     message,
-                    "Check the values it was given: a wrong name affects no row and is no error.",
+                    "Check the statement's parameters: a wrong name matches no rows without raising an SQL error.",
                 )
                 .into());
             }
@@ -155,135 +161,142 @@ impl Perform for Exec {
         }
         session.commit().await?;
         let total: u64 = affected.iter().sum();
-        Ok(Effect {
+        Ok(ActionEffect {
             summary: format!("{}: {} statements, {total} rows", session.label(), affected.len()),
             data: json!({ "rows": affected }),
             changed: None,
         })
     }
 
-    /// If there is a condition and it is not met, the transaction has not happened.
+    /// The action can be retried if it has an `unless` query, because a false result shows that the transaction did not
+    /// commit.
     fn repeatable(&self) -> bool {
         self.repeatable || self.unless.is_some()
     }
 
-    fn repeatable_blind(&self) -> bool {
+    fn repeatable_without_check(&self) -> bool {
         self.repeatable
     }
 }
 
-trait Lock {
-    fn lock(&self) -> i64;
+trait AdvisoryLockKey {
+    fn lock_key(&self) -> i64;
 }
 
-impl Lock for Exec {
-    /// A lock number derived from these statements.
-    fn lock(&self) -> i64 {
+impl AdvisoryLockKey for SqlExecParams {
+    /// An advisory lock key derived from the statements.
+    fn lock_key(&self) -> i64 {
         let digest = baton_model::digest::Digest::of(&(&self.statements, &self.unless)).0;
         i64::from_str_radix(&digest[..15], 16).expect("a digest is hexadecimal, and 60 bits fit")
     }
 }
 
-async fn truth(session: &mut Server, statement: &Statement) -> Result<bool, Fault> {
-    let found = session.look(&statement.sql, &statement.params).await?;
+async fn evaluate_unless(session: &mut SqlSession, statement: &SqlStatement) -> Result<bool, Fault> {
+    let found = session.query_read_only(&statement.sql, &statement.params).await?;
     let value = found.first().and_then(Value::as_object).filter(|row| found.len() == 1 && row.len() == 1);
     let value = value.and_then(|row| row.values().next()).and_then(Value::as_bool);
     value.ok_or_else(|| {
         let message =
-            format!("`unless` must return one row with one boolean, and returned {}", Value::Array(found.clone()));
+            format!("`unless` must return one row with one boolean, but returned {}", Value::Array(found.clone()));
         Fault::new("BTN-0721", message, "Correct the step's `unless`.")
     })
 }
 
-/// Evaluates an expression over these names.
-pub(super) fn holds_over(expect: &str, scope: &BTreeMap<String, Value>) -> Result<bool, Fault> {
-    judge(&parsed(expect)?, scope)
+/// Evaluates an `expect` expression with these variables.
+pub(super) fn evaluate_expect(expect: &str, scope: &BTreeMap<String, Value>) -> Result<bool, Fault> {
+    evaluate_boolean(&parse_expect(expect)?, scope)
 }
 
-fn parsed(expect: &str) -> Result<Expression, Fault> {
-    Expression::parse(expect).map_err(|error| no_value(expect, &error.to_string()))
+fn parse_expect(expect: &str) -> Result<Expression, Fault> {
+    Expression::parse(expect).map_err(|error| expect_fault(expect, &error.to_string()))
 }
 
-fn judge(expectation: &Expression, scope: &BTreeMap<String, Value>) -> Result<bool, Fault> {
+fn evaluate_boolean(expectation: &Expression, scope: &BTreeMap<String, Value>) -> Result<bool, Fault> {
     let expect = expectation.source();
-    match expectation.evaluate(scope).map_err(|error| no_value(expect, &error.to_string()))? {
+    match expectation.evaluate(scope).map_err(|error| expect_fault(expect, &error.to_string()))? {
         Value::Bool(answer) => Ok(answer),
-        other => Err(no_value(expect, &format!("is {other} and not true or false"))),
+        other => Err(expect_fault(expect, &format!("evaluated to {other} instead of true or false"))),
     }
 }
 
-fn no_value(expect: &str, why: &str) -> Fault {
-    Fault::new("BTN-0722", format!("expect {expect:?}: {why}"), "Correct the step's `expect`.")
+fn expect_fault(expect: &str, reason: &str) -> Fault {
+    Fault::new(
+        "BTN-0722",
+        format!("cannot evaluate the expect expression {expect:?}: {reason}"),
+        "Correct the step's `expect`.",
+    )
 }
 
-trait Expect {
+trait SqlQueryExpectation {
     fn expectation(&self) -> Result<Option<Expression>, Fault>;
-    fn answered(&self, rows: Vec<Value>) -> Effect;
+    fn build_effect(&self, rows: Vec<Value>) -> ActionEffect;
 }
 
-impl Expect for Query {
+impl SqlQueryExpectation for SqlQueryParams {
     fn expectation(&self) -> Result<Option<Expression>, Fault> {
-        self.expect.as_deref().map(|expect| parsed(expect).map(Expression::reading_numbers)).transpose()
+        self.expect.as_deref().map(|expect| parse_expect(expect).map(Expression::with_numeric_coercion)).transpose()
     }
 
-    fn answered(&self, rows: Vec<Value>) -> Effect {
+    fn build_effect(&self, rows: Vec<Value>) -> ActionEffect {
         let summary = format!("{} rows, as expected", rows.len());
-        let left_out = rows.len().saturating_sub(self.rows_max as usize);
-        let kept: Vec<Value> = rows.into_iter().take(self.rows_max as usize).collect();
-        Effect { summary, data: json!({ "rows": kept, "left_out": left_out }), changed: Some(false) }
+        let omitted = rows.len().saturating_sub(self.rows_max as usize);
+        let returned: Vec<Value> = rows.into_iter().take(self.rows_max as usize).collect();
+        ActionEffect { summary, data: json!({ "rows": returned, "left_out": omitted }), changed: Some(false) }
     }
 }
 
 /// Whether the expectation holds for these rows; true if there is none.
-fn holds(expectation: Option<&Expression>, rows: &[Value]) -> Result<bool, Fault> {
+fn rows_match(expectation: Option<&Expression>, rows: &[Value]) -> Result<bool, Fault> {
     let Some(expectation) = expectation else { return Ok(true) };
-    judge(expectation, &BTreeMap::from([("rows".to_owned(), Value::Array(rows.to_vec()))]))
+    evaluate_boolean(expectation, &BTreeMap::from([("rows".to_owned(), Value::Array(rows.to_vec()))]))
 }
 
 #[async_trait]
-impl Perform for Query {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        look::permit(self.connection.kind, &self.sql)?;
+impl HostAction for SqlQueryParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        read_only::reject_irreversible(self.connection.kind, &self.sql)?;
         let expectation = self.expectation()?;
-        let found = Server::open(&self.connection, context).await?.look(&self.sql, &self.params).await?;
-        Ok(match holds(expectation.as_ref(), &found) {
-            Ok(true) => Observation::InPlace { note: format!("{} rows, as expected", found.len()) },
-            Ok(false) => Observation::Differs { change: unexpected(self, &found) },
-            // A run waits until the expectation has a value.
-            Err(fault) if self.wait => Observation::Differs { change: fault.message },
+        let found = SqlSession::open(&self.connection, context).await?.query_read_only(&self.sql, &self.params).await?;
+        Ok(match rows_match(expectation.as_ref(), &found) {
+            Ok(true) => DryRunObservation::InPlace { note: format!("{} rows, as expected", found.len()) },
+            Ok(false) => DryRunObservation::Differs { change: describe_mismatch(self, &found) },
+            // If the step sets `wait`, report a difference instead of an error, because a real run keeps polling until
+            // the `expect` expression can be evaluated.
+            Err(fault) if self.wait => DryRunObservation::Differs { change: fault.message },
             Err(fault) => return Err(fault),
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let limits = limits(context);
-        let looks = look::only_looks(context);
-        if looks {
-            look::permit(self.connection.kind, &self.sql)?;
+        let is_read_only = read_only::is_read_only(context);
+        if is_read_only {
+            read_only::reject_irreversible(self.connection.kind, &self.sql)?;
         }
         let expectation = self.expectation()?;
-        let mut session: Option<Server> = None;
-        let mut pauses = Pauses::up_to(POLL_EVERY);
+        let mut session: Option<SqlSession> = None;
+        let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
         loop {
-            // A server that restarts does not end the wait.
+            // Keep waiting across a server restart.
             let found = async {
                 if session.is_none() {
-                    session = Some(Server::open(&self.connection, context).await?);
+                    session = Some(SqlSession::open(&self.connection, context).await?);
                 }
                 let session = session.as_mut().expect("opened just above");
-                match looks {
-                    true => session.look(&self.sql, &self.params).await,
+                match is_read_only {
+                    true => session.query_read_only(&self.sql, &self.params).await,
                     false => session.rows(&self.sql, &self.params).await,
                 }
             };
-            let seen = match found.await {
-                Ok(found) => match holds(expectation.as_ref(), &found) {
-                    Ok(true) => return Ok(self.answered(found)),
+            let last_fault = match found.await {
+                Ok(found) => match rows_match(expectation.as_ref(), &found) {
+                    Ok(true) => return Ok(self.build_effect(found)),
                     Ok(false) => {
-                        let remedy = "Make it so on that server, or correct what the step expects; then retry it.";
-                        Fault::new("BTN-0723", unexpected(self, &found), remedy)
+                        let remedy = "Bring the server into the expected state or correct the step's expect, then retry \
+                         the step.";
+                        Fault::new("BTN-0723", describe_mismatch(self, &found), remedy)
                     }
-                    // The expectation may have a value once there is a row.
+                    // Keep waiting: the `expect` expression may become evaluable once the query returns a row.
                     Err(fault) => fault,
                 },
                 Err(fault) => {
@@ -291,15 +304,15 @@ impl Perform for Query {
                     fault
                 }
             };
-            if !self.wait || look::is_final(&seen) {
-                return Err(seen.into());
+            if !self.wait || read_only::is_final(&last_fault) {
+                return Err(last_fault.into());
             }
-            context.progress(&seen.message, None);
-            if limits.pause("sql.query", pauses.longer()).await.is_err() {
+            context.progress(&last_fault.message, None);
+            if !limits.sleep(backoff.next_interval()).await {
                 return Err(Fault::new(
-                    &seen.code,
-                    format!("{}, until the end of the step", seen.message),
-                    seen.remedy,
+                    &last_fault.code,
+                    format!("{} (still failing when the step timed out)", last_fault.message),
+                    last_fault.remedy,
                 )
                 .into());
             }
@@ -310,20 +323,20 @@ impl Perform for Query {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-/// Names the server, because a step may be about two of them.
-fn unexpected(query: &Query, rows: &[Value]) -> String {
+/// Describes an unexpected query result. Names the server, because a step may involve two.
+fn describe_mismatch(query: &SqlQueryParams, rows: &[Value]) -> String {
     const SHOWN: usize = 5;
     let shown: Vec<String> = rows.iter().take(SHOWN).map(Value::to_string).collect();
     let more = if rows.len() > SHOWN { format!(" and {} more", rows.len() - SHOWN) } else { String::new() };
     let (instance, database) = (query.connection.instance(), &query.connection.database);
-    let expected = query.expect.as_deref().unwrap_or("expected");
+    let expected = query.expect.as_deref().unwrap_or("the expectation");
     format!(
-        "the query on {instance}, database {database}, returned [{}]{more}, which is not {expected}",
+        "the query on {instance}, database {database}, returned [{}]{more}, which does not satisfy {expected}",
         shown.join(", ")
     )
 }

@@ -1,133 +1,147 @@
-//! `wait.tcp`, `wait.http` and `wait.until`: repeat a question until the answer is as wanted. They report progress when
-//! the answer changes, and the last answer at the deadline. They change nothing.
+//! `wait.tcp`, `wait.http` and `wait.until`: poll until a condition is met. They report progress when the result
+//! changes, and the last result on timeout. They are read-only.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
-use baton_model::action::wait::{Http, Pause, Probe, Tcp, TcpProbe, Until};
-use baton_model::outcome::{Fault, Observation};
-use baton_model::time::Span;
+use baton_model::action::wait::{
+    ReadinessProbe, TcpProbe, WaitHttpParams, WaitPauseParams, WaitTcpParams, WaitUntilParams,
+};
+use baton_model::outcome::{DryRunObservation, Fault};
+use baton_model::time::TimeSpan;
 use serde_json::Value;
 
-use super::exec::check::{Question as Program, Said};
-use super::{Context, Effect, Failure, Perform};
+use super::exec::check::{CheckCommand as Program, CheckCommandOutcome};
+use super::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
 pub mod http;
 mod pause;
 pub mod probe;
 
-use probe::Answer;
+use probe::ProbeOutcome;
 
-/// The shortest pause between two questions, even if the runbook gives a shorter one.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
+/// Minimum poll interval, even if the runbook sets a shorter one.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// Creates the actions from their parameters, or returns what is wrong with them.
+/// Validates the parameters and creates the actions.
 pub mod bind {
     use super::*;
 
-    pub fn tcp(parameters: &Tcp) -> Result<Box<dyn Perform>, Fault> {
+    pub fn tcp(parameters: &WaitTcpParams) -> Result<Box<dyn HostAction>, Fault> {
         let target = TcpProbe { host: parameters.host.clone(), port: parameters.port };
-        let wish = if parameters.closed { Wish::Closed } else { Wish::Yes };
-        Ok(Box::new(Waiting { question: Question::Probe(Probe::Tcp(target), wish), every: parameters.every }))
+        let wait_for = if parameters.closed { ExpectedPortState::Closed } else { ExpectedPortState::Success };
+        Ok(Box::new(WaitAction {
+            condition: WaitCondition::Probe(ReadinessProbe::Tcp(target), wait_for),
+            every: parameters.every,
+        }))
     }
-    pub fn http(parameters: &Http) -> Result<Box<dyn Perform>, Fault> {
+    pub fn http(parameters: &WaitHttpParams) -> Result<Box<dyn HostAction>, Fault> {
         let probe = parameters.probe();
         super::http::check(&probe)?;
-        Ok(Box::new(Waiting { question: Question::Probe(Probe::Http(probe), Wish::Yes), every: parameters.every }))
+        Ok(Box::new(WaitAction {
+            condition: WaitCondition::Probe(ReadinessProbe::Http(probe), ExpectedPortState::Success),
+            every: parameters.every,
+        }))
     }
-    pub fn until(parameters: &Until) -> Result<Box<dyn Perform>, Fault> {
+    pub fn until(parameters: &WaitUntilParams) -> Result<Box<dyn HostAction>, Fault> {
         let program = Program::new("wait.until", parameters.check())?;
-        Ok(Box::new(Waiting { question: Question::Program(Box::new(program)), every: parameters.every }))
+        Ok(Box::new(WaitAction { condition: WaitCondition::Program(Box::new(program)), every: parameters.every }))
     }
-    pub fn pause(parameters: &Pause) -> Result<Box<dyn Perform>, Fault> {
+    pub fn pause(parameters: &WaitPauseParams) -> Result<Box<dyn HostAction>, Fault> {
         Ok(Box::new(parameters.clone()))
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wish {
-    Yes,
-    /// The port refuses connections. A port that does not answer is no proof: the service may still run.
+enum ExpectedPortState {
+    Success,
+    /// The port refuses connections. A timeout does not count, because the service may still be running.
     Closed,
 }
 
-enum Question {
-    Probe(Probe, Wish),
+enum WaitCondition {
+    Probe(ReadinessProbe, ExpectedPortState),
     Program(Box<Program>),
 }
 
-impl Question {
-    fn described(&self) -> String {
+impl WaitCondition {
+    fn description(&self) -> String {
         match self {
-            Question::Probe(probe, _) => probe::described(probe),
-            Question::Program(program) => program.described(),
+            WaitCondition::Probe(probe, _) => probe::describe_probe(probe),
+            WaitCondition::Program(program) => program.describe(),
         }
     }
 
-    /// Asks once. `Ok` has the wanted answer, with data for later steps; `Err` has any other answer.
-    async fn ask(&self, context: &Context) -> Result<(String, Value), String> {
+    /// Checks once. `Ok` means that the condition is met and carries data for later steps. `Err` describes any other
+    /// result.
+    async fn check(&self, context: &ActionContext) -> Result<(String, Value), String> {
         match self {
-            Question::Probe(probe, wish) => match (wish, probe::ask(probe, context).await) {
-                (Wish::Yes, Answer::Yes(seen)) | (Wish::Closed, Answer::Refused(seen)) => Ok((seen, Value::Null)),
-                (_, Answer::Yes(seen) | Answer::Refused(seen) | Answer::NotYet(seen) | Answer::Unasked(seen)) => {
-                    Err(seen)
-                }
+            WaitCondition::Probe(probe, wait_for) => match (wait_for, probe::run_probe(probe, context).await) {
+                (ExpectedPortState::Success, ProbeOutcome::Passed(detail))
+                | (ExpectedPortState::Closed, ProbeOutcome::Refused(detail)) => Ok((detail, Value::Null)),
+                (
+                    _,
+                    ProbeOutcome::Passed(detail)
+                    | ProbeOutcome::Refused(detail)
+                    | ProbeOutcome::NotYet(detail)
+                    | ProbeOutcome::NotRun(detail),
+                ) => Err(detail),
             },
-            Question::Program(program) => match program.ask(context).await {
-                Said::Expected { seen, data } => Ok((seen, data)),
-                Said::Otherwise(seen) => Err(seen),
-                Said::Unasked(fault) => Err(fault.to_string()),
+            WaitCondition::Program(program) => match program.run_once(context).await {
+                CheckCommandOutcome::Expected { description: detail, data } => Ok((detail, data)),
+                CheckCommandOutcome::Unexpected(detail) => Err(detail),
+                CheckCommandOutcome::NotRun(fault) => Err(fault.to_string()),
             },
         }
     }
 }
 
-struct Waiting {
-    question: Question,
-    every: Span,
+struct WaitAction {
+    condition: WaitCondition,
+    every: TimeSpan,
 }
 
 #[async_trait]
-impl Perform for Waiting {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        Ok(match self.question.ask(context).await {
-            Ok((seen, _)) => Observation::InPlace { note: seen },
-            Err(seen) => Observation::Differs { change: format!("wait: {seen}") },
+impl HostAction for WaitAction {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        Ok(match self.condition.check(context).await {
+            Ok((detail, _)) => DryRunObservation::InPlace { note: detail },
+            Err(detail) => DryRunObservation::Differs { change: format!("wait: {detail}") },
         })
     }
 
     fn program_path(&self) -> Option<&str> {
-        match &self.question {
-            Question::Program(program) => program.program_path(),
-            Question::Probe(..) => None,
+        match &self.condition {
+            WaitCondition::Program(program) => program.program_path(),
+            WaitCondition::Probe(..) => None,
         }
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let begun = tokio::time::Instant::now();
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let started = tokio::time::Instant::now();
         let mut last = String::new();
         loop {
-            let seen = match self.question.ask(context).await {
-                Ok((summary, data)) => return Ok(Effect { summary, data, changed: Some(false) }),
-                Err(seen) => seen,
+            let detail = match self.condition.check(context).await {
+                Ok((summary, data)) => return Ok(ActionEffect { summary, data, changed: Some(false) }),
+                Err(detail) => detail,
             };
-            // An answer that was cut short by the deadline says less than the one before it.
+            // Keep the previous result if the deadline interrupted this check, because an interrupted check is less
+            // informative.
             if last.is_empty() || !context.is_cancelled() {
-                if seen != last {
-                    context.progress(&seen, None);
+                if detail != last {
+                    context.progress(&detail, None);
                 }
-                last = seen;
+                last = detail;
             }
-            tokio::select! {
-                () = context.cancelled() => break,
-                () = tokio::time::sleep(self.every.to_std().max(PAUSE_MIN)) => {}
+            if !context.sleep(self.every.to_std().max(POLL_INTERVAL_MIN)).await {
+                break;
             }
         }
-        let waited = Span(begun.elapsed().as_millis() as u64);
-        Err(Failure::Failed(Fault::new(
+        let waited = TimeSpan(started.elapsed().as_millis() as u64);
+        Err(ActionFailure::Failed(Fault::new(
             "BTN-0541",
-            format!("waited {waited} in vain for {}; last seen: {last}.", self.question.described()),
-            "Look why it is not so, then retry the step; or give it more time with the step's timeout.",
+            format!("timed out after {waited} waiting for {}; last result: {last}.", self.condition.description()),
+            "Find out why the condition is not met and retry the step, or increase the step's timeout.",
         )))
     }
 
@@ -135,7 +149,7 @@ impl Perform for Waiting {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }

@@ -1,12 +1,11 @@
-//! Calls that may never return: into a share whose server is gone, to a directory of accounts, about a process that
-//! hangs in the kernel.
+//! Runs blocking calls that may never return, such as I/O on a dead network share, a directory service lookup, or
+//! inspecting a process that is stuck in the kernel.
 //!
-//! No time limit reaches into a system call, so each such call gets a thread of its own. Heartbeats, leases and the
-//! guard go on meanwhile. The caller waits as long as the call makes progress. A call that hangs keeps its thread until
-//! the kernel lets it go; later calls to the same place fail at once, so a dead share costs a few threads and not
-//! thousands.
+//! A system call cannot be timed out, so each call gets its own thread while heartbeats, leases and the guard keep
+//! running. The caller waits as long as the call makes progress. A hung call keeps its thread until the kernel releases
+//! it. Later calls to the same path fail immediately, so a dead share costs a few threads, not thousands.
 //!
-//! The agent's own state directory is not read this way: an agent that cannot write its journal must not act.
+//! The agent's state directory is not accessed this way: an agent that cannot write its journal must not act.
 
 use std::{
     fs::File,
@@ -25,207 +24,218 @@ use baton_model::outcome::Fault;
 use futures::{StreamExt, stream};
 use tokio::{runtime, sync::oneshot, time::timeout};
 
-use super::room;
+use super::resources;
 
-/// How long a place may take to answer if there is plenty of time.
-pub const PATIENCE: Duration = Duration::from_secs(20);
-/// The shortest that [`patience`] gives: a busy host may take this long for anything.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
-/// The most threads for one of the agent's runtimes, so that calls that hang for orders leave the guard its own. All
-/// dry runs, tasks and probes together need fewer. Beyond this, new calls fail with [`Silence::Full`].
+/// The default time that a blocking call may spend on one path without progress before it counts as hung.
+pub const IO_TIMEOUT: Duration = Duration::from_secs(20);
+/// The minimum that [`io_timeout`] returns. On a busy host any operation may take this long.
+const IO_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// Maximum number of blocking-call threads per async runtime, so that hung calls from runbook tasks cannot starve
+/// fencing. Normal operation needs fewer. Further calls fail with [`BlockingCallError::TooManyCalls`].
 const CALLS_MAX: usize = 256;
-/// How many items of a list are asked at once. This leaves threads for other calls.
-const SIDE_BY_SIDE: usize = 64;
-/// The pause between two checks whether another call has finished with a file.
-const LOOK: Duration = Duration::from_millis(10);
-/// Files are read in pieces of this many bytes. A read counts as hanging only if no new piece arrives.
-const PIECE: u64 = 1 << 20;
-/// The buffer for a file is allocated beforehand up to this size.
-const ROOM_MAX: u64 = 64 << 20;
+/// How many list items are checked concurrently, leaving threads for other calls.
+const CONCURRENCY_MAX: usize = 64;
+/// Interval between checks for whether another call has finished with a file.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Files are read in chunks of this size. A read counts as hung only if no new chunk arrives.
+const READ_CHUNK_BYTES: u64 = 1 << 20;
+/// Maximum buffer size to preallocate for a file.
+const PREALLOCATE_BYTES_MAX: u64 = 64 << 20;
 
-/// All calls under way.
-static CALLS: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
-static NEXT: AtomicU64 = AtomicU64::new(0);
+/// All blocking calls in progress.
+static CALLS: Mutex<Vec<BlockingCallEntry>> = Mutex::new(Vec::new());
+static NEXT_CALL_ID: AtomicU64 = AtomicU64::new(0);
 
-struct Entry {
+struct BlockingCallEntry {
     id: u64,
     runtime: runtime::Id,
-    /// The place that it is reading or writing; `None` while it only computes.
-    place: Option<PathBuf>,
-    /// When it entered that place, or last made progress there.
+    /// The path being read or written, or `None` while the call only computes.
+    path: Option<PathBuf>,
+    /// When the call started accessing its current path, or last made progress on it.
     since: Instant,
-    /// It changes the place.
+    /// Whether the call is writing to the path.
     writes: bool,
-    /// It holds a large file in memory.
+    /// Whether the call holds a large file in memory.
     is_large: bool,
-    /// Its caller has stopped waiting.
+    /// Whether the caller has stopped waiting.
     abandoned: bool,
 }
 
-impl Entry {
-    fn hangs(&self, patience: Duration) -> bool {
-        self.place.is_some() && !self.writes && self.since.elapsed() >= patience
+impl BlockingCallEntry {
+    fn is_hung(&self, stall_timeout: Duration) -> bool {
+        self.path.is_some() && !self.writes && self.since.elapsed() >= stall_timeout
     }
 }
 
-fn calls() -> MutexGuard<'static, Vec<Entry>> {
+fn calls() -> MutexGuard<'static, Vec<BlockingCallEntry>> {
     CALLS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Why a call has no result.
+/// Why a blocking call produced no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Silence {
-    #[error("there is no answer from {}", .0.display())]
-    At(PathBuf),
-    #[error("{} calls to files, accounts and processes of this host hang or are under way", CALLS_MAX)]
-    Full,
-    #[error("no thread can be started: {0}")]
+pub enum BlockingCallError {
+    #[error("timed out accessing {}", .0.display())]
+    Hung(PathBuf),
+    #[error("limit reached: {} file, account and process lookups on this host are hung or in progress", CALLS_MAX)]
+    TooManyCalls,
+    #[error("cannot start a thread: {0}")]
     NoThread(String),
-    #[error("the processes of this host cannot be read: {0}")]
+    #[error("cannot read this host's process table: {0}")]
     Processes(String),
 }
 
-impl From<Silence> for Fault {
-    fn from(silence: Silence) -> Self {
-        let message = silence.to_string();
-        match silence {
-            Silence::At(_) => Fault::new("BTN-0467", message, UNANSWERED),
-            Silence::Full | Silence::NoThread(_) => {
-                let remedy = "See on the host which share or directory of accounts does not answer, then retry.";
+impl From<BlockingCallError> for Fault {
+    fn from(error: BlockingCallError) -> Self {
+        let message = error.to_string();
+        match error {
+            BlockingCallError::Hung(_) => Fault::new("BTN-0467", message, HUNG_PATH_REMEDY),
+            BlockingCallError::TooManyCalls | BlockingCallError::NoThread(_) => {
+                let remedy =
+                    "Check which network share or directory service is not responding on the host, then retry.";
                 Fault::new("BTN-0468", message, remedy)
             }
-            Silence::Processes(_) => {
-                let remedy = format!("Where too many files are open, {}. Then retry.", room::TO_OPEN_MORE);
+            BlockingCallError::Processes(_) => {
+                let remedy = format!("If too many files are open, {}. Then retry.", resources::OPEN_FILES_REMEDY);
                 Fault::new("BTN-0468", message, remedy)
             }
         }
     }
 }
 
-const UNANSWERED: &str =
-    "See on the host whether its server answers; bring that back, or unmount the share. Then retry.";
+const HUNG_PATH_REMEDY: &str =
+    "Check on the host whether the file server is responding. Restore it or unmount the share, then retry.";
 
-/// The fault to report for a file if `error` means that nothing answered.
-pub fn unanswered(error: &io::Error, message: &str) -> Option<Fault> {
-    (error.kind() == io::ErrorKind::TimedOut).then(|| Fault::new("BTN-0467", message, UNANSWERED))
+/// The error to report if `error` is a timeout on a hung path.
+pub fn hung_path_fault(error: &io::Error, message: &str) -> Option<Fault> {
+    (error.kind() == io::ErrorKind::TimedOut).then(|| Fault::new("BTN-0467", message, HUNG_PATH_REMEDY))
 }
 
-/// How long a place may take to answer if the caller has only `time` left: a third of it, so that the rest is free for
-/// what follows.
-pub fn patience(time: Duration) -> Duration {
-    (time / 3).clamp(PATIENCE_MIN, PATIENCE)
+/// Returns the I/O stall timeout for a caller that has `time` left. It is a third of that time, which leaves the rest
+/// for later work.
+pub fn io_timeout(time: Duration) -> Duration {
+    (time / 3).clamp(IO_TIMEOUT_MIN, IO_TIMEOUT)
 }
 
-/// Runs a call on a thread of its own. There is no limit on its total time, only on each place that it
-/// [enters](Call::enter): one that does not answer for `patience` ends the wait. If this future is dropped or gives up,
-/// the call ends at the next place that it enters.
-pub async fn ask<T: Send + 'static>(
-    patience: Duration,
-    call: impl FnOnce(&Call) -> T + Send + 'static,
-) -> Result<T, Silence> {
-    // The sender is dropped at once, so the thread ends with the call.
+/// Runs a blocking call on its own thread. There is no total time limit, but the wait ends if the call makes no
+/// progress for `stall_timeout` on a path that it has [entered](BlockingCall::enter).
+///
+/// If this future is dropped or times out, the call fails at the next path that it enters.
+pub async fn run_blocking_call<T: Send + 'static>(
+    stall_timeout: Duration,
+    call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
+) -> Result<T, BlockingCallError> {
+    // The channel's sender is dropped immediately, so the thread exits as soon as the call returns.
     let (_, until) = mpsc::channel();
-    ask_and_stay(patience, until, call).await
+    run_and_keep_thread(stall_timeout, until, call).await
 }
 
-/// As [`ask`], for a call that can leave out places that do not answer. The call is repeated after each such place, and
-/// then gets an error from [`Call::enter`] there.
-pub async fn ask_around<T: Send + 'static>(
-    patience: Duration,
-    call: impl Fn(&Call) -> T + Clone + Send + 'static,
-) -> Result<T, Silence> {
+/// Like [`run_blocking_call`], for a call that can skip hung paths. The call is retried after each hang, and then gets an error from
+/// [`BlockingCallHandle::enter`] for that path.
+pub async fn run_skipping_hung_paths<T: Send + 'static>(
+    stall_timeout: Duration,
+    call: impl Fn(&BlockingCallHandle) -> T + Clone + Send + 'static,
+) -> Result<T, BlockingCallError> {
     loop {
-        match ask(patience, call.clone()).await {
-            // The call that hangs there is now listed, so the repeated one skips that place.
-            Err(Silence::At(_)) => {}
-            told => return told,
+        match run_blocking_call(stall_timeout, call.clone()).await {
+            // The hung call is now registered, so the retry skips that path.
+            Err(BlockingCallError::Hung(_)) => {}
+            result => return result,
         }
     }
 }
 
-/// Finds out which places of a list hang, several at a time, so that many take about as long as one. Later calls to
-/// those fail at once.
-pub async fn ask_each<T: Send + 'static>(
-    patience: Duration,
+/// Detects which paths of a list hang, concurrently, so that many take about as long as one. Later calls to those paths
+/// fail immediately.
+pub async fn detect_hung_paths<T: Send + 'static>(
+    stall_timeout: Duration,
     list: Vec<T>,
-    call: impl Fn(&Call, T) + Clone + Send + 'static,
+    call: impl Fn(&BlockingCallHandle, T) + Clone + Send + 'static,
 ) {
-    let asked = list.into_iter().map(move |one| {
+    let pending = list.into_iter().map(move |item| {
         let call = call.clone();
-        ask(patience, move |own: &Call| call(own, one))
+        run_blocking_call(stall_timeout, move |own: &BlockingCallHandle| call(own, item))
     });
-    let mut told = stream::iter(asked).buffer_unordered(SIDE_BY_SIDE);
-    while told.next().await.is_some() {}
+    let mut result = stream::iter(pending).buffer_unordered(CONCURRENCY_MAX);
+    while result.next().await.is_some() {}
 }
 
-/// As [`ask`], but the thread stays until the sender of `until` is dropped.
-pub async fn ask_and_stay<T: Send + 'static>(
-    patience: Duration,
+/// Like [`run_blocking_call`], but keeps the thread alive until the sender of `until` is dropped.
+pub async fn run_and_keep_thread<T: Send + 'static>(
+    stall_timeout: Duration,
     until: mpsc::Receiver<()>,
-    call: impl FnOnce(&Call) -> T + Send + 'static,
-) -> Result<T, Silence> {
-    let waiting = Waiting::begin()?;
-    let own = Call { id: waiting.0, patience };
-    let (answer, mut answered) = oneshot::channel();
+    call: impl FnOnce(&BlockingCallHandle) -> T + Send + 'static,
+) -> Result<T, BlockingCallError> {
+    let waiter = BlockingCallWaiter::begin()?;
+    let own = BlockingCallHandle { id: waiter.0, stall_timeout };
+    let (sender, mut receiver) = oneshot::channel();
     let thread = thread::Builder::new().name("call".to_owned()).spawn(move || {
-        let told = call(&own);
-        // Removed before the answer is sent, or the caller's next call could find this one still at its place.
+        let result = call(&own);
+        // Remove this call from the registry before sending its result. Otherwise the caller's next call could see this
+        // one as still accessing its path.
         drop(own);
-        let _ = answer.send(told);
+        let _ = sender.send(result);
         let _ = until.recv();
     });
-    thread.map_err(|error| Silence::NoThread(error.to_string()))?;
+    thread.map_err(|error| BlockingCallError::NoThread(error.to_string()))?;
     loop {
-        match timeout(waiting.left(patience), &mut answered).await {
-            Ok(told) => return Ok(told.expect("a call that panics has said why")),
+        match timeout(waiter.left(stall_timeout), &mut receiver).await {
+            Ok(result) => return Ok(result.expect("a panicking call has already printed its message")),
             Err(_) => {
-                if let Some(place) = waiting.hangs_at(patience) {
-                    return Err(Silence::At(place));
+                if let Some(target) = waiter.hung_path(stall_timeout) {
+                    return Err(BlockingCallError::Hung(target));
                 }
             }
         }
     }
 }
 
-/// Reads a file that may be on a share.
+/// Reads a file that may be on a network share.
 pub async fn read(path: &Path) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
-    ask(PATIENCE, move |call| call.read(&path))
+    run_blocking_call(IO_TIMEOUT, move |call| call.read(&path))
         .await
-        .map_err(|silence| io::Error::new(io::ErrorKind::TimedOut, silence))?
+        .map_err(|error| io::Error::new(io::ErrorKind::TimedOut, error))?
 }
 
-/// A caller that waits for a call.
-struct Waiting(u64);
+/// The caller's handle to a blocking call. Dropping it marks the call as abandoned.
+struct BlockingCallWaiter(u64);
 
-impl Waiting {
-    fn begin() -> Result<Self, Silence> {
+impl BlockingCallWaiter {
+    fn begin() -> Result<Self, BlockingCallError> {
         let runtime = runtime::Handle::current().id();
         let mut calls = calls();
         if calls.iter().filter(|call| call.runtime == runtime).count() >= CALLS_MAX {
-            return Err(Silence::Full);
+            return Err(BlockingCallError::TooManyCalls);
         }
-        let id = NEXT.fetch_add(1, Ordering::Relaxed);
+        let id = NEXT_CALL_ID.fetch_add(1, Ordering::Relaxed);
         let since = Instant::now();
-        calls.push(Entry { id, runtime, place: None, since, writes: false, is_large: false, abandoned: false });
+        calls.push(BlockingCallEntry {
+            id,
+            runtime,
+            path: None,
+            since,
+            writes: false,
+            is_large: false,
+            abandoned: false,
+        });
         Ok(Self(id))
     }
 
-    /// The time left until the call counts as hanging, if it makes no progress.
-    fn left(&self, patience: Duration) -> Duration {
+    /// Time until the call counts as hung, if it makes no progress.
+    fn left(&self, stall_timeout: Duration) -> Duration {
         let calls = calls();
-        match calls.iter().find(|call| call.id == self.0 && call.place.is_some() && !call.writes) {
-            Some(call) => patience.saturating_sub(call.since.elapsed()),
-            None => patience,
+        match calls.iter().find(|call| call.id == self.0 && call.path.is_some() && !call.writes) {
+            Some(call) => stall_timeout.saturating_sub(call.since.elapsed()),
+            None => stall_timeout,
         }
     }
 
-    fn hangs_at(&self, patience: Duration) -> Option<PathBuf> {
-        calls().iter().find(|call| call.id == self.0 && call.hangs(patience)).and_then(|call| call.place.clone())
+    fn hung_path(&self, stall_timeout: Duration) -> Option<PathBuf> {
+        calls().iter().find(|call| call.id == self.0 && call.is_hung(stall_timeout)).and_then(|call| call.path.clone())
     }
 }
 
-impl Drop for Waiting {
+impl Drop for BlockingCallWaiter {
     fn drop(&mut self) {
         if let Some(call) = calls().iter_mut().find(|call| call.id == self.0) {
             call.abandoned = true;
@@ -233,48 +243,48 @@ impl Drop for Waiting {
     }
 }
 
-/// What a call reports about itself while it runs. Only its own thread uses it.
-pub struct Call {
+/// The handle through which a blocking call reports its progress. Only the call's own thread uses it.
+pub struct BlockingCallHandle {
     id: u64,
-    patience: Duration,
+    stall_timeout: Duration,
 }
 
-impl Call {
-    /// Reports the place that the call enters next, or that it made progress there. Fails with `TimedOut` if an earlier
-    /// call has been hanging there for as long as this one would wait, and with another error if the caller of this one
-    /// has stopped waiting.
-    pub fn enter(&self, place: &Path) -> io::Result<()> {
-        self.go(place, false)
+impl BlockingCallHandle {
+    /// Records that the call is about to access `target`, or has made progress on it.
+    ///
+    /// Fails with `TimedOut` if an earlier call has been hung on that path for this call's timeout. Fails with another
+    /// error if the caller has stopped waiting.
+    pub fn enter(&self, target: &Path) -> io::Result<()> {
+        self.enter_path(target, false)
     }
 
-    /// As [`Call::enter`], for a change to the place. A write has no time limit. Readers of the same place wait until
-    /// it is done, since they would see a half-finished state.
-    pub fn write(&self, place: &Path) -> io::Result<()> {
-        self.go(place, true)
+    /// Like [`BlockingCallHandle::enter`], for a write. Writes have no time limit. Readers of the same path wait for it, so that they
+    /// never see a partial state.
+    pub fn write(&self, target: &Path) -> io::Result<()> {
+        self.enter_path(target, true)
     }
 
-    /// Reports that from here on the call only computes.
+    /// Records that the call is no longer accessing any path.
     pub fn leave(&self) {
         if let Some(own) = calls().iter_mut().find(|call| call.id == self.id) {
-            own.place = None;
+            own.path = None;
             own.writes = false;
         }
     }
 
-    /// Waits until no other call holds a large file in memory, to spare the host. Calls whose caller has stopped
-    /// waiting do not count.
-    pub fn take_turn(&self) -> io::Result<()> {
+    /// Waits until no other call holds a large file in memory, to limit memory use. Abandoned calls do not count.
+    pub fn acquire_large_file_slot(&self) -> io::Result<()> {
         self.leave();
         loop {
             let mut calls = calls();
             let taken = calls.iter().any(|call| call.id != self.id && call.is_large && !call.abandoned);
-            let own = own(&mut calls, self.id)?;
+            let own = active_entry(&mut calls, self.id)?;
             if !taken {
                 own.is_large = true;
                 return Ok(());
             }
             drop(calls);
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -282,52 +292,52 @@ impl Call {
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.enter(path)?;
         let mut file = File::open(path)?;
-        let room = file.metadata()?.len().min(ROOM_MAX) as usize;
-        let mut bytes = Vec::with_capacity(room);
-        while (&mut file).take(PIECE).read_to_end(&mut bytes)? > 0 {
+        let capacity = file.metadata()?.len().min(PREALLOCATE_BYTES_MAX) as usize;
+        let mut bytes = Vec::with_capacity(capacity);
+        while (&mut file).take(READ_CHUNK_BYTES).read_to_end(&mut bytes)? > 0 {
             self.enter(path)?;
         }
         Ok(bytes)
     }
 
-    fn go(&self, place: &Path, writes: bool) -> io::Result<()> {
-        let begun = Instant::now();
+    fn enter_path(&self, target: &Path, writes: bool) -> io::Result<()> {
+        let started = Instant::now();
         loop {
             let mut calls = calls();
-            let (mut changes, mut silent) = (false, None);
+            let (mut is_being_written, mut hung_at) = (false, None);
             for other in calls.iter().filter(|call| call.id != self.id) {
-                let Some(at) = other.place.as_deref() else { continue };
-                changes |= other.writes && at == place;
-                if place.starts_with(at) && other.hangs(self.patience) {
-                    silent = Some(at.to_owned());
+                let Some(at) = other.path.as_deref() else { continue };
+                is_being_written |= other.writes && at == target;
+                if target.starts_with(at) && other.is_hung(self.stall_timeout) {
+                    hung_at = Some(at.to_owned());
                 }
             }
-            if changes && begun.elapsed() >= self.patience {
-                silent = Some(place.to_owned());
+            if is_being_written && started.elapsed() >= self.stall_timeout {
+                hung_at = Some(target.to_owned());
             }
-            let own = own(&mut calls, self.id)?;
-            if let Some(at) = silent {
-                own.place = None;
-                return Err(io::Error::new(io::ErrorKind::TimedOut, Silence::At(at)));
+            let own = active_entry(&mut calls, self.id)?;
+            if let Some(at) = hung_at {
+                own.path = None;
+                return Err(io::Error::new(io::ErrorKind::TimedOut, BlockingCallError::Hung(at)));
             }
-            own.place = Some(place.to_owned());
-            own.since = if changes { begun } else { Instant::now() };
-            own.writes = writes && !changes;
-            if !changes {
+            own.path = Some(target.to_owned());
+            own.since = if is_being_written { started } else { Instant::now() };
+            own.writes = writes && !is_being_written;
+            if !is_being_written {
                 return Ok(());
             }
             drop(calls);
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
-fn own(calls: &mut [Entry], id: u64) -> io::Result<&mut Entry> {
+fn active_entry(calls: &mut [BlockingCallEntry], id: u64) -> io::Result<&mut BlockingCallEntry> {
     let own = calls.iter_mut().find(|call| call.id == id).expect("it is taken out when its call is dropped");
-    if own.abandoned { Err(io::Error::other("nobody waits for it any more")) } else { Ok(own) }
+    if own.abandoned { Err(io::Error::other("the caller has stopped waiting for this call")) } else { Ok(own) }
 }
 
-impl Drop for Call {
+impl Drop for BlockingCallHandle {
     fn drop(&mut self) {
         calls().retain(|call| call.id != self.id);
     }

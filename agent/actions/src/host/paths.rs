@@ -1,6 +1,6 @@
-//! How this system writes paths and compares names.
+//! Platform rules for path syntax and name comparison.
 //!
-//! The host's policy is compared with the paths in runbooks, so two spellings of the same path must count as one.
+//! Runbook paths are checked against the host's policy, so two spellings of the same path must compare equal.
 
 #[cfg_attr(unix, path = "paths/unix.rs")]
 #[cfg_attr(windows, path = "paths/windows.rs")]
@@ -10,37 +10,46 @@ use std::path::Path;
 
 use glob::MatchOptions;
 
-use system::CASE_COUNTS;
-pub use system::{BEGINNING, PROGRAMS, SEPARATORS, folder, is_normal, is_same, is_whole, program_name, steers};
+use system::CASE_SENSITIVE;
+pub use system::{
+    ABSOLUTE_PREFIX, EXAMPLE_PROGRAM_DIRECTORY, SEPARATORS, affects_code_loading, directory_name, is_absolute,
+    is_normal, is_same, program_name,
+};
 
-/// In a path, `*` stays within one folder.
-pub const OF_PATHS: MatchOptions =
-    MatchOptions { case_sensitive: CASE_COUNTS, require_literal_separator: true, require_literal_leading_dot: false };
-pub const OF_NAMES: MatchOptions =
-    MatchOptions { case_sensitive: CASE_COUNTS, require_literal_separator: false, require_literal_leading_dot: false };
+/// In a path pattern, `*` does not match a separator.
+pub const PATH_MATCH_OPTIONS: MatchOptions = MatchOptions {
+    case_sensitive: CASE_SENSITIVE,
+    require_literal_separator: true,
+    require_literal_leading_dot: false,
+};
+pub const NAME_MATCH_OPTIONS: MatchOptions = MatchOptions {
+    case_sensitive: CASE_SENSITIVE,
+    require_literal_separator: false,
+    require_literal_leading_dot: false,
+};
 
-/// Whether the text has a folder in it, and not only a file's name.
-pub fn has_folder(text: &str) -> bool {
+/// Whether the text contains a directory, not just a file name.
+pub fn has_directory(text: &str) -> bool {
     text.contains(SEPARATORS)
 }
 
-/// The last part of a path.
-pub fn last(text: &str) -> &str {
+/// The last component of a path.
+pub fn last_component(text: &str) -> &str {
     text.rsplit(SEPARATORS).next().unwrap_or_default()
 }
 
-/// The folder of a pattern that covers all files in it or below it, as in `/srv/app/*` and `/srv/app/**`.
-pub fn opened(pattern: &str) -> Option<&str> {
-    let folder = pattern.strip_suffix("**").or_else(|| pattern.strip_suffix('*'))?;
-    folder.strip_suffix(SEPARATORS)
+/// The directory of a pattern that matches all files in or below it, as in `/srv/app/*` and `/srv/app/**`.
+pub fn wildcard_directory(pattern: &str) -> Option<&str> {
+    let directory = pattern.strip_suffix("**").or_else(|| pattern.strip_suffix('*'))?;
+    directory.strip_suffix(SEPARATORS)
 }
 
 /// Whether two resolved paths mean the same file.
 pub fn is_same_path(one: &Path, other: &Path) -> bool {
-    one == other || (!CASE_COUNTS && is_same(&one.to_string_lossy(), &other.to_string_lossy()))
+    one == other || (!CASE_SENSITIVE && is_same(&one.to_string_lossy(), &other.to_string_lossy()))
 }
 
-/// Whether the program is below the folder. Both are compared as they are written.
-pub fn is_above(folder: &str, program: &str) -> bool {
-    is_normal(Path::new(folder)) && is_normal(Path::new(program)) && Path::new(program).starts_with(folder)
+/// Whether the program is below the directory. The paths are compared as written.
+pub fn is_ancestor(directory: &str, program: &str) -> bool {
+    is_normal(Path::new(directory)) && is_normal(Path::new(program)) && Path::new(program).starts_with(directory)
 }

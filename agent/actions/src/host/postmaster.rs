@@ -1,9 +1,8 @@
-//! A PostgreSQL server of this host, seen through its files and processes: whether it takes writes, and how it is told
-//! to change that.
+//! A local PostgreSQL server, observed and controlled through its files and processes.
 //!
-//! `postgres.rs` asks servers over a connection. Files and processes still answer when all connections are taken, the
-//! server hangs or nobody can log in, so a failed login never counts as a stopped server. A server counts as down only
-//! when none of its processes lives: a backend that outlives its postmaster can still acknowledge a commit.
+//! `postgres.rs` queries servers over a connection. Files and processes remain readable when connections are exhausted,
+//! the server hangs or logins fail, so a failed login never counts as a stopped server. A server is down only when all
+//! its processes have exited: a backend that outlives its postmaster can still acknowledge a commit.
 
 use std::{
     fs, io,
@@ -11,13 +10,13 @@ use std::{
     time::Duration,
 };
 
-use baton_model::{action::pg::Place, outcome::Fault};
+use baton_model::{action::pg::PgServer, outcome::Fault};
 
 use super::{
-    blocking::{self, Call},
+    blocking::{self, BlockingCallHandle},
     ownership,
-    postgres::Door,
-    processes::{self, Held, Seen, Signal},
+    postgres::PgSocketLogin,
+    processes::{self, ProcessHandle, ProcessInfo, Signal},
     users,
 };
 
@@ -26,29 +25,29 @@ mod history;
 mod lsn;
 mod settings;
 
-pub use control::{Control, State};
-pub use history::{is_segment, left_at};
+pub use control::{PgControlData, PgControlState};
+pub use history::{is_segment, switch_point};
 pub use lsn::Lsn;
-pub use settings::Setting;
+pub use settings::PgSetting;
 
 /// Where Debian's tools keep the configuration of `15/main`.
-const DEBIANS: &str = "/etc/postgresql";
-/// The names of the server's program: that of PostgreSQL, its older name, and those of EDB Postgres Advanced Server.
-pub const SERVERS: [&str; 4] = ["postgres", "postmaster", "edb-postgres", "edb-postmaster"];
-/// Where packages install the programs of one version.
-const PROGRAMS: [&str; 3] = ["/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/edb/as{}/bin"];
-/// Where programs are if only one version is installed.
-const ANY_PROGRAMS: [&str; 2] = ["/usr/local/pgsql/bin", "/usr/bin"];
-/// A server that starts with this file in its directory starts as a standby.
+const DEBIAN_CONFIG_ROOT: &str = "/etc/postgresql";
+/// Server executable names: PostgreSQL's current and former name, and those of EDB Postgres Advanced Server.
+pub const SERVER_PROGRAM_NAMES: [&str; 4] = ["postgres", "postmaster", "edb-postgres", "edb-postmaster"];
+/// Directories where packages install the programs of a specific version.
+const VERSIONED_BIN_DIRECTORIES: [&str; 3] = ["/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/edb/as{}/bin"];
+/// Program directories of hosts with a single PostgreSQL version.
+const DEFAULT_BIN_DIRECTORIES: [&str; 2] = ["/usr/local/pgsql/bin", "/usr/bin"];
+/// A server with this file in its data directory starts as a standby.
 pub const SIGNAL_FILE: &str = "standby.signal";
-/// Names the postmaster that was told to take writes. The server deletes its own file as soon as it has read it, and
-/// may then replay its log for minutes.
-const PROMOTED: &str = "baton.promoted";
+/// Marker file that identifies the postmaster whose promotion was requested. PostgreSQL deletes its own `promote` file
+/// as soon as it reads it, and may then replay WAL for minutes.
+const PROMOTION_MARKER_FILE: &str = "baton.promoted";
 /// The oldest version that can change its upstream without a restart.
-const OLDEST: u32 = 13;
-/// Files of this host that may be in the data directory: configuration, and the certificate with its key, by their
-/// default names. A copy of another server would overwrite them.
-const OWN_FILES: [&str; 7] = [
+const MIN_SUPPORTED_VERSION: u32 = 13;
+/// Default names of host-specific files that may be in the data directory: configuration, certificate and key. A base
+/// backup of another server would overwrite them.
+const HOST_SPECIFIC_FILES: [&str; 7] = [
     "postgresql.conf",
     "postgresql.auto.conf",
     "pg_hba.conf",
@@ -58,411 +57,435 @@ const OWN_FILES: [&str; 7] = [
     "server.key",
 ];
 
-/// A server installed on this host, running or not.
+/// A PostgreSQL server installed on this host, running or not.
 #[derive(Debug, Clone)]
-pub struct Server {
+pub struct LocalPgServer {
     /// `15/main`, or the data directory.
     pub name: String,
     pub data: PathBuf,
     /// The service that starts it.
     pub service: String,
     pub version: u32,
-    /// The user that it runs as, who is also its superuser by default.
+    /// The OS user that the server runs as, by default also its superuser.
     pub owner: String,
     uid: u32,
     gid: u32,
 }
 
-/// What a server does.
+/// Whether a server is down, read-only or writable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mode {
-    /// No process of it lives.
+pub enum PgServerMode {
+    /// None of the server's processes is running.
     Down,
-    /// It only answers queries, or soon will. Also a server that is being repaired in single-user mode, as by
-    /// `pg_rewind`: no client can connect to it.
-    Follows,
-    /// It takes writes or soon will, or a process is left that may still write.
-    Writes,
+    /// The server is, or is starting as, a read-only standby. Also covers single-user mode, as used by `pg_rewind`,
+    /// where no client can connect.
+    ReadOnly,
+    /// The server accepts writes or soon will, or has a leftover process that may still write.
+    Writable,
 }
 
-/// The state of a server at one moment, without a connection to it.
+/// A server's state, read from its files and processes without connecting.
 #[derive(Debug, Clone)]
-pub struct Look {
-    pub control: Control,
-    /// All its living processes.
-    pub processes: Vec<Seen>,
-    /// Whether the file is there that makes it start as a standby.
-    pub is_marked: bool,
-    /// The content of [`PROMOTED`].
+pub struct PgServerSnapshot {
+    pub control: PgControlData,
+    /// All of the server's running processes.
+    pub processes: Vec<ProcessInfo>,
+    /// Whether `standby.signal` exists.
+    pub has_standby_signal: bool,
+    /// The content of [`PROMOTION_MARKER_FILE`].
     promoted: Option<String>,
-    lock: Lock,
+    lock: PostmasterPidFile,
 }
 
-/// `postmaster.pid`: the postmaster's pid, where it listens, and how far its start is.
+/// The contents of `postmaster.pid`: the pid, the port and socket, and the startup status.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Lock {
+struct PostmasterPidFile {
     pid: Option<i32>,
     port: Option<u16>,
     socket: Option<PathBuf>,
     status: String,
 }
 
-impl Lock {
+impl PostmasterPidFile {
     fn parse(text: &str) -> Self {
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         let line = |number: usize| lines.get(number).copied().unwrap_or_default();
-        let socket = Some(line(4)).filter(|folder| folder.starts_with('/')).map(PathBuf::from);
+        let socket = Some(line(4)).filter(|directory| directory.starts_with('/')).map(PathBuf::from);
         Self { pid: line(0).parse().ok(), port: line(3).parse().ok(), socket, status: line(7).to_owned() }
     }
 }
 
-impl Look {
-    pub fn mode(&self) -> Mode {
+impl PgServerSnapshot {
+    pub fn mode(&self) -> PgServerMode {
         if self.processes.is_empty() {
-            return Mode::Down;
+            return PgServerMode::Down;
         }
-        if self.is_repaired() {
-            return Mode::Follows;
+        if self.is_single_user_mode() {
+            return PgServerMode::ReadOnly;
         }
-        let begins = self.is_starting();
+        let is_starting = self.is_starting();
         match self.control.state {
-            _ if self.is_promoted() => Mode::Writes,
-            State::InRecovery if self.postmaster().is_some() => Mode::Follows,
-            // A standby on its way down.
-            State::StoppedInRecovery if !begins => Mode::Follows,
-            // The control file still shows the state before this start; the server has not read the standby mark yet.
-            _ if begins && self.is_marked => Mode::Follows,
-            _ => Mode::Writes,
+            _ if self.is_promotion_requested() => PgServerMode::Writable,
+            PgControlState::InRecovery if self.postmaster().is_some() => PgServerMode::ReadOnly,
+            // The server is a standby that is shutting down.
+            PgControlState::StoppedInRecovery if !is_starting => PgServerMode::ReadOnly,
+            // `pg_control` still shows the state before this start, because the server has not read `standby.signal`
+            // yet.
+            _ if is_starting && self.has_standby_signal => PgServerMode::ReadOnly,
+            _ => PgServerMode::Writable,
         }
     }
 
-    /// A single-user server runs as one process without a postmaster, and writes its pid as a negative number.
-    fn is_repaired(&self) -> bool {
+    /// Whether the server runs in single-user mode. Such a server has no postmaster, and writes its pid to the pid file
+    /// as a negative number.
+    fn is_single_user_mode(&self) -> bool {
         let own = self.lock.pid.filter(|pid| *pid < 0).and_then(i32::checked_neg);
-        own.is_some_and(|own| self.processes.iter().all(|seen| seen.pid == own))
+        own.is_some_and(|own| self.processes.iter().all(|process| process.pid == own))
     }
 
-    /// A postmaster writes its pid first, and its status once it has its memory and its sockets.
+    /// Whether the server is still starting. A postmaster writes its pid file first, and adds its status only once
+    /// shared memory and sockets are set up.
     pub fn is_starting(&self) -> bool {
         self.postmaster().is_some() && matches!(self.lock.status.as_str(), "" | "starting")
     }
 
-    /// Whether it was told to take writes. Only its end can prevent that now.
-    pub fn is_promoted(&self) -> bool {
-        self.postmaster().is_some_and(|seen| self.promoted.as_deref() == Some(identity(seen).as_str()))
+    /// Whether the server's promotion was requested. After that, only a shutdown can prevent it.
+    pub fn is_promotion_requested(&self) -> bool {
+        self.postmaster().is_some_and(|process| self.promoted.as_deref() == Some(identity(process).as_str()))
     }
 
-    /// Whether it takes writes already.
-    pub fn takes_writes(&self) -> bool {
-        self.is_open() && self.control.state == State::InProduction
+    /// Whether the server already accepts writes.
+    pub fn accepts_writes(&self) -> bool {
+        self.accepts_connections() && self.control.state == PgControlState::InProduction
     }
 
-    /// Whether it accepts connections.
-    pub fn is_open(&self) -> bool {
+    pub fn accepts_connections(&self) -> bool {
         self.lock.status == "ready" && self.postmaster().is_some()
     }
 
-    /// The state in one word. Of those that do not run, `stopped` took writes and was shut down cleanly, `ended` was a
-    /// standby, and `dead` was not shut down cleanly.
+    /// Returns the server's role as one word. For a server that is down, this is `stopped` (a cleanly shut down
+    /// primary), `ended` (a former standby) or `dead` (a crashed primary).
     pub fn role(&self) -> &'static str {
         match (self.mode(), self.control.state) {
-            (Mode::Writes, _) => "primary",
-            (Mode::Follows, _) => "standby",
-            (Mode::Down, State::Stopped) => "stopped",
-            (Mode::Down, _) if self.was_standby() => "ended",
-            (Mode::Down, _) => "dead",
+            (PgServerMode::Writable, _) => "primary",
+            (PgServerMode::ReadOnly, _) => "standby",
+            (PgServerMode::Down, PgControlState::Stopped) => "stopped",
+            (PgServerMode::Down, _) if self.was_standby() => "ended",
+            (PgServerMode::Down, _) => "dead",
         }
     }
 
-    /// Whether it took writes, was not shut down cleanly, and no process of it is left.
-    pub fn has_died(&self) -> bool {
+    /// Whether the server is a primary that crashed and has no processes left.
+    pub fn has_crashed(&self) -> bool {
         self.role() == "dead"
     }
 
-    /// Whether it was a standby when it last ran. It may then lack transactions that others have.
+    /// Whether the server last ran as a standby. It may then lack transactions that other servers have.
     pub fn was_standby(&self) -> bool {
-        matches!(self.control.state, State::StoppedInRecovery | State::InRecovery)
+        matches!(self.control.state, PgControlState::StoppedInRecovery | PgControlState::InRecovery)
     }
 
-    /// The position behind the last record of its log. It is known only of a server that took writes and was shut down
-    /// cleanly: a standby's last checkpoint is one that its primary made long before, and after a crash nothing is
-    /// certain.
-    pub fn end(&self) -> Option<Lsn> {
-        let is_known = self.mode() == Mode::Down && self.control.state == State::Stopped;
+    /// An LSN just past the start of the last WAL record. Known only for a cleanly shut down primary: a standby's last
+    /// checkpoint may be long past, and nothing is certain after a crash.
+    pub fn wal_end(&self) -> Option<Lsn> {
+        let is_known = self.mode() == PgServerMode::Down && self.control.state == PgControlState::Stopped;
         is_known.then(|| Lsn(self.control.checkpoint.0 + 1))
     }
 
-    /// The parent of all its other processes.
-    pub fn postmaster(&self) -> Option<&Seen> {
+    /// The postmaster process, if it is running.
+    pub fn postmaster(&self) -> Option<&ProcessInfo> {
         let pid = self.lock.pid?;
-        self.processes.iter().find(|seen| seen.pid == pid)
+        self.processes.iter().find(|process| process.pid == pid)
     }
 
-    /// Whether its dead postmaster is still a zombie. Below the first process of some containers this lasts for
-    /// seconds, and the server refuses to start until then.
-    pub fn is_unasked(&self) -> bool {
-        self.lock.pid.is_some_and(processes::is_unasked)
+    /// Whether the dead postmaster is still a zombie. Under some containers' init process this lasts for seconds, and
+    /// the server refuses to start until then.
+    pub fn has_zombie_postmaster(&self) -> bool {
+        self.lock.pid.is_some_and(processes::is_zombie)
     }
 
-    /// The state in one line, for a person.
-    pub fn told(&self) -> String {
+    /// A one-line description of the state, for the operator.
+    pub fn describe(&self) -> String {
         let state = match self.control.state {
-            State::New => "has never run",
-            State::Stopped => "was stopped in order",
-            State::StoppedInRecovery => "was stopped in order as a standby",
-            State::Stopping => "is, or was, stopping",
-            State::InCrashRecovery => "replays its log after a crash",
-            State::InRecovery => "is in recovery",
-            State::InProduction => "is in production",
+            PgControlState::New => "starting up",
+            PgControlState::Stopped => "shut down",
+            PgControlState::StoppedInRecovery => "shut down in recovery",
+            PgControlState::Stopping => "shutting down",
+            PgControlState::InCrashRecovery => "in crash recovery",
+            PgControlState::InRecovery => "in archive recovery",
+            PgControlState::InProduction => "in production",
         };
         let mode = match (self.mode(), self.processes.len()) {
-            (Mode::Down, _) => "no process of it lives".to_owned(),
-            _ if self.is_repaired() => "somebody works on it in single-user mode".to_owned(),
-            _ if self.is_promoted() && !self.takes_writes() => "it was told to take writes, and will".to_owned(),
-            (_, number) if self.postmaster().is_none() => format!("{number} processes of it live without a postmaster"),
-            (Mode::Follows, _) => "it only answers".to_owned(),
-            (Mode::Writes, _) => "it takes writes".to_owned(),
+            (PgServerMode::Down, _) => "not running".to_owned(),
+            _ if self.is_single_user_mode() => "running in single-user mode".to_owned(),
+            _ if self.is_promotion_requested() && !self.accepts_writes() => "promotion in progress".to_owned(),
+            (_, number) if self.postmaster().is_none() => format!("{number} processes running without a postmaster"),
+            (PgServerMode::ReadOnly, _) => "running as a read-only standby".to_owned(),
+            (PgServerMode::Writable, _) => "running as a primary".to_owned(),
         };
-        format!("{mode}; pg_control: it {state}, timeline {}", self.control.timeline)
+        format!("{mode}; pg_control: {state}, timeline {}", self.control.timeline)
     }
 }
 
-impl Server {
+impl LocalPgServer {
     /// Finds the server by its files.
-    pub async fn find(place: &Place, patience: Duration) -> Result<Self, Fault> {
+    pub async fn find(place: &PgServer, io_timeout: Duration) -> Result<Self, Fault> {
         let wanted = place.clone();
-        let found = blocking::ask(patience, move |call: &Call| find(&wanted, call)).await?;
-        let server = found.map_err(|why| {
-            let message = format!("there is no PostgreSQL server {} here: {why}", place.name());
-            Fault::new("BTN-0830", message, "Correct server: 15/main as pg_lsclusters shows it, or { data, service }.")
+        let found =
+            blocking::run_blocking_call(io_timeout, move |call: &BlockingCallHandle| find(&wanted, call)).await?;
+        let server = found.map_err(|reason| {
+            let message = format!("PostgreSQL server {} was not found on this host: {reason}", place.name());
+            Fault::new(
+                "BTN-0830",
+                message,
+                "Set server to a cluster as pg_lsclusters shows it (such as 15/main), or to { data, service }.",
+            )
         })?;
-        if server.version < OLDEST {
+        if server.version < MIN_SUPPORTED_VERSION {
             let Self { name, version, .. } = &server;
-            let message = format!("{name} is of version {version}, and pg.* needs PostgreSQL {OLDEST} or later");
-            let remedy = "Upgrade it with pg_upgrade. Until then a runbook of your own commands can move it: exec.run.";
+            let message =
+                format!("{name} runs PostgreSQL {version}, but pg.* actions require {MIN_SUPPORTED_VERSION} or later");
+            let remedy = "Upgrade it with pg_upgrade. Until then, use a runbook with your own commands (exec.run).";
             return Err(Fault::new("BTN-0830", message, remedy));
         }
         Ok(server)
     }
 
-    /// Reads its files and its processes.
-    pub async fn look(&self, patience: Duration) -> Result<Look, Fault> {
-        let own = ownership::own();
+    /// Reads the server's state from its files and processes.
+    pub async fn inspect(&self, io_timeout: Duration) -> Result<PgServerSnapshot, Fault> {
+        let own = ownership::effective_uid();
         if own != 0 && own != self.uid {
-            let message = format!("this agent may not see what runs of {}, which belongs to {}", self.name, self.owner);
+            let message = format!(
+                "the agent lacks permission to see the processes of {}, which runs as {}",
+                self.name, self.owner
+            );
             return Err(Fault::new("BTN-0831", message, "Run the agent as root, or as that user."));
         }
-        let look = self.glance(patience).await?;
-        // A standby that was started between the reading of its files and that of its processes seems to have no
-        // postmaster, and would be killed for it.
-        let may_be_new = look.is_marked && look.mode() == Mode::Writes && look.postmaster().is_none();
-        if may_be_new { self.glance(patience).await } else { Ok(look) }
+        let snapshot = self.read_snapshot(io_timeout).await?;
+        // If a standby started between the reads of its files and of its processes, it appears to have no postmaster
+        // and would be killed. Read its state again in that case.
+        let may_be_new =
+            snapshot.has_standby_signal && snapshot.mode() == PgServerMode::Writable && snapshot.postmaster().is_none();
+        if may_be_new { self.read_snapshot(io_timeout).await } else { Ok(snapshot) }
     }
 
-    async fn glance(&self, patience: Duration) -> Result<Look, Fault> {
+    async fn read_snapshot(&self, io_timeout: Duration) -> Result<PgServerSnapshot, Fault> {
         let data = self.data.clone();
-        let read = blocking::ask(patience, move |call: &Call| {
+        let read = blocking::run_blocking_call(io_timeout, move |call: &BlockingCallHandle| {
             call.enter(&data)?;
-            let control = control_of(&data)?;
-            let lock = fs::read_to_string(data.join("postmaster.pid")).map(|text| Lock::parse(&text));
-            let promoted = fs::read_to_string(data.join(PROMOTED)).ok();
+            let control = read_control_file(&data)?;
+            let lock = fs::read_to_string(data.join("postmaster.pid")).map(|text| PostmasterPidFile::parse(&text));
+            let promoted = fs::read_to_string(data.join(PROMOTION_MARKER_FILE)).ok();
             Ok::<_, io::Error>((control, lock.unwrap_or_default(), data.join(SIGNAL_FILE).exists(), promoted))
         });
-        let (control, lock, is_marked, promoted) = read.await?.map_err(|error| self.unread(&error))?;
-        // The processes are read last: one that ends in between is then seen as living, never the other way round.
-        let processes = processes::working_in(&self.data, &SERVERS).await?;
-        Ok(Look { control, processes, is_marked, promoted, lock })
+        let (control, lock, is_marked, promoted) = read.await?.map_err(|error| self.file_access_fault(&error))?;
+        // Read the processes last, so that a race errs toward reporting the server as running.
+        let processes = processes::find_by_working_directory(&self.data, &SERVER_PROGRAM_NAMES).await?;
+        Ok(PgServerSnapshot { control, processes, has_standby_signal: is_marked, promoted, lock })
     }
 
-    /// Reads `pg_control` alone, which shows when a promotion is complete. This is cheaper than a full look, for
-    /// callers that poll.
-    pub async fn control(&self, patience: Duration) -> Result<Control, Fault> {
+    /// Reads only `pg_control`, which shows when a promotion is complete. Cheaper than a full snapshot, for polling.
+    pub async fn control(&self, io_timeout: Duration) -> Result<PgControlData, Fault> {
         let data = self.data.clone();
-        let read = blocking::ask(patience, move |call: &Call| call.enter(&data).and_then(|()| control_of(&data)));
-        read.await?.map_err(|error| self.unread(&error))
+        let read = blocking::run_blocking_call(io_timeout, move |call: &BlockingCallHandle| {
+            call.enter(&data).and_then(|()| read_control_file(&data))
+        });
+        read.await?.map_err(|error| self.file_access_fault(&error))
     }
 
-    fn unread(&self, error: &io::Error) -> Fault {
-        let message = format!("the files of {} cannot be read: {error}", self.name);
-        Fault::new("BTN-0831", message, format!("See {} on the host.", self.data.display()))
+    fn file_access_fault(&self, error: &io::Error) -> Fault {
+        let message = format!("cannot access the files of {}: {error}", self.name);
+        Fault::new("BTN-0831", message, format!("Check {} on the host.", self.data.display()))
     }
 
-    /// Decides whether it starts as a standby or as a primary next time. A standby forgets where an earlier recovery was
-    /// to end.
-    pub fn mark(&self, is_standby: bool) -> Result<(), Fault> {
+    /// Sets whether the server next starts as a standby or a primary. For a standby, also clears leftover recovery
+    /// targets.
+    pub fn set_standby_signal(&self, is_standby: bool) -> Result<(), Fault> {
         let path = self.data.join(SIGNAL_FILE);
         let done = match is_standby {
-            true => self.put(&path, b"", 0o600).and_then(|()| self.forget_targets()),
+            true => self.write_file(&path, b"", 0o600).and_then(|()| self.clear_recovery_targets()),
             false => match fs::remove_file(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 other => other,
             },
         };
-        done.map_err(|error| self.unread(&error))
+        done.map_err(|error| self.file_access_fault(&error))
     }
 
-    /// Writes a file that belongs to the server's user.
-    fn put(&self, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-        use baton_platform::atomic_file::{WriteOptions, write};
-        let options = WriteOptions { mode: Some(mode), owner: Some((self.uid, self.gid)), ..WriteOptions::default() };
+    /// Writes a file owned by the server's OS user.
+    fn write_file(&self, path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+        use baton_platform::atomic_file::{AtomicWriteOptions, write};
+        let options =
+            AtomicWriteOptions { mode: Some(mode), owner: Some((self.uid, self.gid)), ..AtomicWriteOptions::default() };
         write(path, bytes, &options).map_err(io::Error::other)
     }
 
-    /// Promotes it as `pg_ctl promote` does, without a connection, and does not wait for the result. The files are not
-    /// synced first, because clients are waiting. From now on the server counts as one that takes writes, so that the
-    /// role does not leave it while it still may.
-    pub fn promote(&self, look: &Look) -> Result<(), Fault> {
-        let (mark, word) = (self.data.join(PROMOTED), self.data.join("promote"));
-        let who = look.postmaster().map(identity).unwrap_or_default();
-        let written = match look.is_promoted() {
-            // On a full disk a second attempt would only empty the file.
+    /// Requests promotion as `pg_ctl promote` does, without connecting or waiting. The files are not synced to disk,
+    /// because this runs during the outage.
+    ///
+    /// From now on the server counts as writable, so that no other host becomes primary while this one may accept
+    /// writes.
+    pub fn promote(&self, snapshot: &PgServerSnapshot) -> Result<(), Fault> {
+        let (marker, suffix) = (self.data.join(PROMOTION_MARKER_FILE), self.data.join("promote"));
+        let postmaster_id = snapshot.postmaster().map(identity).unwrap_or_default();
+        let written = match snapshot.is_promotion_requested() {
+            // The promotion marker already exists. Do not rewrite it, because on a full disk that would only truncate
+            // it.
             true => Ok(()),
-            false => fs::write(&mark, who).and_then(|()| ownership::give(&mark, (self.uid, self.gid))),
+            false => {
+                fs::write(&marker, postmaster_id).and_then(|()| ownership::set_owner(&marker, (self.uid, self.gid)))
+            }
         };
-        written.and_then(|()| fs::File::create(word)).map_err(|error| self.unread(&error))?;
-        self.signal(look, Signal::USR1)
+        written.and_then(|()| fs::File::create(suffix)).map_err(|error| self.file_access_fault(&error))?;
+        self.signal(snapshot, Signal::USR1)
     }
 
-    /// Called when the server takes writes: from now on its own state says so.
-    pub fn promotion_is_over(&self) {
-        // If the file stays, it names this postmaster and so says nothing about a later one.
-        let _ = fs::remove_file(self.data.join(PROMOTED));
+    /// Removes the promotion marker once the server accepts writes and its own state shows that.
+    pub fn clear_promotion_marker(&self) {
+        // A leftover marker is harmless: it identifies this postmaster, not a later one.
+        let _ = fs::remove_file(self.data.join(PROMOTION_MARKER_FILE));
     }
 
-    /// The timeline that it is on. After a promotion `pg_control` shows the old one for a while, so its log files count
-    /// too.
-    pub fn timeline(&self, control: &Control) -> u32 {
-        history::newest(&self.log_files()).unwrap_or(0).max(control.timeline)
+    /// The server's current timeline. After a promotion `pg_control` shows the old one for a while, so the files in
+    /// `pg_wal` are checked too.
+    pub fn timeline(&self, control: &PgControlData) -> u32 {
+        history::newest(&self.wal_files()).unwrap_or(0).max(control.timeline)
     }
 
-    /// The newest timeline for which it has a history file.
+    /// The newest timeline for which the server has a history file.
     pub fn newest_timeline(&self) -> u32 {
-        history::told(&self.log_files()).max().unwrap_or(0)
+        history::timelines_with_history(&self.wal_files()).max().unwrap_or(0)
     }
 
-    /// The names of all files in the folder of its log.
-    pub fn log_files(&self) -> Vec<String> {
+    /// The names of all files in `pg_wal`.
+    pub fn wal_files(&self) -> Vec<String> {
         let entries = fs::read_dir(self.data.join("pg_wal")).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
     }
 
-    /// The path of a mark that exists while `pg_rewind` works, and stays if that breaks off. Such data is inconsistent,
-    /// yet a server would start on it. The mark is beside the data directory, since `pg_rewind` deletes files that its
-    /// source does not have.
-    pub fn rewinding(&self) -> PathBuf {
-        self.beside("rewinding")
+    /// The path of a marker that exists while `pg_rewind` runs and remains if it is interrupted. The data is then
+    /// inconsistent, but PostgreSQL would still start on it. The marker is outside the data directory, because
+    /// `pg_rewind` deletes files that its source lacks.
+    pub fn rewind_marker_path(&self) -> PathBuf {
+        self.sibling_path("rewinding")
     }
 
-    /// The path `DATA.WORD`, beside the data directory.
-    pub fn beside(&self, word: &str) -> PathBuf {
-        PathBuf::from(format!("{}.{word}", self.data.display()))
+    /// The path `DATA.SUFFIX`, next to the data directory.
+    pub fn sibling_path(&self, suffix: &str) -> PathBuf {
+        PathBuf::from(format!("{}.{suffix}", self.data.display()))
     }
 
-    /// The value of a setting in the file that the server itself writes, if it is there.
-    pub fn written(&self, setting: &str) -> Option<String> {
-        Self::written_in(&self.data, setting)
+    /// A setting's value in `postgresql.auto.conf`, if it is set there.
+    pub fn auto_conf_value(&self, setting: &str) -> Option<String> {
+        Self::auto_conf_value_in(&self.data, setting)
     }
 
-    /// The same in a folder where [`Server::keep_own_files`] has put that file.
-    pub fn written_in(folder: &Path, setting: &str) -> Option<String> {
-        settings::value_of(&fs::read_to_string(folder.join(settings::FILE)).ok()?, setting)
+    /// A setting's value in the `postgresql.auto.conf` that [`LocalPgServer::copy_host_specific_files`] saved in a directory.
+    pub fn auto_conf_value_in(directory: &Path, setting: &str) -> Option<String> {
+        settings::value_of(&fs::read_to_string(directory.join(settings::AUTO_CONF_FILE)).ok()?, setting)
     }
 
-    /// The socket where it accepts its own user; `None` if it listens on none.
-    pub fn door(&self, look: &Look) -> Option<Door> {
-        let socket = look.lock.socket.as_ref()?.join(format!(".s.PGSQL.{}", look.lock.port?));
-        Some(Door { socket, user: self.owner.clone(), uid: self.uid })
+    /// The Unix socket login for the server's OS user, or `None` if it has no socket.
+    pub fn socket_login(&self, snapshot: &PgServerSnapshot) -> Option<PgSocketLogin> {
+        let socket = snapshot.lock.socket.as_ref()?.join(format!(".s.PGSQL.{}", snapshot.lock.port?));
+        Some(PgSocketLogin { socket, user: self.owner.clone(), uid: self.uid })
     }
 
-    /// Sends a signal to its postmaster.
-    pub fn signal(&self, look: &Look, signal: Signal) -> Result<(), Fault> {
-        look.postmaster().map_or(Ok(()), |postmaster| self.send(postmaster, signal))
+    /// Sends a signal to the postmaster.
+    pub fn signal(&self, snapshot: &PgServerSnapshot, signal: Signal) -> Result<(), Fault> {
+        snapshot.postmaster().map_or(Ok(()), |postmaster| self.signal_process(postmaster, signal))
     }
 
-    /// Sends a signal to one of its processes. A process that has ended is no error.
-    pub fn send(&self, process: &Seen, signal: Signal) -> Result<(), Fault> {
-        let sent = Held::hold(process).and_then(|held| held.map_or(Ok(()), |held| held.signal(signal)));
+    /// Sends a signal to one of the server's processes. It is not an error if the process has exited.
+    pub fn signal_process(&self, process: &ProcessInfo, signal: Signal) -> Result<(), Fault> {
+        let sent =
+            ProcessHandle::open(process).and_then(|handle| handle.map_or(Ok(()), |handle| handle.signal(signal)));
         sent.map_err(|error| {
-            let message = format!("{process} of {} cannot be sent {signal:?}: {error}", self.name);
+            let message = format!("cannot send {signal:?} to {process} of {}: {error}", self.name);
             Fault::new("BTN-0831", message, "Run the agent as root, or as the server's own user.")
         })
     }
 
-    /// Its `postgresql.conf`, which Debian keeps apart from the data; `None` if it is in neither place.
+    /// The server's `postgresql.conf` in Debian's configuration directory, or `None` if there is none.
     pub fn configuration(&self) -> Option<PathBuf> {
-        // A server that Debian's tools do not manage has its data directory as its name, and `join` takes that alone.
-        Some(Path::new(DEBIANS).join(&self.name).join("postgresql.conf")).filter(|file| file.is_file())
+        // A server not managed by Debian's tools is named by its absolute data directory, so `join` returns that
+        // directory.
+        Some(Path::new(DEBIAN_CONFIG_ROOT).join(&self.name).join("postgresql.conf")).filter(|file| file.is_file())
     }
 
     /// The path of a program that belongs to the server's version.
     pub fn program(&self, name: &str) -> Result<String, Fault> {
         let version = self.version.to_string();
-        let places = PROGRAMS.iter().map(|place| place.replace("{}", &version));
-        let mut paths = places.chain(ANY_PROGRAMS.map(str::to_owned)).map(|place| format!("{place}/{name}"));
+        let directories = VERSIONED_BIN_DIRECTORIES.iter().map(|place| place.replace("{}", &version));
+        let mut paths =
+            directories.chain(DEFAULT_BIN_DIRECTORIES.map(str::to_owned)).map(|place| format!("{place}/{name}"));
         paths.find(|path| Path::new(path).is_file()).ok_or_else(|| {
-            let message = format!("the program {name} of PostgreSQL {version} is not on this host");
-            Fault::new("BTN-0830", message, "Install the package that has it: postgresql-client beside postgresql.")
+            let message = format!("program {name} of PostgreSQL {version} was not found on this host");
+            Fault::new("BTN-0830", message, "Install the package that provides it, such as postgresql-client.")
         })
     }
 
-    /// Restores the server's own files after a copy of another server. `from` is the directory as it was before. Links
-    /// are not copied between servers, so one that is still there is the server's own.
-    pub fn keep_own_files(&self, from: &Path, to: &Path) -> Result<(), Fault> {
-        for name in OWN_FILES.into_iter().filter(|name| !to.join(name).is_symlink()) {
-            let kept = match fs::read(from.join(name)) {
+    /// Copies this server's host-specific files from its previous data directory `from` into a data directory that was
+    /// cloned from another server. Existing symlinks are kept: cloning does not copy them, so they are this server's
+    /// own.
+    pub fn copy_host_specific_files(&self, from: &Path, to: &Path) -> Result<(), Fault> {
+        for name in HOST_SPECIFIC_FILES.into_iter().filter(|name| !to.join(name).is_symlink()) {
+            let restored = match fs::read(from.join(name)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                read => read.and_then(|bytes| self.put(&to.join(name), &bytes, 0o600)),
+                read => read.and_then(|bytes| self.write_file(&to.join(name), &bytes, 0o600)),
             };
-            kept.map_err(|error| self.unread(&error))?;
+            restored.map_err(|error| self.file_access_fault(&error))?;
         }
         Ok(())
     }
 }
 
-/// Identifies a process even if its pid is used again later.
-fn identity(seen: &Seen) -> String {
-    format!("{} {}", seen.pid, seen.started_ticks)
+/// Identifies a process even if its pid is reused later.
+fn identity(process: &ProcessInfo) -> String {
+    format!("{} {}", process.pid, process.started_ticks)
 }
 
-fn find(place: &Place, call: &Call) -> Result<Server, String> {
-    let told = |what: &Path, error: io::Error| format!("{}: {error}", what.display());
+fn find(place: &PgServer, call: &BlockingCallHandle) -> Result<LocalPgServer, String> {
+    let describe_error = |path: &Path, error: io::Error| format!("{}: {error}", path.display());
     let (name, data) = match place {
-        Place::Installation(own) => (own.data.clone(), PathBuf::from(&own.data)),
-        Place::Cluster(name) => {
-            let (version, cluster) = name.split_once('/').ok_or("it is not written as 15/main")?;
+        PgServer::Installation(own) => (own.data.clone(), PathBuf::from(&own.data)),
+        PgServer::Cluster(name) => {
+            let (version, cluster) =
+                name.split_once('/').ok_or("the name is not in the form VERSION/CLUSTER, such as 15/main")?;
             if [version, cluster].iter().any(|part| part.is_empty() || part.starts_with('.') || part.contains('/')) {
-                return Err("it is not written as 15/main".to_owned());
+                return Err("the name is not in the form VERSION/CLUSTER, such as 15/main".to_owned());
             }
-            let file = Path::new(DEBIANS).join(name).join("postgresql.conf");
-            call.enter(&file).map_err(|error| told(&file, error))?;
-            let text = fs::read_to_string(&file).map_err(|error| told(&file, error))?;
+            let file = Path::new(DEBIAN_CONFIG_ROOT).join(name).join("postgresql.conf");
+            call.enter(&file).map_err(|error| describe_error(&file, error))?;
+            let text = fs::read_to_string(&file).map_err(|error| describe_error(&file, error))?;
             let data = settings::value_of(&text, "data_directory");
             let data = data.unwrap_or_else(|| format!("/var/lib/postgresql/{name}"));
             (name.clone(), PathBuf::from(data))
         }
     };
     if !data.is_absolute() {
-        return Err(format!("{} is no absolute path", data.display()));
+        return Err(format!("{} is not an absolute path", data.display()));
     }
     let file = data.join("PG_VERSION");
-    call.enter(&file).map_err(|error| told(&file, error))?;
-    let data = data.canonicalize().map_err(|error| told(&data, error))?;
-    let text = fs::read_to_string(&file).map_err(|error| told(&file, error))?;
+    call.enter(&file).map_err(|error| describe_error(&file, error))?;
+    let data = data.canonicalize().map_err(|error| describe_error(&data, error))?;
+    let text = fs::read_to_string(&file).map_err(|error| describe_error(&file, error))?;
     let version = text.trim().split('.').next().and_then(|major| major.parse().ok());
-    let version: u32 = version.ok_or_else(|| format!("{} says {text:?}", file.display()))?;
-    let about = data.metadata().map_err(|error| told(&data, error))?;
-    let (uid, gid) = ownership::of(&about);
-    Ok(Server { name, data, service: place.service(), version, owner: users::shown(uid), uid, gid })
+    let version: u32 = version.ok_or_else(|| format!("{} contains an invalid version: {text:?}", file.display()))?;
+    let metadata = data.metadata().map_err(|error| describe_error(&data, error))?;
+    let (uid, gid) = ownership::of(&metadata);
+    Ok(LocalPgServer { name, data, service: place.service(), version, owner: users::display_name(uid), uid, gid })
 }
 
-/// Reads `pg_control` until two readings are equal, because the server may be writing it.
-fn control_of(data: &Path) -> io::Result<Control> {
+/// Reads `pg_control` until two reads match, because the server may be writing it.
+fn read_control_file(data: &Path) -> io::Result<PgControlData> {
     let path = data.join("global/pg_control");
     let mut before = fs::read(&path)?;
     loop {
         let bytes = fs::read(&path)?;
         if bytes == before {
-            return Control::parse(&bytes).map_err(|why| io::Error::other(format!("{}: {why}", path.display())));
+            return PgControlData::parse(&bytes)
+                .map_err(|reason| io::Error::other(format!("{}: {reason}", path.display())));
         }
         before = bytes;
     }

@@ -1,88 +1,90 @@
-//! The processes of this host, read from /proc, and signals that cannot hit the wrong one.
+//! Lists this host's processes from /proc and signals them safely despite pid reuse.
 //!
-//! A pid may be given to another process between looking and signalling. So a process is held first (`held.rs`), and
-//! its start time is compared before the signal. The agent, its ancestors and pid 1 are never signalled. Processes in
-//! containers are kept apart from the host's own, even if they run the same program.
+//! A pid may be reused between listing and signalling, so a handle to the process is opened first (`handle.rs`) and its
+//! start time is compared before the signal. The agent, its ancestors and pid 1 are never signalled. Processes in
+//! containers are listed separately from the host's, even if they run the same program.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use baton_platform::system;
+use baton_platform::os;
 
-use super::blocking::{Call, Silence, ask, ask_around, ask_each};
+use super::blocking::{
+    BlockingCallError, BlockingCallHandle, detect_hung_paths, run_blocking_call, run_skipping_hung_paths,
+};
 use super::paths;
 use super::program::line;
-use super::real_path::{Enter, anywhere, real_path};
+use super::real_path::{PathAccessHook, allow_any_path, real_path};
 use super::users;
 
-#[cfg_attr(windows, path = "processes/windows/held.rs")]
-mod held;
+#[cfg_attr(windows, path = "processes/windows/handle.rs")]
+mod handle;
 mod matcher;
 #[cfg_attr(windows, path = "processes/windows/table.rs")]
 mod table;
 #[cfg(unix)]
 mod tree;
 
-pub use held::{Exit, Held, Signal, signal_if};
-pub use matcher::{Matcher, SelectorError};
+pub use handle::{ProcessExitWaiter, ProcessHandle, Signal, signal_if};
+pub use matcher::{ProcessMatcher, ProcessSelectorError};
 #[cfg(unix)]
 pub use rustix::process::Pid;
 #[cfg(windows)]
-pub use table::reach_all;
+pub use table::enable_debug_privilege;
 pub use table::{now_ticks, unit_of};
 #[cfg(unix)]
-pub use tree::{Tree, session, signal_session};
+pub use tree::{ProcessTree, session, signal_session};
 
-use table::{own_line, stat};
+use table::{protected_pids, stat};
 
-/// A process returns its command line at once, or it hangs.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Timeout for reading a command line. The read either returns at once or hangs.
+const PROC_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A process at the moment when it was read.
+/// A snapshot of one process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct ProcessInfo {
     pub pid: i32,
     pub parent: i32,
     pub group: i32,
-    /// The start in clock ticks since boot. Together with the pid it identifies a process.
+    /// Start time in clock ticks since boot. Together with the pid it identifies a process.
     pub started_ticks: u64,
     /// The executable; `None` for kernel threads and if the agent may not read it.
     pub executable: Option<PathBuf>,
     pub arguments: Vec<String>,
     pub uid: u32,
     /// The process hangs in the kernel, so its arguments cannot be read.
-    pub silent: bool,
+    pub unreadable: bool,
 }
 
-/// Short form for a person: `slon[4711]`.
-impl std::fmt::Display for Seen {
+/// Short display form: `slon[4711]`.
+impl std::fmt::Display for ProcessInfo {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let named = self.script().or(self.arguments.first().map(String::as_str)).or(self.executable());
         let name = named.unwrap_or("?");
-        write!(f, "{}[{}]", paths::last(name), self.pid)
+        write!(f, "{}[{}]", paths::last_component(name), self.pid)
     }
 }
 
-impl Seen {
-    /// The whole command line, passwords included. For comparison only; `program/line.rs` makes one that can be shown.
+impl ProcessInfo {
+    /// The full command line, including passwords. For matching only; `program/line.rs` builds a redacted one.
     pub fn command_line(&self) -> String {
         self.arguments.join(" ")
     }
 
-    /// The pid, the user and the command line without passwords, for a person who has to find out whose process it is.
-    pub fn told(&self) -> String {
-        format!("process {} of user {} ({})", self.pid, users::shown(self.uid), line::brief(&self.arguments))
+    /// Formats the pid, user and redacted command line, so that an operator can identify the process.
+    pub fn describe(&self) -> String {
+        format!("process {} of user {} ({})", self.pid, users::display_name(self.uid), line::brief(&self.arguments))
     }
 
-    /// Whether it is still the same process and not a zombie. A process whose first thread has ended lives as long as
-    /// another thread does. A process that cannot be read counts as living.
-    pub fn alive(&self) -> bool {
-        self.lives().unwrap_or(true)
+    /// Whether the same process still exists and is not a zombie. A process whose main thread has exited is alive while
+    /// any other thread runs. An unreadable process counts as alive.
+    pub fn is_alive(&self) -> bool {
+        self.try_is_alive().unwrap_or(true)
     }
 
-    fn lives(&self) -> io::Result<bool> {
-        lives(self.pid, self.started_ticks)
+    fn try_is_alive(&self) -> io::Result<bool> {
+        is_process_alive(self.pid, self.started_ticks)
     }
 
     fn is_interpreter(&self) -> bool {
@@ -105,128 +107,139 @@ impl Seen {
         (first != "-c").then_some(first.as_str())
     }
 
-    /// The files that it really runs, whatever it calls itself: its executable, and for an interpreter the script.
-    pub fn runs(&self, enter: Enter<'_>) -> Vec<PathBuf> {
+    /// Returns the files the process really runs, regardless of `argv[0]`: its executable and, for an interpreter, the
+    /// script.
+    pub fn executed_files(&self, enter: PathAccessHook<'_>) -> Vec<PathBuf> {
         let executable = self.executable().map(PathBuf::from);
         // A relative path starts at the process's working directory; `join` leaves an absolute one as it is.
-        let here = || table::folder_of(self.pid).unwrap_or_default();
-        let script = self.script().map(|script| here().join(script)).filter(|script| script.is_absolute());
+        let cwd = || table::working_directory(self.pid).unwrap_or_default();
+        let script = self.script().map(|script| cwd().join(script)).filter(|script| script.is_absolute());
         let script = script.and_then(|script| real_path(&script, enter).ok()).filter(|script| {
-            // A path that does not exist was not a script. On a share that does not answer it may exist.
-            let there = enter(script).and_then(|()| script.symlink_metadata());
-            !there.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+            // If the path does not exist, the argument was not a script. A path on an unresponsive network share may
+            // still exist.
+            let metadata = enter(script).and_then(|()| script.symlink_metadata());
+            !metadata.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
         });
         executable.into_iter().chain(script).collect()
     }
 
     fn executable(&self) -> Option<&str> {
         let executable = self.executable.as_deref().and_then(Path::to_str)?;
-        // Linux appends this if the file was replaced while the program ran, as by an upgrade.
+        // Linux appends " (deleted)" if the executable was replaced while the program ran, for example by an upgrade.
         Some(executable.strip_suffix(" (deleted)").unwrap_or(executable))
     }
 
-    /// Whether this is the program. `leads_to` is the real path of a program that was named by path.
-    fn is_program(&self, program: &str, leads_to: Option<&Path>) -> bool {
+    /// Whether this process runs `program`. If `program` is a path, `resolved_path` is that path with symlinks
+    /// resolved.
+    fn is_program(&self, program: &str, resolved_path: Option<&Path>) -> bool {
         let executable = self.executable();
         let named = [executable, self.arguments.first().map(String::as_str), self.script()];
-        let by_path = paths::has_folder(program);
+        let by_path = paths::has_directory(program);
         named.into_iter().flatten().any(|name| match by_path {
             true => {
-                paths::is_same(name, program) || leads_to.is_some_and(|real| paths::is_same_path(real, Path::new(name)))
+                paths::is_same(name, program)
+                    || resolved_path.is_some_and(|real| paths::is_same_path(real, Path::new(name)))
             }
             // `postgres: checkpointer` has overwritten its arguments, and a login shell calls itself `-bash`.
-            false => paths::is_same(paths::program_name(paths::last(name)), paths::program_name(program)),
+            false => paths::is_same(paths::program_name(paths::last_component(name)), paths::program_name(program)),
         })
     }
 }
 
 /// The processes that match a selector.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Found {
-    pub seen: Vec<Seen>,
-    /// Processes that hang and cannot be read, so they may match too.
-    pub silent: Vec<Seen>,
+pub struct ProcessMatches {
+    pub matching: Vec<ProcessInfo>,
+    /// Hung processes that cannot be read and might also match.
+    pub unreadable: Vec<ProcessInfo>,
     /// Matching processes that run in containers.
-    pub contained: Vec<Seen>,
+    pub in_containers: Vec<ProcessInfo>,
     /// Why the path of the selector's program could not be resolved.
-    pub unclear: Vec<String>,
+    pub resolve_errors: Vec<String>,
 }
 
-impl Found {
-    /// Why it is uncertain whether any process matches; `None` if one does, or if certainly none does.
-    pub fn doubt(&self) -> Option<String> {
-        let silent = self.silent.iter().map(|seen| format!("{seen} hangs in the kernel and does not say what it is"));
-        let why: Vec<String> = self.unclear.iter().cloned().chain(silent).collect();
-        (self.seen.is_empty() && !why.is_empty()).then(|| why.join("; "))
+impl ProcessMatches {
+    /// Returns why it is unknown whether any process matches; `None` if the result is certain.
+    pub fn uncertainty(&self) -> Option<String> {
+        let silent = self
+            .unreadable
+            .iter()
+            .map(|process| format!("{process} is hung in the kernel and its command line cannot be read"));
+        let reasons: Vec<String> = self.resolve_errors.iter().cloned().chain(silent).collect();
+        (self.matching.is_empty() && !reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    /// Why it is uncertain if all matches run in containers: the process that the selector means may be one of them.
-    pub fn elsewhere(&self) -> Option<String> {
-        // One is enough for the message: a server's children would all say the same.
-        let seen = self.contained.first().filter(|_| self.seen.is_empty())?;
-        Some(format!("{} runs in a container: name it by a command or a service", seen.told()))
+    /// Returns a reason for uncertainty if all matching processes run in containers, because the selector may be meant
+    /// to match one of them.
+    pub fn container_uncertainty(&self) -> Option<String> {
+        // One match is enough for the message: a server's children would all look the same.
+        let process = self.in_containers.first().filter(|_| self.matching.is_empty())?;
+        Some(format!("{} runs in a container: identify it by a command or a service instead", process.describe()))
     }
 }
 
-/// The processes of this host that match, by pid. The agent, its ancestors, pid 1, kernel threads and zombies are left
-/// out.
-pub async fn find(matcher: &Matcher) -> Result<Found, SelectorError> {
+/// Returns this host's matching processes, sorted by pid. Excludes the agent, its ancestors, pid 1, kernel threads and
+/// zombies.
+pub async fn find(matcher: &ProcessMatcher) -> Result<ProcessMatches, ProcessSelectorError> {
     find_among(matcher, None).await
 }
 
 /// As [`find`], but only among these pids if some are given.
-pub async fn find_among(matcher: &Matcher, pids: Option<Vec<i32>>) -> Result<Found, SelectorError> {
+pub async fn find_among(
+    matcher: &ProcessMatcher,
+    pids: Option<Vec<i32>>,
+) -> Result<ProcessMatches, ProcessSelectorError> {
     let uid = matcher.uid().await?;
     let matcher = matcher.clone();
-    let look = move |call: &Call| -> io::Result<Found> {
-        let enter = |place: &Path| call.enter(place);
-        let wanted = matcher.resolved(uid, &enter);
-        let unclear = wanted.unclear.iter().cloned().collect();
-        let mut found = Found { unclear, ..Found::default() };
-        let untouchable = own_line();
-        let meant = pids.clone().map_or_else(table::pids, Ok)?.into_iter().filter(|pid| !untouchable.contains(pid));
-        for process in read_all(meant, &enter)? {
-            let list = match (wanted.matches(&process), wanted.may_match(&process)) {
+    let scan = move |call: &BlockingCallHandle| -> io::Result<ProcessMatches> {
+        let enter = |path: &Path| call.enter(path);
+        let resolved = matcher.resolved(uid, &enter);
+        let unclear = resolved.resolve_error.iter().cloned().collect();
+        let mut found = ProcessMatches { resolve_errors: unclear, ..ProcessMatches::default() };
+        let protected = protected_pids();
+        let candidates = pids.clone().map_or_else(table::pids, Ok)?.into_iter().filter(|pid| !protected.contains(pid));
+        for process in read_all(candidates, &enter)? {
+            let list = match (resolved.matches(&process), resolved.may_match(&process)) {
                 (false, false) => continue,
-                _ if !table::is_ours(process.pid) => &mut found.contained,
-                (true, _) => &mut found.seen,
-                (false, true) => &mut found.silent,
+                _ if !table::is_host_process(process.pid) => &mut found.in_containers,
+                (true, _) => &mut found.matching,
+                (false, true) => &mut found.unreadable,
             };
             list.push(process);
         }
         Ok(found)
     };
-    Ok(ask_all(look).await?)
+    Ok(scan_processes(scan).await?)
 }
 
 /// All processes of this host outside of containers, by pid.
-pub async fn all() -> Result<Vec<Seen>, Silence> {
-    let look = |call: &Call| -> io::Result<Vec<Seen>> {
-        let ours = table::pids()?.into_iter().filter(|pid| table::is_ours(*pid));
-        read_all(ours, &|place| call.enter(place))
+pub async fn all() -> Result<Vec<ProcessInfo>, BlockingCallError> {
+    let scan = |call: &BlockingCallHandle| -> io::Result<Vec<ProcessInfo>> {
+        let ours = table::pids()?.into_iter().filter(|pid| table::is_host_process(*pid));
+        read_all(ours, &|path| call.enter(path))
     };
-    ask_all(look).await
+    scan_processes(scan).await
 }
 
-/// As [`ask_around`], for a look at every process. After the first one that hangs, all others are checked at once: a
-/// server that waits for a dead share may have a hundred such processes.
-async fn ask_all<T: Send + 'static>(
-    look: impl Fn(&Call) -> io::Result<T> + Clone + Send + 'static,
-) -> Result<T, Silence> {
+/// Runs a scan of all processes like [`run_skipping_hung_paths`]. After the first hung process, the others are checked
+/// concurrently, because a server blocked on a dead network share may have a hundred hung processes.
+async fn scan_processes<T: Send + 'static>(
+    scan: impl Fn(&BlockingCallHandle) -> io::Result<T> + Clone + Send + 'static,
+) -> Result<T, BlockingCallError> {
     loop {
-        match ask(PATIENCE, look.clone()).await {
-            Err(Silence::At(place)) if place.starts_with("/proc") => {
-                let read = |call: &Call, pid: i32| drop(table::read(pid, &|place| call.enter(place)));
-                ask_each(PATIENCE, table::pids().unwrap_or_default(), read).await;
+        match run_blocking_call(PROC_READ_TIMEOUT, scan.clone()).await {
+            Err(BlockingCallError::Hung(path)) if path.starts_with("/proc") => {
+                let read = |call: &BlockingCallHandle, pid: i32| drop(table::read(pid, &|path| call.enter(path)));
+                detect_hung_paths(PROC_READ_TIMEOUT, table::pids().unwrap_or_default(), read).await;
             }
-            Err(Silence::At(_)) => {}
-            told => return told?.map_err(|error| Silence::Processes(error.to_string())),
+            Err(BlockingCallError::Hung(_)) => {}
+            result => return result?.map_err(|error| BlockingCallError::Processes(error.to_string())),
         }
     }
 }
 
-fn read_all(pids: impl IntoIterator<Item = i32>, enter: Enter<'_>) -> io::Result<Vec<Seen>> {
-    let mut processes: Vec<Seen> = Vec::new();
+fn read_all(pids: impl IntoIterator<Item = i32>, enter: PathAccessHook<'_>) -> io::Result<Vec<ProcessInfo>> {
+    let mut processes: Vec<ProcessInfo> = Vec::new();
     for pid in pids {
         processes.extend(table::read(pid, enter)?);
     }
@@ -234,78 +247,83 @@ fn read_all(pids: impl IntoIterator<Item = i32>, enter: Enter<'_>) -> io::Result
     Ok(processes)
 }
 
-/// The processes that run one of these programs and have this working directory, whoever their parent is. This finds a
+/// Returns the processes that run one of these programs in this working directory, regardless of parent. This finds a
 /// server's children after the server has died.
-pub async fn working_in(folder: &Path, programs: &'static [&'static str]) -> Result<Vec<Seen>, Silence> {
-    let folder = folder.to_owned();
-    let look = move |call: &Call| -> io::Result<Vec<Seen>> {
-        let is_there = |pid: &i32| table::works_in(*pid, &folder, &|place| call.enter(place));
-        let runs = |seen: &Seen| seen.executable().is_some_and(|path| programs.contains(&paths::last(path)));
-        let found = read_all(table::pids()?.into_iter().filter(is_there), &|place| call.enter(place))?;
+pub async fn find_by_working_directory(
+    directory: &Path,
+    programs: &'static [&'static str],
+) -> Result<Vec<ProcessInfo>, BlockingCallError> {
+    let directory = directory.to_owned();
+    let scan = move |call: &BlockingCallHandle| -> io::Result<Vec<ProcessInfo>> {
+        let has_cwd = |pid: &i32| table::has_working_directory(*pid, &directory, &|place| call.enter(place));
+        let runs = |process: &ProcessInfo| {
+            process.executable().is_some_and(|path| programs.contains(&paths::last_component(path)))
+        };
+        let found = read_all(table::pids()?.into_iter().filter(has_cwd), &|place| call.enter(place))?;
         Ok(found.into_iter().filter(runs).collect())
     };
-    ask_all(look).await
+    scan_processes(scan).await
 }
 
-/// One process; `None` if it has ended, is a zombie or is a kernel thread. This call may hang if the process does, so
-/// threads that must go on cannot use it.
-pub fn look(pid: i32) -> Option<Seen> {
-    table::read(pid, &anywhere).ok().flatten()
+/// Reads one process; `None` if it has exited, is a zombie or is a kernel thread. Blocks if the process is hung, so do
+/// not call it on threads that must stay responsive.
+pub fn read_process(pid: i32) -> Option<ProcessInfo> {
+    table::read(pid, &allow_any_path).ok().flatten()
 }
 
-/// Whether the process with this pid and start still lives; an error if that cannot be read.
-fn lives(pid: i32, started_ticks: u64) -> io::Result<bool> {
-    Ok(table::look_up(pid)?.is_some_and(|stat| stat.started_ticks == started_ticks && !stat.ended()))
+/// Whether the process with this pid and start time is alive; an error if it cannot be read.
+fn is_process_alive(pid: i32, started_ticks: u64) -> io::Result<bool> {
+    Ok(table::try_stat(pid)?.is_some_and(|stat| stat.started_ticks == started_ticks && !stat.has_exited()))
 }
 
-/// Whether no process with this pid lives. One that cannot be read counts as living.
+/// Whether no live process has this pid. An unreadable process counts as alive.
 pub fn is_gone(pid: i32) -> bool {
-    table::look_up(pid).is_ok_and(|found| found.is_none_or(|stat| stat.ended()))
+    table::try_stat(pid).is_ok_and(|found| found.is_none_or(|stat| stat.has_exited()))
 }
 
-/// Whether the process with this pid is a zombie. Its pid stays taken until its parent has waited for it.
-pub fn is_unasked(pid: i32) -> bool {
-    stat(pid).is_some_and(|stat| stat.ended())
+/// Whether the process is a zombie. Its pid stays in use until the parent reaps it.
+pub fn is_zombie(pid: i32) -> bool {
+    stat(pid).is_some_and(|stat| stat.has_exited())
 }
 
-/// When the process with this pid started; `None` if none lives.
-pub fn started(pid: i32) -> Option<u64> {
-    stat(pid).filter(|stat| !stat.ended()).map(|stat| stat.started_ticks)
+/// Returns the start time of the live process with this pid, if any.
+pub fn start_ticks(pid: i32) -> Option<u64> {
+    stat(pid).filter(|stat| !stat.has_exited()).map(|stat| stat.started_ticks)
 }
 
-/// How long the process with this pid has lived; `None` if none lives.
+/// Returns the age of the live process with this pid, if any.
 pub fn age(pid: i32) -> Option<Duration> {
-    let ticks = now_ticks().saturating_sub(started(pid)?);
+    let ticks = now_ticks().saturating_sub(start_ticks(pid)?);
     Some(Duration::from_millis(ticks * 1_000 / table::ticks_per_second()))
 }
 
-/// Of these processes, those that are ending: they still exist, but have no memory left from which they could be
-/// recognised.
-pub async fn leaving(processes: Vec<Seen>) -> Result<Vec<Seen>, Silence> {
-    let look = move |call: &Call| -> Vec<Seen> {
-        let is_unnamed = |seen: &Seen| matches!(table::read(seen.pid, &|place| call.enter(place)), Ok(None));
-        let leaves = |seen: &&Seen| seen.alive() && is_unnamed(seen);
+/// Returns those of the processes that are exiting: they still exist, but have released the memory that identifies
+/// them.
+pub async fn filter_exiting(processes: Vec<ProcessInfo>) -> Result<Vec<ProcessInfo>, BlockingCallError> {
+    let scan = move |call: &BlockingCallHandle| -> Vec<ProcessInfo> {
+        let is_unnamed = |process: &ProcessInfo| matches!(table::read(process.pid, &|path| call.enter(path)), Ok(None));
+        let leaves = |process: &&ProcessInfo| process.is_alive() && is_unnamed(process);
         processes.iter().filter(leaves).cloned().collect()
     };
-    ask_around(PATIENCE, look).await
+    run_skipping_hung_paths(PROC_READ_TIMEOUT, scan).await
 }
 
-/// How long the machine has been up, time asleep included.
+/// Returns the system uptime, including time suspended.
 pub fn uptime() -> Duration {
-    Duration::from_millis(system::boot_ms())
+    Duration::from_millis(os::boot_ms())
 }
 
-/// Who started a process, for a person: its parent, or its unit if the parent is systemd.
-pub async fn origin_of(process: &Seen) -> String {
+/// Describes what started a process: its parent, or its unit if the parent is systemd.
+pub async fn describe_origin(process: &ProcessInfo) -> String {
     let unit = unit_of(process.pid);
     let pid = process.parent;
-    let read = move |call: &Call| table::read(pid, &|place| call.enter(place)).ok().flatten();
-    let parent = ask_around(PATIENCE, read).await;
+    let read = move |call: &BlockingCallHandle| table::read(pid, &|path| call.enter(path)).ok().flatten();
+    let parent = run_skipping_hung_paths(PROC_READ_TIMEOUT, read).await;
     match (pid, unit, parent.ok().flatten()) {
         (0 | 1, Some(unit), _) => format!("the unit {unit}"),
-        (0 | 1, None, _) => "a process that has ended since, or init".to_owned(),
+        (0 | 1, None, _) => "init or a process that has since exited".to_owned(),
         (_, _, Some(parent)) => format!("{parent} ({})", line::short(&parent.arguments)),
-        (pid, _, None) => format!("process {pid}, which is gone"),
+        (pid, _, None) => format!("process {pid}, which has exited"),
     }
 }
 

@@ -1,10 +1,10 @@
-//! Runs programs: each in a session of its own, and ended as a whole.
+//! Runs programs, each in its own session that is terminated as a whole.
 //!
-//! A program gets an argument vector and no shell, and an environment that inherits nothing. Its output goes into the
-//! task's output as it comes. When the task ends, no process is left. The caller has checked the policy.
+//! A program gets an argument vector, no shell and a clean environment. Its output is streamed to the task's output. No
+//! process survives the task. The caller has checked the policy.
 //!
-//! If the agent itself is killed, the program ends too (`PR_SET_PDEATHSIG`). What that had started is killed when the
-//! agent comes back (see [`leftovers`]), before anything is observed.
+//! If the agent is killed, the program is killed too (`PR_SET_PDEATHSIG`). Its descendants are killed when the agent
+//! restarts (see [`orphans`]), before any state is observed.
 
 use std::{
     fs::File,
@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use baton_model::{action::exec::Command, outcome::Fault};
+use baton_model::{action::exec::CommandSpec, outcome::Fault};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     process::{Child, ChildStderr, ChildStdout},
@@ -24,96 +24,96 @@ use tokio::{
 };
 
 use super::{
-    blocking::{self, Call},
-    room,
-    users::{self, User},
+    blocking::{self, BlockingCallHandle},
+    resources,
+    users::{self, OsUser},
 };
 use crate::{
-    action::Context,
+    action::ActionContext,
     output,
     secrets::{SECRET_BYTES_MAX, Secret},
 };
 
-pub mod client;
+pub mod db_client_errors;
 #[cfg_attr(unix, path = "program/launch/unix.rs")]
 #[cfg_attr(windows, path = "program/launch/windows.rs")]
 mod launch;
-#[cfg_attr(windows, path = "program/windows/leftovers.rs")]
-pub mod leftovers;
+#[cfg_attr(windows, path = "program/windows/orphans.rs")]
+pub mod orphans;
 pub mod line;
 #[cfg_attr(windows, path = "program/windows/session.rs")]
 pub mod session;
 
-pub use launch::{FOLDERS, bind_to_agent, set_apart};
-pub use session::Session;
+pub use launch::{DEFAULT_PATH, bind_to_agent, detach};
+pub use session::ProgramSession;
 
-/// The code of a fault that says that a part of an ended program still runs. No observation can settle what that part
-/// will do.
-pub const STILL_RUNS: &str = "BTN-0469";
-/// The code of a fault that says that nothing of an ended program runs any more. Coordinators rely on it.
-pub const ALL_KILLED: &str = "BTN-0442";
-/// The time between TERM and KILL when a task is ended.
-pub const GRACE: Duration = Duration::from_secs(2);
-/// How long output is still read after the program has ended, if a process in the background keeps the pipe open.
-const DRAIN: Duration = Duration::from_millis(500);
-/// For how many programs this reading goes on in the background. Beyond that the pipe is closed, and the next write to
-/// it gets SIGPIPE.
-const LEFT_BEHIND_MAX: usize = 256;
-static LEFT_BEHIND: Semaphore = Semaphore::const_new(LEFT_BEHIND_MAX);
+/// Error code for a killed program of which some processes are still running. They may still change the host, so
+/// checking its state is inconclusive.
+pub const KILL_INCOMPLETE: &str = "BTN-0469";
+/// Error code for a killed program whose processes have all exited. The coordinators check for this code.
+pub const ALL_KILLED: &str = baton_model::error_code::PROCESS_TREE_KILLED;
+/// Time between TERM and KILL when a task is cancelled.
+pub const KILL_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// How long to read output after the program exits, if a background process keeps the pipe open.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of programs whose output is drained in the background. Beyond that the pipe is closed, and the next
+/// write to it gets SIGPIPE.
+const BACKGROUND_DRAINS_MAX: usize = 256;
+static BACKGROUND_DRAINS: Semaphore = Semaphore::const_new(BACKGROUND_DRAINS_MAX);
 
 /// A program to run. The caller has checked it against the policy.
 #[derive(Debug, Clone, Default)]
-pub struct Program {
+pub struct ProgramSpec {
     pub argv: Vec<String>,
-    /// Variables in addition to `PATH` and `LANG`, and with a user `HOME`, `USER` and `LOGNAME`.
+    /// Environment variables to set in addition to the defaults. The defaults are `PATH` and `LANG`, plus `HOME`,
+    /// `USER` and `LOGNAME` if a user is given.
     pub environment: Vec<(String, Secret)>,
     pub user: Option<String>,
     pub directory: Option<PathBuf>,
     pub stdin: Option<Secret>,
-    pub capture: Capture,
+    pub capture: OutputCaptureMode,
 }
 
 /// Which output is returned to the caller, at most [`CAPTURE_BYTES_MAX`] of each stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Capture {
-    /// None: all of it goes into the task's output.
+pub enum OutputCaptureMode {
+    /// Capture nothing; all output goes to the task's output.
     #[default]
     Nothing,
-    /// All of it, and it goes into the task's output too.
+    /// Capture both streams and also copy them to the task's output.
     Copy,
-    /// Standard output is the answer and does not go into the task's output. Standard error is returned too, and goes
-    /// there as well.
-    Answer,
+    /// Capture both streams, but copy only standard error to the task's output.
+    Response,
 }
 
-/// The most that is returned of each captured stream.
+/// Maximum bytes captured per stream.
 pub const CAPTURE_BYTES_MAX: usize = 1 << 20;
 
-/// How much of the end of a captured output is searched for its last line. It is twice the longest secret, so that a
-/// secret in that line is seen whole.
-const END_BYTES_MAX: usize = 2 * SECRET_BYTES_MAX;
+/// The number of trailing bytes of captured output that are searched for the last line. It is twice the maximum secret
+/// length, so that a secret in that line is fully redacted.
+const TAIL_BYTES_MAX: usize = 2 * SECRET_BYTES_MAX;
 
-/// A program that has ended by itself.
+/// The exit status and output of a program that exited on its own.
 #[derive(Debug)]
-pub struct Ended {
+pub struct ProgramOutput {
     pub status: ExitStatus,
-    /// Filled if [`Capture`] asked for it. It may contain secrets.
+    /// The captured standard output, if capturing was requested. It may contain secrets.
     pub stdout: Vec<u8>,
-    /// As `stdout`.
+    /// The captured standard error, if capturing was requested. It may contain secrets.
     pub stderr: Vec<u8>,
     /// The last line of the task's output.
-    told: Option<String>,
+    last_output_line: Option<String>,
 }
 
-impl Ended {
+impl ProgramOutput {
     pub fn code(&self) -> Option<i32> {
         self.status.code()
     }
     pub fn is_success(&self) -> bool {
         self.status.success()
     }
-    /// How it ended: `exit code 3` or `signal 9`.
-    pub fn how(&self) -> String {
+    /// Formats the exit status: `exit code 3` or `signal 9`.
+    pub fn format_status(&self) -> String {
         match (self.status.code(), launch::signal_of(self.status)) {
             // Windows ends a crashed program with such a code, whose hexadecimal form names the reason.
             (Some(code), _) if code < 0 => format!("exit code {code} ({code:#010X})"),
@@ -122,58 +122,58 @@ impl Ended {
             (None, None) => self.status.to_string(),
         }
     }
-    /// The last line that it printed, without secrets and shortened; `None` if it printed nothing.
-    pub fn last_line(&self, context: &Context) -> Option<String> {
-        let captured = [&self.stdout, &self.stderr].into_iter().find_map(|said| last_line_of(said, context));
-        captured.or_else(|| self.told.clone())
+    /// Returns the last output line, redacted and truncated; `None` if there was no output.
+    pub fn last_line(&self, context: &ActionContext) -> Option<String> {
+        let captured = [&self.stdout, &self.stderr].into_iter().find_map(|bytes| last_line_of(bytes, context));
+        captured.or_else(|| self.last_output_line.clone())
     }
-    /// The last captured line with its stream, to follow how the program ended: `, "ERR …" on standard error`. After a
-    /// failure standard error is preferred, and otherwise standard output.
-    pub fn quoted(&self, context: &Context) -> String {
-        let (answer, complaint) = ((&self.stdout, ""), (&self.stderr, " on standard error"));
-        let order = if self.is_success() { [answer, complaint] } else { [complaint, answer] };
-        let said = order.into_iter().find_map(|(said, stream)| Some((last_line_of(said, context)?, stream)));
-        said.map_or_else(String::new, |(line, stream)| format!(", {line:?}{stream}"))
+    /// Formats the last captured line and its stream as a suffix for the exit status: `, "ERR …" on standard error`.
+    /// Prefers standard error after a failure, and standard output otherwise.
+    pub fn quoted_last_line(&self, context: &ActionContext) -> String {
+        let (out, err) = ((&self.stdout, ""), (&self.stderr, " on standard error"));
+        let order = if self.is_success() { [out, err] } else { [err, out] };
+        let bytes = order.into_iter().find_map(|(bytes, stream)| Some((last_line_of(bytes, context)?, stream)));
+        bytes.map_or_else(String::new, |(line, stream)| format!(", {line:?}{stream}"))
     }
-    /// The last line as the end of a sentence about how the program ended.
-    pub fn last_words(&self, context: &Context) -> String {
+    /// Formats the last output line as a suffix for a message about the exit status.
+    pub fn last_line_suffix(&self, context: &ActionContext) -> String {
         self.last_line(context).map_or_else(|| " and printed nothing".to_owned(), |line| format!(": {line}"))
     }
 }
 
-fn last_line_of(said: &[u8], context: &Context) -> Option<String> {
-    let end = &said[said.len().saturating_sub(END_BYTES_MAX)..];
+fn last_line_of(bytes: &[u8], context: &ActionContext) -> Option<String> {
+    let end = &bytes[bytes.len().saturating_sub(TAIL_BYTES_MAX)..];
     output::last_line(&context.redact(&String::from_utf8_lossy(end)))
 }
 
 #[cfg(test)]
-impl Ended {
+impl ProgramOutput {
     /// For tests: a program that ended with this code and output.
     pub fn with(code: i32, stdout: &str, stderr: &str) -> Self {
         let status = launch::status_of(code);
-        Self { status, stdout: stdout.into(), stderr: stderr.into(), told: None }
+        Self { status, stdout: stdout.into(), stderr: stderr.into(), last_output_line: None }
     }
 }
 
-/// Why a program has no exit status.
+/// Why a program produced no exit status.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum ProgramError {
-    /// It was never started.
+    /// The program was never started.
     #[error(transparent)]
     NotStarted(Fault),
-    /// The task was ended while the program ran. The program was ended with all that it had started.
+    /// The task was cancelled while the program ran. The program and its descendants were killed.
     #[error(transparent)]
-    Ended(Fault),
+    Killed(Fault),
     /// The program was started, and waiting for it failed.
     #[error(transparent)]
-    Lost(Fault),
+    WaitFailed(Fault),
 }
 
-impl From<ProgramError> for crate::action::Failure {
+impl From<ProgramError> for crate::action::ActionFailure {
     fn from(error: ProgramError) -> Self {
         match error {
             ProgramError::NotStarted(fault) => Self::Failed(fault),
-            ProgramError::Ended(fault) | ProgramError::Lost(fault) => Self::Unclear(fault),
+            ProgramError::Killed(fault) | ProgramError::WaitFailed(fault) => Self::UnknownOutcome(fault),
         }
     }
 }
@@ -181,18 +181,18 @@ impl From<ProgramError> for crate::action::Failure {
 impl ProgramError {
     pub fn fault(self) -> Fault {
         match self {
-            Self::NotStarted(fault) | Self::Ended(fault) | Self::Lost(fault) => fault,
+            Self::NotStarted(fault) | Self::Killed(fault) | Self::WaitFailed(fault) => fault,
         }
     }
 }
 
-impl Program {
+impl ProgramSpec {
     pub fn new<S: Into<String>>(argv: impl IntoIterator<Item = S>) -> Self {
         Self { argv: argv.into_iter().map(Into::into).collect(), ..Self::default() }
     }
 
-    /// A command of the runbook with its secrets filled in.
-    pub async fn from_command(command: &Command, context: &Context) -> Result<Self, Fault> {
+    /// Builds a program from a runbook command, resolving its secrets.
+    pub async fn from_command(command: &CommandSpec, context: &ActionContext) -> Result<Self, Fault> {
         let mut environment = Vec::with_capacity(command.environment.len());
         for (name, text) in &command.environment {
             environment.push((name.clone(), context.resolve(text).await?));
@@ -203,30 +203,30 @@ impl Program {
             user: command.user.clone(),
             directory: command.directory.clone().map(PathBuf::from),
             stdin: None,
-            capture: Capture::Nothing,
+            capture: OutputCaptureMode::Nothing,
         })
     }
 
-    /// Runs the program to its end. If the task is cancelled or overdue, its whole [`Session`] is ended.
-    pub async fn run(&self, context: &Context) -> Result<Ended, ProgramError> {
+    /// Runs the program to completion. If the task is cancelled or times out, the whole [`ProgramSession`] is terminated.
+    pub async fn run(&self, context: &ActionContext) -> Result<ProgramOutput, ProgramError> {
         let before = context.output().length();
-        let shown = self.argv.first().cloned().unwrap_or_default();
+        let name = self.argv.first().cloned().unwrap_or_default();
         let (thread, until) = mpsc::channel();
         let mut child = tokio::select! {
             biased;
             started = self.start(context, until) => started?,
             () = context.cancelled() => {
-                let message = format!("{shown:?} had not started yet: {}", why_ended(context));
-                return Err(ProgramError::Ended(Fault::new(ALL_KILLED, message, "")));
+                let message = format!("{name:?} had not started yet: {}", cancellation_reason(context));
+                return Err(ProgramError::Killed(Fault::new(ALL_KILLED, message, "")));
             }
         };
-        // Declared after `child`, so that it is dropped first: until the leader has been waited for, its pid is the
-        // session's number.
-        let mut session = Session::of(&child, Some(thread)).map_err(|error| self.not_started(error))?;
+        // Declare `session` after `child`, so that it is dropped first. Once the child is reaped, its pid no longer
+        // identifies the session.
+        let mut session = ProgramSession::of(&child, Some(thread)).map_err(|error| self.not_started(error))?;
 
         let stdin = child.stdin.take();
         let (mut stdout, mut stderr) = (child.stdout.take().expect("piped"), child.stderr.take().expect("piped"));
-        let (mut captured, mut complaints) = (Vec::new(), Vec::new());
+        let (mut captured, mut captured_stderr) = (Vec::new(), Vec::new());
         let feed = async {
             if let (Some(mut pipe), Some(text)) = (stdin, &self.stdin) {
                 // A program that does not read its input is not an error.
@@ -234,13 +234,19 @@ impl Program {
             }
         };
         let both = async {
-            let (said, complained) = match self.capture {
-                Capture::Nothing => (Keep::Nothing, Keep::Nothing),
-                Capture::Copy => (Keep::Too(&mut captured), Keep::Too(&mut complaints)),
-                Capture::Answer => (Keep::Only(&mut captured), Keep::Too(&mut complaints)),
+            let (bytes, stderr_mode) = match self.capture {
+                OutputCaptureMode::Nothing => (StreamCaptureMode::Nothing, StreamCaptureMode::Nothing),
+                OutputCaptureMode::Copy => (
+                    StreamCaptureMode::CaptureAndLog(&mut captured),
+                    StreamCaptureMode::CaptureAndLog(&mut captured_stderr),
+                ),
+                OutputCaptureMode::Response => (
+                    StreamCaptureMode::CaptureOnly(&mut captured),
+                    StreamCaptureMode::CaptureAndLog(&mut captured_stderr),
+                ),
             };
-            // Standard output is read first, so that of two streams written at once the error comes last.
-            tokio::join!(biased; copy(&mut stdout, context, said), copy(&mut stderr, context, complained), feed);
+            // Read standard output first, so that if both streams are written at once, the error text appears last.
+            tokio::join!(biased; copy(&mut stdout, context, bytes), copy(&mut stderr, context, stderr_mode), feed);
         };
         let mut both = Box::pin(both);
         let mut drained = false;
@@ -253,65 +259,67 @@ impl Program {
             }
         };
         let Some(status) = ended else {
-            let left = {
-                let mut ending = std::pin::pin!(session.end());
-                // Output is still read while the session ends. A process outside of the session that holds the pipe is
-                // not waited for.
+            let survivors = {
+                let mut ending = std::pin::pin!(session.terminate());
+                // Keep reading output while the program's processes are terminated. Do not wait for a process outside
+                // its session that still holds the pipe.
                 let listen = async {
                     if !drained {
                         both.as_mut().await;
                     }
                 };
                 tokio::select! {
-                    left = &mut ending => left,
+                    survivors = &mut ending => survivors,
                     () = listen => ending.await,
                 }
             };
-            let why = why_ended(context);
-            if !left.is_empty() {
-                let left = left.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
-                return Err(ProgramError::Ended(Fault::new(
-                    STILL_RUNS,
-                    format!("{shown:?} was killed ({why}), and of what it had started pid {left} cannot be ended"),
-                    "See on the host what it hangs on, and end it by hand.",
+            let reason = cancellation_reason(context);
+            if !survivors.is_empty() {
+                let survivors = survivors.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
+                return Err(ProgramError::Killed(Fault::new(
+                    KILL_INCOMPLETE,
+                    format!(
+                        "{name:?} was killed ({reason}), but its child processes with pid {survivors} could not be terminated"
+                    ),
+                    "Check on the host what the processes are blocked on, and terminate them manually.",
                 )));
             }
             let _ = child.wait().await;
-            session.reaped();
-            let told = context.output().last_line(before);
-            let told = told.map_or_else(String::new, |line| format!("; it had printed last: {line}"));
-            return Err(ProgramError::Ended(Fault::new(
+            session.mark_reaped();
+            let last_line = context.output().last_line(before);
+            let last_line = last_line.map_or_else(String::new, |line| format!("; last output: {line}"));
+            return Err(ProgramError::Killed(Fault::new(
                 ALL_KILLED,
-                format!("{shown:?} and all that it had started were killed: {why}{told}"),
+                format!("{name:?} and all its child processes were killed: {reason}{last_line}"),
                 "",
             )));
         };
-        session.reaped();
+        session.mark_reaped();
         if !drained {
-            // A process in the background may hold the pipe for ever. The task is over all the same.
-            drained = tokio::time::timeout(DRAIN, &mut both).await.is_ok();
+            // A background process may hold the pipe open forever. The task finishes anyway.
+            drained = tokio::time::timeout(DRAIN_TIMEOUT, &mut both).await.is_ok();
         }
         drop(both);
         if !drained {
             drain(stdout, stderr);
         }
         let status = status.map_err(|error| {
-            ProgramError::Lost(Fault::new("BTN-0443", format!("cannot wait for {shown:?}: {error}"), ""))
+            ProgramError::WaitFailed(Fault::new("BTN-0443", format!("cannot wait for {name:?}: {error}"), ""))
         })?;
-        let told = context.output().last_line(before);
-        Ok(Ended { status, stdout: captured, stderr: complaints, told })
+        let last_line = context.output().last_line(before);
+        Ok(ProgramOutput { status, stdout: captured, stderr: captured_stderr, last_output_line: last_line })
     }
 
-    /// Starts the program on a thread that stays as long as the program does, because the kernel kills the program when
-    /// that thread ends (see [`Program::command`]). The files needed for the start may be on a share that does not
-    /// answer.
-    async fn start(&self, context: &Context, until: mpsc::Receiver<()>) -> Result<Child, ProgramError> {
+    /// Starts the program on a thread that outlives it, because the kernel kills the program when that thread exits
+    /// (see [`ProgramSpec::command`]). The files needed to start it may be on an unresponsive network share.
+    async fn start(&self, context: &ActionContext, until: mpsc::Receiver<()>) -> Result<Child, ProgramError> {
         let account = match &self.user {
             None => None,
             Some(name) => {
-                let found = users::find(name, context.patience()).await.map_err(|error| self.not_started(error))?;
+                let found =
+                    users::find(name, context.lookup_timeout()).await.map_err(|error| self.not_started(error))?;
                 let unknown =
-                    || io::Error::new(io::ErrorKind::NotFound, format!("there is no user {name:?} on this host"));
+                    || io::Error::new(io::ErrorKind::NotFound, format!("user {name:?} does not exist on this host"));
                 Some(found.ok_or_else(unknown).map_err(|error| self.not_started(error))?)
             }
         };
@@ -319,23 +327,23 @@ impl Program {
         let program = PathBuf::from(self.argv.first().cloned().unwrap_or_default());
         let directory = self.directory.clone();
         let runtime = runtime::Handle::current();
-        let start = move |call: &Call| {
-            // If a share hangs, it should hang here, before there is a process.
-            for place in directory.iter().chain([&program]) {
-                call.enter(place)?;
-                if place.metadata().is_ok_and(|found| found.is_file()) {
-                    let _ = File::open(place).and_then(|mut file| file.read_exact(&mut [0]));
+        let start = move |call: &BlockingCallHandle| {
+            // If a network share hangs, block here, before a process exists.
+            for path in directory.iter().chain([&program]) {
+                call.enter(path)?;
+                if path.metadata().is_ok_and(|found| found.is_file()) {
+                    let _ = File::open(path).and_then(|mut file| file.read_exact(&mut [0]));
                 }
             }
             call.enter(&program)?;
-            // From here on there is no time limit, since a busy host may be slow.
+            // Stop tracking the path, which lifts the stall timeout: starting the process may be slow on a busy host.
             call.leave();
             let _runtime = runtime.enter();
             command.spawn()
         };
-        match blocking::ask_and_stay(context.patience(), until, start).await {
+        match blocking::run_and_keep_thread(context.lookup_timeout(), until, start).await {
             Ok(started) => started.map_err(|error| self.not_started(error)),
-            Err(silence) => Err(ProgramError::NotStarted(silence.into())),
+            Err(unresponsive) => Err(ProgramError::NotStarted(unresponsive.into())),
         }
     }
 
@@ -344,8 +352,9 @@ impl Program {
         ProgramError::NotStarted(cannot_start(program, &error))
     }
 
-    fn command(&self, context: &Context, account: Option<User>) -> io::Result<tokio::process::Command> {
-        let (program, arguments) = self.argv.split_first().ok_or_else(|| io::Error::other("no program is named"))?;
+    fn command(&self, context: &ActionContext, account: Option<OsUser>) -> io::Result<tokio::process::Command> {
+        let (program, arguments) =
+            self.argv.split_first().ok_or_else(|| io::Error::other("no program is specified"))?;
         let mut command = tokio::process::Command::new(program);
         command
             .args(arguments)
@@ -355,24 +364,24 @@ impl Program {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true);
-        launch::surround(&mut command, account.as_ref())?;
+        launch::set_base_environment(&mut command, account.as_ref())?;
         for (name, value) in &self.environment {
             command.env(name, value.expose());
         }
-        // Set last, so that nothing overwrites it: the program is found again by it.
+        // Set last so that nothing overwrites it: this variable identifies the task's processes later.
         if let Some(task) = context.task() {
-            command.env(leftovers::MARK, task.to_string());
+            command.env(orphans::TASK_ENV_VAR, task.to_string());
         }
-        launch::bind(&mut command, account, context)?;
+        launch::configure_child(&mut command, account, context)?;
         Ok(command)
     }
 }
 
-/// Fails if the program certainly cannot be started. A share that does not answer proves nothing.
-pub async fn check_executable(program: &str, patience: Duration) -> Result<(), Fault> {
+/// Fails if the program definitely cannot be started. An unresponsive network share is not a failure.
+pub async fn check_executable(program: &str, timeout: Duration) -> Result<(), Fault> {
     let path = PathBuf::from(program);
-    let look = move |call: &Call| call.enter(&path).and_then(|()| launch::is_executable(&path));
-    match blocking::ask(patience, look).await {
+    let check = move |call: &BlockingCallHandle| call.enter(&path).and_then(|()| launch::is_executable(&path));
+    match blocking::run_blocking_call(timeout, check).await {
         Ok(Ok(false)) => Err(cannot_start(program, &io::Error::other("it is not an executable file"))),
         Ok(Err(error)) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Err(cannot_start(program, &error))
@@ -382,71 +391,71 @@ pub async fn check_executable(program: &str, patience: Duration) -> Result<(), F
 }
 
 fn cannot_start(program: &str, error: &io::Error) -> Fault {
-    Fault::new("BTN-0441", format!("cannot start {program:?}: {error}"), remedy_of(error))
+    Fault::new("BTN-0441", format!("cannot start {program:?}: {error}"), start_error_remedy(error))
 }
 
-fn why_ended(context: &Context) -> &'static str {
-    if context.is_overdue() { "its time was over" } else { "the task was ended" }
+fn cancellation_reason(context: &ActionContext) -> &'static str {
+    if context.is_overdue() { "the task timed out" } else { "the task was cancelled" }
 }
 
-/// What to do about a program that cannot be started. The cause may be the agent's own disk or a lack of descriptors,
-/// and not the program.
-fn remedy_of(error: &io::Error) -> String {
+/// Returns the remedy for a failed program start. The cause may be the agent's own disk or descriptor limit rather than
+/// the program.
+fn start_error_remedy(error: &io::Error) -> String {
     let remedy = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::ReadOnlyFilesystem => {
-            "See that the disk of the agent's state directory has room and can be written. Then retry the step."
+            "Make sure that the agent's state directory is writable and has free space, then retry the step."
         }
-        _ if room::is_out_of_files(&error.to_string()) => {
-            return format!("Too many files are open: {}. Then retry the step.", room::TO_OPEN_MORE);
+        _ if resources::is_out_of_files(&error.to_string()) => {
+            return format!("Too many files are open: {}. Then retry the step.", resources::OPEN_FILES_REMEDY);
         }
         io::ErrorKind::TimedOut => {
-            "See on the host what does not answer, a share or the directory of accounts. Then retry the step."
+            "Check the host for an unresponsive network share or directory service, then retry the step."
         }
-        _ => "See that the program is there and that the agent's user may run it.",
+        _ => "Check that the program exists and that the agent's user may execute it.",
     };
     remedy.to_owned()
 }
 
-/// Reads on what a process in the background prints, and discards it: a closed pipe would end that process.
+/// Reads and discards the output of background processes, which a closed pipe would kill.
 fn drain(mut stdout: ChildStdout, mut stderr: ChildStderr) {
-    let Ok(place) = LEFT_BEHIND.try_acquire() else {
+    let Ok(permit) = BACKGROUND_DRAINS.try_acquire() else {
         tracing::warn!(
-            "{LEFT_BEHIND_MAX} programs have left something behind that holds their output; this one is closed"
+            "background processes of {BACKGROUND_DRAINS_MAX} programs still hold their output pipes open; closing \
+             this program's pipes"
         );
         return;
     };
     tokio::spawn(async move {
-        let mut nowhere = (tokio::io::sink(), tokio::io::sink());
-        let _ =
-            tokio::join!(tokio::io::copy(&mut stdout, &mut nowhere.0), tokio::io::copy(&mut stderr, &mut nowhere.1));
-        drop(place);
+        let mut sinks = (tokio::io::sink(), tokio::io::sink());
+        let _ = tokio::join!(tokio::io::copy(&mut stdout, &mut sinks.0), tokio::io::copy(&mut stderr, &mut sinks.1));
+        drop(permit);
     });
 }
 
-/// What is returned of a stream, and whether it also goes into the task's output.
-enum Keep<'a> {
+/// Whether a stream is captured, copied to the task's output, or both.
+enum StreamCaptureMode<'a> {
     Nothing,
-    Only(&'a mut Vec<u8>),
-    Too(&'a mut Vec<u8>),
+    CaptureOnly(&'a mut Vec<u8>),
+    CaptureAndLog(&'a mut Vec<u8>),
 }
 
-async fn copy(mut pipe: impl AsyncRead + Unpin, context: &Context, mut keep: Keep<'_>) {
-    let (mut buffer, mut decoder) = (vec![0; 16 * 1024], launch::Decoder::new());
+async fn copy(mut pipe: impl AsyncRead + Unpin, context: &ActionContext, mut keep: StreamCaptureMode<'_>) {
+    let (mut buffer, mut decoder) = (vec![0; 16 * 1024], launch::ProgramOutputDecoder::new());
     loop {
         let read = pipe.read(&mut buffer).await.unwrap_or(0);
-        let said = if read == 0 { decoder.finish() } else { decoder.text(&buffer[..read]) };
-        if said.is_empty() {
+        let bytes = if read == 0 { decoder.finish() } else { decoder.decode(&buffer[..read]) };
+        if bytes.is_empty() {
             if read == 0 {
                 return;
             }
             continue;
         }
-        if let Keep::Only(kept) | Keep::Too(kept) = &mut keep {
-            // Reads on beyond the limit, or the program would hang on a full pipe.
-            kept.extend_from_slice(&said[..said.len().min(CAPTURE_BYTES_MAX.saturating_sub(kept.len()))]);
+        if let StreamCaptureMode::CaptureOnly(captured) | StreamCaptureMode::CaptureAndLog(captured) = &mut keep {
+            // Keep reading past the limit, or the program would block on a full pipe.
+            captured.extend_from_slice(&bytes[..bytes.len().min(CAPTURE_BYTES_MAX.saturating_sub(captured.len()))]);
         }
-        if let Keep::Nothing | Keep::Too(_) = keep {
-            context.output().bytes(&said);
+        if let StreamCaptureMode::Nothing | StreamCaptureMode::CaptureAndLog(_) = keep {
+            context.output().bytes(&bytes);
         }
     }
 }

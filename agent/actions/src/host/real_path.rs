@@ -1,6 +1,6 @@
-//! Resolves a path, following every link, name by name. The standard library's `canonicalize` may never return, and
-//! does not say how far it came. The part of a path that does not exist yet, or lies on an unreachable share, is kept
-//! as written.
+//! Resolves a path one component at a time, following every symlink. The standard library's `canonicalize` may hang and
+//! does not report how far it got. The part of a path that does not exist yet, or is on an unreachable network share,
+//! is kept as written.
 
 use std::{
     collections::VecDeque,
@@ -11,22 +11,22 @@ use std::{
 
 use rustix::io::Errno;
 
-/// Called with each place before it is read. An error from it counts as the result of reading that place.
-pub type Enter<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
+/// Hook called with each path before it is accessed. An error from it is treated as the result of that access.
+pub type PathAccessHook<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
 
-/// Allows every place, for threads that may hang.
-pub fn anywhere(_: &Path) -> io::Result<()> {
+/// Allows every path. For threads that may block.
+pub fn allow_any_path(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The kernel follows as many links.
+/// The kernel's limit on symlinks per path.
 const LINKS_MAX: usize = 40;
 
 /// Resolves an absolute path.
-pub fn real_path(path: &Path, enter: Enter<'_>) -> io::Result<PathBuf> {
+pub fn real_path(path: &Path, enter: PathAccessHook<'_>) -> io::Result<PathBuf> {
     let mut real = PathBuf::from("/");
-    let mut names: VecDeque<OsString> = names_of(path).collect();
-    // How many of the next names came from a link.
+    let mut names: VecDeque<OsString> = path_components(path).collect();
+    // `of_links` counts how many of the upcoming path components came from a symlink's target.
     let (mut of_links, mut links) = (0_usize, 0);
     while let Some(name) = names.pop_front() {
         let is_of_link = of_links > 0;
@@ -46,17 +46,17 @@ pub fn real_path(path: &Path, enter: Enter<'_>) -> io::Result<PathBuf> {
                 if target.is_absolute() {
                     real = PathBuf::from("/");
                 }
-                let target: Vec<OsString> = names_of(&target).collect();
+                let target: Vec<OsString> = path_components(&target).collect();
                 of_links += target.len();
                 target.into_iter().rev().for_each(|name| names.push_front(name));
             }
             Ok(_) => real = next,
-            // Refused, because the target of a dangling link could be created later, unchecked.
+            // Reject a dangling symlink, because its target could be created later without being checked.
             Err(error) if error.kind() == io::ErrorKind::NotFound && is_of_link => {
-                return Err(io::Error::other("it is a link to nothing"));
+                return Err(io::Error::other("the path is a dangling symlink"));
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound || is_away(&error) => {
-                // Nobody can tell where ".." leads from here.
+            Err(error) if error.kind() == io::ErrorKind::NotFound || is_mount_unreachable(&error) => {
+                // The rest of the path is kept as written, so a `..` component in it cannot be resolved.
                 if names.iter().any(|name| name == "..") {
                     return Err(error);
                 }
@@ -70,7 +70,7 @@ pub fn real_path(path: &Path, enter: Enter<'_>) -> io::Result<PathBuf> {
     Ok(real)
 }
 
-fn names_of(path: &Path) -> impl Iterator<Item = OsString> {
+fn path_components(path: &Path) -> impl Iterator<Item = OsString> {
     path.components().filter_map(|part| match part {
         Component::Normal(name) => Some(name.to_owned()),
         Component::ParentDir => Some(OsStr::new("..").to_owned()),
@@ -78,10 +78,10 @@ fn names_of(path: &Path) -> impl Iterator<Item = OsString> {
     })
 }
 
-/// Whether a mount's server is gone, as after the loss of a site. The path is then kept as written, so that the one who
-/// reads there gets the real error and no refusal.
-fn is_away(error: &io::Error) -> bool {
-    const AWAY: &[Errno] = &[
+/// Whether a mount's server is unreachable, as after a site loss. The path is then kept as written, so that the caller
+/// gets the real I/O error and not a policy denial.
+fn is_mount_unreachable(error: &io::Error) -> bool {
+    const UNREACHABLE_ERRNOS: &[Errno] = &[
         Errno::HOSTDOWN,
         Errno::HOSTUNREACH,
         Errno::NETUNREACH,
@@ -91,7 +91,8 @@ fn is_away(error: &io::Error) -> bool {
         Errno::IO,
     ];
     // A mount that never answers counts as unreachable too.
-    error.kind() == io::ErrorKind::TimedOut || Errno::from_io_error(error).is_some_and(|errno| AWAY.contains(&errno))
+    error.kind() == io::ErrorKind::TimedOut
+        || Errno::from_io_error(error).is_some_and(|errno| UNREACHABLE_ERRNOS.contains(&errno))
 }
 
 #[cfg(test)]
@@ -101,17 +102,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_share_that_is_away_is_told_from_one_that_may_not_be_read() {
+    fn unreachable_mount_is_distinguished_from_access_errors() {
         for errno in [Errno::HOSTDOWN, Errno::STALE, Errno::NOTCONN, Errno::IO] {
-            assert!(is_away(&errno.into()), "{errno}");
+            assert!(is_mount_unreachable(&errno.into()), "{errno}");
         }
         for errno in [Errno::ACCESS, Errno::LOOP, Errno::NOTDIR, Errno::NAMETOOLONG] {
-            assert!(!is_away(&errno.into()), "{errno}");
+            assert!(!is_mount_unreachable(&errno.into()), "{errno}");
         }
     }
 
     #[test]
-    fn links_are_followed_as_the_kernel_follows_them() {
+    fn symlink_resolution_matches_kernel() {
         let directory = tempfile::tempdir().expect("a directory");
         let root = directory.path().canonicalize().expect("real");
         std::fs::create_dir_all(root.join("a/b")).expect("made");
@@ -126,19 +127,19 @@ mod tests {
         }
         for path in ["a/file", "up", "a/b/back", "whole/back", "whole", "a/b"] {
             let path = root.join(path);
-            let found = real_path(&path, &anywhere).expect("it is there");
+            let found = real_path(&path, &allow_any_path).expect("it is there");
             assert_eq!(found, path.canonicalize().expect("it is there"), "{path:?}");
         }
-        assert_eq!(real_path(&root.join("whole/new/file"), &anywhere).expect("new"), root.join("a/b/new/file"));
+        assert_eq!(real_path(&root.join("whole/new/file"), &allow_any_path).expect("new"), root.join("a/b/new/file"));
         for path in ["self", "a/file/below"] {
             let path = root.join(path);
-            let refused = real_path(&path, &anywhere).expect_err("it leads nowhere");
+            let refused = real_path(&path, &allow_any_path).expect_err("it leads nowhere");
             assert_eq!(refused.raw_os_error(), path.canonicalize().expect_err("nor there").raw_os_error(), "{path:?}");
         }
     }
 
     #[test]
-    fn below_a_share_that_does_not_answer_a_path_is_taken_as_written_behind_the_link_that_leads_there() {
+    fn path_on_unresponsive_share_is_kept_as_written() {
         let directory = tempfile::tempdir().expect("a directory");
         let root = directory.path().canonicalize().expect("real");
         std::fs::create_dir(root.join("share")).expect("made");

@@ -3,10 +3,10 @@
 //! state afterwards.
 
 use async_trait::async_trait;
-use baton_model::action::service::Manager;
+use baton_model::action::service::ServiceManagerSpec;
 use baton_model::outcome::Fault;
 
-use crate::action::{Context, Failure};
+use crate::action::{ActionContext, ActionFailure};
 
 #[cfg_attr(unix, path = "services/linux.rs")]
 #[cfg_attr(windows, path = "services/windows/own.rs")]
@@ -14,114 +14,122 @@ mod own;
 #[cfg(windows)]
 #[path = "services/windows/scm.rs"]
 pub mod scm;
-// Some functions serve systemd only.
+// Some functions in this module are used only with systemd.
 #[cfg_attr(windows, allow(dead_code))]
 pub mod scripts;
 #[cfg_attr(windows, path = "services/windows/systemd.rs")]
 pub mod systemd;
 mod upstart;
 
-pub use own::{Changes, systemd_of};
-use scripts::OwnCommands;
+pub use own::{ServiceStateChangeStream, systemd_of};
+use scripts::CustomCommandServiceManager;
 
-/// The state of a service as its manager reports it. The text is for a person.
+/// The state of a service as reported by its manager, with a human-readable description.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum State {
+pub enum ManagedServiceState {
     Running(String),
     Stopped(String),
-    /// It was started and has no process of its own. Whether the programs that it started still run is unknown.
+    /// The service was started and has no process of its own. It is unknown whether the programs that it started are
+    /// still running.
     Exited(String),
-    /// As `Exited`, for a service that should have processes: they are dead, or the manager has lost track of them.
-    Unseen(String),
-    /// It is starting or stopping.
-    Changing(String),
+    /// Like `Exited`, for a service that should have processes: they are dead, or the manager has lost track of them.
+    Untracked(String),
+    /// The service is starting or stopping.
+    Transitioning(String),
     /// The manager answered, but the answer does not show the state.
     Unknown(String),
     /// The manager does not know the service.
     Missing(String),
 }
 
-impl State {
+impl ManagedServiceState {
     pub fn text(&self) -> &str {
         match self {
-            State::Running(text)
-            | State::Stopped(text)
-            | State::Exited(text)
-            | State::Unseen(text)
-            | State::Changing(text)
-            | State::Unknown(text)
-            | State::Missing(text) => text,
+            ManagedServiceState::Running(text)
+            | ManagedServiceState::Stopped(text)
+            | ManagedServiceState::Exited(text)
+            | ManagedServiceState::Untracked(text)
+            | ManagedServiceState::Transitioning(text)
+            | ManagedServiceState::Unknown(text)
+            | ManagedServiceState::Missing(text) => text,
         }
     }
 
-    /// The same state, with another source's text in front.
-    pub fn after(self, said: &str) -> Self {
-        let with = |text: String| format!("{said}; {text}");
+    /// Returns the same state with another source's description prepended.
+    pub fn with_prefix(self, prefix: &str) -> Self {
+        let with = |text: String| format!("{prefix}; {text}");
         match self {
-            State::Running(text) => State::Running(with(text)),
-            State::Stopped(text) => State::Stopped(with(text)),
-            State::Exited(text) => State::Exited(with(text)),
-            State::Unseen(text) => State::Unseen(with(text)),
-            State::Changing(text) => State::Changing(with(text)),
-            State::Unknown(text) => State::Unknown(with(text)),
-            State::Missing(text) => State::Missing(with(text)),
+            ManagedServiceState::Running(text) => ManagedServiceState::Running(with(text)),
+            ManagedServiceState::Stopped(text) => ManagedServiceState::Stopped(with(text)),
+            ManagedServiceState::Exited(text) => ManagedServiceState::Exited(with(text)),
+            ManagedServiceState::Untracked(text) => ManagedServiceState::Untracked(with(text)),
+            ManagedServiceState::Transitioning(text) => ManagedServiceState::Transitioning(with(text)),
+            ManagedServiceState::Unknown(text) => ManagedServiceState::Unknown(with(text)),
+            ManagedServiceState::Missing(text) => ManagedServiceState::Missing(with(text)),
         }
     }
 }
 
-/// The result of a start.
+/// The outcome of starting a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Started {
-    /// It should keep running from now on; the state shows whether it does.
-    Lasts,
-    /// It has done its work and ended successfully.
-    Ended(String),
+pub enum ServiceStartOutcome {
+    /// The service should keep running; its state shows whether it does.
+    LongRunning,
+    /// The service ran to completion successfully.
+    Completed(String),
 }
 
 #[async_trait]
 pub trait ServiceManager: Send + Sync {
-    async fn state(&self, name: &str, context: &Context) -> Result<State, Fault>;
-    /// The state, and whether the manager knows it from the processes themselves. A script can only guess.
-    async fn known_state(&self, name: &str, context: &Context) -> Result<(State, bool), Fault> {
+    async fn state(&self, name: &str, context: &ActionContext) -> Result<ManagedServiceState, Fault>;
+    /// Returns the service's state, and whether that state is certain because the manager tracks the service's
+    /// processes. The result of a status script is never certain.
+    async fn state_with_certainty(
+        &self,
+        name: &str,
+        context: &ActionContext,
+    ) -> Result<(ManagedServiceState, bool), Fault> {
         Ok((self.state(name, context).await?, false))
     }
     /// Returns when the manager has finished the start.
-    async fn start(&self, name: &str, context: &Context) -> Result<Started, Failure>;
+    async fn start(&self, name: &str, context: &ActionContext) -> Result<ServiceStartOutcome, ActionFailure>;
     /// Returns when the manager has finished the stop, with a note for the operator if there is one.
-    async fn stop(&self, name: &str, context: &Context) -> Result<Option<String>, Failure>;
+    async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure>;
     /// Processes that still run although the service is stopped; empty if the manager knows of none.
-    async fn remains(&self, _name: &str, _context: &Context) -> Result<Vec<String>, Fault> {
+    async fn leftover_processes(&self, _name: &str, _context: &ActionContext) -> Result<Vec<String>, Fault> {
         Ok(Vec::new())
     }
     /// Why a start would be refused now, if the service needs this agent's permission to start.
-    async fn withheld(&self, _name: &str, _context: &Context) -> Result<Option<String>, Fault> {
+    async fn start_denial_reason(&self, _name: &str, _context: &ActionContext) -> Result<Option<String>, Fault> {
         Ok(None)
     }
-    /// Kills all processes of the service. The state shows whether it is gone and stays so.
-    async fn kill(&self, name: &str, _context: &Context) -> Result<(), Fault> {
-        Err(without_processes(name))
+    /// Kills all processes of the service. The caller must check the state afterwards to see whether the service stays
+    /// down.
+    async fn kill(&self, name: &str, _context: &ActionContext) -> Result<(), Fault> {
+        Err(untracked_processes_error(name))
     }
-    /// Notifications of the manager about changes of the service's state; `None` if it sends none.
-    async fn changes(&self, _name: &str, _context: &Context) -> Result<Option<Changes>, Fault> {
+    /// Subscribes to the manager's notifications of state changes; `None` if it sends none.
+    async fn changes(&self, _name: &str, _context: &ActionContext) -> Result<Option<ServiceStateChangeStream>, Fault> {
         Ok(None)
     }
 }
 
-/// The code of a fault that says that the manager cannot name the service's processes; only the service's own commands
-/// can stop it.
-pub const WITHOUT_PROCESSES: &str = "BTN-0510";
+/// Error code: the manager cannot list the service's processes, so only the service's own commands can stop it.
+pub const PROCESSES_UNTRACKED: &str = "BTN-0510";
 
-fn without_processes(name: &str) -> Fault {
-    let message = format!("{name} cannot be ended by force: its manager does not know its processes.");
-    Fault::new(WITHOUT_PROCESSES, message, own::TO_KNOW_PROCESSES)
+fn untracked_processes_error(name: &str) -> Fault {
+    let message = format!("cannot kill {name}: its service manager does not track its processes.");
+    Fault::new(PROCESSES_UNTRACKED, message, own::UNTRACKED_PROCESSES_REMEDY)
 }
 
 /// The service manager to use.
-pub async fn manager(manager: &Manager, context: &Context) -> Result<Box<dyn ServiceManager>, Fault> {
+pub async fn manager(manager: &ServiceManagerSpec, context: &ActionContext) -> Result<Box<dyn ServiceManager>, Fault> {
     match manager {
-        Manager::Commands { start, stop, status } => {
-            Ok(Box::new(OwnCommands { start: start.clone(), stop: stop.clone(), status: status.clone() }))
-        }
+        ServiceManagerSpec::Commands { start, stop, status } => Ok(Box::new(CustomCommandServiceManager {
+            start: start.clone(),
+            stop: stop.clone(),
+            status: status.clone(),
+        })),
         of_the_host => own::manager(of_the_host, context).await,
     }
 }

@@ -1,23 +1,23 @@
-//! Sessions with SQL Server that always end, even if the server is frozen.
+//! SQL Server sessions that never hang, even if the server is frozen.
 //!
-//! Connecting and every statement have a time limit of our own, since the client's would break the session in the
-//! middle of a failover. A task that ends early sends the server an attention signal. A session also checks who
-//! answered: it refuses an instance with another name than expected, and does not follow a listener's redirection.
-//! Passwords never appear in messages.
+//! Connections and statements use the agent's own timeouts, since the client library's would break the session in the
+//! middle of a failover. A cancelled task sends the server an attention signal. A session also verifies the instance:
+//! it rejects an unexpected server name and does not follow a listener's redirection. Passwords never appear in
+//! messages.
 
 use std::{fmt, path::Path, time::Duration};
 
-use baton_platform::dial::{self, SystemNames};
+use baton_platform::dial::{self, SystemResolver};
 use futures::future::BoxFuture;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use tiberius::{AuthMethod, Client, ColumnData, Config, EncryptionLevel, ToSql};
 use tokio::{
     net::TcpStream,
-    time::{Instant, sleep_until, timeout, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 use tokio_util::compat::{Compat, TokioAsyncWriteCompatExt};
 
-mod clear;
+mod plaintext_fallback;
 mod error;
 pub mod number;
 mod row;
@@ -26,59 +26,59 @@ mod row;
 mod socket;
 pub mod text;
 
-use super::blocking;
-pub use super::postgres::Limits;
+use super::{blocking, deadline::DatabaseOperationLimits};
 use crate::secrets::Secret;
-pub use error::{Error, Said};
-pub use row::{Cell, Row};
+pub use error::{SqlServerError, SqlServerErrorMessage};
+pub use row::{SqlServerCell, SqlServerRow};
 
 /// How long the server may take to confirm an attention signal. If it does not, it is frozen, and the connection is
 /// dropped.
-const ATTENTION_WITHIN: Duration = Duration::from_secs(2);
-/// A peer that has vanished is noticed after this time, even while a restore runs for hours.
-const PEER_SILENT: Duration = Duration::from_secs(30);
+const ATTENTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// A dead peer is detected after this time, even during a restore that runs for hours.
+const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whether and how the connection is encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Encryption {
-    /// Only the login is encrypted, with any certificate. If the server has no cipher in common with us, not even that.
+pub enum SqlServerEncryption {
+    /// Only the login is encrypted, and any certificate is accepted. If the server shares no cipher with the agent, the
+    /// login is not encrypted either.
     Off,
     /// Nothing is encrypted, not even the password.
-    Clear,
+    Plaintext,
     /// TLS within the protocol, with a valid certificate.
-    Verify(Authority),
+    Verify(CertificateVerificationSettings),
     /// TLS around the protocol (TDS 8), with a valid certificate.
-    Strict(Authority),
+    Strict(CertificateVerificationSettings),
     /// TLS with any certificate.
     Trust,
-    /// As `Verify` if possible, and otherwise as `Off`.
-    Attempt(Authority),
+    /// Uses TLS with certificate verification if possible, and otherwise behaves like `Off`.
+    Prefer(CertificateVerificationSettings),
 }
 
 /// What a server's certificate is checked against.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Authority {
-    /// A file with authorities, in addition to the host's own.
+pub struct CertificateVerificationSettings {
+    /// A file of CA certificates, trusted in addition to the host's.
     pub ca_file: Option<String>,
     /// The name in the certificate, if it differs from the host's.
     pub name: Option<String>,
 }
 
-/// The instance, the database and the login.
+/// The instance, database and login of a SQL Server connection.
 #[derive(Clone)]
-pub struct Target {
+pub struct SqlServerConnectionTarget {
     pub host: String,
     pub port: u16,
     pub database: String,
     pub user: String,
     pub password: Option<Secret>,
-    pub encryption: Encryption,
+    pub encryption: SqlServerEncryption,
     /// The expected `@@SERVERNAME`, if known. Any other instance is refused.
     pub instance: Option<String>,
     pub connect_timeout: Duration,
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for SqlServerConnectionTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.instance {
             Some(instance) => write!(f, "{instance} at {}:{}", self.host, self.port),
@@ -87,7 +87,7 @@ impl fmt::Display for Target {
     }
 }
 
-impl fmt::Debug for Target {
+impl fmt::Debug for SqlServerConnectionTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Target({self}, login {})", self.user)
     }
@@ -95,7 +95,7 @@ impl fmt::Debug for Target {
 
 /// A value for a statement. It is bound as a parameter and never becomes part of the text.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Parameter<'a> {
+pub enum SqlServerParameter<'a> {
     Null,
     Bit(bool),
     Int(i64),
@@ -103,141 +103,157 @@ pub enum Parameter<'a> {
     Text(&'a str),
 }
 
-impl<'a> From<&'a str> for Parameter<'a> {
+impl<'a> From<&'a str> for SqlServerParameter<'a> {
     fn from(text: &'a str) -> Self {
-        Parameter::Text(text)
+        SqlServerParameter::Text(text)
     }
 }
 
-impl ToSql for Parameter<'_> {
+impl ToSql for SqlServerParameter<'_> {
     fn to_sql(&self) -> ColumnData<'_> {
         match self {
-            Parameter::Null => ColumnData::String(None),
-            Parameter::Bit(value) => ColumnData::Bit(Some(*value)),
-            Parameter::Int(value) => ColumnData::I64(Some(*value)),
-            Parameter::Float(value) => ColumnData::F64(Some(*value)),
-            Parameter::Text(text) => ColumnData::String(Some((*text).into())),
+            SqlServerParameter::Null => ColumnData::String(None),
+            SqlServerParameter::Bit(value) => ColumnData::Bit(Some(*value)),
+            SqlServerParameter::Int(value) => ColumnData::I64(Some(*value)),
+            SqlServerParameter::Float(value) => ColumnData::F64(Some(*value)),
+            SqlServerParameter::Text(text) => ColumnData::String(Some((*text).into())),
         }
     }
 }
 
 /// One connection to one instance.
-pub struct Session {
+pub struct SqlServerSession {
     client: Client<Compat<TcpStream>>,
-    who: Who,
-    limits: Limits,
+    label: SqlServerSessionLabel,
+    limits: DatabaseOperationLimits,
     id: i64,
-    open_because: Option<String>,
+    unencrypted_reason: Option<String>,
     /// The session cannot be used any more: a statement was abandoned, or the server closed the connection.
-    over: bool,
+    is_closed: bool,
 }
 
-/// Names the session in messages.
+/// Identifies a SQL Server session in messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Who {
+pub struct SqlServerSessionLabel {
     pub target: String,
     pub login: String,
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for SqlServerSessionLabel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} (login {})", self.target, self.login)
     }
 }
 
-impl Session {
+impl SqlServerSession {
     /// Connects and checks which instance answers, within the target's `connect_timeout`.
-    pub async fn open(target: &Target, limits: &Limits) -> Result<Self, Error> {
+    pub async fn open(
+        target: &SqlServerConnectionTarget,
+        limits: &DatabaseOperationLimits,
+    ) -> Result<Self, SqlServerError> {
         let opening: BoxFuture<'_, _> = Box::pin(Self::open_encrypted(target, limits));
         opening.await
     }
 
-    async fn open_encrypted(target: &Target, limits: &Limits) -> Result<Self, Error> {
-        let until = limits.deadline.min(Instant::now() + target.connect_timeout);
-        let with = |encryption: Encryption| Target { encryption, ..target.clone() };
+    async fn open_encrypted(
+        target: &SqlServerConnectionTarget,
+        limits: &DatabaseOperationLimits,
+    ) -> Result<Self, SqlServerError> {
+        let deadline = limits.deadline.min(Instant::now() + target.connect_timeout);
+        let with = |encryption: SqlServerEncryption| SqlServerConnectionTarget { encryption, ..target.clone() };
         match &target.encryption {
-            Encryption::Off => Self::open_line(target, limits, until).await,
-            Encryption::Attempt(authority) => {
-                match Self::connect(&with(Encryption::Verify(authority.clone())), limits, until).await {
-                    // An old server only closes the connection.
+            SqlServerEncryption::Off => Self::open_with_login_encryption(target, limits, deadline).await,
+            SqlServerEncryption::Prefer(verification) => {
+                match Self::connect(&with(SqlServerEncryption::Verify(verification.clone())), limits, deadline).await {
+                    // An old server reports no TLS error; it just closes the connection.
                     Err(
-                        error @ (Error::Insecure { .. }
-                        | Error::Authority { .. }
-                        | Error::Handshake { .. }
-                        | Error::Unreachable { .. }),
+                        error @ (SqlServerError::Insecure { .. }
+                        | SqlServerError::CaFile { .. }
+                        | SqlServerError::Handshake { .. }
+                        | SqlServerError::Unreachable { .. }),
                     ) => {
-                        let mut session = Self::open_line(&with(Encryption::Off), limits, until).await?;
-                        session.open_because = Some(error.to_string());
+                        let mut session =
+                            Self::open_with_login_encryption(&with(SqlServerEncryption::Off), limits, deadline).await?;
+                        session.unencrypted_reason = Some(error.to_string());
                         Ok(session)
                     }
                     connected => connected,
                 }
             }
-            _ => Self::connect(target, limits, until).await,
+            _ => Self::connect(target, limits, deadline).await,
         }
     }
 
     /// Encrypts only the login, as Microsoft's own clients do. An old server that cannot do that gets it in clear text.
-    async fn open_line(target: &Target, limits: &Limits, until: Instant) -> Result<Self, Error> {
-        let clear = Target { encryption: Encryption::Clear, ..target.clone() };
-        if clear::is_needed(target) {
-            return Self::connect(&clear, limits, until).await;
+    async fn open_with_login_encryption(
+        target: &SqlServerConnectionTarget,
+        limits: &DatabaseOperationLimits,
+        deadline: Instant,
+    ) -> Result<Self, SqlServerError> {
+        let clear = SqlServerConnectionTarget { encryption: SqlServerEncryption::Plaintext, ..target.clone() };
+        if plaintext_fallback::is_needed(target) {
+            return Self::connect(&clear, limits, deadline).await;
         }
-        // Tried twice, because a server that is starting or stopping also closes the connection, just like one that
-        // knows none of our ciphers.
+        // Try twice before concluding that the server shares no cipher with the agent. A server that is starting or
+        // stopping closes the connection in the same way.
         for _ in 0..2 {
-            match Self::connect(target, limits, until).await {
-                Err(Error::Handshake { .. }) => {}
+            match Self::connect(target, limits, deadline).await {
+                Err(SqlServerError::Handshake { .. }) => {}
                 connected => return connected,
             }
         }
-        let session = Self::connect(&clear, limits, until).await?;
-        clear::note(target);
+        let session = Self::connect(&clear, limits, deadline).await?;
+        plaintext_fallback::record_fallback(target);
         Ok(session)
     }
 
-    async fn connect(target: &Target, limits: &Limits, until: Instant) -> Result<Self, Error> {
-        let who = Who { target: target.to_string(), login: target.user.clone() };
-        let config = configuration(target, &who).await?;
+    async fn connect(
+        target: &SqlServerConnectionTarget,
+        limits: &DatabaseOperationLimits,
+        deadline: Instant,
+    ) -> Result<Self, SqlServerError> {
+        let label = SqlServerSessionLabel { target: target.to_string(), login: target.user.clone() };
+        let config = configuration(target, &label).await?;
         let opening = async {
-            let unreachable = |reason: String| Error::Unreachable { who: who.clone(), reason };
-            // A listener over several subnets has an address in each, and answers on only one of them.
-            let connected = dial::connect(&SystemNames, &target.host, target.port).await;
+            let unreachable = |reason: String| SqlServerError::Unreachable { who: label.clone(), reason };
+            // Try all addresses of the host. An availability group listener that spans several subnets has an address
+            // in each, but responds on only one.
+            let connected = dial::connect(&SystemResolver, &target.host, target.port).await;
             let stream = connected.map_err(|error| unreachable(error.to_string()))?;
-            socket::watch_peer(&stream).map_err(|error| unreachable(error.to_string()))?;
+            socket::enable_keepalive(&stream).map_err(|error| unreachable(error.to_string()))?;
             let client = Client::connect(config, stream.compat_write())
                 .await
-                .map_err(|error| Error::of_login(&who, target, error))?;
-            let (who, limits) = (who.clone(), limits.clone());
-            let mut session = Self { client, who, limits, id: 0, open_because: None, over: false };
-            session.introduce(target).await?;
+                .map_err(|error| SqlServerError::from_login_error(&label, target, error))?;
+            let (label, limits) = (label.clone(), limits.clone());
+            let mut session = Self { client, label, limits, id: 0, unencrypted_reason: None, is_closed: false };
+            session.verify_instance(target).await?;
             Ok(session)
         };
         tokio::select! {
-            () = limits.cancel.cancelled() => Err(Error::Cancelled { who: who.clone() }),
-            opened = timeout_at(until, opening) => opened.unwrap_or_else(|_| {
-                let reason = format!("no answer within {:?}; the instance may be frozen or starting", target.connect_timeout);
-                Err(Error::Unreachable { who: who.clone(), reason })
+            () = limits.cancel.cancelled() => Err(SqlServerError::Cancelled { who: label.clone() }),
+            opened = timeout_at(deadline, opening) => opened.unwrap_or_else(|_| {
+                let reason = format!("no response within {:?}; the instance may be frozen or starting", target.connect_timeout);
+                Err(SqlServerError::Unreachable { who: label.clone(), reason })
             }),
         }
     }
 
-    async fn introduce(&mut self, target: &Target) -> Result<(), Error> {
+    async fn verify_instance(&mut self, target: &SqlServerConnectionTarget) -> Result<(), SqlServerError> {
         let rows = self.rows("SELECT @@SERVERNAME AS server_name, @@SPID AS session_id", &[]).await?;
         let row = rows.first().cloned().unwrap_or_default();
         self.id = row.int("session_id").unwrap_or_default();
         let found = row.text("server_name").unwrap_or_default();
         match &target.instance {
             Some(expected) if !expected.eq_ignore_ascii_case(&found) => {
-                Err(Error::OtherInstance { who: self.who.clone(), expected: expected.clone(), found })
+                Err(SqlServerError::OtherInstance { who: self.label.clone(), expected: expected.clone(), found })
             }
             _ => Ok(()),
         }
     }
 
     /// The instance and the login, for messages.
-    pub fn who(&self) -> &Who {
-        &self.who
+    pub fn session_label(&self) -> &SqlServerSessionLabel {
+        &self.label
     }
 
     /// The server's number for this session, `@@SPID`.
@@ -246,150 +262,155 @@ impl Session {
     }
 
     /// Why the connection is unencrypted although encryption was preferred.
-    pub fn open_because(&self) -> Option<&str> {
-        self.open_because.as_deref()
+    pub fn unencrypted_reason(&self) -> Option<&str> {
+        self.unencrypted_reason.as_deref()
     }
 
-    /// Whether the session is over and a new one is needed.
-    pub fn is_over(&self) -> bool {
-        self.over
+    /// Whether the session is unusable and a new one is needed.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
     /// Sets the limits of all further statements.
-    pub fn limit(&mut self, limits: Limits) {
+    pub fn set_limits(&mut self, limits: DatabaseOperationLimits) {
         self.limits = limits;
     }
 
     /// Executes text without parameters as one batch, as needed for DDL, RESTORE, KILL and SET. Only the first error of
     /// a batch is reported, and messages below level 11 never are.
-    pub async fn batch(&mut self, sql: &str) -> Result<(), Error> {
-        self.sets(sql).await.map(|_| ())
+    pub async fn batch(&mut self, sql: &str) -> Result<(), SqlServerError> {
+        self.result_sets(sql).await.map(|_| ())
     }
 
     /// The result sets of a batch without parameters.
-    pub async fn sets(&mut self, sql: &str) -> Result<Vec<Vec<Row>>, Error> {
-        let Self { client, who, limits, over, .. } = self;
-        let asking = async { client.simple_query(sql).await?.into_results().await };
-        let ended = bounded(who, limits, over, Box::pin(asking)).await;
-        let results = self.settle(ended).await?;
+    pub async fn result_sets(&mut self, sql: &str) -> Result<Vec<Vec<SqlServerRow>>, SqlServerError> {
+        let Self { client, label, limits, is_closed, .. } = self;
+        let query = async { client.simple_query(sql).await?.into_results().await };
+        let result = run_with_limits(label, limits, is_closed, Box::pin(query)).await;
+        let results = self.cancel_if_abandoned(result).await?;
         results.iter().map(|rows| self.read(rows)).collect()
     }
 
     /// The rows of a query's first result.
-    pub async fn rows(&mut self, sql: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
+    pub async fn rows(
+        &mut self,
+        sql: &str,
+        parameters: &[SqlServerParameter<'_>],
+    ) -> Result<Vec<SqlServerRow>, SqlServerError> {
         let bound: Vec<&dyn ToSql> = parameters.iter().map(|value| value as &dyn ToSql).collect();
-        let Self { client, who, limits, over, .. } = self;
-        let asking = async { client.query(sql, &bound).await?.into_first_result().await };
-        let ended = bounded(who, limits, over, Box::pin(asking)).await;
-        let rows = self.settle(ended).await?;
+        let Self { client, label, limits, is_closed, .. } = self;
+        let query = async { client.query(sql, &bound).await?.into_first_result().await };
+        let result = run_with_limits(label, limits, is_closed, Box::pin(query)).await;
+        let rows = self.cancel_if_abandoned(result).await?;
         self.read(&rows)
     }
 
-    /// Executes a statement; how many rows it affected.
-    pub async fn execute(&mut self, sql: &str, parameters: &[Parameter<'_>]) -> Result<u64, Error> {
+    /// Executes a statement and returns the number of affected rows.
+    pub async fn execute(&mut self, sql: &str, parameters: &[SqlServerParameter<'_>]) -> Result<u64, SqlServerError> {
         let bound: Vec<&dyn ToSql> = parameters.iter().map(|value| value as &dyn ToSql).collect();
-        let Self { client, who, limits, over, .. } = self;
-        let asking = async { client.execute(sql, &bound).await };
-        let ended = bounded(who, limits, over, Box::pin(asking)).await;
-        Ok(self.settle(ended).await?.total())
+        let Self { client, label, limits, is_closed, .. } = self;
+        let query = async { client.execute(sql, &bound).await };
+        let result = run_with_limits(label, limits, is_closed, Box::pin(query)).await;
+        Ok(self.cancel_if_abandoned(result).await?.total())
     }
 
-    fn read(&self, rows: &[tiberius::Row]) -> Result<Vec<Row>, Error> {
-        let read = rows.iter().map(Row::read).collect::<Result<Vec<_>, _>>();
-        read.map_err(|reason| Error::Unreadable { who: self.who.clone(), reason })
+    fn read(&self, rows: &[tiberius::Row]) -> Result<Vec<SqlServerRow>, SqlServerError> {
+        let read = rows.iter().map(SqlServerRow::read).collect::<Result<Vec<_>, _>>();
+        read.map_err(|reason| SqlServerError::Unreadable { who: self.label.clone(), reason })
     }
 
-    /// If a statement was ended before its answer, tells the server to stop. If the server confirms that, the session
-    /// can be used again.
-    async fn settle<T>(&mut self, ended: Result<T, Error>) -> Result<T, Error> {
-        match &ended {
+    /// Cancels a statement on the server if it was abandoned before its response. If the server acknowledges that, the
+    /// session can be reused.
+    async fn cancel_if_abandoned<T>(&mut self, result: Result<T, SqlServerError>) -> Result<T, SqlServerError> {
+        match &result {
             Ok(_) => {}
-            Err(Error::TooSlow { .. } | Error::Cancelled { .. }) if !self.over => {
+            Err(SqlServerError::TimedOut { .. } | SqlServerError::Cancelled { .. }) if !self.is_closed => {
                 let attention: BoxFuture<'_, _> = Box::pin(self.client.cancel_query());
-                self.over = !matches!(timeout(ATTENTION_WITHIN, attention).await, Ok(Ok(())));
+                self.is_closed = !matches!(timeout(ATTENTION_TIMEOUT, attention).await, Ok(Ok(())));
             }
-            Err(Error::Broken { .. }) => self.over = true,
+            Err(SqlServerError::Broken { .. }) => self.is_closed = true,
             Err(_) => {}
         }
-        ended
+        result
     }
 }
 
-/// Boxed, because otherwise the compiler has to prove for each action, down to the socket, that the future is `Send`.
-async fn bounded<T>(
-    who: &Who,
-    limits: &Limits,
-    over: &bool,
-    asking: BoxFuture<'_, tiberius::Result<T>>,
-) -> Result<T, Error> {
-    if *over {
-        return Err(Error::Broken { who: who.clone(), number: None, reason: "it had ended before".to_owned() });
+/// Runs a request under the session's deadline and cancellation token. The future is boxed, so that the compiler need
+/// not prove `Send` down to the socket for every action.
+async fn run_with_limits<T>(
+    label: &SqlServerSessionLabel,
+    limits: &DatabaseOperationLimits,
+    is_closed: &bool,
+    query: BoxFuture<'_, tiberius::Result<T>>,
+) -> Result<T, SqlServerError> {
+    if *is_closed {
+        return Err(SqlServerError::Broken {
+            who: label.clone(),
+            number: None,
+            reason: "the session was already closed".to_owned(),
+        });
     }
     tokio::select! {
-        () = limits.cancel.cancelled() => Err(Error::Cancelled { who: who.clone() }),
-        answer = timeout_at(limits.deadline, asking) => match answer {
-            Err(_) => Err(Error::TooSlow { who: who.clone() }),
-            Ok(answer) => answer.map_err(|error| Error::of_statement(who, error)),
+        () = limits.cancel.cancelled() => Err(SqlServerError::Cancelled { who: label.clone() }),
+        answer = timeout_at(limits.deadline, query) => match answer {
+            Err(_) => Err(SqlServerError::TimedOut { who: label.clone() }),
+            Ok(answer) => answer.map_err(|error| SqlServerError::from_statement_error(label, error)),
         },
     }
 }
 
-/// Waits between two polls; fails if the task ends first.
-pub async fn pause(limits: &Limits, who: &Who, time: Duration) -> Result<(), Error> {
-    let end = Instant::now() + time;
-    tokio::select! {
-        () = limits.cancel.cancelled() => Err(Error::Cancelled { who: who.clone() }),
-        () = sleep_until(limits.deadline.min(end)) => {
-            if end > limits.deadline { Err(Error::TooSlow { who: who.clone() }) } else { Ok(()) }
-        }
-    }
-}
-
-async fn configuration(target: &Target, who: &Who) -> Result<Config, Error> {
+async fn configuration(
+    target: &SqlServerConnectionTarget,
+    label: &SqlServerSessionLabel,
+) -> Result<Config, SqlServerError> {
     let mut config = Config::new();
     config.host(&target.host);
     config.port(target.port);
     config.database(&target.database);
     config.application_name("baton");
-    // Both time limits are our own: the client's would leave the session in the middle of an answer.
+    // Use the agent's own timeouts: the client library's would abandon the session in the middle of a response.
     config.handshake_timeout(None);
     config.command_timeout(None);
     let password = target.password.as_ref().map_or("", Secret::expose);
     config.authentication(AuthMethod::sql_server(&target.user, password));
     match &target.encryption {
-        Encryption::Clear => config.encryption(EncryptionLevel::NotSupported),
-        Encryption::Off => {
+        SqlServerEncryption::Plaintext => config.encryption(EncryptionLevel::NotSupported),
+        SqlServerEncryption::Off => {
             config.encryption(EncryptionLevel::Off);
             config.trust_cert();
         }
-        Encryption::Trust => {
+        SqlServerEncryption::Trust => {
             config.encryption(EncryptionLevel::Required);
             config.trust_cert();
         }
-        Encryption::Verify(authority) | Encryption::Attempt(authority) => {
+        SqlServerEncryption::Verify(verification) | SqlServerEncryption::Prefer(verification) => {
             config.encryption(EncryptionLevel::Required);
-            vouched(&mut config, authority, who).await?;
+            configure_verification(&mut config, verification, label).await?;
         }
-        Encryption::Strict(authority) => {
+        SqlServerEncryption::Strict(verification) => {
             config.encryption(EncryptionLevel::Strict);
-            vouched(&mut config, authority, who).await?;
+            configure_verification(&mut config, verification, label).await?;
         }
     }
     Ok(config)
 }
 
-async fn vouched(config: &mut Config, authority: &Authority, who: &Who) -> Result<(), Error> {
-    if let Some(path) = &authority.ca_file {
-        let failed = |reason: String| Error::Authority { who: who.clone(), path: path.clone(), reason };
+async fn configure_verification(
+    config: &mut Config,
+    verification: &CertificateVerificationSettings,
+    label: &SqlServerSessionLabel,
+) -> Result<(), SqlServerError> {
+    if let Some(path) = &verification.ca_file {
+        let failed = |reason: String| SqlServerError::CaFile { who: label.clone(), path: path.clone(), reason };
         let text = blocking::read(Path::new(path)).await.map_err(|error| failed(error.to_string()))?;
         let certificates = CertificateDer::pem_slice_iter(&text);
         let found = certificates.collect::<Result<Vec<_>, _>>().map_err(|error| failed(error.to_string()))?;
         if found.is_empty() {
-            return Err(failed("there is no certificate in it".to_owned()));
+            return Err(failed("the file contains no certificate".to_owned()));
         }
         config.trust_cert_ca_bundle(text);
     }
-    if let Some(name) = &authority.name {
+    if let Some(name) = &verification.name {
         config.hostname_in_certificate(name);
     }
     Ok(())

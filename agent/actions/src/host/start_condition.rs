@@ -1,37 +1,38 @@
-//! The file that a systemd unit checks for before it starts: one for each component that may be started on this host.
-//! The agent creates and removes these files (`agent/src/permits.rs`). A start by the agent waits for the file first.
+//! Start permits: files that a systemd unit checks for before it starts, one per component allowed to start on this
+//! host. The agent creates and removes them (`agent/src/fencing/start_permits.rs`). A start by the agent waits for the file first.
 
 use std::{fmt, path::PathBuf};
 
 use async_trait::async_trait;
 use baton_model::ids::{ComponentName, GroupName};
 
-/// Each group has a folder here and each component a file, because names may contain dots but no slashes.
-pub const PLACE: &str = "/run/baton-agent/serve";
+/// The root directory of the start permits, with a subdirectory per group and a file per component. A flat
+/// `group.component` name would be ambiguous, because names may contain dots.
+pub const PERMIT_DIRECTORY: &str = "/run/baton-agent/serve";
 
 /// A component and its group.
-pub type Key = (GroupName, ComponentName);
+pub type StartPermitKey = (GroupName, ComponentName);
 
-/// Creates and removes the files.
+/// Creates and removes the start permit files.
 #[async_trait]
-pub trait Permits: fmt::Debug + Send + Sync {
-    /// Where this process finds a path of the host.
-    fn at(&self, path: &str) -> PathBuf;
-    /// Why a component may not be started here; `None` if it may be, now or in a moment.
-    fn obstacle(&self, key: &Key) -> Option<String>;
-    /// Waits until a component may be started and its file is there, or returns why it may not. For units that check
-    /// the file.
-    async fn granted(&self, key: &Key) -> Result<(), String>;
+pub trait StartPermitProvider: fmt::Debug + Send + Sync {
+    /// Maps a host path to the path under which this process sees it.
+    fn local_path(&self, path: &str) -> PathBuf;
+    /// Returns why a component may not start here; `None` if it may, now or shortly.
+    fn denial_reason(&self, key: &StartPermitKey) -> Option<String>;
+    /// Waits until the component's start permit file exists, or returns the reason why the component may not start.
+    /// Used for systemd units that check that file.
+    async fn wait_until_granted(&self, key: &StartPermitKey) -> Result<(), String>;
 }
 
-/// The path of a component's file, as a unit names it.
-pub fn path((group, component): &Key) -> String {
-    format!("{PLACE}/{group}/{component}")
+/// Returns the path of a component's start permit file, as it appears in a systemd unit.
+pub fn path((group, component): &StartPermitKey) -> String {
+    format!("{PERMIT_DIRECTORY}/{group}/{component}")
 }
 
-/// The component whose file a unit names.
-pub fn key(path: &str) -> Option<Key> {
-    let (group, component) = path.strip_prefix(PLACE)?.strip_prefix('/')?.split_once('/')?;
+/// Returns the group and component to which a start permit path belongs.
+pub fn key(path: &str) -> Option<StartPermitKey> {
+    let (group, component) = path.strip_prefix(PERMIT_DIRECTORY)?.strip_prefix('/')?.split_once('/')?;
     Some((group.parse().ok()?, component.parse().ok()?))
 }
 
@@ -40,10 +41,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_units_file_names_its_component_and_no_other() {
-        // Without a folder for each group, these two would share a file.
+    fn permit_path_round_trips_to_component() {
+        // Without a directory per group, these two would share a file.
         for (group, name) in [("a", "b.c"), ("a.b", "c")] {
-            let component: Key = (group.parse().expect("a name"), name.parse().expect("a name"));
+            let component: StartPermitKey = (group.parse().expect("a name"), name.parse().expect("a name"));
             assert_eq!(key(&path(&component)), Some(component));
         }
         assert_eq!(key("/run/baton-agent/server/a/b"), None);

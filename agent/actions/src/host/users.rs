@@ -1,6 +1,5 @@
-//! The host's users, as its name service knows them (files, LDAP, …). A lookup may wait for a directory that is out of
-//! reach, even for a user from the host's own files. None of this may run between fork and exec, because it allocates
-//! memory.
+//! Looks up users through the host's name service (files, LDAP, …). A lookup may block on an unreachable directory
+//! server, even for a local user. None of this may run between fork and exec, because it allocates.
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
@@ -11,11 +10,11 @@ use std::ptr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::blocking::{Silence, ask};
+use super::blocking::{BlockingCallError, run_blocking_call};
 
-/// A user with all groups.
+/// An operating system user and its groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct User {
+pub struct OsUser {
     pub name: String,
     pub uid: u32,
     pub gid: u32,
@@ -23,47 +22,49 @@ pub struct User {
     pub groups: Vec<u32>,
 }
 
-/// What the C library returns if no such user is known. It returns the same if a directory is out of reach.
-const NOBODY: [i32; 4] = [libc::ENOENT, libc::ESRCH, libc::EBADF, libc::EPERM];
+/// The errors that libc returns for an unknown user. It returns the same ones if a directory server is unreachable.
+const USER_NOT_FOUND_ERRNOS: [i32; 4] = [libc::ENOENT, libc::ESRCH, libc::EBADF, libc::EPERM];
 
-/// The last answer for each name, used when the name service does not answer.
-static KEPT: Mutex<BTreeMap<String, User>> = Mutex::new(BTreeMap::new());
+/// The last result for each name, used when the name service does not respond.
+static USER_CACHE: Mutex<BTreeMap<String, OsUser>> = Mutex::new(BTreeMap::new());
 
-/// As [`by_name`], without blocking the caller's thread. If the name service does not answer within `patience`, or
-/// gives no certain answer, the last known one counts, and without that the host's own files.
-pub async fn find(name: &str, patience: Duration) -> io::Result<Option<User>> {
-    find_by(name, patience, look_up).await
+/// Like [`by_name`], without blocking the caller's thread. If the name service times out or gives no definite result,
+/// falls back to the cache and then to the local files.
+pub async fn find(name: &str, timeout: Duration) -> io::Result<Option<OsUser>> {
+    find_by(name, timeout, look_up).await
 }
 
 async fn find_by(
     name: &str,
-    patience: Duration,
-    look_up: impl FnOnce(&str) -> io::Result<Option<User>> + Send + 'static,
-) -> io::Result<Option<User>> {
-    let asked = name.to_owned();
-    let answer = ask(patience, move |call| {
-        call.enter(Path::new(&format!("accounts/{asked}")))?;
-        look_up(&asked)
+    timeout: Duration,
+    look_up: impl FnOnce(&str) -> io::Result<Option<OsUser>> + Send + 'static,
+) -> io::Result<Option<OsUser>> {
+    let owned_name = name.to_owned();
+    let result = run_blocking_call(timeout, move |call| {
+        call.enter(Path::new(&format!("accounts/{owned_name}")))?;
+        look_up(&owned_name)
     });
-    let answer = answer.await.unwrap_or_else(|silence: Silence| Err(io::Error::new(io::ErrorKind::TimedOut, silence)));
-    let kept = || KEPT.lock().unwrap_or_else(PoisonError::into_inner);
-    match answer {
+    let result = result
+        .await
+        .unwrap_or_else(|unresponsive: BlockingCallError| Err(io::Error::new(io::ErrorKind::TimedOut, unresponsive)));
+    let cache = || USER_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    match result {
         Ok(Some(user)) => {
-            kept().insert(name.to_owned(), user.clone());
+            cache().insert(name.to_owned(), user.clone());
             Ok(Some(user))
         }
         Ok(None) => {
-            kept().remove(name);
+            cache().remove(name);
             Ok(None)
         }
         Err(error) => {
-            let known = kept().get(name).cloned();
-            match known.or_else(|| in_files(name, &read("/etc/passwd"), &read("/etc/group"))) {
+            let cached = cache().get(name).cloned();
+            match cached.or_else(|| parse_from_files(name, &read("/etc/passwd"), &read("/etc/group"))) {
                 Some(user) => {
-                    tracing::warn!(%error, user = name, "accounts cannot be looked up; the last that is known counts");
+                    tracing::warn!(%error, user = name, "user lookup failed; using the cached or local entry");
                     Ok(Some(user))
                 }
-                None if error.raw_os_error().is_some_and(|number| NOBODY.contains(&number)) => Ok(None),
+                None if error.raw_os_error().is_some_and(|number| USER_NOT_FOUND_ERRNOS.contains(&number)) => Ok(None),
                 None => Err(error),
             }
         }
@@ -75,7 +76,7 @@ fn read(path: &str) -> String {
 }
 
 /// A user from the text of `passwd` and `group`.
-fn in_files(name: &str, passwd: &str, group: &str) -> Option<User> {
+fn parse_from_files(name: &str, passwd: &str, group: &str) -> Option<OsUser> {
     let line = passwd.lines().find(|line| line.split(':').next() == Some(name))?;
     let fields: Vec<&str> = line.split(':').collect();
     let (uid, gid) = (fields.get(2)?.parse().ok()?, fields.get(3)?.parse().ok()?);
@@ -84,41 +85,42 @@ fn in_files(name: &str, passwd: &str, group: &str) -> Option<User> {
         fields.get(3)?.split(',').any(|member| member == name).then(|| fields[2].parse().ok()).flatten()
     });
     let groups = std::iter::once(gid).chain(others).collect();
-    Some(User { name: name.to_owned(), uid, gid, home: (*fields.get(5)?).to_owned(), groups })
+    Some(OsUser { name: name.to_owned(), uid, gid, home: (*fields.get(5)?).to_owned(), groups })
 }
 
-/// A user's name for a person, from the host's own files; the number if it is not there.
-pub fn shown(uid: u32) -> String {
-    named(uid, &read("/etc/passwd")).unwrap_or_else(|| uid.to_string())
+/// Returns the user's name from `/etc/passwd` for display, or the uid if it is not there.
+pub fn display_name(uid: u32) -> String {
+    name_in_passwd(uid, &read("/etc/passwd")).unwrap_or_else(|| uid.to_string())
 }
 
-fn named(uid: u32, passwd: &str) -> Option<String> {
+fn name_in_passwd(uid: u32, passwd: &str) -> Option<String> {
     passwd.lines().find_map(|line| {
         let fields: Vec<&str> = line.split(':').collect();
         (fields.get(2)?.parse() == Ok(uid)).then(|| fields[0].to_owned())
     })
 }
 
-/// Whether this name or number is the agent's own user, by the host's own files, which can always be read.
-pub fn is_own(name: &str) -> bool {
+/// Whether this user name or uid is the agent's own user. Only the host's local files are consulted, because they are
+/// always readable.
+pub fn is_agent_user(name: &str) -> bool {
     let own = rustix::process::geteuid().as_raw();
     let passwd = read("/etc/passwd");
-    let named = in_files(name, &passwd, "").map(|user| user.uid);
+    let named = parse_from_files(name, &passwd, "").map(|user| user.uid);
     named.or_else(|| name.parse().ok()) == Some(own)
 }
 
 /// A user from the host's own files, without groups that are defined elsewhere.
-pub fn of_this_host(name: &str) -> Option<User> {
-    in_files(name, &read("/etc/passwd"), "")
+pub fn find_local(name: &str) -> Option<OsUser> {
+    parse_from_files(name, &read("/etc/passwd"), "")
 }
 
-/// Looks up a user by name, or by number if the text is one and no such name exists. This blocks as long as an
-/// unreachable directory takes; see [`find`].
-pub fn by_name(name: &str) -> Option<User> {
+/// Looks up a user by name, or by uid if the text is numeric and no such name exists. Blocks while a directory server
+/// is unreachable; see [`find`].
+pub fn by_name(name: &str) -> Option<OsUser> {
     look_up(name).ok().flatten()
 }
 
-fn look_up(name: &str) -> io::Result<Option<User>> {
+fn look_up(name: &str) -> io::Result<Option<OsUser>> {
     let Ok(c_name) = CString::new(name) else { return Ok(None) };
     // SAFETY: the pointers are valid for the call; `lookup` provides the buffers.
     let named = lookup(|entry, buffer, length, found| unsafe {
@@ -135,7 +137,7 @@ fn look_up(name: &str) -> io::Result<Option<User>> {
 
 fn lookup(
     call: impl Fn(*mut libc::passwd, *mut libc::c_char, libc::size_t, *mut *mut libc::passwd) -> libc::c_int,
-) -> io::Result<Option<User>> {
+) -> io::Result<Option<OsUser>> {
     let mut buffer: Vec<libc::c_char> = vec![0; 4096];
     loop {
         let mut entry = MaybeUninit::<libc::passwd>::uninit();
@@ -153,7 +155,7 @@ fn lookup(
         let text = |pointer: *const libc::c_char| unsafe { CStr::from_ptr(pointer) }.to_string_lossy().into_owned();
         let name = text(entry.pw_name);
         let groups = groups_of(unsafe { CStr::from_ptr(entry.pw_name) }, entry.pw_gid);
-        return Ok(Some(User { name, uid: entry.pw_uid, gid: entry.pw_gid, home: text(entry.pw_dir), groups }));
+        return Ok(Some(OsUser { name, uid: entry.pw_uid, gid: entry.pw_gid, home: text(entry.pw_dir), groups }));
     }
 }
 
@@ -176,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn root_is_found_by_name_and_by_number_and_nobody_else_by_a_made_up_name() {
+    fn user_lookup_accepts_name_or_uid() {
         let root = by_name("root").unwrap();
         assert_eq!((root.uid, root.gid, root.home.as_str()), (0, 0, "/root"));
         assert_eq!(by_name("0").as_ref(), Some(&root));
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn where_the_directory_does_not_answer_the_last_answer_counts_and_then_the_hosts_own_files() {
+    async fn user_lookup_timeout_falls_back_to_cache_then_local_files() {
         const SHORT: Duration = Duration::from_millis(50);
         const LONG: Duration = Duration::from_secs(60);
         let directory = tempfile::tempdir().unwrap();
@@ -197,14 +199,14 @@ mod tests {
             let pipe = pipe.clone();
             move |_: &str| std::fs::File::open(pipe).map(|_| None)
         };
-        let user = |name: &str| User { name: name.into(), uid: 4711, gid: 7, home: "/".into(), groups: vec![7] };
+        let user = |name: &str| OsUser { name: name.into(), uid: 4711, gid: 7, home: "/".into(), groups: vec![7] };
         for name in ["remote", "left"] {
-            let known = user(name);
-            assert_eq!(find_by(name, LONG, |_| Ok(Some(known))).await.unwrap(), Some(user(name)));
+            let cached = user(name);
+            assert_eq!(find_by(name, LONG, |_| Ok(Some(cached))).await.unwrap(), Some(user(name)));
         }
         assert_eq!(find_by("remote", SHORT, hangs()).await.unwrap(), Some(user("remote")));
         assert_eq!(find_by("root", SHORT, hangs()).await.unwrap().map(|root| root.uid), Some(0));
-        // A user who is certainly gone does not count as known.
+        // A user that is definitely deleted is removed from the cache.
         assert_eq!(find_by("left", LONG, |_| Ok(None)).await.unwrap(), None);
         for unknown in ["left", "nobody-knows"] {
             let error = find_by(unknown, SHORT, hangs()).await.unwrap_err();
@@ -214,12 +216,12 @@ mod tests {
     }
 
     #[test]
-    fn a_users_groups_are_found_in_the_hosts_files() {
+    fn user_groups_are_parsed_from_local_files() {
         let passwd = "root:x:0:0:root:/root:/bin/sh\napp:x:990:991:The app,,,:/srv/app:/bin/false\n";
         let group = "root:x:0:\nssl-cert:x:113:postgres,app\napp:x:991:\napple:x:7:apple\n";
-        let app = in_files("app", passwd, group).unwrap();
+        let app = parse_from_files("app", passwd, group).unwrap();
         assert_eq!((app.uid, app.gid, app.home.as_str(), app.groups), (990, 991, "/srv/app", vec![991, 113]));
-        assert_eq!(in_files("ap", passwd, group), None);
-        assert_eq!((named(990, passwd).as_deref(), named(991, passwd)), (Some("app"), None));
+        assert_eq!(parse_from_files("ap", passwd, group), None);
+        assert_eq!((name_in_passwd(990, passwd).as_deref(), name_in_passwd(991, passwd)), (Some("app"), None));
     }
 }

@@ -3,12 +3,12 @@ use baton_model::digest::Digest;
 use super::*;
 use crate::secrets::Secret;
 
-fn sink(directory: &tempfile::TempDir) -> OutputSink {
-    OutputSink::open(Some(directory.path()), Arc::default()).expect("a sink")
+fn sink(directory: &tempfile::TempDir) -> TaskOutputSink {
+    TaskOutputSink::open(Some(directory.path()), Arc::default()).expect("a sink")
 }
 
 /// The file's content, after comparing it with the attachment's size and checksum.
-fn file(directory: &tempfile::TempDir, attachment: Option<Attachment>) -> String {
+fn file(directory: &tempfile::TempDir, attachment: Option<TaskAttachment>) -> String {
     let attachment = attachment.expect("a file");
     let bytes = std::fs::read(directory.path().join(&attachment.name)).expect("the file");
     assert_eq!((bytes.len() as u64, Digest::of_bytes(&bytes).0), (attachment.bytes, attachment.sha256));
@@ -16,7 +16,7 @@ fn file(directory: &tempfile::TempDir, attachment: Option<Attachment>) -> String
 }
 
 #[test]
-fn much_output_keeps_its_head_and_tail_and_all_of_it_in_the_file() {
+fn long_output_is_truncated_in_report_but_complete_in_file() {
     let directory = tempfile::tempdir().expect("a directory");
     let sink = sink(&directory);
     for n in 0..10_000 {
@@ -30,7 +30,7 @@ fn much_output_keeps_its_head_and_tail_and_all_of_it_in_the_file() {
 }
 
 #[test]
-fn of_too_much_output_the_end_is_kept_too_and_what_is_missing_is_said() {
+fn oversized_output_file_keeps_tail_and_marks_omission() {
     let directory = tempfile::tempdir().expect("a directory");
     let sink = sink(&directory);
     sink.line("first");
@@ -42,14 +42,14 @@ fn of_too_much_output_the_end_is_kept_too_and_what_is_missing_is_said() {
     assert!(text.starts_with("first\n") && text.ends_with("the cause stands here\n"));
     let note = text.lines().find(|line| line.starts_with('[')).expect("what is missing");
     let missing: usize = note.split(' ').next().and_then(|number| number[1..].parse().ok()).expect("a number");
-    let said = "first\n".len() + 15 * block.len() + "\nthe cause stands here\n".len();
-    assert_eq!(text.len() - note.len() - 2 + missing, said, "{note}");
+    let total = "first\n".len() + 15 * block.len() + "\nthe cause stands here\n".len();
+    assert_eq!(text.len() - note.len() - 2 + missing, total, "{note}");
     assert!(text.len() < 9 << 20, "{}", text.len());
     assert_eq!(sink.finish().1, attachment, "nothing has come since");
 }
 
 #[test]
-fn the_next_life_of_an_agent_goes_on_in_the_same_file() {
+fn restarted_agent_appends_to_same_output_file() {
     for (first, second) in [(20_000, 20_000), (20_000, 3), (7 << 20, 3), (7 << 20, 7 << 20)] {
         let directory = tempfile::tempdir().expect("a directory");
         let killed = sink(&directory);
@@ -70,16 +70,17 @@ fn the_next_life_of_an_agent_goes_on_in_the_same_file() {
 }
 
 #[test]
-fn the_last_line_is_what_was_said_since_then_without_secrets() {
-    let redactor = Arc::new(Redactor::default());
+fn last_output_line_has_secrets_redacted() {
+    let redactor = Arc::new(SecretRedactor::default());
     redactor.remember("db", &Secret::new("hunter2".to_owned()));
-    let sink = OutputSink::open(None, redactor).expect("a sink");
+    let sink = TaskOutputSink::open(None, redactor).expect("a sink");
     assert_eq!(sink.last_line(0), None);
     sink.bytes(b"ERR no replica for hunter2\n\n \n");
     assert_eq!(sink.last_line(0).as_deref(), Some("ERR no replica for [secret db]"));
     let since = sink.length();
     assert_eq!(sink.last_line(since), None, "nothing has come since");
-    // Text that may be the beginning of a secret is held back, but belongs to the line.
+    // The output ends with what could be the start of a secret. That text is buffered, but must still appear in the
+    // last line.
     sink.bytes(b"10%\r20%\r\x1b[31mit has no hunt");
     assert_eq!(sink.last_line(since).as_deref(), Some("it has no hunt"));
     sink.bytes(&[b'x'; 2 * OUTPUT_BYTES_MAX]);

@@ -1,13 +1,13 @@
-//! Environment variables that decide what else a program runs. Only these need an entry in the policy.
+//! Environment variables that affect which code a program runs. Only these need a policy entry.
 //!
-//! A shell, the loader and most interpreters read code, or the place of code, from their environment before the first
-//! line of a permitted script. Other variables name the program that a tool starts, or redirect it to another server.
-//! sudo removes most of these too; the rest is newer, or belongs to tools that administrators' scripts call. Other
-//! variables may matter to a script itself, but that is up to the script.
+//! Shells, the dynamic loader and most interpreters load code, or its location, from the environment before the first
+//! line of a permitted script. Other variables name a program that a tool starts, or redirect it to another server.
+//! sudo removes most of these too; the rest are newer, or belong to tools that admin scripts call. Variables that
+//! matter only to a script itself are that script's concern.
 
 use crate::host::paths;
 
-const NAMES: &[&str] = &[
+const SENSITIVE_NAMES: &[&str] = &[
     "BASHOPTS",
     "BASH_ENV",
     "CDPATH",
@@ -59,20 +59,20 @@ const NAMES: &[&str] = &[
     "ZDOTDIR",
     "_JAVA_OPTIONS",
 ];
-const BEGINNINGS: &[&str] = &["BASH_FUNC_", "KRB5_CONFIG", "LD_", "LUA_", "PERL5", "PYTHON", "TERMINFO"];
-/// Python's variables that are in everyday use and run nothing.
+const SENSITIVE_PREFIXES: &[&str] = &["BASH_FUNC_", "KRB5_CONFIG", "LD_", "LUA_", "PERL5", "PYTHON", "TERMINFO"];
+/// Commonly used Python environment variables that do not affect which code runs.
 const HARMLESS: &[&str] =
     &["PYTHONDONTWRITEBYTECODE", "PYTHONHASHSEED", "PYTHONIOENCODING", "PYTHONUNBUFFERED", "PYTHONUTF8"];
 
 /// Whether a variable of this name needs an entry in the policy.
-pub fn steers(name: &str) -> bool {
-    paths::steers(name)
-        || NAMES.contains(&name)
-        || (BEGINNINGS.iter().any(|beginning| name.starts_with(beginning)) && !HARMLESS.contains(&name))
+pub fn is_sensitive(name: &str) -> bool {
+    paths::affects_code_loading(name)
+        || SENSITIVE_NAMES.contains(&name)
+        || (SENSITIVE_PREFIXES.iter().any(|beginning| name.starts_with(beginning)) && !HARMLESS.contains(&name))
 }
 
-/// The name that a program sees. The environment is a list of `NAME=VALUE`, divided at the first `=`.
-pub fn as_seen(name: &str) -> &str {
+/// Returns the name as the program sees it: environment entries are split at the first `=`.
+pub fn effective_name(name: &str) -> &str {
     name.split('=').next().unwrap_or(name)
 }
 
@@ -81,15 +81,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_names_code_a_program_or_a_server_steers_and_what_people_set_every_day_does_not() {
+    fn only_code_loading_environment_variables_are_sensitive() {
         let zsh = ["NULLCMD", "READNULLCMD", "TMPPREFIX", "ZDOTDIR"];
         let tools = ["GIT_SSH_COMMAND", "KRB5_CONFIG", "LESSOPEN", "RSYNC_RSH", "SQLCMDINI", "TERMINFO_DIRS"];
         let resolver = ["HOSTALIASES", "LOCALDOMAIN", "RES_OPTIONS"];
         for name in [&zsh[..], &tools, &resolver].concat() {
-            assert!(steers(name), "{name}");
+            assert!(is_sensitive(name), "{name}");
         }
         for name in ["KRB5CCNAME", "LANG", "PGPASSWORD", "PYTHONUNBUFFERED", "TERM", "TMPDIR", "TZ"] {
-            assert!(!steers(name), "{name}");
+            assert!(!is_sensitive(name), "{name}");
         }
     }
 }

@@ -5,7 +5,7 @@ fn policy(text: &str) -> Policy {
 }
 
 #[test]
-fn an_empty_policy_allows_nothing() {
+fn empty_policy_denies_everything() {
     let policy = policy("");
     let codes: Vec<String> = [
         policy.check_service("POM"),
@@ -31,7 +31,7 @@ fn an_empty_policy_allows_nothing() {
 }
 
 #[test]
-fn an_administrator_who_asks_is_allowed_everything() {
+fn unlimited_policy_allows_everything() {
     let policy = Policy::unlimited();
     for allowed in [
         policy.check_service("MSSQL$RTC"),
@@ -47,7 +47,7 @@ fn an_administrator_who_asks_is_allowed_everything() {
 }
 
 #[test]
-fn a_refusal_names_value_file_and_the_line_to_add() {
+fn policy_denial_error_shows_which_entry_to_add() {
     let fault = policy("").check_service("POM").expect_err("refused");
     let text = fault.to_string();
     for part in ["BTN-0401", "\"POM\"", "/etc/baton/policy.toml", "services = [\"POM\"]"] {
@@ -56,9 +56,9 @@ fn a_refusal_names_value_file_and_the_line_to_add() {
 }
 
 #[test]
-fn what_a_refusal_says_to_add_is_a_line_of_a_policy_that_allows_it() {
-    type Check = fn(&Policy) -> Result<(), Fault>;
-    let checks: [Check; 13] = [
+fn policy_line_suggested_by_denial_grants_access() {
+    type PolicyCheckFn = fn(&Policy) -> Result<(), Fault>;
+    let checks: [PolicyCheckFn; 13] = [
         |policy| policy.check_service("POM[1]"),
         |policy| policy.check_service(r"srv-db\x2d1.mount"),
         |policy| policy.check_path("/etc/hosts").map(drop),
@@ -69,7 +69,7 @@ fn what_a_refusal_says_to_add_is_a_line_of_a_policy_that_allows_it() {
         |policy| policy.check_secret("fdb"),
         |policy| policy.check_cmdlet("Get-CsService"),
         |policy| policy.check_variable("BASH_FUNC_ls%%"),
-        |policy| policy.directory_by("/srv/absent", "/bin/true", &anywhere),
+        |policy| policy.check_directory_with_hook("/srv/absent", "/bin/true", &allow_any_path),
         |policy| policy.check_start_condition("postgresql@15-main"),
         |policy| policy.check_postgres("15/main"),
     ];
@@ -84,7 +84,7 @@ fn what_a_refusal_says_to_add_is_a_line_of_a_policy_that_allows_it() {
 }
 
 #[test]
-fn databases_are_named_alone_or_with_their_server() {
+fn database_pattern_matches_with_or_without_server() {
     let policy = policy("databases = ['fdb', '127.0.0.2:5433/e*']");
     assert!(policy.check_database("anywhere", 1, "fdb").is_ok());
     assert!(policy.check_database("127.0.0.2", 5433, "edb").is_ok());
@@ -92,7 +92,7 @@ fn databases_are_named_alone_or_with_their_server() {
 }
 
 #[test]
-fn processes_by_name_need_a_program_of_that_name() {
+fn bare_process_name_is_allowed_only_if_listed_explicitly() {
     let policy = policy("programs = ['/usr/lib/postgresql/*/bin/slon', '/opt/x/slon_*', '/opt/y/*', '/opt/z/**']");
     assert!(policy.check_process("slon").is_ok());
     assert!(policy.check_process("slon_watchdog").is_err(), "a wildcard names nothing");
@@ -103,21 +103,21 @@ fn processes_by_name_need_a_program_of_that_name() {
 }
 
 #[test]
-fn an_executable_is_listed_as_itself_or_by_a_link_to_it() {
+fn executable_is_allowed_through_listed_symlink() {
     let directory = tempfile::tempdir().expect("a directory");
     let root = directory.path().canonicalize().expect("real");
     std::fs::write(root.join("slon-2.2"), "x").expect("written");
     std::os::unix::fs::symlink(root.join("slon-2.2"), root.join("slon")).expect("a link");
     let policy = policy(&format!("programs = ['{}/slon', '/opt/x/slon_*']", root.display()));
-    assert!(policy.executable_by(&root.join("slon-2.2"), &anywhere).is_ok());
-    assert!(policy.executable_by(Path::new("/opt/x/slon_watchdog"), &anywhere).is_ok());
+    assert!(policy.check_executable_with_hook(&root.join("slon-2.2"), &allow_any_path).is_ok());
+    assert!(policy.check_executable_with_hook(Path::new("/opt/x/slon_watchdog"), &allow_any_path).is_ok());
     for other in [Path::new("/usr/sbin/sshd"), root.join("slony").as_path()] {
-        assert_eq!(policy.executable_by(other, &anywhere).expect_err("refused").code, "BTN-0403");
+        assert_eq!(policy.check_executable_with_hook(other, &allow_any_path).expect_err("refused").code, "BTN-0403");
     }
 }
 
 #[test]
-fn paths_cannot_leave_their_directory_by_dots_or_links() {
+fn path_cannot_escape_allowed_directory_via_dots_or_symlinks() {
     let directory = tempfile::tempdir().expect("a directory");
     let root = directory.path().canonicalize().expect("real");
     std::fs::create_dir(root.join("open")).expect("made");
@@ -138,14 +138,14 @@ fn paths_cannot_leave_their_directory_by_dots_or_links() {
 }
 
 #[test]
-fn a_star_stays_within_one_directory() {
+fn single_star_does_not_match_subdirectories() {
     let policy = policy("paths = ['/srv/absent/*.properties']");
     assert!(policy.check_path("/srv/absent/a.properties").is_ok());
     assert!(policy.check_path("/srv/absent/b/a.properties").is_err());
 }
 
 #[test]
-fn dots_and_slashes_that_mean_nothing_do_not_count_as_a_directory() {
+fn extra_dots_and_slashes_cannot_bypass_directory_wildcard() {
     let policy = policy("programs = ['/opt/absent/*/start']");
     for program in ["/opt/absent/./start", "/opt/absent//start", "/opt/absent/start"] {
         assert_eq!(policy.check_program(program).expect_err(program).code, "BTN-0403", "{program}");
@@ -154,10 +154,11 @@ fn dots_and_slashes_that_mean_nothing_do_not_count_as_a_directory() {
 }
 
 #[test]
-fn a_program_is_started_above_itself_or_where_its_files_are_allowed() {
+fn working_directory_must_contain_program_or_be_allowed_by_policy() {
     let policy = policy("paths = ['/srv/absent/app/**', '/srv/absent/one/*', '/srv/absent/two/a.conf']");
     let check = |directory: &str| {
-        let needs = [Need::Directory { directory: directory.to_owned(), program: "/opt/absent/bin/start".into() }];
+        let needs =
+            [PolicyRequirement::Directory { directory: directory.to_owned(), program: "/opt/absent/bin/start".into() }];
         policy.check(&needs).map_err(|fault| fault.code)
     };
     for directory in ["/", "/opt/absent", "/opt/absent/bin", "/srv/absent/app", "/srv/absent/app/x", "/srv/absent/one"]
@@ -175,7 +176,7 @@ fn a_program_is_started_above_itself_or_where_its_files_are_allowed() {
 }
 
 #[test]
-fn the_agents_own_user_needs_no_entry() {
+fn agent_user_needs_no_policy_entry() {
     let own = rustix::process::geteuid().as_raw();
     let policy = policy("");
     assert_eq!(policy.check_user("root").is_ok(), own == 0);
@@ -184,7 +185,7 @@ fn the_agents_own_user_needs_no_entry() {
 }
 
 #[test]
-fn typing_errors_in_the_file_are_errors() {
+fn malformed_policy_file_is_rejected() {
     for text in ["service = ['x']", "paths = ['etc/*']", "paths = ['/a/***']", "users = 'x'"] {
         assert!(Policy::parse(Path::new("p"), text).is_err(), "{text}");
     }

@@ -1,109 +1,114 @@
-//! Judges a component by its service manager, and notices changes at once through systemd's signals. The connection to
-//! systemd stays open between two questions and is opened again if it breaks. A manager that cannot be asked, or an
-//! unknown unit, never counts as a service that is down.
+//! Probes a component through its service manager, and detects changes immediately through systemd's signals. The
+//! connection to systemd stays open between checks and is reopened if it breaks. An unreachable manager or an unknown
+//! unit never counts as a stopped service.
 
-use baton_model::{action::service::Manager, group::ServiceProbe};
+use baton_model::{action::service::ServiceManagerSpec, group::ServiceProbe};
 
-use super::Answer;
+use super::ProbeResult;
 use crate::{
-    action::Context,
-    host::services::{self, Changes, ServiceManager, State},
+    action::ActionContext,
+    host::services::{self, ManagedServiceState, ServiceManager, ServiceStateChangeStream},
 };
 
-pub(super) struct ServiceState {
+pub(super) struct ServiceStateProbe {
     name: String,
-    manager: Manager,
-    line: Option<Line>,
-    /// At the last question systemd itself reported that the service was not down.
+    manager: ServiceManagerSpec,
+    connection: Option<ServiceManagerConnection>,
+    /// Whether systemd itself reported the service as not down at the last check.
     was_up: bool,
 }
 
 /// A connection to a manager that reports changes.
-struct Line {
-    door: Box<dyn ServiceManager>,
-    changes: Changes,
-    /// The last reported state, whether asked for or not.
-    said: String,
+struct ServiceManagerConnection {
+    manager: Box<dyn ServiceManager>,
+    changes: ServiceStateChangeStream,
+    /// The last reported state, whether polled or signalled.
+    last_state: String,
 }
 
-impl ServiceState {
+impl ServiceStateProbe {
     pub(super) fn new(probe: &ServiceProbe) -> Self {
-        Self { name: probe.name.clone(), manager: probe.manager.clone(), line: None, was_up: false }
+        Self { name: probe.name.clone(), manager: probe.manager.clone(), connection: None, was_up: false }
     }
 
-    pub(super) async fn ask(&mut self, context: &Context) -> Answer {
-        let asked = async {
-            // If the connection has broken since the last question, that says nothing about the service. It is asked
-            // again over a new one.
-            if self.line.is_some()
+    pub(super) async fn check(&mut self, context: &ActionContext) -> ProbeResult {
+        let query = async {
+            // A connection that broke since the last check says nothing about the service. Retry over a new one.
+            if self.connection.is_some()
                 && let Ok(state) = self.state(context).await
             {
                 return Ok(state);
             }
-            self.line = None;
+            self.connection = None;
             self.state(context).await
         };
         let state = tokio::select! {
-            state = asked => state,
+            state = query => state,
             () = context.cancelled() => {
-                self.line = None;
-                return Answer::CannotTell(format!("its manager did not answer in time about {}", self.name));
+                self.connection = None;
+                return ProbeResult::Unknown(format!("timed out asking the service manager for the state of {}", self.name));
             }
         };
         let state = match state {
             Ok(state) => state,
-            Err(why) => {
-                self.line = None;
-                return Answer::CannotTell(why);
+            Err(reason) => {
+                self.connection = None;
+                return ProbeResult::Unknown(reason);
             }
         };
-        let (state, told) = state;
-        let is_up = matches!(state, State::Running(_) | State::Changing(_));
-        let was_up = std::mem::replace(&mut self.was_up, told && is_up);
+        let (state, is_certain) = state;
+        let is_up = matches!(state, ManagedServiceState::Running(_) | ManagedServiceState::Transitioning(_));
+        let was_up = std::mem::replace(&mut self.was_up, is_certain && is_up);
         match state {
-            State::Running(seen) => Answer::Healthy(seen),
-            State::Changing(seen) => Answer::Changing(seen),
-            State::Stopped(seen) if told && was_up => Answer::Died(seen),
-            State::Stopped(seen) => Answer::Unhealthy(seen),
-            State::Exited(seen) | State::Unseen(seen) => {
-                Answer::CannotTell(format!("{seen}: {} keeps no process; name the unit that has one", self.name))
-            }
-            State::Unknown(seen) | State::Missing(seen) => Answer::CannotTell(seen),
+            ManagedServiceState::Running(text) => ProbeResult::Healthy(text),
+            ManagedServiceState::Transitioning(text) => ProbeResult::Transitioning(text),
+            ManagedServiceState::Stopped(text) if is_certain && was_up => ProbeResult::Died(text),
+            ManagedServiceState::Stopped(text) => ProbeResult::Unhealthy(text),
+            ManagedServiceState::Exited(text) | ManagedServiceState::Untracked(text) => ProbeResult::Unknown(format!(
+                "{text}: {} has no long-running process; probe the unit that has one",
+                self.name
+            )),
+            ManagedServiceState::Unknown(text) | ManagedServiceState::Missing(text) => ProbeResult::Unknown(text),
         }
     }
 
-    /// The state, and whether the manager knows it or a script guesses. Signals are subscribed to before the state is
-    /// read, so that no change is missed.
-    async fn state(&mut self, context: &Context) -> Result<(State, bool), String> {
-        if self.line.is_none() {
-            let door = services::manager(&self.manager, context).await.map_err(|fault| fault.to_string())?;
-            match door.changes(&self.name, context).await.map_err(|fault| fault.to_string())? {
-                Some(changes) => self.line = Some(Line { door, changes, said: String::new() }),
-                None => return door.known_state(&self.name, context).await.map_err(|fault| fault.to_string()),
+    /// Returns the service's state, and whether it comes from the service manager instead of from a script. Subscribes
+    /// to systemd's signals before reading the state, so that no change is missed.
+    async fn state(&mut self, context: &ActionContext) -> Result<(ManagedServiceState, bool), String> {
+        if self.connection.is_none() {
+            let manager = services::manager(&self.manager, context).await.map_err(|fault| fault.to_string())?;
+            match manager.changes(&self.name, context).await.map_err(|fault| fault.to_string())? {
+                Some(changes) => {
+                    self.connection = Some(ServiceManagerConnection { manager, changes, last_state: String::new() })
+                }
+                None => {
+                    return manager.state_with_certainty(&self.name, context).await.map_err(|fault| fault.to_string());
+                }
             }
         }
-        let line = self.line.as_mut().expect("made just above");
-        if !line.changes.forget() {
-            return Err("the system bus has gone away".to_owned());
+        let connection = self.connection.as_mut().expect("made just above");
+        if !connection.changes.discard_pending() {
+            return Err("the connection to the system bus was lost".to_owned());
         }
-        let (state, known) = line.door.known_state(&self.name, context).await.map_err(|fault| fault.to_string())?;
-        state.text().clone_into(&mut line.said);
+        let (state, known) =
+            connection.manager.state_with_certainty(&self.name, context).await.map_err(|fault| fault.to_string())?;
+        state.text().clone_into(&mut connection.last_state);
         Ok((state, known))
     }
 
     /// Resolves when systemd reports another state than before, or when the connection breaks.
-    pub(super) async fn disturbed(&mut self) {
-        let Some(line) = &mut self.line else { return std::future::pending().await };
+    pub(super) async fn changed(&mut self) {
+        let Some(connection) = &mut self.connection else { return std::future::pending().await };
         loop {
-            match line.changes.next().await {
-                Some(state) if state == line.said => {}
+            match connection.changes.next().await {
+                Some(state) if state == connection.last_state => {}
                 Some(state) => {
-                    line.said = state;
+                    connection.last_state = state;
                     return;
                 }
                 None => break,
             }
         }
-        self.line = None;
+        self.connection = None;
     }
 }

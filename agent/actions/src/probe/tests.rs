@@ -1,5 +1,5 @@
-//! Tests with real processes, sockets, pages and programs. `tests/system` has those for systemd, and `tests/probes.rs`
-//! those for PostgreSQL.
+//! Probe tests with real processes, sockets, HTTP endpoints and programs. The systemd tests are in `tests/e2e`, and
+//! the PostgreSQL tests in `tests/probes.rs`.
 
 use std::{
     future::Future,
@@ -13,35 +13,35 @@ use rustix::io::Errno;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use super::{Answer, Probe, is_out_of_files};
-use crate::action::trial::{Trial, is_root, wait_for};
-use crate::policy::need::{Need, needs};
+use super::{HealthProbe, ProbeResult, is_out_of_files};
+use crate::action::test_support::{ActionTestFixture, is_root, wait_for};
+use crate::policy::requirements::{PolicyRequirement, policy_requirements};
 
-const LONG: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-fn question(value: Value) -> ComponentProbe {
+fn probe_spec(value: Value) -> ComponentProbe {
     serde_json::from_value(value).unwrap()
 }
 
-fn probe(value: Value) -> Probe {
-    Probe::new(&question(value)).unwrap()
+fn probe(value: Value) -> HealthProbe {
+    HealthProbe::new(&probe_spec(value)).unwrap()
 }
 
-/// Reports that it is ready and waits for a line. It does not fork, because that would briefly be a second process of
-/// the same program.
-const WAITS: &str = "[ -p $0.fifo ] || mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3";
+/// A script that signals readiness and waits for a line. It does not fork, because that would briefly create a second
+/// process of the same program.
+const IDLE_SCRIPT: &str = "[ -p $0.fifo ] || mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3";
 
-/// A program with a name that no other process of this machine has. It ends with the test.
-struct Daemon {
+/// A process whose name is unique on this machine. Killed when the test ends.
+struct TestDaemon {
     child: Child,
 }
 
-impl Daemon {
+impl TestDaemon {
     /// Returns when the script is ready.
-    async fn start(trial: &Trial, name: &str) -> Self {
-        let up = trial.path(&format!("{name}.up"));
+    async fn start(fixture: &ActionTestFixture, name: &str) -> Self {
+        let up = fixture.path(&format!("{name}.up"));
         let _ = std::fs::remove_file(&up);
-        let path = trial.script(name, WAITS);
+        let path = fixture.script(name, IDLE_SCRIPT);
         let child = Command::new(path).spawn().unwrap();
         wait_for(|| up.exists()).await;
         Self { child }
@@ -49,278 +49,286 @@ impl Daemon {
     fn pid(&self) -> u32 {
         self.child.id()
     }
-    /// Kills it with SIGKILL. It stays a zombie, since nobody waits for it.
+    /// Kills the process with SIGKILL. It stays a zombie, since it is not reaped.
     fn kill(&mut self) {
         self.child.kill().unwrap();
     }
 }
 
-impl Drop for Daemon {
+impl Drop for TestDaemon {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(LONG, what).await.expect("it was waited for in vain")
+async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TEST_TIMEOUT, future).await.expect("timed out")
 }
 
 #[tokio::test]
-async fn a_processs_death_is_noticed_although_nobody_asks_and_is_told_once() {
-    let trial = Trial::new();
-    let mut daemon = Daemon::start(&trial, "moverd").await;
-    let mut probe = probe(json!({ "process": { "program": trial.path("moverd") } }));
-    let context = trial.context("1", LONG);
-    assert_eq!(probe.ask(&context).await, Answer::Healthy(format!("moverd[{}] runs", daemon.pid())));
-    assert_eq!(probe.disturbed().now_or_never(), None, "it lives");
+async fn process_death_is_detected_without_polling_and_reported_once() {
+    let fixture = ActionTestFixture::new();
+    let mut daemon = TestDaemon::start(&fixture, "moverd").await;
+    let mut probe = probe(json!({ "process": { "program": fixture.path("moverd") } }));
+    let context = fixture.context("1", TEST_TIMEOUT);
+    assert_eq!(probe.check(&context).await, ProbeResult::Healthy(format!("moverd[{}] is running", daemon.pid())));
+    assert_eq!(probe.changed().now_or_never(), None, "it lives");
     daemon.kill();
-    soon(probe.disturbed()).await;
-    assert_eq!(probe.disturbed().now_or_never(), None, "told once");
-    assert_eq!(probe.ask(&context).await, Answer::Died(format!("moverd[{}] has ended", daemon.pid())));
-    let none = format!("no process {:?} runs", trial.path("moverd"));
-    assert_eq!(probe.ask(&context).await, Answer::Unhealthy(none));
-    assert_eq!(probe.disturbed().now_or_never(), None, "there is nothing whose death could be noticed");
+    with_timeout(probe.changed()).await;
+    assert_eq!(probe.changed().now_or_never(), None, "reported once");
+    assert_eq!(probe.check(&context).await, ProbeResult::Died(format!("moverd[{}] has exited", daemon.pid())));
+    let none = format!("no process {:?} is running", fixture.path("moverd"));
+    assert_eq!(probe.check(&context).await, ProbeResult::Unhealthy(none));
+    assert_eq!(probe.changed().now_or_never(), None, "there is nothing whose death could be noticed");
 }
 
 #[tokio::test]
-async fn a_process_that_came_back_before_the_question_is_healthy_with_another_pid() {
-    let trial = Trial::new();
-    let mut daemon = Daemon::start(&trial, "moverd").await;
-    let mut probe = probe(json!({ "process": { "program": trial.path("moverd") } }));
-    let context = trial.context("1", LONG);
-    assert!(matches!(probe.ask(&context).await, Answer::Healthy(_)));
+async fn process_restarted_between_checks_is_healthy() {
+    let fixture = ActionTestFixture::new();
+    let mut daemon = TestDaemon::start(&fixture, "moverd").await;
+    let mut probe = probe(json!({ "process": { "program": fixture.path("moverd") } }));
+    let context = fixture.context("1", TEST_TIMEOUT);
+    assert!(matches!(probe.check(&context).await, ProbeResult::Healthy(_)));
     daemon.kill();
-    let mut again = Daemon::start(&trial, "moverd").await;
-    soon(probe.disturbed()).await;
-    let seen = format!("moverd[{}] runs; moverd[{}] ended before", again.pid(), daemon.pid());
-    assert_eq!(probe.ask(&context).await, Answer::Healthy(seen));
-    assert_eq!(probe.disturbed().now_or_never(), None, "the old one's death was told");
+    let mut again = TestDaemon::start(&fixture, "moverd").await;
+    with_timeout(probe.changed()).await;
+    let text = format!("moverd[{}] is running; moverd[{}] exited earlier", again.pid(), daemon.pid());
+    assert_eq!(probe.check(&context).await, ProbeResult::Healthy(text));
+    assert_eq!(probe.changed().now_or_never(), None, "the old process's death was already reported");
     again.kill();
-    soon(probe.disturbed()).await;
-    assert!(matches!(probe.ask(&context).await, Answer::Died(_)));
+    with_timeout(probe.changed()).await;
+    assert!(matches!(probe.check(&context).await, ProbeResult::Died(_)));
 }
 
 #[tokio::test]
-async fn of_several_processes_the_last_ones_death_disturbs() {
-    let trial = Trial::new();
-    let (mut one, mut other) = (Daemon::start(&trial, "moverd").await, Daemon::start(&trial, "moverd").await);
-    let mut probe = probe(json!({ "process": { "program": "moverd", "arguments_contain": trial.path("") } }));
-    let context = trial.context("1", LONG);
-    let seen = format!("moverd[{}], moverd[{}] runs", one.pid(), other.pid());
-    assert_eq!(probe.ask(&context).await, Answer::Healthy(seen));
-    let first = crate::host::processes::look(one.pid() as i32).unwrap();
+async fn process_probe_notifies_only_when_last_match_exits() {
+    let fixture = ActionTestFixture::new();
+    let (mut one, mut other) =
+        (TestDaemon::start(&fixture, "moverd").await, TestDaemon::start(&fixture, "moverd").await);
+    let mut probe = probe(json!({ "process": { "program": "moverd", "arguments_contain": fixture.path("") } }));
+    let context = fixture.context("1", TEST_TIMEOUT);
+    let text = format!("moverd[{}], moverd[{}] is running", one.pid(), other.pid());
+    assert_eq!(probe.check(&context).await, ProbeResult::Healthy(text));
+    let first = crate::host::processes::read_process(one.pid() as i32).unwrap();
     one.kill();
-    wait_for(|| !first.alive()).await;
-    assert_eq!(probe.disturbed().now_or_never(), None);
-    assert_eq!(probe.ask(&context).await, Answer::Healthy(format!("moverd[{}] runs", other.pid())));
+    wait_for(|| !first.is_alive()).await;
+    assert_eq!(probe.changed().now_or_never(), None);
+    assert_eq!(probe.check(&context).await, ProbeResult::Healthy(format!("moverd[{}] is running", other.pid())));
     other.kill();
-    soon(probe.disturbed()).await;
-    assert!(matches!(probe.ask(&context).await, Answer::Died(_)));
+    with_timeout(probe.changed()).await;
+    assert!(matches!(probe.check(&context).await, ProbeResult::Died(_)));
 }
 
-/// The kernel first releases a process's memory and then its files, which takes a while here.
+/// When a process exits, the kernel releases its memory first and its files afterwards. This test makes the second
+/// phase slow.
 #[tokio::test]
-async fn a_process_on_its_way_out_serves_no_more_and_is_not_gone() {
-    let trial = Trial::new();
+async fn exiting_process_is_reported_as_transitioning_then_dead() {
+    let fixture = ActionTestFixture::new();
     let large = "exec 4<> $0.large; rm $0.large; head -c 300000000 /dev/zero >&4";
-    let script = trial.script("moverd", &format!("{large}; {WAITS}"));
-    let mut daemon = Daemon { child: Command::new(&script).spawn().unwrap() };
-    wait_for(|| trial.path("moverd.up").exists()).await;
+    let script = fixture.script("moverd", &format!("{large}; {IDLE_SCRIPT}"));
+    let mut daemon = TestDaemon { child: Command::new(&script).spawn().unwrap() };
+    wait_for(|| fixture.path("moverd.up").exists()).await;
     let mut probe = probe(json!({ "process": { "program": script } }));
-    let context = trial.context("1", LONG);
+    let context = fixture.context("1", TEST_TIMEOUT);
     let name = format!("moverd[{}]", daemon.pid());
-    assert_eq!(probe.ask(&context).await, Answer::Healthy(format!("{name} runs")));
+    assert_eq!(probe.check(&context).await, ProbeResult::Healthy(format!("{name} is running")));
     daemon.kill();
-    let mut seen = Vec::new();
-    while !matches!(seen.last(), Some(Answer::Died(_) | Answer::Unhealthy(_))) {
-        let answer = probe.ask(&context).await;
-        if seen.last() != Some(&answer) {
-            seen.push(answer);
+    let mut text = Vec::new();
+    while !matches!(text.last(), Some(ProbeResult::Died(_) | ProbeResult::Unhealthy(_))) {
+        let answer = probe.check(&context).await;
+        if text.last() != Some(&answer) {
+            text.push(answer);
         }
     }
-    // On a busy machine the test may not see it leave.
-    let leaves = Answer::Changing(format!("{name} is on its way out"));
-    seen.retain(|answer| *answer != leaves && !matches!(answer, Answer::Healthy(_)));
-    assert_eq!(seen, [Answer::Died(format!("{name} has ended"))]);
+    // On a busy machine the test may miss the exiting state.
+    let leaves = ProbeResult::Transitioning(format!("{name} is exiting"));
+    text.retain(|answer| *answer != leaves && !matches!(answer, ProbeResult::Healthy(_)));
+    assert_eq!(text, [ProbeResult::Died(format!("{name} has exited"))]);
 }
 
 #[tokio::test]
-async fn a_process_in_a_container_may_be_the_one_unless_it_ran_beside_the_one_that_has_died() {
+async fn containerized_match_gives_unknown_result_unless_known_to_differ() {
     if !is_root() {
         return;
     }
-    let trial = Trial::new();
-    let script = trial.script("moverd", WAITS);
+    let fixture = ActionTestFixture::new();
+    let script = fixture.script("moverd", IDLE_SCRIPT);
     let mut contained = Command::new("unshare");
     let contained = contained.args(["--pid", "--fork", "--kill-child"]).arg(&script).spawn().unwrap();
-    let _contained = Daemon { child: contained };
-    wait_for(|| trial.path("moverd.up").exists()).await;
+    let _contained = TestDaemon { child: contained };
+    wait_for(|| fixture.path("moverd.up").exists()).await;
     let mut probe = probe(json!({ "process": { "program": script } }));
-    let context = trial.context("1", LONG);
-    let answer = probe.ask(&context).await;
-    assert!(matches!(&answer, Answer::CannotTell(why) if why.contains("runs in a container")), "{answer:?}");
-    assert!(!probe.is_down_beside_containers());
-    let mut own = Daemon::start(&trial, "moverd").await;
-    assert_eq!(probe.ask(&context).await, Answer::Healthy(format!("moverd[{}] runs", own.pid())));
+    let context = fixture.context("1", TEST_TIMEOUT);
+    let answer = probe.check(&context).await;
+    assert!(matches!(&answer, ProbeResult::Unknown(reason) if reason.contains("runs in a container")), "{answer:?}");
+    assert!(!probe.is_down_despite_container_match());
+    let mut own = TestDaemon::start(&fixture, "moverd").await;
+    assert_eq!(probe.check(&context).await, ProbeResult::Healthy(format!("moverd[{}] is running", own.pid())));
     own.kill();
-    soon(probe.disturbed()).await;
-    assert!(matches!(probe.ask(&context).await, Answer::Died(_)));
-    assert!(matches!(probe.ask(&context).await, Answer::Unhealthy(_)) && probe.is_down_beside_containers());
+    with_timeout(probe.changed()).await;
+    assert!(matches!(probe.check(&context).await, ProbeResult::Died(_)));
+    assert!(
+        matches!(probe.check(&context).await, ProbeResult::Unhealthy(_)) && probe.is_down_despite_container_match()
+    );
 }
 
 #[tokio::test]
-async fn a_process_that_became_another_program_is_down_and_not_dead() {
-    let trial = Trial::new();
-    let script = trial.script("moverd", &format!("{WAITS}; exec sleep 1000"));
-    let mut daemon = Daemon { child: Command::new(&script).spawn().unwrap() };
-    wait_for(|| trial.path("moverd.up").exists()).await;
+async fn process_that_execs_another_program_is_unhealthy_not_dead() {
+    let fixture = ActionTestFixture::new();
+    let script = fixture.script("moverd", &format!("{IDLE_SCRIPT}; exec sleep 1000"));
+    let mut daemon = TestDaemon { child: Command::new(&script).spawn().unwrap() };
+    wait_for(|| fixture.path("moverd.up").exists()).await;
     let mut probe = probe(json!({ "process": { "program": script } }));
-    let context = trial.context("1", LONG);
-    assert!(matches!(probe.ask(&context).await, Answer::Healthy(_)));
-    std::fs::write(trial.path("moverd.fifo"), "go\n").unwrap();
+    let context = fixture.context("1", TEST_TIMEOUT);
+    assert!(matches!(probe.check(&context).await, ProbeResult::Healthy(_)));
+    std::fs::write(fixture.path("moverd.fifo"), "go\n").unwrap();
     let pid = daemon.pid() as i32;
     wait_for(|| {
-        crate::host::processes::look(pid).is_some_and(|seen| seen.arguments.first().is_some_and(|name| name == "sleep"))
+        crate::host::processes::read_process(pid)
+            .is_some_and(|text| text.arguments.first().is_some_and(|name| name == "sleep"))
     })
     .await;
-    assert_eq!(probe.ask(&context).await, Answer::Unhealthy(format!("moverd[{pid}] runs something else now")));
+    assert_eq!(
+        probe.check(&context).await,
+        ProbeResult::Unhealthy(format!("moverd[{pid}] is now running a different program"))
+    );
     daemon.kill();
 }
 
 #[tokio::test]
-async fn a_port_is_healthy_while_somebody_listens() {
-    let trial = Trial::new();
+async fn tcp_probe_is_healthy_while_port_listens() {
+    let fixture = ActionTestFixture::new();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let mut probe = probe(json!({ "tcp": { "host": "127.0.0.1", "port": port } }));
-    let context = trial.context("1", LONG);
-    assert_eq!(probe.ask(&context).await, Answer::Healthy(format!("127.0.0.1:{port} answers")));
+    let context = fixture.context("1", TEST_TIMEOUT);
+    assert_eq!(probe.check(&context).await, ProbeResult::Healthy(format!("127.0.0.1:{port} accepts connections")));
     drop(listener);
-    assert_eq!(probe.ask(&context).await, Answer::Unhealthy(format!("127.0.0.1:{port} refuses")));
-    assert_eq!(probe.disturbed().now_or_never(), None);
+    assert_eq!(probe.check(&context).await, ProbeResult::Unhealthy(format!("127.0.0.1:{port} refuses connections")));
+    assert_eq!(probe.changed().now_or_never(), None);
 }
 
 #[tokio::test]
-async fn a_page_that_never_comes_is_unhealthy_at_the_deadline() {
-    let trial = Trial::new();
+async fn http_probe_without_response_is_unhealthy_at_deadline() {
+    let fixture = ActionTestFixture::new();
     // The kernel accepts the connection, but nothing answers.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     let mut probe = probe(json!({ "http": { "url": url } }));
-    let Answer::Unhealthy(seen) = probe.ask(&trial.context("1", Duration::from_millis(200))).await else {
+    let ProbeResult::Unhealthy(text) = probe.check(&fixture.context("1", Duration::from_millis(200))).await else {
         panic!("unhealthy")
     };
-    assert!(seen.starts_with(&format!("{url}: no answer")), "{seen}");
-    trial.cancel.cancel();
-    let answer = probe.ask(&trial.context("2", LONG)).await;
-    assert!(matches!(answer, Answer::CannotTell(_)), "who ends the question learns nothing: {answer:?}");
+    assert!(text.starts_with(&format!("{url}: no response")), "{text}");
+    fixture.cancel.cancel();
+    let answer = probe.check(&fixture.context("2", TEST_TIMEOUT)).await;
+    assert!(matches!(answer, ProbeResult::Unknown(_)), "a cancelled probe is inconclusive: {answer:?}");
 }
 
 #[tokio::test]
-async fn a_program_is_healthy_by_its_exit_code_and_one_that_cannot_be_started_tells_nothing() {
-    let trial = Trial::new();
-    let script = trial.script("ask", "echo queue is $(cat ${0%/*}/queue); [ \"$(cat ${0%/*}/queue)\" = open ]");
+async fn command_probe_result_follows_exit_code() {
+    let fixture = ActionTestFixture::new();
+    let script = fixture.script("ask", "echo queue is $(cat ${0%/*}/queue); [ \"$(cat ${0%/*}/queue)\" = open ]");
     let mut probe = probe(json!({ "command": { "argv": [script] } }));
-    let context = trial.context("1", LONG);
-    trial.file("queue", "open");
-    assert_eq!(probe.ask(&context).await, Answer::Healthy(format!("{script}: exit code 0")));
-    trial.file("queue", "shut");
-    let seen = format!("{script}: exit code 1, \"queue is shut\"");
-    assert_eq!(probe.ask(&context).await, Answer::Unhealthy(seen));
+    let context = fixture.context("1", TEST_TIMEOUT);
+    fixture.file("queue", "open");
+    assert_eq!(probe.check(&context).await, ProbeResult::Healthy(format!("{script}: exit code 0")));
+    fixture.file("queue", "shut");
+    let text = format!("{script}: exit code 1, \"queue is shut\"");
+    assert_eq!(probe.check(&context).await, ProbeResult::Unhealthy(text));
     std::fs::remove_file(&script).unwrap();
-    assert!(matches!(probe.ask(&context).await, Answer::CannotTell(_)));
+    assert!(matches!(probe.check(&context).await, ProbeResult::Unknown(_)));
 }
 
 #[tokio::test]
-async fn a_program_asks_as_the_user_whom_the_probe_names() {
+async fn command_probe_runs_as_configured_user() {
     if !is_root() {
         return;
     }
-    let trial = Trial::new();
-    let context = trial.context("1", LONG);
-    let asked =
+    let fixture = ActionTestFixture::new();
+    let context = fixture.context("1", TEST_TIMEOUT);
+    let build =
         |user: Value| probe(json!({ "command": { "argv": ["/bin/sh", "-c", "[ $(id -u) != 0 ]"], "user": user } }));
-    assert!(matches!(asked(json!("nobody")).ask(&context).await, Answer::Healthy(_)));
-    assert!(matches!(asked(Value::Null).ask(&context).await, Answer::Unhealthy(_)));
+    assert!(matches!(build(json!("nobody")).check(&context).await, ProbeResult::Healthy(_)));
+    assert!(matches!(build(Value::Null).check(&context).await, ProbeResult::Unhealthy(_)));
 }
 
 #[test]
-fn an_agent_without_descriptors_says_nothing_of_a_port() {
-    let said = |errno: Errno| format!("127.0.0.1:5432: {}", std::io::Error::from(errno));
-    assert!(is_out_of_files(&said(Errno::MFILE)) && is_out_of_files(&said(Errno::NFILE)));
-    assert!(!is_out_of_files(&said(Errno::CONNREFUSED)) && !is_out_of_files(&said(Errno::HOSTUNREACH)));
+fn descriptor_exhaustion_is_distinguished_from_connection_errors() {
+    let message = |errno: Errno| format!("127.0.0.1:5432: {}", std::io::Error::from(errno));
+    assert!(is_out_of_files(&message(Errno::MFILE)) && is_out_of_files(&message(Errno::NFILE)));
+    assert!(!is_out_of_files(&message(Errno::CONNREFUSED)) && !is_out_of_files(&message(Errno::HOSTUNREACH)));
 }
 
 #[tokio::test]
-async fn a_program_asks_where_and_with_what_the_probe_says() {
-    let trial = Trial::new();
+async fn command_probe_uses_configured_directory_and_environment() {
+    let fixture = ActionTestFixture::new();
     let asks = "[ \"$MARK $PWD\" = 'set /usr' ]";
     let command = json!({ "argv": ["/bin/sh", "-c", asks], "environment": { "MARK": "set" }, "directory": "/usr" });
-    let answer = probe(json!({ "command": command })).ask(&trial.context("1", LONG)).await;
-    assert!(matches!(answer, Answer::Healthy(_)), "{answer:?}");
+    let answer = probe(json!({ "command": command })).check(&fixture.context("1", TEST_TIMEOUT)).await;
+    assert!(matches!(answer, ProbeResult::Healthy(_)), "{answer:?}");
 }
 
 #[tokio::test]
-async fn a_program_that_hangs_is_unhealthy_and_nothing_of_it_is_left() {
-    let trial = Trial::new();
-    let script = trial.script("ask", "sleep 1000 & echo $! > $0.child; wait");
+async fn hung_command_probe_reports_unhealthy() {
+    let fixture = ActionTestFixture::new();
+    let script = fixture.script("ask", "sleep 1000 & echo $! > $0.child; wait");
     let mut probe = probe(json!({ "command": { "argv": [script] } }));
-    let answer = probe.ask(&trial.context("1", Duration::from_secs(2))).await;
-    assert!(matches!(&answer, Answer::Unhealthy(seen) if seen.contains("its time was over")), "{answer:?}");
-    let child: i32 = std::fs::read_to_string(trial.path("ask.child")).unwrap().trim().parse().unwrap();
-    wait_for(|| crate::host::processes::look(child).is_none()).await;
+    let answer = probe.check(&fixture.context("1", Duration::from_secs(2))).await;
+    assert!(matches!(&answer, ProbeResult::Unhealthy(text) if text.contains("the task timed out")), "{answer:?}");
+    let child: i32 = std::fs::read_to_string(fixture.path("ask.child")).unwrap().trim().parse().unwrap();
+    wait_for(|| crate::host::processes::read_process(child).is_none()).await;
 }
 
 #[tokio::test]
-async fn a_service_is_what_its_manager_says_and_a_missing_one_is_not_a_stopped_one() {
-    let mut trial = Trial::new();
-    trial.host.init_scripts = trial.path("");
-    trial.script("moverd", "exit $(cat ${0%/*}/code)");
+async fn service_probe_reports_state_from_service_manager() {
+    let mut fixture = ActionTestFixture::new();
+    fixture.host.init_scripts = fixture.path("");
+    fixture.script("moverd", "exit $(cat ${0%/*}/code)");
     let mut probe = probe(json!({ "service": { "name": "moverd", "manager": "sysv" } }));
-    let context = trial.context("1", LONG);
-    for (code, wanted) in [("0", "healthy"), ("3", "unhealthy"), ("4", "cannot tell")] {
-        trial.file("code", code);
-        let seen = match probe.ask(&context).await {
-            Answer::Healthy(_) => "healthy",
-            Answer::Changing(_) => "changing",
-            Answer::Unhealthy(_) => "unhealthy",
-            Answer::Stopped(_) => "stopped",
-            Answer::Died(_) => "died",
-            Answer::CannotTell(_) => "cannot tell",
+    let context = fixture.context("1", TEST_TIMEOUT);
+    for (code, expected) in [("0", "healthy"), ("3", "unhealthy"), ("4", "cannot tell")] {
+        fixture.file("code", code);
+        let text = match probe.check(&context).await {
+            ProbeResult::Healthy(_) => "healthy",
+            ProbeResult::Transitioning(_) => "changing",
+            ProbeResult::Unhealthy(_) => "unhealthy",
+            ProbeResult::Stopped(_) => "stopped",
+            ProbeResult::Died(_) => "died",
+            ProbeResult::Unknown(_) => "cannot tell",
         };
-        assert_eq!(seen, wanted, "exit code {code}");
+        assert_eq!(text, expected, "exit code {code}");
     }
-    assert_eq!(probe.disturbed().now_or_never(), None);
-    std::fs::remove_file(trial.path("moverd")).unwrap();
-    assert!(matches!(probe.ask(&context).await, Answer::CannotTell(_)));
+    assert_eq!(probe.changed().now_or_never(), None);
+    std::fs::remove_file(fixture.path("moverd")).unwrap();
+    assert!(matches!(probe.check(&context).await, ProbeResult::Unknown(_)));
 }
 
 #[tokio::test]
-async fn a_bus_that_is_not_there_tells_nothing() {
-    let mut trial = Trial::new();
-    trial.host.bus = Some(format!("unix:path={}", trial.path("bus").display()));
+async fn service_probe_without_system_bus_returns_unknown() {
+    let mut fixture = ActionTestFixture::new();
+    fixture.host.bus = Some(format!("unix:path={}", fixture.path("bus").display()));
     let mut probe = probe(json!({ "service": { "name": "moverd", "manager": "systemd" } }));
-    let answer = probe.ask(&trial.context("1", LONG)).await;
-    assert!(matches!(&answer, Answer::CannotTell(why) if why.contains("BTN-0501")), "{answer:?}");
-    assert_eq!(probe.disturbed().now_or_never(), None);
+    let answer = probe.check(&fixture.context("1", TEST_TIMEOUT)).await;
+    assert!(matches!(&answer, ProbeResult::Unknown(reason) if reason.contains("BTN-0501")), "{answer:?}");
+    assert_eq!(probe.changed().now_or_never(), None);
 }
 
 #[tokio::test]
-async fn words_are_one_line_and_bounded() {
-    let trial = Trial::new();
-    let script = trial.script("ask", "printf 'a\\tb%.0s' {1..1000}; exit 1");
-    let Answer::Unhealthy(seen) =
-        probe(json!({ "command": { "argv": [script] } })).ask(&trial.context("1", LONG)).await
+async fn probe_result_text_is_single_line_and_bounded() {
+    let fixture = ActionTestFixture::new();
+    let script = fixture.script("ask", "printf 'a\\tb%.0s' {1..1000}; exit 1");
+    let ProbeResult::Unhealthy(text) =
+        probe(json!({ "command": { "argv": [script] } })).check(&fixture.context("1", TEST_TIMEOUT)).await
     else {
         panic!("unhealthy")
     };
-    assert!(seen.len() <= super::WORDS_MAX && !seen.contains(['\t', '\n']), "{seen:?}");
+    assert!(text.len() <= super::RESULT_CHARS_MAX && !text.contains(['\t', '\n']), "{text:?}");
 }
 
 #[test]
-fn questions_that_make_no_sense_are_refused() {
-    let code = |value: Value| Probe::new(&question(value)).err().map(|fault| fault.code);
+fn invalid_probe_parameters_are_rejected() {
+    let code = |value: Value| HealthProbe::new(&probe_spec(value)).err().map(|fault| fault.code);
     let refused = [
         (json!({ "service": { "name": "/etc/init.d/x" } }), "BTN-0508"),
         (json!({ "process": {} }), "BTN-0511"),
@@ -328,44 +336,48 @@ fn questions_that_make_no_sense_are_refused() {
         (json!({ "http": { "url": "http://h/", "verify": false } }), "BTN-0542"),
         (json!({ "command": { "argv": ["relative"] } }), "BTN-0531"),
     ];
-    for (value, wanted) in refused {
-        assert_eq!(code(value.clone()).as_deref(), Some(wanted), "{value}");
+    for (value, expected) in refused {
+        assert_eq!(code(value.clone()).as_deref(), Some(expected), "{value}");
     }
 }
 
-/// Asks a program under a policy. Returns the answer, and whether the program has run.
-async fn asked_under(policy: &'static str) -> (Answer, bool) {
-    let trial = Trial { policy, ..Trial::new() };
-    let script = trial.script("ask", ": > $0.ran");
-    let answer = probe(json!({ "command": { "argv": [script] } })).ask(&trial.context("1", LONG)).await;
-    (answer, trial.path("ask.ran").exists())
+/// Runs a command probe under a policy. Returns the result, and whether the program ran.
+async fn probe_under_policy(policy: &'static str) -> (ProbeResult, bool) {
+    let fixture = ActionTestFixture { policy, ..ActionTestFixture::new() };
+    let script = fixture.script("ask", ": > $0.ran");
+    let answer = probe(json!({ "command": { "argv": [script] } })).check(&fixture.context("1", TEST_TIMEOUT)).await;
+    (answer, fixture.path("ask.ran").exists())
 }
 
 #[tokio::test]
-async fn a_program_that_a_policy_for_probes_does_not_allow_is_not_run() {
-    let (answer, has_run) = asked_under("probes = true\nservices = ['*']").await;
-    assert!(matches!(&answer, Answer::CannotTell(why) if why.contains("BTN-0403")), "{answer:?}");
-    assert!(!has_run, "it ran all the same");
+async fn command_probe_denied_by_policy_is_not_run() {
+    let (answer, has_run) = probe_under_policy("probes = true\nservices = ['*']").await;
+    assert!(matches!(&answer, ProbeResult::Unknown(reason) if reason.contains("BTN-0403")), "{answer:?}");
+    assert!(!has_run, "the program ran despite the policy");
 }
 
 #[tokio::test]
-async fn a_policy_of_an_older_version_stops_no_probe() {
-    let (answer, has_run) = asked_under("services = ['*']").await;
-    assert!(matches!(answer, Answer::Healthy(_)) && has_run, "{answer:?}");
+async fn policy_without_probes_setting_allows_every_probe() {
+    let (answer, has_run) = probe_under_policy("services = ['*']").await;
+    assert!(matches!(answer, ProbeResult::Healthy(_)) && has_run, "{answer:?}");
 }
 
 #[test]
-fn the_policy_is_asked_for_what_a_question_touches() {
-    let asked = |value: Value| needs(&Probe::action(&question(value)));
-    assert_eq!(asked(json!({ "service": { "name": "moverd" } })), [Need::Service("moverd".into())]);
+fn probe_policy_requirements_match_accessed_resources() {
+    let build = |value: Value| policy_requirements(&HealthProbe::action(&probe_spec(value)));
+    assert_eq!(build(json!({ "service": { "name": "moverd" } })), [PolicyRequirement::Service("moverd".into())]);
     let command = json!({ "command": { "argv": ["/bin/ask"], "user": "dm",
         "environment": { "P": { "pieces": [{ "secret": "repository" }] } } } });
-    let wanted = [Need::Program("/bin/ask".into()), Need::User("dm".into()), Need::Secret("repository".into())];
-    assert_eq!(asked(command), wanted);
+    let expected = [
+        PolicyRequirement::Program("/bin/ask".into()),
+        PolicyRequirement::User("dm".into()),
+        PolicyRequirement::Secret("repository".into()),
+    ];
+    assert_eq!(build(command), expected);
     let page = json!({ "http": { "url": "https://h/", "ca_file": "/etc/dm/ca.pem" } });
-    assert_eq!(asked(page), [Need::Path("/etc/dm/ca.pem".into())]);
+    assert_eq!(build(page), [PolicyRequirement::Path("/etc/dm/ca.pem".into())]);
     let query = json!({ "sql": { "connection": { "host": "h", "database": "dm", "user": "u" }, "sql": "select 1" } });
-    assert_eq!(asked(query), [Need::Database { host: "h".into(), port: 5432, database: "dm".into() }]);
-    assert_eq!(asked(json!({ "tcp": { "host": "h", "port": 1 } })), []);
-    assert_eq!(asked(json!({ "process": { "program": "moverd" } })), []);
+    assert_eq!(build(query), [PolicyRequirement::Database { host: "h".into(), port: 5432, database: "dm".into() }]);
+    assert_eq!(build(json!({ "tcp": { "host": "h", "port": 1 } })), []);
+    assert_eq!(build(json!({ "process": { "program": "moverd" } })), []);
 }

@@ -1,5 +1,5 @@
-//! Replaces the values of secrets in everything that leaves a task. Output comes in pieces, and a value may be split
-//! between two. So a byte is held back until it is certain that no value begins there.
+//! Redacts secret values from everything that leaves a task. Output arrives in chunks, and a value may span two, so a
+//! byte is buffered until it is certain that no value starts there.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -8,18 +8,18 @@ use zeroize::Zeroizing;
 
 use super::Secret;
 
-/// The values that a task has resolved.
+/// Redacts the secret values that a task has resolved.
 #[derive(Default)]
-pub struct Redactor {
-    known: RwLock<Vec<Known>>,
+pub struct SecretRedactor {
+    known: RwLock<Vec<RedactedSecret>>,
 }
 
-struct Known {
+struct RedactedSecret {
     value: Zeroizing<Vec<u8>>,
-    shown: String,
+    placeholder: String,
 }
 
-impl Redactor {
+impl SecretRedactor {
     /// Replaces this value by `[secret NAME]` from now on, also in the escaped forms of JSON and Rust. An empty value
     /// hides nothing.
     pub fn remember(&self, name: &str, value: &Secret) {
@@ -29,7 +29,7 @@ impl Redactor {
         for form in forms {
             if !form.is_empty() && !known.iter().any(|k| k.value.as_slice() == form.as_bytes()) {
                 let value = Zeroizing::new(form.as_bytes().to_vec());
-                known.push(Known { value, shown: format!("[secret {name}]") });
+                known.push(RedactedSecret { value, placeholder: format!("[secret {name}]") });
             }
         }
         // The longest value comes first, because one secret may be the beginning of another.
@@ -42,7 +42,7 @@ impl Redactor {
         String::from_utf8_lossy(&clean).into_owned()
     }
 
-    /// The same for every text in a JSON document, including its keys.
+    /// Redacts every string in a JSON document, including its keys.
     pub fn redact_value(&self, value: Value) -> Value {
         match value {
             Value::String(text) => Value::String(self.redact(&text)),
@@ -60,8 +60,8 @@ impl Redactor {
         }
     }
 
-    /// Replaces values in `bytes`. Without `last` it stops where an incomplete value may begin. Returns the clean part,
-    /// and how many bytes it covers.
+    /// Redacts the secrets in `bytes`. Unless `last` is true, stops at a position where a secret may begin but is not
+    /// yet complete. Returns the redacted output and the number of input bytes consumed.
     fn replace(&self, bytes: &[u8], last: bool) -> (Vec<u8>, usize) {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         if known.is_empty() {
@@ -71,13 +71,14 @@ impl Redactor {
         let mut at = 0;
         while at < bytes.len() {
             let rest = &bytes[at..];
-            // A longer value may still be incomplete here, so it is waited for even if a shorter one already matches.
+            // If the remaining bytes could be the start of a longer secret, wait for more input even if a shorter
+            // secret already matches.
             if !last && known.iter().any(|k| rest.len() < k.value.len() && k.value.starts_with(rest)) {
                 return (clean, at);
             }
             match known.iter().find(|k| rest.starts_with(&k.value)) {
                 Some(found) => {
-                    clean.extend_from_slice(found.shown.as_bytes());
+                    clean.extend_from_slice(found.placeholder.as_bytes());
                     at += found.value.len();
                 }
                 None => {
@@ -90,31 +91,31 @@ impl Redactor {
     }
 }
 
-/// Replaces secrets in bytes that come in pieces.
-pub struct Stream {
-    redactor: Arc<Redactor>,
-    held: Zeroizing<Vec<u8>>,
+/// Redacts secrets in a byte stream that arrives in chunks.
+pub struct RedactingStream {
+    redactor: Arc<SecretRedactor>,
+    pending: Zeroizing<Vec<u8>>,
 }
 
-impl Stream {
-    pub fn new(redactor: Arc<Redactor>) -> Self {
-        Self { redactor, held: Zeroizing::default() }
+impl RedactingStream {
+    pub fn new(redactor: Arc<SecretRedactor>) -> Self {
+        Self { redactor, pending: Zeroizing::default() }
     }
     /// Adds bytes and returns what can be passed on now.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
-        self.held.extend_from_slice(bytes);
-        let (clean, used) = self.redactor.replace(&self.held, false);
-        self.held.drain(..used);
+        self.pending.extend_from_slice(bytes);
+        let (clean, used) = self.redactor.replace(&self.pending, false);
+        self.pending.drain(..used);
         clean
     }
-    /// The bytes that are held back, cleaned as if nothing followed.
-    pub fn held(&self) -> Vec<u8> {
-        self.redactor.replace(&self.held, true).0
+    /// Returns the buffered bytes, redacted as if the stream ended here.
+    pub fn pending_redacted(&self) -> Vec<u8> {
+        self.redactor.replace(&self.pending, true).0
     }
-    /// The rest of the bytes; nothing follows.
+    /// Ends the stream and returns the remaining bytes, redacted.
     pub fn finish(&mut self) -> Vec<u8> {
-        let (clean, _) = self.redactor.replace(&self.held, true);
-        self.held.clear();
+        let (clean, _) = self.redactor.replace(&self.pending, true);
+        self.pending.clear();
         clean
     }
 }
@@ -124,20 +125,20 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn redactor(values: &[(&str, &str)]) -> Arc<Redactor> {
-        let redactor = Redactor::default();
+    fn redactor(values: &[(&str, &str)]) -> Arc<SecretRedactor> {
+        let redactor = SecretRedactor::default();
         values.iter().for_each(|(name, value)| redactor.remember(name, &Secret::new((*value).to_owned())));
         Arc::new(redactor)
     }
 
     #[test]
-    fn a_secret_that_begins_another_does_not_uncover_it() {
+    fn secret_with_shorter_secret_as_prefix_is_fully_redacted() {
         let redactor = redactor(&[("short", "pass"), ("long", "password")]);
         assert_eq!(redactor.redact("a password, a pass"), "a [secret long], a [secret short]");
     }
 
     #[test]
-    fn escaped_forms_and_documents_are_clean_too() {
+    fn secrets_are_redacted_in_escaped_text_and_json() {
         let redactor = redactor(&[("p", "a\"b\nc"), ("n", "4711")]);
         assert_eq!(redactor.redact(r#"said "a\"b\nc" and"#), r#"said "[secret p]" and"#);
         let clean = redactor.redact_value(serde_json::json!({ "x": ["a\"b\nc", 4711], "4711": 12 }));
@@ -146,13 +147,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_value_across_pieces_is_found_and_nothing_else_is_lost(
+        fn secret_split_across_chunks_is_redacted_losslessly(
             parts in prop::collection::vec(prop_oneof![Just("hunter2".to_owned()), Just("hunt".to_owned()), "[a-z ]{0,5}"], 0..12),
             cuts in prop::collection::vec(1usize..5, 1..60),
         ) {
             let text = parts.concat();
             let redactor = redactor(&[("s", "hunter2")]);
-            let mut stream = Stream::new(redactor.clone());
+            let mut stream = RedactingStream::new(redactor.clone());
             let mut out = Vec::new();
             let (mut rest, mut cuts) = (text.as_bytes(), cuts.into_iter().cycle());
             while !rest.is_empty() {

@@ -2,23 +2,23 @@
 
 use std::{fs, time::Duration};
 
-use baton_agent_actions::action::Failure;
-use baton_model::outcome::Observation;
-use baton_sqlserver::world::fault::What;
+use baton_agent_actions::action::ActionFailure;
+use baton_model::outcome::DryRunObservation;
+use baton_sqlserver::world::fault::StatementFaultKind;
 use serde_json::json;
 
-use super::world::{DATABASE, PRIMARY, SECONDARY, World};
+use super::fixture::{DATABASE, LogShippingFixture, PRIMARY, SECONDARY};
 
-/// Five log backups have been copied to the secondary's own directory.
-async fn copied() -> World {
-    let world = World::shipped().await;
-    world.five().await;
-    world.changes(&*world.copy(json!({}))).await;
+/// Returns a fixture with five log backups copied to the secondary's local directory.
+async fn with_copied_backups() -> LogShippingFixture {
+    let world = LogShippingFixture::with_seeded_secondary().await;
+    world.create_five_log_backups().await;
+    world.assert_changes(&*world.copy(json!({}))).await;
     world
 }
 
-/// How often each log backup was restored.
-async fn restored(world: &World) -> Vec<i64> {
+/// Returns how many times each log backup was restored.
+async fn restore_counts(world: &LogShippingFixture) -> Vec<i64> {
     const SQL: &str = "SELECT b.last_lsn, COUNT(*) AS times FROM msdb.dbo.restorehistory r \
                        JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
                        WHERE r.restore_type = 'L' GROUP BY b.last_lsn ORDER BY b.last_lsn";
@@ -26,113 +26,119 @@ async fn restored(world: &World) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn five_shuffled_log_backups_are_applied_in_lsn_order_and_the_database_is_brought_online() {
-    let world = copied().await;
-    let effect = world.changes(&*world.apply()).await;
+async fn log_backups_are_applied_in_lsn_order() {
+    let world = with_copied_backups().await;
+    let effect = world.assert_changes(&*world.apply()).await;
     assert_eq!(effect.data["applied"]["count"], 5);
     let order: Vec<_> =
         effect.data["applied"]["first"].as_array().expect("a list").iter().map(|one| one["file"].clone()).collect();
     assert_eq!(order, ["mgc_20240105.trn", "mgc_20240101.trn", "zz.trn", "mgc (copy).trn", "a.trn"]);
-    assert_eq!(restored(&world).await, [1; 5]);
+    assert_eq!(restore_counts(&world).await, [1; 5]);
     assert_eq!(world.state(SECONDARY).await, "RESTORING");
 
-    world.changes(&*world.recover()).await;
+    world.assert_changes(&*world.recover()).await;
     assert_eq!(world.state(SECONDARY).await, "ONLINE");
     assert_eq!(world.ids(SECONDARY).await, [0, 1, 2, 3, 4, 5]);
-    // A repetition finds everything in place.
-    assert_eq!(world.unchanged(&*world.apply()).await["applied"]["count"], 0);
+    // Running the action again changes nothing.
+    assert_eq!(world.assert_unchanged(&*world.apply()).await["applied"]["count"], 0);
 }
 
 #[tokio::test]
-async fn a_missing_file_halts_before_anything_is_restored() {
-    let world = copied().await;
+async fn missing_log_backup_fails_before_any_restore() {
+    let world = with_copied_backups().await;
     fs::remove_file(world.path("own/zz.trn")).expect("removed");
-    let Ok(Observation::Differs { change }) = world.observe(&*world.apply()).await else {
+    let Ok(DryRunObservation::Differs { change }) = world.observe(&*world.apply()).await else {
         panic!("it cannot be applied")
     };
-    assert!(change.starts_with("nothing can be applied"), "{change}");
+    assert!(change.starts_with("no log backup can be applied"), "{change}");
     let before = world.statements(SECONDARY, "RESTORE LOG").len();
-    let fault = world.refused(&*world.apply(), "BTN-0668").await;
+    let fault = world.assert_fails_with(&*world.apply(), "BTN-0668").await;
     for part in ["after mgc_20240101.trn (to LSN", "before mgc (copy).trn (from LSN", "nothing was restored"] {
         assert!(fault.message.contains(part), "{part:?} in {fault}");
     }
     assert_eq!(world.statements(SECONDARY, "RESTORE LOG").len(), before);
-    assert!(restored(&world).await.is_empty());
-    // The file comes back, and the chain can be applied.
-    world.changes(&*world.copy(json!({}))).await;
-    world.changes(&*world.apply()).await;
+    assert!(restore_counts(&world).await.is_empty());
+    // After the missing file is copied again, the whole chain can be applied.
+    world.assert_changes(&*world.copy(json!({}))).await;
+    world.assert_changes(&*world.apply()).await;
 }
 
 #[tokio::test]
-async fn an_end_that_somebody_knows_must_be_there() {
-    let world = World::shipped().await;
+async fn log_apply_fails_if_backups_end_before_target_lsn() {
+    let world = LogShippingFixture::with_seeded_secondary().await;
     world.log_backup(1, "own", "1.trn").await;
     let apply = |until: &str| {
-        let parameters = json!({ "directory": world.text("own"), "until_lsn": until });
+        let parameters = json!({ "directory": world.path_string("own"), "until_lsn": until });
         world.action("mssql.log_shipping.apply", SECONDARY, parameters)
     };
-    let fault = world.refused(&*apply("9999999999999999999999999"), "BTN-0668").await;
+    let fault = world.assert_fails_with(&*apply("9999999999999999999999999"), "BTN-0668").await;
     assert!(fault.message.contains("must reach LSN 9999999999999999999999999"), "{fault}");
-    assert!(restored(&world).await.is_empty());
-    world.changes(&*apply("1")).await;
+    assert!(restore_counts(&world).await.is_empty());
+    world.assert_changes(&*apply("1")).await;
 }
 
 #[tokio::test]
-async fn an_instance_that_dies_between_two_files_goes_on_where_msdb_says() {
-    for what in [What::DieBefore, What::DieAfter] {
-        let world = copied().await;
-        world.mishap(SECONDARY, "zz.trn' WITH", Some(1), what.clone());
-        let ended = world.act(&*world.apply()).await;
-        assert!(matches!(ended, Err(Failure::Unclear(_))), "{what:?}: {ended:?}");
-        world.died(SECONDARY).await;
-        world.run(SECONDARY).await;
+async fn log_apply_resumes_after_crash_between_backup_files() {
+    for injected in [StatementFaultKind::DieBefore, StatementFaultKind::DieAfter] {
+        let world = with_copied_backups().await;
+        world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), injected.clone());
+        let result = world.act(&*world.apply()).await;
+        assert!(matches!(result, Err(ActionFailure::UnknownOutcome(_))), "{injected:?}: {result:?}");
+        world.wait_for_exit(SECONDARY).await;
+        world.start_instance(SECONDARY).await;
         assert_eq!(world.state(SECONDARY).await, "RESTORING");
-        let effect = world.changes(&*world.apply()).await;
-        let left = if what == What::DieAfter { 2 } else { 3 };
-        assert_eq!(effect.data["applied"]["count"], left, "{what:?}");
-        assert_eq!(restored(&world).await, [1; 5], "{what:?}");
+        let effect = world.assert_changes(&*world.apply()).await;
+        let left = if injected == StatementFaultKind::DieAfter { 2 } else { 3 };
+        assert_eq!(effect.data["applied"]["count"], left, "{injected:?}");
+        assert_eq!(restore_counts(&world).await, [1; 5], "{injected:?}");
     }
 }
 
 #[tokio::test]
-async fn an_instance_that_is_killed_in_the_middle_of_a_file_goes_on_where_msdb_says() {
-    let world = copied().await;
-    world.mishap(SECONDARY, "zz.trn' WITH", Some(1), What::Delay { ms: 60_000 });
+async fn log_apply_resumes_after_server_is_killed_during_restore() {
+    let world = with_copied_backups().await;
+    world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Delay { ms: 60_000 });
     let apply = world.apply();
     let killing = async {
-        world.restores("zz.trn").await;
+        world.wait_for_restore("zz.trn").await;
         world.kill(SECONDARY);
-        // If it were killed before it recorded that the delay is over, it would wait again.
-        world.change(|truth| truth.faults.clear());
+        // Clear the injected delay. If the instance was killed before recording that the delay had fired, it would
+        // apply the delay again.
+        world.update_simulation(|state| state.faults.clear());
     };
-    let (ended, ()) = tokio::join!(world.act(&*apply), killing);
-    assert!(matches!(ended, Err(Failure::Unclear(_))), "{ended:?}");
-    world.run(SECONDARY).await;
-    assert_eq!(world.changes(&*apply).await.data["applied"]["count"], 3);
-    assert_eq!(restored(&world).await, [1; 5]);
+    let (result, ()) = tokio::join!(world.act(&*apply), killing);
+    assert!(matches!(result, Err(ActionFailure::UnknownOutcome(_))), "{result:?}");
+    world.start_instance(SECONDARY).await;
+    assert_eq!(world.assert_changes(&*apply).await.data["applied"]["count"], 3);
+    assert_eq!(restore_counts(&world).await, [1; 5]);
 }
 
 #[tokio::test]
-async fn an_answer_that_never_came_is_no_failure_where_the_log_is_there() {
-    let world = copied().await;
-    world.mishap(SECONDARY, "zz.trn' WITH", Some(1), What::DropAfter);
-    world.changes(&*world.apply()).await;
-    assert_eq!(restored(&world).await, [1; 5]);
+async fn log_apply_succeeds_when_restore_response_is_lost() {
+    let world = with_copied_backups().await;
+    world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::DropAfter);
+    world.assert_changes(&*world.apply()).await;
+    assert_eq!(restore_counts(&world).await, [1; 5]);
 }
 
 #[tokio::test]
-async fn an_error_although_it_happened_is_no_failure() {
-    let world = copied().await;
-    world.mishap(SECONDARY, "zz.trn' WITH", Some(1), What::FailAfterEffect { number: 3013, text: None });
-    world.changes(&*world.apply()).await;
-    assert_eq!(restored(&world).await, [1; 5]);
+async fn log_apply_succeeds_if_restore_works_but_returns_error() {
+    let world = with_copied_backups().await;
+    world.inject_fault(
+        SECONDARY,
+        "zz.trn' WITH",
+        Some(1),
+        StatementFaultKind::FailAfterEffect { number: 3013, text: None },
+    );
+    world.assert_changes(&*world.apply()).await;
+    assert_eq!(restore_counts(&world).await, [1; 5]);
 }
 
 #[tokio::test]
-async fn an_interrupted_restore_is_repeated_with_restart() {
-    let world = copied().await;
-    world.mishap(SECONDARY, "zz.trn' WITH", Some(1), What::Refuse { number: 4319, text: None });
-    world.changes(&*world.apply()).await;
+async fn interrupted_log_restore_is_retried_with_restart() {
+    let world = with_copied_backups().await;
+    world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Refuse { number: 4319, text: None });
+    world.assert_changes(&*world.apply()).await;
     let tries: Vec<String> =
         world.statements(SECONDARY, "RESTORE LOG").into_iter().filter(|sql| sql.contains("zz.trn")).collect();
     assert_eq!(tries.len(), 2, "{tries:?}");
@@ -140,107 +146,114 @@ async fn an_interrupted_restore_is_repeated_with_restart() {
 }
 
 #[tokio::test]
-async fn a_file_that_the_primary_has_got_since_goes_where_the_secondary_has_room() {
-    let world = World::shipped().await;
-    world.change(|truth| {
-        truth.servers.get_mut(SECONDARY).expect("an instance").data_directory = "/srv/sql".to_owned();
-        truth.database_mut(PRIMARY, DATABASE).expect("the shipped one").added.push("mgc_2".to_owned());
+async fn new_data_file_is_moved_to_secondary_data_directory() {
+    let world = LogShippingFixture::with_seeded_secondary().await;
+    world.update_simulation(|state| {
+        state.servers.get_mut(SECONDARY).expect("an instance").data_directory = "/srv/sql".to_owned();
+        state.database_mut(PRIMARY, DATABASE).expect("the shipped one").added.push("mgc_2".to_owned());
     });
     world.log_backup(1, "own", "1.trn").await;
     world.log_backup(2, "own", "2.trn").await;
-    world.changes(&*world.apply()).await;
-    assert_eq!(restored(&world).await, [1; 2]);
-    let said = world.statements(SECONDARY, "RESTORE LOG");
-    assert!(said.len() == 3 && said[1].ends_with(", NORECOVERY, MOVE N'mgc_2' TO N'/srv/sql/mgc_2.ndf'"), "{said:?}");
+    world.assert_changes(&*world.apply()).await;
+    assert_eq!(restore_counts(&world).await, [1; 2]);
+    let statements = world.statements(SECONDARY, "RESTORE LOG");
+    assert!(
+        statements.len() == 3 && statements[1].ends_with(", NORECOVERY, MOVE N'mgc_2' TO N'/srv/sql/mgc_2.ndf'"),
+        "{statements:?}"
+    );
 }
 
 #[tokio::test]
-async fn what_the_server_refuses_is_told_with_instance_login_and_number() {
-    let world = copied().await;
-    world.mishap(SECONDARY, "zz.trn' WITH", None, What::Refuse { number: 3203, text: None });
-    let fault = world.refused(&*world.apply(), "BTN-0610").await;
+async fn restore_error_identifies_instance_and_error_number() {
+    let world = with_copied_backups().await;
+    world.inject_fault(SECONDARY, "zz.trn' WITH", None, StatementFaultKind::Refuse { number: 3203, text: None });
+    let fault = world.assert_fails_with(&*world.apply(), "BTN-0610").await;
     for part in [SECONDARY, "login baton", "3203"] {
         assert!(fault.message.contains(part), "{part:?} in {fault}");
     }
-    assert_eq!(restored(&world).await, [1; 2], "what came before is kept");
+    assert_eq!(restore_counts(&world).await, [1; 2], "earlier restores are kept");
 }
 
 #[tokio::test]
-async fn readers_of_a_standby_copy_are_ended_and_named() {
-    let world = copied().await;
-    let (first, undo) = (world.text("own/mgc_20240105.trn"), world.text("undo.tuf"));
+async fn log_apply_kills_sessions_reading_standby_database() {
+    let world = with_copied_backups().await;
+    let (first, undo) = (world.path_string("own/mgc_20240105.trn"), world.path_string("undo.tuf"));
     world.sql(SECONDARY, &[&format!("RESTORE LOG [{DATABASE}] FROM DISK = N'{first}' WITH STANDBY = N'{undo}'")]).await;
     let mut reader = world.session(SECONDARY, DATABASE).await.expect("readable");
     reader.batch("SELECT id FROM note").await.expect("read");
-    let effect = world.changes(&*world.apply()).await;
-    assert!(effect.summary.contains("readers ended: sa on"), "{}", effect.summary);
+    let effect = world.assert_changes(&*world.apply()).await;
+    assert!(effect.summary.contains("reader sessions killed: sa on"), "{}", effect.summary);
     assert_eq!(effect.data["applied"]["count"], 4);
     assert!(reader.batch("SELECT id FROM note").await.is_err(), "its session is gone");
 }
 
 #[tokio::test]
-async fn a_standby_copy_is_recovered_under_its_readers() {
-    let world = copied().await;
-    let (first, undo) = (world.text("own/mgc_20240105.trn"), world.text("undo.tuf"));
+async fn database_recovery_kills_sessions_reading_standby_database() {
+    let world = with_copied_backups().await;
+    let (first, undo) = (world.path_string("own/mgc_20240105.trn"), world.path_string("undo.tuf"));
     world.sql(SECONDARY, &[&format!("RESTORE LOG [{DATABASE}] FROM DISK = N'{first}' WITH STANDBY = N'{undo}'")]).await;
     let _reader = world.session(SECONDARY, DATABASE).await.expect("readable");
-    let effect = world.changes(&*world.recover()).await;
-    assert!(effect.summary.contains("sessions ended: sa on"), "{}", effect.summary);
+    let effect = world.assert_changes(&*world.recover()).await;
+    assert!(effect.summary.contains("sessions killed: sa on"), "{}", effect.summary);
     assert_eq!(world.ids(SECONDARY).await, [0, 1]);
     // The remaining backups can no longer be applied, and the fault says so.
-    let fault = world.refused(&*world.apply(), "BTN-0667").await;
+    let fault = world.assert_fails_with(&*world.apply(), "BTN-0667").await;
     assert!(fault.message.contains("4 log backups"), "{fault}");
 }
 
 #[tokio::test]
-async fn a_recovery_whose_answer_never_came_is_read_from_the_state() {
-    for what in [What::DropAfter, What::FailAfterEffect { number: 3013, text: None }, What::DropBefore] {
-        let world = World::shipped().await;
-        world.mishap(SECONDARY, "WITH RECOVERY", Some(1), what.clone());
+async fn database_recovery_rechecks_state_after_lost_response() {
+    for injected in [
+        StatementFaultKind::DropAfter,
+        StatementFaultKind::FailAfterEffect { number: 3013, text: None },
+        StatementFaultKind::DropBefore,
+    ] {
+        let world = LogShippingFixture::with_seeded_secondary().await;
+        world.inject_fault(SECONDARY, "WITH RECOVERY", Some(1), injected.clone());
         match world.act(&*world.recover()).await {
-            Ok(effect) => assert_eq!(effect.changed, Some(true), "{what:?}"),
+            Ok(effect) => assert_eq!(effect.changed, Some(true), "{injected:?}"),
             // The session broke before the effect. The failure says so, and a retry succeeds.
             Err(failure) => {
-                assert_eq!(what, What::DropBefore, "{failure}");
+                assert_eq!(injected, StatementFaultKind::DropBefore, "{failure}");
                 world.act(&*world.recover()).await.expect("done");
             }
         }
-        world.unchanged(&*world.recover()).await;
+        world.assert_unchanged(&*world.recover()).await;
     }
 }
 
 #[tokio::test]
-async fn connections_are_ended_again_and_again_and_named() {
-    let world = World::shipped().await;
+async fn kill_connections_terminates_and_reports_all_sessions() {
+    let world = LogShippingFixture::with_seeded_secondary().await;
     world.act(&*world.recover()).await.expect("online");
     let kill = world.action("mssql.kill_connections", SECONDARY, json!({}));
-    world.unchanged(&*kill).await;
+    world.assert_unchanged(&*kill).await;
     let mut sessions = Vec::new();
     for _ in 0..3 {
         sessions.push(world.session(SECONDARY, DATABASE).await.expect("a session"));
     }
-    let effect = world.changes(&*kill).await;
+    let effect = world.assert_changes(&*kill).await;
     assert_eq!(effect.data["ended"][0]["times"], 3, "{}", effect.data);
     for session in &mut sessions {
         assert!(session.batch("SELECT 1").await.is_err());
     }
     assert!(world.session(SECONDARY, DATABASE).await.is_ok(), "nobody is locked out");
-    // The session ends between the look and the KILL.
+    // The session ends between the listing and the KILL.
     let _late = world.session(SECONDARY, DATABASE).await.expect("a session");
-    world.mishap(SECONDARY, "KILL", Some(1), What::Refuse { number: 6106, text: None });
+    world.inject_fault(SECONDARY, "KILL", Some(1), StatementFaultKind::Refuse { number: 6106, text: None });
     world.act(&*kill).await.expect("nobody is left");
 }
 
 #[tokio::test]
-async fn what_has_no_part_in_the_chain_is_left_out_by_name() {
-    let world = copied().await;
+async fn log_apply_skips_files_outside_log_chain() {
+    let world = with_copied_backups().await;
     world.sql(PRIMARY, &["CREATE DATABASE [mgccomp]"]).await;
-    let other = world.text("own/mgccomp.bak");
+    let other = world.path_string("own/mgccomp.bak");
     world.sql(PRIMARY, &[&format!("BACKUP DATABASE [mgccomp] TO DISK = N'{other}'")]).await;
     fs::write(world.path("own/later.trn.wrk"), "half").expect("written");
     fs::write(world.path("own/readme.txt"), "text").expect("written");
     fs::copy(world.path("own/zz.trn"), world.path("own/zz again.trn")).expect("copied");
-    let effect = world.changes(&*world.apply()).await;
+    let effect = world.assert_changes(&*world.apply()).await;
     let left_out = effect.data["left_out"]["first"].as_array().expect("a list").iter();
     let left_out: Vec<String> = left_out.map(|one| format!("{}: {}", one["file"], one["why"])).collect();
     assert_eq!(left_out.len(), 4, "{left_out:?}");
@@ -251,69 +264,69 @@ async fn what_has_no_part_in_the_chain_is_left_out_by_name() {
 }
 
 #[tokio::test]
-async fn a_long_restore_says_how_far_it_is_by_file_and_as_a_whole() {
-    let world = World::shipped().await;
+async fn long_restore_reports_per_file_and_overall_progress() {
+    let world = LogShippingFixture::with_seeded_secondary().await;
     world.log_backup(1, "own", "1.trn").await;
     world.log_backup(2, "own", "2.trn").await;
-    world.change(|truth| truth.options.restore_ms = 6_000);
+    world.update_simulation(|state| state.options.restore_ms = 6_000);
     let (sender, mut notes) = tokio::sync::mpsc::channel(64);
     world.apply().act(&world.context_with_notes("1", Duration::from_secs(60), Some(sender))).await.expect("applied");
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     while let Ok(note) = notes.try_recv() {
-        told.push(note);
+        received.push(note);
     }
     let within = |file: &str, range: std::ops::RangeInclusive<u8>| {
-        told.iter().any(|note| {
+        received.iter().any(|note| {
             note.note.contains(file)
                 && note.note.ends_with("percent")
                 && note.percent.is_some_and(|all| range.contains(&all))
         })
     };
-    assert!(within("file 1 of 2, 1.trn", 10..=50) && within("file 2 of 2, 2.trn", 60..=100), "{told:?}");
+    assert!(within("file 1 of 2, 1.trn", 10..=50) && within("file 2 of 2, 2.trn", 60..=100), "{received:?}");
 }
 
 #[tokio::test]
-async fn a_task_that_is_ended_in_the_middle_restores_nothing_after_it() {
-    let world = copied().await;
-    world.mishap(SECONDARY, "zz.trn' WITH", Some(1), What::Delay { ms: 60_000 });
+async fn cancelled_log_apply_restores_no_further_files() {
+    let world = with_copied_backups().await;
+    world.inject_fault(SECONDARY, "zz.trn' WITH", Some(1), StatementFaultKind::Delay { ms: 60_000 });
     let context = world.context("1", Duration::from_secs(60));
     let ending = async {
-        world.restores("zz.trn' WITH").await;
+        world.wait_for_restore("zz.trn' WITH").await;
         context.cancel_token().cancel();
     };
     let action = world.apply();
-    let (ended, ()) = tokio::join!(action.act(&context), ending);
-    assert!(matches!(ended, Err(Failure::Unclear(_))), "{ended:?}");
-    assert_eq!(restored(&world).await, [1; 2]);
-    world.changes(&*world.apply()).await;
-    assert_eq!(restored(&world).await, [1; 5]);
+    let (result, ()) = tokio::join!(action.act(&context), ending);
+    assert!(matches!(result, Err(ActionFailure::UnknownOutcome(_))), "{result:?}");
+    assert_eq!(restore_counts(&world).await, [1; 2]);
+    world.assert_changes(&*world.apply()).await;
+    assert_eq!(restore_counts(&world).await, [1; 5]);
 }
 
 #[tokio::test]
-async fn copy_recovered_by_hand_is_refused() {
-    let world = copied().await;
-    world.changes(&*world.apply()).await;
+async fn manually_recovered_secondary_is_rejected() {
+    let world = with_copied_backups().await;
+    world.assert_changes(&*world.apply()).await;
     world.sql(SECONDARY, &[&format!("RESTORE DATABASE [{DATABASE}] WITH RECOVERY")]).await;
-    // Finding it online must not count as having recovered it.
-    world.unchanged(&*world.recover()).await;
+    // The recover action finds the database already online. That must not be recorded as Baton having recovered it.
+    world.assert_unchanged(&*world.recover()).await;
     fs::rename(world.path("share"), world.path("gone")).expect("renamed");
     for action in [world.apply(), world.copy(json!({ "source_may_be_down": true }))] {
         assert_eq!(world.observe(&*action).await.expect_err("it is open").code, "BTN-0689");
-        world.refused(&*action, "BTN-0689").await;
+        world.assert_fails_with(&*action, "BTN-0689").await;
     }
 }
 
 #[tokio::test]
-async fn half_written_log_backup_is_left_out() {
-    let world = World::shipped().await;
-    let [.., last] = world.five().await;
+async fn incomplete_log_backup_is_skipped() {
+    let world = LogShippingFixture::with_seeded_secondary().await;
+    let [.., last] = world.create_five_log_backups().await;
     for directory in ["share", "own"] {
         let whole = fs::read(world.path("share").join(last)).expect("a backup");
         fs::write(world.path(directory).join(last), &whole[..whole.len() / 2]).expect("written");
     }
     for action in [world.copy(json!({})), world.apply()] {
-        let effect = world.changes(&*action).await;
-        assert!(effect.summary.contains("left out: a.trn (its header (\"*** INCOMPLETE ***\")"), "{}", effect.summary);
+        let effect = world.assert_changes(&*action).await;
+        assert!(effect.summary.contains("skipped: a.trn (its header (\"*** INCOMPLETE ***\")"), "{}", effect.summary);
     }
-    assert_eq!(restored(&world).await, [1; 4]);
+    assert_eq!(restore_counts(&world).await, [1; 4]);
 }

@@ -1,5 +1,5 @@
-//! Two real PostgreSQL servers with real slons on loopback addresses, which end with the test. This is the minimum that
-//! Slony needs. Only processes that were started here are killed.
+//! Two real PostgreSQL servers with real slons on loopback addresses, stopped when the test ends. This is the minimum
+//! that Slony needs. Only processes started here are killed.
 
 use std::{
     fs,
@@ -15,13 +15,13 @@ use std::{
 };
 
 use baton_agent_actions::{
-    action::{Context, ContextOptions, Effect, Failure, bind},
+    action::{ActionContext, ActionContextOptions, ActionEffect, ActionFailure, bind},
     policy::Policy,
-    secrets::{Secret, Secrets},
+    secrets::{Secret, SecretProvider},
 };
 use baton_model::{
     action::Action,
-    outcome::{Fault, Observation},
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 use tokio_postgres::{Client, NoTls};
@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 pub const PASSWORD: &str = "it's: a\\secret";
 pub const DATABASES: [&str; 2] = ["fdb", "edb"];
 
-pub struct Appliance {
+pub struct SlonyTestServer {
     pub name: &'static str,
     pub address: &'static str,
     pub port: u16,
@@ -38,16 +38,16 @@ pub struct Appliance {
     owner: (u32, u32),
 }
 
-pub struct World {
-    pub a: Appliance,
-    pub b: Appliance,
+pub struct SlonyFixture {
+    pub a: SlonyTestServer,
+    pub b: SlonyTestServer,
     pub home: tempfile::TempDir,
 }
 
-struct NoSecrets;
+struct EmptySecretProvider;
 
 #[async_trait::async_trait]
-impl Secrets for NoSecrets {
+impl SecretProvider for EmptySecretProvider {
     async fn secret(&self, name: &str) -> Result<Secret, Fault> {
         Err(Fault::new("BTN-0000", format!("no secret {name}"), ""))
     }
@@ -60,7 +60,7 @@ fn postgres(program: &str) -> PathBuf {
     versions.pop().expect("PostgreSQL's server programs are installed")
 }
 
-impl Appliance {
+impl SlonyTestServer {
     fn new(name: &'static str, address: &'static str, home: &Path, owner: (u32, u32)) -> Self {
         let port = TcpListener::bind((address, 0)).and_then(|socket| socket.local_addr()).expect("a free port").port();
         let home = home.join(name);
@@ -72,8 +72,8 @@ impl Appliance {
     fn run(&self, program: &str, arguments: &[&str]) {
         let mut command = Command::new(postgres(program));
         command.arg("-D").arg(self.home.join("data")).args(arguments).current_dir(&self.home).stdin(Stdio::null());
-        let said = fs::File::create(self.home.join("said.log")).expect("a file");
-        command.stdout(said.try_clone().expect("a file")).stderr(said).uid(self.owner.0).gid(self.owner.1);
+        let log = fs::File::create(self.home.join("said.log")).expect("a file");
+        command.stdout(log.try_clone().expect("a file")).stderr(log).uid(self.owner.0).gid(self.owner.1);
         let status = command.status().expect("it starts");
         assert!(
             status.success(),
@@ -100,7 +100,7 @@ impl Appliance {
         assert!(copy.status().expect("it starts").success(), "{copy:?}");
     }
 
-    fn begin(&self) {
+    fn configure_and_start(&self) {
         let settings = format!(
             "listen_addresses = '{}'\nport = {}\nunix_socket_directories = ''\nfsync = off\nshared_buffers = 16MB\nmax_connections = 60\n\
              dynamic_shared_memory_type = mmap\njit = off\n",
@@ -146,17 +146,17 @@ impl Appliance {
         fs::read_to_string(self.home.join("data/postmaster.pid")).ok()?.lines().next()?.parse().ok()
     }
 
-    /// Kills the server at once: it writes nothing more, and no session is notified.
+    /// Kills the server immediately: it writes nothing more, and no session is notified.
     pub fn kill(&self) {
         let pid = self.postmaster().expect("it runs");
-        // It is stopped first. Otherwise it would start new children in place of the killed ones, and they would still
-        // hold its memory when it is started again.
+        // Send SIGSTOP first. Otherwise the postmaster would replace the killed children, and the new ones would still
+        // hold its shared memory at the next start.
         signal(pid, libc::SIGSTOP);
         wait_until("the server stands still", || stat(pid).is_none_or(|(state, _)| state == "T"));
         let all: Vec<i32> = children(pid).into_iter().chain([pid]).collect();
         all.iter().for_each(|one| signal(*one, libc::SIGKILL));
         wait_until("the server is dead", || all.iter().all(|one| is_dead(*one)));
-        // Until init has reaped the dead postmaster, a new server would take it for alive.
+        // Until init has reaped the dead postmaster, a new server would consider it alive.
         fs::remove_file(self.home.join("data/postmaster.pid")).expect("a dead server's lock");
     }
 
@@ -164,8 +164,8 @@ impl Appliance {
         json!({ "name": self.name, "address": self.address, "port": self.port, "user": "slony", "password": PASSWORD })
     }
 
-    /// A text that only the conninfo of this appliance's own slons contains.
-    pub fn own(&self) -> String {
+    /// Returns a string that appears only in the conninfo of this server's own slons.
+    pub fn conninfo_prefix(&self) -> String {
         format!("host={} port={} ", self.address, self.port)
     }
 
@@ -194,12 +194,12 @@ impl Appliance {
     pub fn slon_pids(&self) -> Vec<i32> {
         processes(|arguments| {
             arguments.first().is_some_and(|name| name.ends_with("slon"))
-                && arguments.iter().any(|one| one.starts_with(&self.own()))
+                && arguments.iter().any(|one| one.starts_with(&self.conninfo_prefix()))
         })
     }
 }
 
-impl World {
+impl SlonyFixture {
     /// Starts both servers with the same schema and without replication.
     pub async fn start() -> Self {
         let home = tempfile::Builder::new().prefix("baton-slony-").tempdir().expect("a directory");
@@ -213,15 +213,15 @@ impl World {
             .collect();
         let owner = (fields[2].parse().expect("a number"), fields[3].parse().expect("a number"));
         let world = Self {
-            a: Appliance::new("A", "127.0.21.1", home.path(), owner),
-            b: Appliance::new("B", "127.0.21.2", home.path(), owner),
+            a: SlonyTestServer::new("A", "127.0.21.1", home.path(), owner),
+            b: SlonyTestServer::new("B", "127.0.21.2", home.path(), owner),
             home,
         };
         world.a.initdb();
         world.b.copy(&world.a);
         std::thread::scope(|scope| {
-            scope.spawn(|| world.a.begin());
-            scope.spawn(|| world.b.begin());
+            scope.spawn(|| world.a.configure_and_start());
+            scope.spawn(|| world.b.configure_and_start());
         });
         for appliance in [&world.a, &world.b] {
             let client = appliance.client("postgres").await;
@@ -242,33 +242,43 @@ impl World {
     pub async fn replicated() -> Self {
         let world = Self::start().await;
         let (a, b) = (&world.a, &world.b);
-        world.changes("slony.init", json!({ "origin": a.server(), "subscriber": b.server(), "primary": "A" })).await;
+        world
+            .assert_changes("slony.init", json!({ "origin": a.server(), "subscriber": b.server(), "primary": "A" }))
+            .await;
         world.start_slons(a).await;
         world.start_slons(b).await;
         world
-            .changes("slony.subscribe", json!({ "origin": a.server(), "subscriber": b.server(), "primary": "A" }))
+            .assert_changes(
+                "slony.subscribe",
+                json!({ "origin": a.server(), "subscriber": b.server(), "primary": "A" }),
+            )
             .await;
         world
     }
 
-    pub async fn start_slons(&self, appliance: &Appliance) {
-        self.changes("slony.start", json!({ "server": appliance.server(), "scripts": appliance.scripts() })).await;
+    pub async fn start_slons(&self, appliance: &SlonyTestServer) {
+        self.assert_changes("slony.start", json!({ "server": appliance.server(), "scripts": appliance.scripts() }))
+            .await;
     }
 
-    pub async fn stop_slons(&self, appliance: &Appliance) {
-        self.changes("slony.stop", json!({ "server": appliance.server(), "arguments_contain": appliance.own() })).await;
+    pub async fn stop_slons(&self, appliance: &SlonyTestServer) {
+        self.assert_changes(
+            "slony.stop",
+            json!({ "server": appliance.server(), "arguments_contain": appliance.conninfo_prefix() }),
+        )
+        .await;
     }
 
-    pub fn context(&self, cancel: CancellationToken, timeout: Duration) -> Context {
+    pub fn context(&self, cancel: CancellationToken, timeout: Duration) -> ActionContext {
         let directory = self.home.path().join("task");
         fs::create_dir_all(&directory).expect("a directory");
         let policy = Policy::parse(Path::new("policy.toml"), "programs = ['/**']").expect("a policy");
-        Context::new(ContextOptions {
+        ActionContext::new(ActionContextOptions {
             task: None,
             directory: Some(directory),
             run_directory: Some(self.home.path().join("runs/g/1")),
             policy: Arc::new(policy),
-            secrets: Arc::new(NoSecrets),
+            secrets: Arc::new(EmptySecretProvider),
             host: Default::default(),
             timeout,
             cancel,
@@ -278,7 +288,7 @@ impl World {
     }
 
     /// Gives the next task an empty directory.
-    pub fn forget_task(&self) {
+    pub fn clear_task_directory(&self) {
         fs::remove_dir_all(self.home.path().join("task")).expect("removed");
     }
 
@@ -286,7 +296,7 @@ impl World {
         fs::read_to_string(self.home.path().join("task").join(name)).expect("an attachment")
     }
 
-    pub fn action(name: &str, mut params: Value) -> Box<dyn baton_agent_actions::action::Perform> {
+    pub fn action(name: &str, mut params: Value) -> Box<dyn baton_agent_actions::action::HostAction> {
         if name.starts_with("slony.") && params.get("databases").is_none() {
             params["databases"] = json!(DATABASES);
         }
@@ -294,44 +304,44 @@ impl World {
             .unwrap_or_else(|fault| panic!("{fault}"))
     }
 
-    pub async fn observe(&self, name: &str, params: Value) -> Result<Observation, Fault> {
+    pub async fn observe(&self, name: &str, params: Value) -> Result<DryRunObservation, Fault> {
         Self::action(name, params).observe(&self.context(CancellationToken::new(), Duration::from_secs(60))).await
     }
 
-    pub async fn act(&self, name: &str, params: Value) -> Result<Effect, Failure> {
+    pub async fn act(&self, name: &str, params: Value) -> Result<ActionEffect, ActionFailure> {
         let context = self.context(CancellationToken::new(), Duration::from_secs(90));
-        let ended = Self::action(name, params).act(&context).await;
+        let result = Self::action(name, params).act(&context).await;
         let (output, _) = context.output().finish();
-        eprintln!("{name}: {ended:?}\n{}{}", output.head, output.tail);
-        ended
+        eprintln!("{name}: {result:?}\n{}{}", output.head, output.tail);
+        result
     }
 
-    /// Observes, acts and observes again. A repetition must then change nothing.
-    pub async fn changes(&self, name: &str, params: Value) -> Effect {
+    /// Runs the action and asserts that it reached the desired state, and that running it again changes nothing.
+    pub async fn assert_changes(&self, name: &str, params: Value) -> ActionEffect {
         let before = self.observe(name, params.clone()).await;
-        assert!(matches!(before, Ok(Observation::Differs { .. })), "{name} before: {before:?}");
+        assert!(matches!(before, Ok(DryRunObservation::Differs { .. })), "{name} before: {before:?}");
         let effect = self.act(name, params.clone()).await.unwrap_or_else(|failure| panic!("{name}: {failure}"));
         assert_eq!(effect.changed, Some(true), "{name}: {effect:?}");
-        self.unchanged(name, params).await;
+        self.assert_unchanged(name, params).await;
         effect
     }
 
-    pub async fn unchanged(&self, name: &str, params: Value) {
+    pub async fn assert_unchanged(&self, name: &str, params: Value) {
         let after = self.observe(name, params.clone()).await;
-        assert!(matches!(after, Ok(Observation::InPlace { .. })), "{name} after: {after:?}");
+        assert!(matches!(after, Ok(DryRunObservation::InPlace { .. })), "{name} after: {after:?}");
         let again = self.act(name, params).await.unwrap_or_else(|failure| panic!("{name} again: {failure}"));
         assert_eq!(again.changed, Some(false), "{name} again: {again:?}");
     }
 
-    pub async fn refused(&self, name: &str, params: Value, code: &str) -> Fault {
+    pub async fn assert_fails_with(&self, name: &str, params: Value, code: &str) -> Fault {
         match self.act(name, params).await {
-            Err(Failure::Failed(fault)) if fault.code == code => fault,
+            Err(ActionFailure::Failed(fault)) if fault.code == code => fault,
             other => panic!("{name} should be refused with {code}: {other:?}"),
         }
     }
 }
 
-impl Drop for World {
+impl Drop for SlonyFixture {
     fn drop(&mut self) {
         for appliance in [&self.a, &self.b] {
             for pid in appliance.slon_pids() {
@@ -340,8 +350,8 @@ impl Drop for World {
             if let Some(pid) = appliance.postmaster() {
                 signal(pid, libc::SIGCONT);
                 signal(pid, libc::SIGQUIT);
-                let until = Instant::now() + Duration::from_secs(10);
-                while !is_dead(pid) && Instant::now() < until {
+                let deadline = Instant::now() + Duration::from_secs(10);
+                while !is_dead(pid) && Instant::now() < deadline {
                     std::thread::sleep(Duration::from_millis(5));
                 }
             }
@@ -349,10 +359,10 @@ impl Drop for World {
     }
 }
 
-pub fn wait_until(what: &str, holds: impl Fn() -> bool) {
-    let until = Instant::now() + Duration::from_secs(30);
+pub fn wait_until(description: &str, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
     while !holds() {
-        assert!(Instant::now() < until, "never: {what}");
+        assert!(Instant::now() < deadline, "never: {description}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -384,7 +394,7 @@ fn children(parent: i32) -> Vec<i32> {
     pids().into_iter().filter(|pid| stat(*pid).is_some_and(|(_, of)| of == parent)).collect()
 }
 
-pub fn processes(wanted: impl Fn(&[String]) -> bool) -> Vec<i32> {
+pub fn processes(predicate: impl Fn(&[String]) -> bool) -> Vec<i32> {
     let arguments = |pid: &i32| -> Vec<String> {
         let bytes = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         bytes
@@ -393,5 +403,5 @@ pub fn processes(wanted: impl Fn(&[String]) -> bool) -> Vec<i32> {
             .map(|part| String::from_utf8_lossy(part).into_owned())
             .collect()
     };
-    pids().into_iter().filter(|pid| !is_dead(*pid) && wanted(&arguments(pid))).collect()
+    pids().into_iter().filter(|pid| !is_dead(*pid) && predicate(&arguments(pid))).collect()
 }

@@ -1,24 +1,25 @@
-//! What a component is on its host, according to its probe and its stop: units, processes, an address.
+//! The resources that identify a component on its host, derived from its probe and stop action: units, processes and
+//! address.
 //!
-//! Two groups may use the same unit or process on one host, one after the other. Comparing footprints keeps the agent
-//! from stopping for one group what the other may run.
+//! Two groups may use the same unit or process on a host at different times. Comparing footprints prevents the agent
+//! from stopping, for one group, a service that the other may run.
 
 use baton_model::{
-    action::{Action, process::Selector, service::is_same_or_instance},
-    assignment::{Stop, Watched},
+    action::{Action, process::ProcessSelector, service::is_same_or_instance},
+    assignment::{AssignedComponent, StopAction},
     group::ComponentProbe,
 };
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Footprint {
+pub struct ComponentResourceFootprint {
     probe: Option<ComponentProbe>,
-    stop: Option<Stop>,
+    stop: Option<StopAction>,
     units: Vec<String>,
-    selectors: Vec<Selector>,
+    selectors: Vec<ProcessSelector>,
 }
 
-impl Footprint {
-    pub fn of(watched: &Watched) -> Self {
+impl ComponentResourceFootprint {
+    pub fn of(watched: &AssignedComponent) -> Self {
         let (probe, stop) = (watched.probe.as_ref().ok().cloned(), watched.stop.clone());
         let (mut units, mut selectors) = (Vec::new(), Vec::new());
         match &probe {
@@ -34,8 +35,8 @@ impl Footprint {
         Self { probe, stop, units, selectors }
     }
 
-    /// Whether both name the same unit, the same processes, the same address or the same stop.
-    pub fn meets(&self, other: &Self) -> bool {
+    /// Whether the two components share a systemd unit, a process selector, an address or a stop action.
+    pub fn overlaps(&self, other: &Self) -> bool {
         (self.probe.is_some() && self.probe == other.probe)
             || (self.stop.is_some() && self.stop == other.stop)
             || self.units.iter().any(|unit| other.has_unit(unit))
@@ -46,42 +47,42 @@ impl Footprint {
         &self.units
     }
 
-    /// Whether this unit, or what it is an instance of, is among its units.
+    /// Whether the component uses this systemd unit or its template.
     pub fn has_unit(&self, unit: &str) -> bool {
         self.units.iter().any(|own| is_same_or_instance(own, unit))
     }
 
-    /// Whether it names a unit. Without one, its processes can only be found by its selectors.
-    pub fn names_a_unit(&self) -> bool {
+    /// Whether the component has any systemd unit. If not, its processes can be found only by process selector.
+    pub fn has_units(&self) -> bool {
         !self.units.is_empty()
     }
 
-    pub fn selectors(&self) -> &[Selector] {
+    pub fn selectors(&self) -> &[ProcessSelector] {
         &self.selectors
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use baton_model::{outcome::Fault, time::Span};
+    use baton_model::{outcome::Fault, time::TimeSpan};
     use serde_json::{Value, json};
 
     use super::*;
 
-    fn footprint(probe: Value, action: &str, params: Value) -> Footprint {
-        Footprint::of(&Watched {
+    fn footprint(probe: Value, action: &str, params: Value) -> ComponentResourceFootprint {
+        ComponentResourceFootprint::of(&AssignedComponent {
             component: "database".parse().expect("a name"),
             probe: serde_json::from_value(probe).map_err(|error| Fault::new("BTN-0175", error.to_string(), "")),
-            every: Span(1_000),
-            timeout: Span(1_000),
+            every: TimeSpan(1_000),
+            timeout: TimeSpan(1_000),
             checks: 3,
             exclusive: true,
-            stop: Some(Stop { action: action.to_owned(), params }),
+            stop: Some(StopAction { action: action.to_owned(), params }),
         })
     }
 
     #[test]
-    fn two_components_are_the_same_thing_where_a_unit_processes_or_a_stop_are() {
+    fn components_overlap_when_they_share_any_host_resource() {
         let port = |port: u16| json!({ "tcp": { "host": "localhost", "port": port } });
         let process = |program: &str| json!({ "process": { "program": program } });
         let stop = |name: &str| footprint(port(1), "service.stop", json!({ "name": name }));
@@ -95,10 +96,10 @@ mod tests {
             (run(port(1), "/opt/stop"), run(port(2), "/opt/stop"), true),
             (run(port(1), "/opt/stop"), run(port(1), "/opt/halt"), true),
             (run(port(1), "/opt/stop"), run(process("slon"), "/opt/halt"), false),
-            // Neither probe can be used.
+            // Both probes are invalid.
             (run(json!({}), "/opt/stop"), run(json!({}), "/opt/halt"), false),
         ] {
-            assert_eq!((one.meets(&other), other.meets(&one)), (same, same), "{one:?} {other:?}");
+            assert_eq!((one.overlaps(&other), other.overlaps(&one)), (same, same), "{one:?} {other:?}");
         }
     }
 }

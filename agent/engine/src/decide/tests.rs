@@ -1,7 +1,7 @@
 use baton_model::{
     ids::StepId,
-    outcome::{Outcome, Report},
-    time::Span,
+    outcome::{TaskOutcome, TaskReport},
+    time::TimeSpan,
 };
 
 use super::*;
@@ -16,14 +16,20 @@ fn task(run: u64, step: u64) -> TaskId {
     TaskId { run: format!("g-{run}").parse().expect("a run"), step: StepId(step.to_string()), host: host(), attempt: 1 }
 }
 
-fn order(task: TaskId, (generation, term, index): (u64, u64, u64)) -> Order {
-    let fence = Fence { generation, term, index };
-    Order { task, fence, action: "exec.run".into(), params: serde_json::Value::Null, timeout: Span::from_secs(1) }
+fn order(task: TaskId, (generation, term, index): (u64, u64, u64)) -> TaskOrder {
+    let fence = FencingToken { generation, term, index };
+    TaskOrder {
+        task,
+        fence,
+        action: "exec.run".into(),
+        params: serde_json::Value::Null,
+        timeout: TimeSpan::from_secs(1),
+    }
 }
 
-fn report() -> Report {
-    Report {
-        outcome: Outcome::Changed,
+fn report() -> TaskReport {
+    TaskReport {
+        outcome: TaskOutcome::Changed,
         summary: "done".into(),
         fault: None,
         output: Default::default(),
@@ -34,15 +40,16 @@ fn report() -> Report {
     }
 }
 
-fn commit(ledger: &mut Ledger, changes: Vec<Change>) {
+fn commit(ledger: &mut JournalLedger, changes: Vec<JournalChange>) {
     changes.into_iter().for_each(|change| ledger.apply(change));
-    let superfluous = ledger.superfluous();
+    let superfluous = ledger.prunable_entries();
     superfluous.into_iter().for_each(|change| ledger.apply(change));
 }
 
-/// Leader term 1.5 of c1; run g-3 is at index 10; runs before g-3 are over.
-fn ledger() -> Ledger {
-    let mut ledger = Ledger::default();
+/// Returns a journal ledger in which `c1` leads generation 1 and term 5, run `g-3` is at log index 10, and all earlier
+/// runs have finished.
+fn ledger() -> JournalLedger {
+    let mut ledger = JournalLedger::default();
     let leader_term = LeaderTerm { generation: 1, term: 5 };
     let (run, group) = ("g-3".parse().expect("a run"), "g".parse().expect("a group"));
     let changes =
@@ -51,17 +58,17 @@ fn ledger() -> Ledger {
     ledger
 }
 
-fn presence(alive: bool) -> Presence {
-    if alive { Presence::Alive } else { Presence::Absent }
+fn presence(alive: bool) -> TaskExecutionState {
+    if alive { TaskExecutionState::Running } else { TaskExecutionState::Absent }
 }
 
-fn verdict(ledger: &Ledger, from: &str, order: &Order, alive: bool) -> String {
+fn verdict(ledger: &JournalLedger, from: &str, order: &TaskOrder, alive: bool) -> String {
     match admit(ledger, from, &host(), order, presence(alive), Moment(7)) {
-        Admission::Run(_) => "run".into(),
-        Admission::AlreadyRunning(_) => "already".into(),
-        Admission::ObserveFirst(_) => "observe".into(),
-        Admission::RepeatOutcome(_) => "repeat".into(),
-        Admission::Refuse { fault, seen } => {
+        TaskOrderDecision::Run(_) => "run".into(),
+        TaskOrderDecision::AlreadyRunning(_) => "already".into(),
+        TaskOrderDecision::ObserveFirst(_) => "observe".into(),
+        TaskOrderDecision::RepeatOutcome(_) => "repeat".into(),
+        TaskOrderDecision::Refuse { fault, seen } => {
             assert_eq!(seen.leader_term(), ledger.leader.term);
             fault.code
         }
@@ -69,7 +76,7 @@ fn verdict(ledger: &Ledger, from: &str, order: &Order, alive: bool) -> String {
 }
 
 #[test]
-fn an_order_is_admitted_only_under_the_acknowledged_reign_at_or_above_mark_and_floor() {
+fn stale_task_orders_are_rejected() {
     let cases = [
         ("c1", (1, 5, 10), 3, "run"),
         ("c1", (1, 5, 11), 3, "run"),
@@ -88,37 +95,45 @@ fn an_order_is_admitted_only_under_the_acknowledged_reign_at_or_above_mark_and_f
     let mut other = order(task(3, 1), (1, 5, 11));
     other.task.host = HostName::new("db2").expect("a host");
     assert_eq!(verdict(&ledger(), "c1", &other, false), "BTN-0430");
-    assert_eq!(verdict(&Ledger::default(), "", &order(task(3, 1), (0, 0, 1)), false), "BTN-0432");
+    assert_eq!(verdict(&JournalLedger::default(), "", &order(task(3, 1), (0, 0, 1)), false), "BTN-0432");
 }
 
 #[test]
-fn a_known_task_is_never_begun_again() {
+fn duplicate_task_order_never_starts_task_twice() {
     let order = order(task(3, 1), (1, 5, 10));
     let entries = [
-        (Entry::Received { order: order.clone(), received: Moment(0) }, true, "already"),
-        (Entry::Received { order: order.clone(), received: Moment(0) }, false, "observe"),
-        (Entry::Started { order: order.clone(), received: Moment(0), started: Moment(0) }, true, "already"),
-        (Entry::Started { order: order.clone(), received: Moment(0), started: Moment(0) }, false, "observe"),
-        (Entry::Finished { order: order.clone(), report: report() }, false, "repeat"),
-        (Entry::Forgotten { fence: order.fence }, false, "BTN-0434"),
+        (JournaledTaskState::Received { order: order.clone(), received: Moment(0) }, true, "already"),
+        (JournaledTaskState::Received { order: order.clone(), received: Moment(0) }, false, "observe"),
+        (
+            JournaledTaskState::Started { order: order.clone(), received: Moment(0), started: Moment(0) },
+            true,
+            "already",
+        ),
+        (
+            JournaledTaskState::Started { order: order.clone(), received: Moment(0), started: Moment(0) },
+            false,
+            "observe",
+        ),
+        (JournaledTaskState::Finished { order: order.clone(), report: report() }, false, "repeat"),
+        (JournaledTaskState::Forgotten { fence: order.fence }, false, "BTN-0434"),
     ];
     for (entry, alive, expected) in entries {
         let mut ledger = ledger();
-        ledger.apply(Change::Task(order.task.clone(), entry.clone()));
+        ledger.apply(JournalChange::Task(order.task.clone(), entry.clone()));
         assert_eq!(verdict(&ledger, "c1", &order, alive), expected, "{entry:?}");
     }
 }
 
 #[test]
-fn a_higher_index_raises_the_mark_and_a_lower_reign_is_not_acknowledged() {
+fn log_index_recorded_for_run_never_decreases() {
     let mut ledger = ledger();
-    let Admission::Run(changes) =
-        admit(&ledger, "c1", &host(), &order(task(3, 1), (1, 5, 20)), Presence::Absent, Moment(0))
+    let TaskOrderDecision::Run(changes) =
+        admit(&ledger, "c1", &host(), &order(task(3, 1), (1, 5, 20)), TaskExecutionState::Absent, Moment(0))
     else {
         panic!("it is admitted")
     };
     commit(&mut ledger, changes);
-    assert_eq!(ledger.mark(&task(3, 1).run), 20);
+    assert_eq!(ledger.high_water_mark(&task(3, 1).run), 20);
     for (from, generation, term, good) in
         [("c1", 1, 5, true), ("c2", 1, 5, false), ("c1", 1, 4, false), ("c2", 0, 99, false), ("c2", 2, 1, true)]
     {
@@ -128,50 +143,52 @@ fn a_higher_index_raises_the_mark_and_a_lower_reign_is_not_acknowledged() {
             "{from} {generation}.{term}"
         );
     }
-    // A leader that is behind lowers no mark.
+    // A lagging leader cannot lower the log index recorded for a run.
     let run = task(3, 1).run;
     let changes = accept_leader(&ledger, "c1", LeaderTerm { generation: 1, term: 6 }, &[(run.clone(), 5)], &[])
         .expect("a new leader term");
     commit(&mut ledger, changes);
-    assert_eq!(ledger.mark(&run), 20);
+    assert_eq!(ledger.high_water_mark(&run), 20);
 }
 
-/// The old majority may have gone on without this host: its log may be longer, and its term higher.
+/// The old coordinator cluster may have kept running without this host, so its Raft log may be longer and its term
+/// higher than the recovered cluster's.
 #[test]
-fn once_the_cluster_has_begun_anew_the_old_majority_gives_no_order_here_and_the_new_one_does() {
+fn old_cluster_task_orders_are_rejected_after_disaster_recovery() {
     let mut ledger = ledger();
-    let anew = LeaderTerm { generation: 1_795_309_200, term: 6 };
-    let changes = accept_leader(&ledger, "c3", anew, &[], &[]).expect("a later generation");
+    let recovered = LeaderTerm { generation: 1_795_309_200, term: 6 };
+    let changes = accept_leader(&ledger, "c3", recovered, &[], &[]).expect("a later generation");
     commit(&mut ledger, changes);
-    let (run, old) = (task(3, 1).run, Fence { generation: 1, term: 99, index: 1 << 50 });
+    let (run, old) = (task(3, 1).run, FencingToken { generation: 1, term: 99, index: 1 << 50 });
     let refused = [
         accept_leader(&ledger, "c1", old.leader_term(), &[(run.clone(), old.index)], &[]).map(drop),
         raise(&ledger, "c1", &run, old).map(drop),
-        obeys(&ledger, "c1", old.leader_term()),
+        check_leader(&ledger, "c1", old.leader_term()),
     ];
     for refused in refused {
         assert_eq!(refused.map_err(|fault| fault.code), Err("BTN-0431".to_owned()));
     }
     assert_eq!(verdict(&ledger, "c1", &order(task(4, 1), (1, 99, old.index)), false), "BTN-0431");
     for run in [3, 1001] {
-        let order = order(task(run, 1), (anew.generation, anew.term, 1 << 40));
+        let order = order(task(run, 1), (recovered.generation, recovered.term, 1 << 40));
         assert_eq!(verdict(&ledger, "c3", &order, false), "run", "g-{run}");
     }
 }
 
-/// The backup may be older than these runs, or the coordinator that went on alone had not received them. The role may
-/// have moved since.
+/// A recovered cluster may not know recent runs: its backup may predate them, or the surviving coordinator may not have
+/// received them. Their tasks must not start, because the primary role may have moved since.
 #[test]
-fn what_the_new_cluster_does_not_know_does_not_begin_here_any_more() {
+fn disaster_recovery_blocks_tasks_unknown_to_new_cluster() {
     let mut ledger = ledger();
-    let mut elsewhere = task(1, 1);
-    elsewhere.run = "new-1".parse().expect("a run");
-    let orders = [task(3, 1), task(4, 1), elsewhere].map(|task| order(task, (1, 5, 12)));
+    let mut other_group = task(1, 1);
+    other_group.run = "new-1".parse().expect("a run");
+    let orders = [task(3, 1), task(4, 1), other_group].map(|task| order(task, (1, 5, 12)));
     for order in &orders {
-        let received = Entry::Received { order: order.clone(), received: Moment(0) };
-        commit(&mut ledger, vec![Change::Task(order.task.clone(), received)]);
+        let received = JournaledTaskState::Received { order: order.clone(), received: Moment(0) };
+        commit(&mut ledger, vec![JournalChange::Task(order.task.clone(), received)]);
     }
-    let begins = |ledger: &Ledger| orders.each_ref().map(|order| may_begin(ledger, &order.task, order.fence).is_ok());
+    let begins =
+        |ledger: &JournalLedger| orders.each_ref().map(|order| may_begin(ledger, &order.task, order.fence).is_ok());
     let group: GroupName = "g".parse().expect("a group");
     let floors = [(group, 3)];
     let next =
@@ -179,63 +196,65 @@ fn what_the_new_cluster_does_not_know_does_not_begin_here_any_more() {
     commit(&mut ledger, next);
     assert_eq!(begins(&ledger), [true; 3], "it knows all of them");
     // For the new cluster, g-3 is still the open run.
-    let anew =
+    let recovered =
         accept_leader(&ledger, "c3", LeaderTerm { generation: 2, term: 1 }, &[], &floors).expect("a new cluster");
-    commit(&mut ledger, anew);
+    commit(&mut ledger, recovered);
     assert_eq!(begins(&ledger), [true, false, false]);
 }
 
 #[test]
-fn what_a_crash_left_is_repeated_only_where_that_does_no_harm() {
-    let in_place = || Observation::InPlace { note: String::new() };
-    let differs = || Observation::Differs { change: String::new() };
-    let cannot_tell = || Observation::CannotTell { why: String::new() };
+fn crash_recovery_reruns_only_idempotent_tasks() {
+    let in_place = || DryRunObservation::InPlace { note: String::new() };
+    let differs = || DryRunObservation::Differs { change: String::new() };
+    let cannot_tell = || DryRunObservation::CannotTell { why: String::new() };
     for flags in 0..8 {
         let [repeatable, blind, may_act] = [1, 2, 4].map(|bit| flags & bit != 0);
-        assert_eq!(recover(&in_place(), repeatable, blind, may_act), Recovery::InPlace);
+        assert_eq!(recover(&in_place(), repeatable, blind, may_act), CrashRecoveryDecision::InPlace);
         let expected = match (repeatable, may_act) {
-            (true, true) => Recovery::Act,
-            (true, false) => Recovery::NotDone,
-            (false, _) => Recovery::Unknown,
+            (true, true) => CrashRecoveryDecision::Act,
+            (true, false) => CrashRecoveryDecision::NotDone,
+            (false, _) => CrashRecoveryDecision::Unknown,
         };
         assert_eq!(recover(&differs(), repeatable, blind, may_act), expected, "{flags}");
-        // Without an answer from the condition, only `blind` permits a second time.
-        let expected = if blind && may_act { Recovery::Act } else { Recovery::Unknown };
+        // If the state check is inconclusive, a task is rerun only if it is safe to rerun without a check (`blind`).
+        let expected = if blind && may_act { CrashRecoveryDecision::Act } else { CrashRecoveryDecision::Unknown };
         assert_eq!(recover(&cannot_tell(), repeatable, blind, may_act), expected, "{flags}");
     }
 }
 
 #[test]
-fn what_was_never_begun_here_is_done_unless_it_may_be_done_already() {
-    let in_place = Observation::InPlace { note: String::new() };
-    let differs = Observation::Differs { change: String::new() };
-    let cannot_tell = Observation::CannotTell { why: String::new() };
+fn new_task_starts_only_when_needed_and_safe() {
+    let in_place = DryRunObservation::InPlace { note: String::new() };
+    let differs = DryRunObservation::Differs { change: String::new() };
+    let cannot_tell = DryRunObservation::CannotTell { why: String::new() };
     for flags in 0..8 {
         let [repeatable, blind, ended] = [1, 2, 4].map(|bit| flags & bit != 0);
-        assert_eq!(begin(&in_place, repeatable, blind, ended), Beginning::InPlace);
-        let wanted = if ended { Beginning::Ended } else { Beginning::Act };
-        assert_eq!(begin(&differs, repeatable, blind, ended), wanted, "{flags}");
-        // An action that can never be observed is performed. One that could be observed, and was not, is refused.
-        let wanted = if repeatable && !blind && !ended { Beginning::Unanswered } else { wanted };
-        assert_eq!(begin(&cannot_tell, repeatable, blind, ended), wanted, "{flags}");
+        assert_eq!(begin(&in_place, repeatable, blind, ended), TaskStartDecision::InPlace);
+        let expected = if ended { TaskStartDecision::Fenced } else { TaskStartDecision::Act };
+        assert_eq!(begin(&differs, repeatable, blind, ended), expected, "{flags}");
+        // An action whose effect cannot be checked still runs. An action that has a state check is rejected if that
+        // check fails.
+        let expected = if repeatable && !blind && !ended { TaskStartDecision::ObservationFailed } else { expected };
+        assert_eq!(begin(&cannot_tell, repeatable, blind, ended), expected, "{flags}");
     }
 }
 
-/// The random sequences below found this: the run's mark had risen above the index that was kept for the task.
+/// Regression test, found by the property test: the run's recorded log index had advanced past the index stored for the
+/// task.
 #[test]
-fn a_task_that_comes_again_with_a_higher_index_is_refused_after_it_was_forgotten() {
+fn committed_task_is_rejected_when_resent_with_higher_log_index() {
     let mut ledger = ledger();
     let first = order(task(3, 1), (1, 5, 10));
-    ledger.apply(Change::Task(first.task.clone(), Entry::Forgotten { fence: first.fence }));
-    commit(&mut ledger, vec![Change::Mark(first.task.run.clone(), 12)]);
+    ledger.apply(JournalChange::Task(first.task.clone(), JournaledTaskState::Forgotten { fence: first.fence }));
+    commit(&mut ledger, vec![JournalChange::Mark(first.task.run.clone(), 12)]);
     assert_eq!(verdict(&ledger, "c1", &order(first.task, (1, 5, 12)), false), "BTN-0434");
 }
 
 #[test]
-fn an_order_of_a_new_run_ends_those_before_it() {
+fn task_order_for_new_run_blocks_earlier_runs() {
     let mut ledger = ledger();
-    let Admission::Run(changes) =
-        admit(&ledger, "c1", &host(), &order(task(4, 1), (1, 5, 20)), Presence::Absent, Moment(0))
+    let TaskOrderDecision::Run(changes) =
+        admit(&ledger, "c1", &host(), &order(task(4, 1), (1, 5, 20)), TaskExecutionState::Absent, Moment(0))
     else {
         panic!("it is admitted")
     };
@@ -243,13 +262,15 @@ fn an_order_of_a_new_run_ends_those_before_it() {
     assert_eq!(verdict(&ledger, "c1", &order(task(3, 9), (1, 5, 30)), false), "BTN-0433");
 }
 
-/// A step may run two tasks at once on a host. The order for the second must not cancel the first one.
+/// A step may run two tasks at once on one host. The task order for the second must not cancel the first.
 #[test]
-fn a_queued_order_is_not_refused_for_a_later_order_of_the_same_run() {
+fn queued_task_survives_later_task_order_of_same_run() {
     let mut ledger = ledger();
     let (first, second) = (order(task(3, 1), (1, 5, 10)), order(task(3, 2), (1, 5, 12)));
     for order in [&first, &second] {
-        let Admission::Run(changes) = admit(&ledger, "c1", &host(), order, Presence::Absent, Moment(0)) else {
+        let TaskOrderDecision::Run(changes) =
+            admit(&ledger, "c1", &host(), order, TaskExecutionState::Absent, Moment(0))
+        else {
             panic!("it is admitted")
         };
         commit(&mut ledger, changes);
@@ -258,80 +279,106 @@ fn a_queued_order_is_not_refused_for_a_later_order_of_the_same_run() {
     assert_eq!(
         verdict(&ledger, "c1", &order(task(3, 3), (1, 5, 11)), false),
         "BTN-0435",
-        "one that nobody knows is late"
+        "an unknown task with an older index is stale"
     );
-    let changes = raise(&ledger, "c1", &first.task.run, Fence { generation: 1, term: 5, index: 11 }).expect("raised");
+    let changes =
+        raise(&ledger, "c1", &first.task.run, FencingToken { generation: 1, term: 5, index: 11 }).expect("raised");
     commit(&mut ledger, changes);
     assert_eq!(may_begin(&ledger, &first.task, first.fence).expect_err("fenced").code, "BTN-0435");
     assert_eq!(may_begin(&ledger, &second.task, second.fence), Ok(()));
 }
 
 #[test]
-fn a_known_task_that_is_ordered_again_under_a_newer_index_goes_on_under_it() {
+fn resent_task_order_updates_fencing_token() {
     let mut ledger = ledger();
     let first = order(task(3, 1), (1, 5, 10));
-    ledger.apply(Change::Task(first.task.clone(), Entry::Received { order: first.clone(), received: Moment(0) }));
-    commit(&mut ledger, vec![Change::Mark(first.task.run.clone(), 12), Change::Raised(first.task.run.clone(), 12)]);
+    ledger.apply(JournalChange::Task(
+        first.task.clone(),
+        JournaledTaskState::Received { order: first.clone(), received: Moment(0) },
+    ));
+    commit(
+        &mut ledger,
+        vec![JournalChange::Mark(first.task.run.clone(), 12), JournalChange::Raised(first.task.run.clone(), 12)],
+    );
     let again = order(first.task.clone(), (1, 5, 12));
-    // A task that was told to stop is not revived.
-    let ending = admit(&ledger, "c1", &host(), &again, Presence::Ending, Moment(0));
-    assert_eq!(ending, Admission::AlreadyRunning(Vec::new()));
-    let Admission::ObserveFirst(changes) = admit(&ledger, "c1", &host(), &again, Presence::Absent, Moment(0)) else {
-        panic!("it goes on")
+    // A task that was asked to stop is not revived.
+    let ending = admit(&ledger, "c1", &host(), &again, TaskExecutionState::Stopping, Moment(0));
+    assert_eq!(ending, TaskOrderDecision::AlreadyRunning(Vec::new()));
+    let TaskOrderDecision::ObserveFirst(changes) =
+        admit(&ledger, "c1", &host(), &again, TaskExecutionState::Absent, Moment(0))
+    else {
+        panic!("the task resumes")
     };
     commit(&mut ledger, changes);
     let fence = ledger.tasks[&first.task].order().expect("it is open").fence;
     assert_eq!((fence.index, may_begin(&ledger, &first.task, fence)), (12, Ok(())));
     for (entry, expected) in [
-        (Entry::Finished { order: first.clone(), report: report() }, "repeat"),
-        (Entry::Forgotten { fence: first.fence }, "BTN-0434"),
+        (JournaledTaskState::Finished { order: first.clone(), report: report() }, "repeat"),
+        (JournaledTaskState::Forgotten { fence: first.fence }, "BTN-0434"),
     ] {
-        ledger.apply(Change::Task(first.task.clone(), entry));
+        ledger.apply(JournalChange::Task(first.task.clone(), entry));
         assert_eq!(verdict(&ledger, "c1", &again, false), expected);
     }
 }
 
 #[test]
-fn what_a_raise_has_ended_is_waited_for_by_what_is_good_and_by_nothing_else() {
+fn newer_task_waits_for_superseded_tasks_of_same_run() {
     let mut ledger = ledger();
     let (stale, good) = (order(task(3, 1), (1, 5, 10)), order(task(3, 2), (1, 5, 20)));
     let run = stale.task.run.clone();
-    ledger.apply(Change::Task(stale.task.clone(), Entry::Received { order: stale.clone(), received: Moment(0) }));
-    ledger.apply(Change::Task(good.task.clone(), Entry::Received { order: good.clone(), received: Moment(0) }));
+    ledger.apply(JournalChange::Task(
+        stale.task.clone(),
+        JournaledTaskState::Received { order: stale.clone(), received: Moment(0) },
+    ));
+    ledger.apply(JournalChange::Task(
+        good.task.clone(),
+        JournaledTaskState::Received { order: good.clone(), received: Moment(0) },
+    ));
     assert!(!waits_for_superseded(&ledger, &good.task, good.fence), "nothing was raised above 10");
-    let changes = raise(&ledger, "c1", &run, Fence { index: 15, ..good.fence }).expect("raised");
+    let changes = raise(&ledger, "c1", &run, FencingToken { index: 15, ..good.fence }).expect("raised");
     commit(&mut ledger, changes);
     assert!(waits_for_superseded(&ledger, &good.task, good.fence));
-    assert!(!waits_for_superseded(&ledger, &stale.task, stale.fence), "it has to be ended");
-    assert!(!waits_for_superseded(&ledger, &task(4, 1), Fence { index: 20, ..good.fence }), "another run");
-    assert!(acts_below(&ledger, &run, 15) && acts_below(&ledger, &run, 11) && !acts_below(&ledger, &run, 10));
-    ledger.apply(Change::Task(stale.task.clone(), Entry::Finished { order: stale, report: report() }));
-    assert!(!waits_for_superseded(&ledger, &good.task, good.fence) && !acts_below(&ledger, &run, 20));
+    assert!(!waits_for_superseded(&ledger, &stale.task, stale.fence), "a fenced task does not wait for itself");
+    assert!(!waits_for_superseded(&ledger, &task(4, 1), FencingToken { index: 20, ..good.fence }), "another run");
+    assert!(
+        has_open_task_below(&ledger, &run, 15)
+            && has_open_task_below(&ledger, &run, 11)
+            && !has_open_task_below(&ledger, &run, 10)
+    );
+    ledger.apply(JournalChange::Task(
+        stale.task.clone(),
+        JournaledTaskState::Finished { order: stale, report: report() },
+    ));
+    assert!(!waits_for_superseded(&ledger, &good.task, good.fence) && !has_open_task_below(&ledger, &run, 20));
 }
 
-/// The undo action of an aborted run once went on beside the next run.
+/// Regression test: the undo action of an aborted run once ran concurrently with the next run.
 #[test]
-fn a_task_waits_for_what_earlier_runs_of_its_group_have_left_and_for_no_others() {
+fn task_waits_only_for_earlier_runs_of_same_group() {
     let mut ledger = ledger();
     let undo = order(task(3, 1), (1, 5, 10));
-    ledger.apply(Change::Task(undo.task.clone(), Entry::Received { order: undo.clone(), received: Moment(0) }));
-    let Admission::Run(changes) =
-        admit(&ledger, "c1", &host(), &order(task(4, 1), (1, 5, 20)), Presence::Absent, Moment(0))
+    ledger.apply(JournalChange::Task(
+        undo.task.clone(),
+        JournaledTaskState::Received { order: undo.clone(), received: Moment(0) },
+    ));
+    let TaskOrderDecision::Run(changes) =
+        admit(&ledger, "c1", &host(), &order(task(4, 1), (1, 5, 20)), TaskExecutionState::Absent, Moment(0))
     else {
         panic!("it is admitted")
     };
     commit(&mut ledger, changes);
-    assert_eq!(left_by_earlier_run(&ledger, &task(4, 1)), Some(&undo.task));
-    assert_eq!(may_begin(&ledger, &undo.task, undo.fence).expect_err("it has to be ended").code, "BTN-0433");
+    assert_eq!(open_task_of_earlier_run(&ledger, &task(4, 1)), Some(&undo.task));
+    assert_eq!(may_begin(&ledger, &undo.task, undo.fence).expect_err("the old task is fenced").code, "BTN-0433");
     let other = TaskId { run: "h-4".parse().expect("a run"), ..task(4, 1) };
-    assert_eq!([task(3, 2), other].map(|task| left_by_earlier_run(&ledger, &task).cloned()), [None, None]);
-    ledger.apply(Change::Task(undo.task.clone(), Entry::Finished { order: undo, report: report() }));
-    assert_eq!(left_by_earlier_run(&ledger, &task(4, 1)), None);
+    assert_eq!([task(3, 2), other].map(|task| open_task_of_earlier_run(&ledger, &task).cloned()), [None, None]);
+    ledger
+        .apply(JournalChange::Task(undo.task.clone(), JournaledTaskState::Finished { order: undo, report: report() }));
+    assert_eq!(open_task_of_earlier_run(&ledger, &task(4, 1)), None);
 }
 
 /// A message that names a run or group twice must not crash the agent.
 #[test]
-fn a_reign_that_names_one_run_twice_counts_with_the_highest() {
+fn leader_announcement_with_duplicate_run_uses_highest_log_index() {
     let mut ledger = ledger();
     let (run, group) = (task(3, 1).run, task(3, 1).run.group);
     let marks = [(run.clone(), 30), (run.clone(), 20), (run.clone(), 25)];
@@ -339,17 +386,21 @@ fn a_reign_that_names_one_run_twice_counts_with_the_highest() {
     let changes = accept_leader(&ledger, "c1", LeaderTerm { generation: 1, term: 6 }, &marks, &floors)
         .expect("a new leader term");
     commit(&mut ledger, changes);
-    assert_eq!((ledger.mark(&run), ledger.floor(&group)), (0, 9), "its run is over, and its mark dropped");
+    assert_eq!(
+        (ledger.high_water_mark(&run), ledger.low_water_mark(&group)),
+        (0, 9),
+        "the run has finished, so its mark is dropped"
+    );
     let other = task(9, 1).run;
     let marks = [(other.clone(), 30), (other.clone(), 20)];
     let changes =
         accept_leader(&ledger, "c1", LeaderTerm { generation: 1, term: 7 }, &marks, &[]).expect("a new leader term");
     commit(&mut ledger, changes);
-    assert_eq!((ledger.mark(&other), ledger.raised(&other)), (30, 30));
+    assert_eq!((ledger.high_water_mark(&other), ledger.fence_index(&other)), (30, 30));
 }
 
 #[test]
-fn another_cluster_is_accepted_only_with_a_new_generation() {
+fn changed_cluster_id_is_accepted_only_in_new_cluster_generation() {
     let mut ledger = ledger();
     let first = accept_cluster(&ledger, "c1", 1, "aa").expect("the first id");
     commit(&mut ledger, first.into_iter().collect());

@@ -1,88 +1,96 @@
-//! Decides whether a component may be started here, whoever starts it.
+//! Decides whether a component may start on this host, regardless of who starts it.
 //!
-//! A start needs more than the guard's permission: after a boot, the assignment on disk may be outdated. systemd checks
-//! the result as a file (`permits.rs`), so nobody has to ask the agent.
+//! The supervisor's permission alone is not enough: after a boot, the assignment on disk may be stale. systemd reads
+//! the result from a file (`permits.rs`), so it does not need to query the agent.
 
 use std::collections::BTreeMap;
 
 use baton_model::{
-    assignment::{Assignment, Watched},
+    assignment::{AssignedComponent, RoleAssignment},
     ids::GroupName,
 };
 
-use super::{HostState, Key, Why};
+use super::{ComponentKey, ComponentStopReason, HostState};
 use crate::lease::is_leased;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Permission {
-    /// The guard lets it run, and a coordinator has confirmed the assignment since this host booted.
+pub enum ComponentStartPermission {
+    /// The supervisor allows the component to start, and a coordinator has confirmed the role assignment since this
+    /// host booted.
     Granted,
-    /// The guard lets it run, and no coordinator has confirmed that yet. A permission that an earlier agent gave stays.
-    Awaited,
-    /// The guard would stop it.
-    Denied(Why),
+    /// The supervisor allows the component to start, but no coordinator has confirmed the role assignment yet. A start
+    /// permit granted by a previous agent process remains valid.
+    Unconfirmed,
+    /// The supervisor would stop the component.
+    Denied(ComponentStopReason),
 }
 
 impl HostState {
-    /// Since this host booted, coordinators have confirmed its assignments in these groups.
-    pub fn heard(&mut self, groups: impl IntoIterator<Item = GroupName>) {
-        self.heard.extend(groups);
+    /// Records that a coordinator has confirmed this host's role assignments in these groups since boot.
+    pub fn mark_confirmed(&mut self, groups: impl IntoIterator<Item = GroupName>) {
+        self.confirmed_groups.extend(groups);
     }
 
-    /// The permission of every component of this host.
-    pub fn permissions(&self, now_ms: u64) -> Vec<(Key, Permission)> {
-        let of = |assignment: &Assignment| {
-            let key = |watched: &Watched| (assignment.group.clone(), watched.component.clone());
+    /// Returns the start permission of every component on this host.
+    pub fn permissions(&self, now_ms: u64) -> Vec<(ComponentKey, ComponentStartPermission)> {
+        let of = |assignment: &RoleAssignment| {
+            let key = |watched: &AssignedComponent| (assignment.group.clone(), watched.component.clone());
             let each = assignment.components.iter();
             each.map(|watched| (key(watched), self.permission_in(assignment, watched, now_ms))).collect::<Vec<_>>()
         };
         self.assigned.list.iter().flat_map(of).collect()
     }
 
-    /// None if this host has no such component.
-    pub fn permission(&self, (group, component): &Key, now_ms: u64) -> Option<Permission> {
+    /// Returns the start permission of one component, or `None` if this host has no such component.
+    pub fn permission(&self, (group, component): &ComponentKey, now_ms: u64) -> Option<ComponentStartPermission> {
         let assignment = self.assigned.of(group)?;
         let watched = assignment.components.iter().find(|watched| watched.component == *component)?;
         Some(self.permission_in(assignment, watched, now_ms))
     }
 
-    /// Replaces the list of exclusive components that start when this host boots, each with a sentence about it.
-    pub fn found_to_start_at_boot(&mut self, found: BTreeMap<Key, String>) {
+    /// Records which exclusive components are enabled at boot, each with a description.
+    pub fn set_enabled_at_boot(&mut self, found: BTreeMap<ComponentKey, String>) {
         self.start_at_boot = found;
     }
 
     pub(super) fn starts_at_boot(&self, group: &GroupName) -> Option<String> {
         let of = self.start_at_boot.iter().filter(|((of, _), _)| of == group);
-        let told: Vec<&str> = of.map(|(_, told)| told.as_str()).collect();
-        (!told.is_empty()).then(|| told.join("; "))
+        let descriptions: Vec<&str> = of.map(|(_, descriptions)| descriptions.as_str()).collect();
+        (!descriptions.is_empty()).then(|| descriptions.join("; "))
     }
 
-    fn permission_in(&self, assignment: &Assignment, watched: &Watched, now_ms: u64) -> Permission {
-        match self.stopping(assignment, now_ms) {
-            Some(stopping) if watched.exclusive => Permission::Denied(stopping.why),
-            _ if self.is_confirmed(assignment, now_ms) => Permission::Granted,
-            _ => Permission::Awaited,
+    fn permission_in(
+        &self,
+        assignment: &RoleAssignment,
+        watched: &AssignedComponent,
+        now_ms: u64,
+    ) -> ComponentStartPermission {
+        match self.stop_requirement(assignment, now_ms) {
+            Some(stopping) if watched.exclusive => ComponentStartPermission::Denied(stopping.reason),
+            _ if self.is_confirmed(assignment, now_ms) => ComponentStartPermission::Granted,
+            _ => ComponentStartPermission::Unconfirmed,
         }
     }
 
-    /// A lease is itself the confirmation. Only the leader grants one; any coordinator can confirm an assignment.
-    fn is_confirmed(&self, assignment: &Assignment, now_ms: u64) -> bool {
+    /// Whether a coordinator has confirmed the role assignment since boot. A valid lease counts as confirmation too.
+    /// Only the leader grants leases, but any coordinator can confirm a role assignment.
+    fn is_confirmed(&self, assignment: &RoleAssignment, now_ms: u64) -> bool {
         if is_leased(assignment) {
-            self.leases.left(&assignment.group, now_ms).0 > 0
+            self.leases.remaining(&assignment.group, now_ms).0 > 0
         } else {
-            self.heard.contains(&assignment.group)
+            self.confirmed_groups.contains(&assignment.group)
         }
     }
 }
 
-impl Why {
-    /// Why the group's component may not run here, as a sentence.
-    pub fn told(self, group: &GroupName) -> String {
+impl ComponentStopReason {
+    /// Explains why the group's component must not run on this host.
+    pub fn describe(self, group: &GroupName) -> String {
         match self {
-            Why::Standby => format!("this host is not primary of {group}"),
-            Why::Yielding => format!("this host is about to lose the role of {group}"),
-            Why::LeaseOver => format!("this host holds no lease of {group}"),
-            Why::AgentEnds => "the agent is about to end".to_owned(),
+            ComponentStopReason::Standby => format!("this host is not primary of {group}"),
+            ComponentStopReason::Yielding => format!("this host is giving up the primary role of {group}"),
+            ComponentStopReason::LeaseExpired => format!("this host does not hold the lease for {group}"),
+            ComponentStopReason::AgentShutdown => "the agent is shutting down".to_owned(),
         }
     }
 }

@@ -1,363 +1,381 @@
-use baton_model::{assignment::Stop, fence::LeaderTerm};
+use baton_model::{assignment::StopAction, fence::LeaderTerm};
 
 use super::*;
 
-const LASTS: Span = Span(5_000);
-const WITHIN: Span = Span(2_000);
+const LEASE_DURATION: TimeSpan = TimeSpan(5_000);
+const STOP_TIMEOUT: TimeSpan = TimeSpan(2_000);
 const NOW: Moment = Moment(1);
 
-fn key() -> Key {
+fn key() -> ComponentKey {
     ("g".parse().expect("a name"), "worker".parse().expect("a name"))
 }
 
-fn watched(exclusive: bool) -> Watched {
-    Watched {
+fn watched(exclusive: bool) -> AssignedComponent {
+    AssignedComponent {
         component: key().1,
         probe: Err(Fault::new("BTN-0174", "no", "")),
-        every: Span(1_000),
-        timeout: Span(1_000),
+        every: TimeSpan(1_000),
+        timeout: TimeSpan(1_000),
         checks: 3,
         exclusive,
-        stop: Some(Stop { action: "process.stop".into(), params: serde_json::Value::Null }),
+        stop: Some(StopAction { action: "process.stop".into(), params: serde_json::Value::Null }),
     }
 }
 
-fn assignment(part: Part, index: u64) -> Assignment {
-    Assignment {
+fn assignment(part: HostRole, index: u64) -> RoleAssignment {
+    RoleAssignment {
         group: key().0,
         epoch: Epoch(3),
         index,
         member: None,
         part,
-        lease: Some(Lease { lasts: LASTS, stop_within: WITHIN }),
+        lease: Some(Lease { lasts: LEASE_DURATION, stop_within: STOP_TIMEOUT }),
         components: vec![watched(true)],
         forced: false,
     }
 }
 
-fn assigned(list: Vec<Assignment>) -> Arc<Assigned> {
+fn assigned(list: Vec<RoleAssignment>) -> Arc<StoredAssignments> {
     let index = list.iter().map(|assignment| assignment.index).max().unwrap_or(0);
-    Arc::new(Assigned { generation: 1, index, list })
+    Arc::new(StoredAssignments { generation: 1, index, list })
 }
 
-fn leader() -> Leader {
-    Leader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() }
+fn leader() -> AcceptedLeader {
+    AcceptedLeader { term: LeaderTerm { generation: 1, term: 2 }, coordinator: "c1".into() }
 }
 
-fn state(assignment: Assignment, now_ms: u64) -> HostState {
+fn state(assignment: RoleAssignment, now_ms: u64) -> HostState {
     HostState::new(assigned(vec![assignment]), leader(), now_ms, now_ms, NOW)
 }
 
-fn renewal(index: u64) -> Renewal {
-    Renewal { group: key().0, epoch: Epoch(3), index, lasts: LASTS }
+fn renewal(index: u64) -> LeaseRenewalMessage {
+    LeaseRenewalMessage { group: key().0, epoch: Epoch(3), index, lasts: LEASE_DURATION }
 }
 
-fn duty(state: &HostState, now_ms: u64) -> Duty {
-    state.duties(now_ms)[0].2
+fn supervisor_action(state: &HostState, now_ms: u64) -> SupervisorAction {
+    state.supervisor_actions(now_ms)[0].2
 }
 
-fn why(state: &HostState, now_ms: u64) -> Option<Why> {
-    match duty(state, now_ms) {
-        Duty::Ask(_) => None,
-        Duty::Stop(stopping) => Some(stopping.why),
+fn stop_reason(state: &HostState, now_ms: u64) -> Option<ComponentStopReason> {
+    match supervisor_action(state, now_ms) {
+        SupervisorAction::Probe(_) => None,
+        SupervisorAction::Stop(stopping) => Some(stopping.reason),
     }
 }
 
-fn quiet(state: &HostState, now_ms: u64) -> bool {
+fn is_quiet(state: &HostState, now_ms: u64) -> bool {
     state.lease_reports(now_ms)[0].quiet
 }
 
 #[test]
-fn who_may_serve() {
-    let no_lease = |part| Assignment { lease: None, ..assignment(part, 1) };
+fn role_and_lease_determine_why_exclusive_component_must_stop() {
+    let no_lease = |part| RoleAssignment { lease: None, ..assignment(part, 1) };
     let cases = [
-        (no_lease(Part::Primary), None),
-        (no_lease(Part::Standby), Some(Why::Standby)),
-        (no_lease(Part::Yielding), Some(Why::Yielding)),
-        (no_lease(Part::Shared), None),
-        (assignment(Part::Shared, 1), None),
-        (assignment(Part::Standby, 1), Some(Why::Standby)),
-        (assignment(Part::Primary, 1), Some(Why::LeaseOver)),
+        (no_lease(HostRole::Primary), None),
+        (no_lease(HostRole::Standby), Some(ComponentStopReason::Standby)),
+        (no_lease(HostRole::Yielding), Some(ComponentStopReason::Yielding)),
+        (no_lease(HostRole::Shared), None),
+        (assignment(HostRole::Shared, 1), None),
+        (assignment(HostRole::Standby, 1), Some(ComponentStopReason::Standby)),
+        (assignment(HostRole::Primary, 1), Some(ComponentStopReason::LeaseExpired)),
     ];
     for (assignment, expected) in cases {
-        let harmless = Assignment { components: vec![watched(false)], ..assignment.clone() };
-        assert_eq!(why(&state(assignment.clone(), 0), 60_000), expected, "{assignment:?}");
-        assert_eq!(why(&state(harmless, 0), 60_000), None);
+        let harmless = RoleAssignment { components: vec![watched(false)], ..assignment.clone() };
+        assert_eq!(stop_reason(&state(assignment.clone(), 0), 60_000), expected, "{assignment:?}");
+        assert_eq!(stop_reason(&state(harmless, 0), 60_000), None);
     }
 }
 
 #[test]
-fn a_lease_is_renewed_by_the_leader_in_its_own_term_alone() {
-    let mut state = state(assignment(Part::Primary, 10), 1_000);
-    assert_eq!(why(&state, 1_999), None, "the first word is waited for");
+fn lease_is_renewed_only_by_current_leader_and_term() {
+    let mut state = state(assignment(HostRole::Primary, 10), 1_000);
+    assert_eq!(stop_reason(&state, 1_999), None, "still waiting for the first renewal");
     for (from, term) in [("c2", 2), ("c1", 1), ("c1", 3), ("c1", 0)] {
-        assert_eq!(state.confirmed(from, term, 1_500, &[renewal(10)], 1_600), None);
+        assert_eq!(state.on_heartbeat_reply(from, term, 1_500, &[renewal(10)], 1_600), None);
     }
-    assert_eq!(why(&state, 2_000), Some(Why::LeaseOver));
-    assert_eq!(state.confirmed("c1", 2, 1_500, &[renewal(10)], 2_100), Some(None));
-    assert_eq!(why(&state, 2_100), None);
-    assert_eq!(state.lease_reports(2_100)[0].lease_left, Span(4_400));
-    assert_eq!(why(&state, 6_500), Some(Why::LeaseOver));
+    assert_eq!(stop_reason(&state, 2_000), Some(ComponentStopReason::LeaseExpired));
+    assert_eq!(state.on_heartbeat_reply("c1", 2, 1_500, &[renewal(10)], 2_100), Some(None));
+    assert_eq!(stop_reason(&state, 2_100), None);
+    assert_eq!(state.lease_reports(2_100)[0].lease_left, TimeSpan(4_400));
+    assert_eq!(stop_reason(&state, 6_500), Some(ComponentStopReason::LeaseExpired));
 }
 
 #[test]
-fn quiet_is_what_was_seen_after_the_word_came() {
-    let mut state = state(assignment(Part::Standby, 10), 0);
-    assert!(!quiet(&state, 0));
-    // This look began under the assignment before, so it does not count for the present one.
-    state.saw(&key(), Health::Stopped, "gone".into(), Some(9), 0, NOW);
-    assert!(!quiet(&state, 0));
-    state.saw(&key(), Health::Stopped, "gone".into(), Some(10), 0, NOW);
-    assert!(quiet(&state, 0));
-    state.saw(&key(), Health::Intruding, "runs".into(), None, 0, NOW);
-    assert!(!quiet(&state, 0));
-    state.saw(&key(), Health::Stopped, "gone".into(), Some(10), 0, NOW);
-    state.assign(assigned(vec![assignment(Part::Standby, 10)]), 0, NOW);
-    assert!(quiet(&state, 0), "the same word again");
-    state.assign(assigned(vec![assignment(Part::Standby, 11)]), 0, NOW);
-    assert!(!quiet(&state, 0));
-    // A host without exclusive components is quiet. One that may serve never is.
-    let nothing = Assignment { components: vec![watched(false)], ..assignment(Part::Yielding, 12) };
+fn observed_stop_counts_only_under_current_role_assignment() {
+    let mut state = state(assignment(HostRole::Standby, 10), 0);
+    assert!(!is_quiet(&state, 0));
+    // This probe started under the previous role assignment, so it does not count for the current one.
+    state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(9), 0, NOW);
+    assert!(!is_quiet(&state, 0));
+    state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(10), 0, NOW);
+    assert!(is_quiet(&state, 0));
+    state.record_observation(&key(), ComponentHealth::Intruding, "runs".into(), None, 0, NOW);
+    assert!(!is_quiet(&state, 0));
+    state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(10), 0, NOW);
+    state.assign(assigned(vec![assignment(HostRole::Standby, 10)]), 0, NOW);
+    assert!(is_quiet(&state, 0), "duplicate assignment");
+    state.assign(assigned(vec![assignment(HostRole::Standby, 11)]), 0, NOW);
+    assert!(!is_quiet(&state, 0));
+    // A host without exclusive components always reports that it has stopped serving (`quiet`). A host that is allowed
+    // to serve never does.
+    let nothing = RoleAssignment { components: vec![watched(false)], ..assignment(HostRole::Yielding, 12) };
     state.assign(assigned(vec![nothing]), 0, NOW);
-    assert!(quiet(&state, 0));
-    let mut state = self::state(assignment(Part::Primary, 12), 0);
-    state.saw(&key(), Health::Stopped, "gone".into(), Some(12), 60_000, NOW);
-    assert!(!quiet(&state, 60_000), "a renewal may be on its way");
+    assert!(is_quiet(&state, 0));
+    let mut state = self::state(assignment(HostRole::Primary, 12), 0);
+    state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(12), 60_000, NOW);
+    assert!(!is_quiet(&state, 60_000), "a renewal may be in flight");
 }
 
 #[test]
-fn an_order_of_a_leased_group_waits_for_a_leader_that_is_certain() {
-    let mut state = state(assignment(Part::Standby, 10), 0);
-    let may = |state: &HostState, told_ms, now_ms| state.may_begin(&key().0, Some(told_ms), now_ms).is_ok();
-    assert!(!may(&state, 10, 20));
+fn task_in_leased_group_requires_confirmed_leader() {
+    let mut state = state(assignment(HostRole::Standby, 10), 0);
+    let may_start =
+        |state: &HostState, received_ms, now_ms| state.may_begin(&key().0, Some(received_ms), now_ms).is_ok();
+    assert!(!may_start(&state, 10, 20));
     assert!(state.may_begin(&"other".parse().expect("a name"), None, 20).is_ok(), "a group without a lease");
-    state.confirmed("c1", 2, 10, &[], 20);
-    assert!(may(&state, 15, 20));
+    state.on_heartbeat_reply("c1", 2, 10, &[], 20);
+    assert!(may_start(&state, 15, 20));
     assert!(!state.tick(1_000) && !state.tick(1_100));
-    assert!(state.tick(6_101), "it stood still for longer than a lease");
-    state.confirmed("c1", 2, 6_102, &[], 6_110);
-    assert!(!may(&state, 15, 6_110) && may(&state, 6_105, 6_110));
-    state.accept_leader(Leader { coordinator: "c2".into(), ..leader() });
-    assert!(!may(&state, 6_105, 6_110), "somebody else rules");
+    assert!(state.tick(6_101), "paused for longer than a lease");
+    state.on_heartbeat_reply("c1", 2, 6_102, &[], 6_110);
+    assert!(!may_start(&state, 15, 6_110) && may_start(&state, 6_105, 6_110));
+    state.accept_leader(AcceptedLeader { coordinator: "c2".into(), ..leader() });
+    assert!(!may_start(&state, 6_105, 6_110), "the leader has changed");
 }
 
 #[test]
-fn the_watchdog_lives_while_serving_is_allowed_or_everything_is_stopped() {
-    let mut state = state(assignment(Part::Primary, 10), 0);
-    assert_eq!(state.watchdog_demand(500), WatchdogDemand::Alive(WITHIN));
+fn watchdog_stays_unfed_until_components_without_lease_stop() {
+    let mut state = state(assignment(HostRole::Primary, 10), 0);
+    assert_eq!(state.watchdog_demand(500), RequiredWatchdogMode::Alive(STOP_TIMEOUT));
     state.tick(1_500);
-    assert_eq!(state.watchdog_demand(1_500), WatchdogDemand::Fencing, "the first word did not come");
-    state.saw(&key(), Health::Stopped, "gone".into(), Some(10), 1_600, NOW);
-    assert_eq!(state.watchdog_demand(1_600), WatchdogDemand::Off);
-    state.confirmed("c1", 2, 1_700, &[renewal(10)], 1_700);
-    assert_eq!(state.watchdog_demand(1_700), WatchdogDemand::Alive(WITHIN));
-    // The component was seen stopped before it was allowed to run. That no longer counts.
+    assert_eq!(state.watchdog_demand(1_500), RequiredWatchdogMode::Fencing, "the first renewal did not arrive");
+    state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(10), 1_600, NOW);
+    assert_eq!(state.watchdog_demand(1_600), RequiredWatchdogMode::Off);
+    state.on_heartbeat_reply("c1", 2, 1_700, &[renewal(10)], 1_700);
+    assert_eq!(state.watchdog_demand(1_700), RequiredWatchdogMode::Alive(STOP_TIMEOUT));
+    // The component was observed stopped before it was allowed to run, which no longer counts.
     state.tick(7_000);
-    assert_eq!(state.watchdog_demand(7_000), WatchdogDemand::Fencing);
-    state.assign(assigned(vec![assignment(Part::Yielding, 11)]), 7_100, NOW);
-    assert_eq!(state.watchdog_demand(7_100), WatchdogDemand::Fencing, "the role goes, and it is not stopped yet");
-    state.saw(&key(), Health::Stopped, "gone".into(), Some(11), 7_200, NOW);
-    assert_eq!(state.watchdog_demand(7_200), WatchdogDemand::Off);
+    assert_eq!(state.watchdog_demand(7_000), RequiredWatchdogMode::Fencing);
+    state.assign(assigned(vec![assignment(HostRole::Yielding, 11)]), 7_100, NOW);
+    assert_eq!(state.watchdog_demand(7_100), RequiredWatchdogMode::Fencing, "demoting, but not stopped yet");
+    state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(11), 7_200, NOW);
+    assert_eq!(state.watchdog_demand(7_200), RequiredWatchdogMode::Off);
     assert_eq!(
-        self::state(assignment(Part::Standby, 1), 0).watchdog_demand(0),
-        WatchdogDemand::Off,
-        "a standby has nothing to lose"
+        self::state(assignment(HostRole::Standby, 1), 0).watchdog_demand(0),
+        RequiredWatchdogMode::Off,
+        "a standby needs no watchdog"
     );
 }
 
 #[test]
-fn the_watchdog_resets_no_host_on_which_a_leader_waits_for_a_slow_stop() {
-    let other = Assignment {
+fn watchdog_tolerates_slow_stop_while_leader_waits() {
+    let other = RoleAssignment {
         group: "other".parse().expect("a name"),
-        lease: Some(Lease { lasts: LASTS, stop_within: Span(60_000) }),
-        ..assignment(Part::Primary, 10)
+        lease: Some(Lease { lasts: LEASE_DURATION, stop_within: TimeSpan(60_000) }),
+        ..assignment(HostRole::Primary, 10)
     };
-    let moves = |part, index| Assignment { part, index, ..other.clone() };
-    let renewals = [renewal(10), Renewal { group: other.group.clone(), ..renewal(10) }];
-    let list = assigned(vec![assignment(Part::Primary, 10), other.clone()]);
+    let moves = |part, index| RoleAssignment { part, index, ..other.clone() };
+    let renewals = [renewal(10), LeaseRenewalMessage { group: other.group.clone(), ..renewal(10) }];
+    let list = assigned(vec![assignment(HostRole::Primary, 10), other.clone()]);
     let mut state = HostState::new(list, leader(), 0, 0, NOW);
-    state.confirmed("c1", 2, 1_000, &renewals, 1_000);
-    assert_eq!(state.watchdog_demand(1_000), WatchdogDemand::Alive(WITHIN));
-    state.assign(assigned(vec![assignment(Part::Primary, 10), moves(Part::Yielding, 11)]), 2_000, NOW);
-    state.confirmed("c1", 2, 4_000, &renewals, 4_000);
-    assert_eq!(state.watchdog_demand(8_999), WatchdogDemand::Patient(WITHIN), "it may take a minute");
-    assert_eq!(state.watchdog_demand(9_000), WatchdogDemand::Fencing, "nobody hears this host");
-    state.assign(assigned(vec![assignment(Part::Primary, 10), moves(Part::Standby, 12)]), 5_000, NOW);
-    assert_eq!(state.watchdog_demand(5_000), WatchdogDemand::Fencing, "another member may serve");
+    state.on_heartbeat_reply("c1", 2, 1_000, &renewals, 1_000);
+    assert_eq!(state.watchdog_demand(1_000), RequiredWatchdogMode::Alive(STOP_TIMEOUT));
+    state.assign(assigned(vec![assignment(HostRole::Primary, 10), moves(HostRole::Yielding, 11)]), 2_000, NOW);
+    state.on_heartbeat_reply("c1", 2, 4_000, &renewals, 4_000);
+    assert_eq!(state.watchdog_demand(8_999), RequiredWatchdogMode::Stopping(STOP_TIMEOUT), "it may take a minute");
+    assert_eq!(state.watchdog_demand(9_000), RequiredWatchdogMode::Fencing, "contact with the leader is lost");
+    state.assign(assigned(vec![assignment(HostRole::Primary, 10), moves(HostRole::Standby, 12)]), 5_000, NOW);
+    assert_eq!(state.watchdog_demand(5_000), RequiredWatchdogMode::Fencing, "another member may serve");
 
     // The agent exits while its leases are valid.
-    let mut ends = HostState::new(assigned(vec![assignment(Part::Primary, 10), other.clone()]), leader(), 0, 0, NOW);
-    ends.confirmed("c1", 2, 1_000, &renewals, 1_000);
-    ends.retire(2_000);
+    let mut exiting =
+        HostState::new(assigned(vec![assignment(HostRole::Primary, 10), other.clone()]), leader(), 0, 0, NOW);
+    exiting.on_heartbeat_reply("c1", 2, 1_000, &renewals, 1_000);
+    exiting.begin_shutdown(2_000);
     assert_eq!(
-        (ends.watchdog_demand(5_999), ends.watchdog_demand(6_000)),
-        (WatchdogDemand::Patient(WITHIN), WatchdogDemand::Fencing)
+        (exiting.watchdog_demand(5_999), exiting.watchdog_demand(6_000)),
+        (RequiredWatchdogMode::Stopping(STOP_TIMEOUT), RequiredWatchdogMode::Fencing)
     );
 }
 
 #[test]
-fn what_is_seen_is_told_once_for_each_change_and_all_of_it_after_a_word() {
-    let mut state = state(assignment(Part::Standby, 10), 0);
-    let (first, version) = state.seen_since(0);
-    assert_eq!((first.len(), first[0].health), (1, Health::Unknown));
-    state.saw(&key(), Health::Stopped, "gone".into(), Some(10), 0, Moment(5));
-    let (seen, version) = state.seen_since(version);
-    assert_eq!((seen[0].health, seen[0].since), (Health::Stopped, Moment(5)));
-    state.saw(&key(), Health::Stopped, "gone".into(), Some(10), 0, Moment(9));
-    assert_eq!(state.seen_since(version), (Vec::new(), version), "the same again");
-    assert_eq!((state.seen_since(0).0[0].since, state.seen_since(0).0[0].at), (Moment(5), Moment(9)));
-    state.assign(assigned(vec![assignment(Part::Standby, 11)]), 0, NOW);
-    assert_eq!(state.seen_since(version).0.len(), 1);
+fn component_state_is_reported_after_change_or_new_role_assignment() {
+    let mut state = state(assignment(HostRole::Standby, 10), 0);
+    let (first, version) = state.changes_since(0);
+    assert_eq!((first.len(), first[0].health), (1, ComponentHealth::Unknown));
+    state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(10), 0, Moment(5));
+    let (seen, version) = state.changes_since(version);
+    assert_eq!((seen[0].health, seen[0].since), (ComponentHealth::Stopped, Moment(5)));
+    state.record_observation(&key(), ComponentHealth::Stopped, "gone".into(), Some(10), 0, Moment(9));
+    assert_eq!(state.changes_since(version), (Vec::new(), version), "unchanged observation");
+    assert_eq!((state.changes_since(0).0[0].since, state.changes_since(0).0[0].at), (Moment(5), Moment(9)));
+    state.assign(assigned(vec![assignment(HostRole::Standby, 11)]), 0, NOW);
+    assert_eq!(state.changes_since(version).0.len(), 1);
     state.assign(assigned(Vec::new()), 0, NOW);
-    assert_eq!(state.seen_since(0).0, Vec::new(), "a group that is not ours any more");
+    assert_eq!(state.changes_since(0).0, Vec::new(), "the group is no longer assigned");
 }
 
-fn stopping(state: &HostState, now_ms: u64) -> Stopping {
-    match duty(state, now_ms) {
-        Duty::Stop(stopping) => stopping,
-        Duty::Ask(_) => panic!("it may run"),
+fn stopping(state: &HostState, now_ms: u64) -> RequiredComponentStop {
+    match supervisor_action(state, now_ms) {
+        SupervisorAction::Stop(stopping) => stopping,
+        SupervisorAction::Probe(_) => panic!("it may run"),
     }
 }
 
 #[test]
-fn what_does_not_stop_in_time_is_ended_by_force_where_nobody_waits_for_it() {
-    // Whether force is due for a component that has had to stop since `since_ms`.
-    let out = |state: &HostState, since_ms: u64, now_ms: u64| {
-        state.is_out_of_time(&key().0, &stopping(state, now_ms), since_ms, now_ms)
+fn slowly_stopping_component_is_killed_unless_leader_waits() {
+    // Whether to kill a component that has been required to stop since `since_ms`.
+    let should_kill = |state: &HostState, since_ms: u64, now_ms: u64| {
+        state.should_kill(&key().0, &stopping(state, now_ms), since_ms, now_ms)
     };
-    for part in [Part::Standby, Part::Primary] {
+    for part in [HostRole::Standby, HostRole::Primary] {
         let state = state(assignment(part, 10), 0);
-        assert!(!out(&state, 10_000, 11_999) && out(&state, 10_000, 12_000), "{part:?}");
+        assert!(!should_kill(&state, 10_000, 11_999) && should_kill(&state, 10_000, 12_000), "{part:?}");
     }
-    let no_lease = state(Assignment { lease: None, ..assignment(Part::Standby, 10) }, 0);
-    assert!(!out(&no_lease, 0, 3_600_000), "no time was given");
+    let no_lease = state(RoleAssignment { lease: None, ..assignment(HostRole::Standby, 10) }, 0);
+    assert!(!should_kill(&no_lease, 0, 3_600_000), "no stop timeout without a lease");
 
-    // The leader hears from this host, and waits.
-    let mut yielding = state(assignment(Part::Yielding, 10), 0);
-    yielding.confirmed("c1", 2, 10_000, &[], 10_000);
-    assert!(!out(&yielding, 10_000, 14_999) && out(&yielding, 10_000, 15_000), "it is cut off for a whole lease");
-    yielding.confirmed("c1", 2, 14_000, &[], 15_000);
-    assert!(!out(&yielding, 10_000, 15_000));
+    // The leader is in contact with this host and waits for the stop.
+    let mut yielding = state(assignment(HostRole::Yielding, 10), 0);
+    yielding.on_heartbeat_reply("c1", 2, 10_000, &[], 10_000);
+    assert!(
+        !should_kill(&yielding, 10_000, 14_999) && should_kill(&yielding, 10_000, 15_000),
+        "it is cut off for a whole lease"
+    );
+    yielding.on_heartbeat_reply("c1", 2, 14_000, &[], 15_000);
+    assert!(!should_kill(&yielding, 10_000, 15_000));
 
-    // A forced run does not wait beyond stop_within, although the leader hears the host.
-    let mut forced = state(Assignment { forced: true, ..assignment(Part::Yielding, 10) }, 0);
-    forced.confirmed("c1", 2, 10_000, &[], 10_000);
-    assert!(!out(&forced, 10_000, 11_999) && out(&forced, 10_000, 12_000));
+    // A forced run does not wait beyond `stop_within`, even while the leader is in contact.
+    let mut forced = state(RoleAssignment { forced: true, ..assignment(HostRole::Yielding, 10) }, 0);
+    forced.on_heartbeat_reply("c1", 2, 10_000, &[], 10_000);
+    assert!(!should_kill(&forced, 10_000, 11_999) && should_kill(&forced, 10_000, 12_000));
 
-    // The lease is valid, and the agent is told to stop.
-    let mut ends = state(assignment(Part::Primary, 10), 0);
-    ends.confirmed("c1", 2, 10_000, &[renewal(10)], 10_000);
-    ends.retire(10_000);
-    assert!(!out(&ends, 10_000, 14_999) && out(&ends, 10_000, 15_000), "the lease is over");
-    ends.confirmed("c1", 2, 69_000, &[renewal(10)], 69_000);
-    assert!(!out(&ends, 10_000, 69_999) && out(&ends, 10_000, 70_000), "the agent does not wait for ever");
+    // The agent shuts down while its lease is valid.
+    let mut exiting = state(assignment(HostRole::Primary, 10), 0);
+    exiting.on_heartbeat_reply("c1", 2, 10_000, &[renewal(10)], 10_000);
+    exiting.begin_shutdown(10_000);
+    assert!(!should_kill(&exiting, 10_000, 14_999) && should_kill(&exiting, 10_000, 15_000), "the lease has expired");
+    exiting.on_heartbeat_reply("c1", 2, 69_000, &[renewal(10)], 69_000);
+    assert!(
+        !should_kill(&exiting, 10_000, 69_999) && should_kill(&exiting, 10_000, 70_000),
+        "the agent does not wait for ever"
+    );
 }
 
 #[test]
-fn a_change_of_leader_takes_no_time_from_what_is_stopping() {
-    let mut yielding = state(assignment(Part::Yielding, 10), 0);
-    yielding.confirmed("c1", 2, 13_000, &[], 13_000);
-    // The next leader has sent its assignment, and has not answered a heartbeat yet.
-    yielding.accept_leader(Leader { term: LeaderTerm { generation: 1, term: 3 }, coordinator: "c2".into() });
-    yielding.assign(assigned(vec![assignment(Part::Yielding, 11)]), 14_000, NOW);
-    let out = |now_ms| yielding.is_out_of_time(&key().0, &stopping(&yielding, now_ms), 10_000, now_ms);
-    assert!(!out(17_999) && out(18_000));
+fn leader_change_does_not_shorten_stop_timeout() {
+    let mut yielding = state(assignment(HostRole::Yielding, 10), 0);
+    yielding.on_heartbeat_reply("c1", 2, 13_000, &[], 13_000);
+    // The new leader has sent its role assignment, but has not responded to a heartbeat yet.
+    yielding.accept_leader(AcceptedLeader { term: LeaderTerm { generation: 1, term: 3 }, coordinator: "c2".into() });
+    yielding.assign(assigned(vec![assignment(HostRole::Yielding, 11)]), 14_000, NOW);
+    let should_kill = |now_ms| yielding.should_kill(&key().0, &stopping(&yielding, now_ms), 10_000, now_ms);
+    assert!(!should_kill(17_999) && should_kill(18_000));
 }
 
 #[test]
-fn an_agent_that_is_told_to_end_waits_as_long_as_its_slowest_group_may_take_to_stop() {
-    let of =
-        |stop_within| Assignment { lease: Some(Lease { lasts: LASTS, stop_within }), ..assignment(Part::Primary, 1) };
-    assert_eq!(state(of(WITHIN), 0).farewell(), Span::from_secs(60));
-    assert_eq!(state(of(Span::from_secs(300)), 0).farewell(), Span::from_secs(300));
+fn agent_shutdown_waits_for_longest_group_stop_timeout() {
+    let of = |stop_within| RoleAssignment {
+        lease: Some(Lease { lasts: LEASE_DURATION, stop_within }),
+        ..assignment(HostRole::Primary, 1)
+    };
+    assert_eq!(state(of(STOP_TIMEOUT), 0).shutdown_grace_period(), TimeSpan::from_secs(60));
+    assert_eq!(state(of(TimeSpan::from_secs(300)), 0).shutdown_grace_period(), TimeSpan::from_secs(300));
 }
 
 #[test]
-fn a_host_that_could_not_stop_something_says_so_under_its_lease_once_it_has_looked() {
+fn lease_report_shows_whether_agent_can_stop_component() {
     let unable = |state: &HostState| {
         let lease_report = state.lease_reports(0).remove(0);
         if lease_report.untried { "untried".to_owned() } else { lease_report.unable.unwrap_or_default() }
     };
-    let mut state = state(assignment(Part::Primary, 10), 0);
+    let mut state = state(assignment(HostRole::Primary, 10), 0);
     assert_eq!(unable(&state), "untried");
-    assert_eq!(state.lease_reports(0)[0].unable, None, "nobody knows anything against it");
-    state.tried_out(&key(), Some("BTN-0403".to_owned()));
+    assert_eq!(state.lease_reports(0)[0].unable, None, "no problem is known yet");
+    state.record_stop_preflight(&key(), Some("BTN-0403".to_owned()));
     assert_eq!(unable(&state), "worker: BTN-0403");
-    state.tried_out(&key(), None);
+    state.record_stop_preflight(&key(), None);
     assert_eq!(unable(&state), "");
-    state.assign(assigned(vec![assignment(Part::Yielding, 11)]), 0, NOW);
+    state.assign(assigned(vec![assignment(HostRole::Yielding, 11)]), 0, NOW);
     assert_eq!(unable(&state), "", "it is the same component");
-    let other = Watched { stop: None, ..watched(true) };
-    state.assign(assigned(vec![Assignment { components: vec![other], ..assignment(Part::Primary, 12) }]), 0, NOW);
+    let other = AssignedComponent { stop: None, ..watched(true) };
+    state.assign(
+        assigned(vec![RoleAssignment { components: vec![other], ..assignment(HostRole::Primary, 12) }]),
+        0,
+        NOW,
+    );
     assert_eq!(unable(&state), "untried");
-    state.backed(Backing { lack: Some("no watchdog".to_owned()) });
+    state.set_watchdog_status(WatchdogStatus { unavailable_reason: Some("no watchdog".to_owned()) });
     assert_eq!(state.lease_reports(0)[0].unable.as_deref(), Some("no watchdog"));
-    let promised = [
-        Assignment { lease: None, ..assignment(Part::Primary, 13) },
-        Assignment { components: vec![watched(false)], ..assignment(Part::Primary, 13) },
+    let unfenced = [
+        RoleAssignment { lease: None, ..assignment(HostRole::Primary, 13) },
+        RoleAssignment { components: vec![watched(false)], ..assignment(HostRole::Primary, 13) },
     ];
-    for nothing in promised {
+    for nothing in unfenced {
         state.assign(assigned(vec![nothing]), 0, NOW);
-        assert_eq!(unable(&state), "", "nothing is promised");
+        assert_eq!(unable(&state), "", "no fencing is required");
     }
 }
 
 #[test]
-fn a_component_may_be_started_where_the_guard_leaves_it_alone_and_coordinators_have_said_so_since_the_boot() {
+fn component_start_requires_role_assignment_confirmed_since_boot() {
     let permission = |state: &HostState, now_ms| state.permissions(now_ms)[0].1;
-    let no_lease = |part| state(Assignment { lease: None, ..assignment(part, 10) }, 0);
-    let denied = Permission::Denied(Why::Standby);
+    let no_lease = |part| state(RoleAssignment { lease: None, ..assignment(part, 10) }, 0);
+    let denied = ComponentStartPermission::Denied(ComponentStopReason::Standby);
     for (part, before, after) in [
-        (Part::Primary, Permission::Awaited, Permission::Granted),
-        (Part::Shared, Permission::Awaited, Permission::Granted),
-        (Part::Standby, denied, denied),
+        (HostRole::Primary, ComponentStartPermission::Unconfirmed, ComponentStartPermission::Granted),
+        (HostRole::Shared, ComponentStartPermission::Unconfirmed, ComponentStartPermission::Granted),
+        (HostRole::Standby, denied, denied),
     ] {
         // The role may have moved while this host was off.
         let mut state = no_lease(part);
         assert_eq!(permission(&state, 60_000), before, "{part:?}");
-        state.heard([key().0]);
+        state.mark_confirmed([key().0]);
         assert_eq!(permission(&state, 60_000), after, "{part:?}");
     }
 
-    let mut leased = state(assignment(Part::Primary, 10), 0);
-    leased.heard([key().0]);
-    assert_eq!(permission(&leased, 500), Permission::Awaited, "its first word is not there");
-    assert_eq!(permission(&leased, 1_000), Permission::Denied(Why::LeaseOver));
-    leased.confirmed("c1", 2, 2_000, &[renewal(10)], 2_000);
-    assert_eq!(permission(&leased, 6_999), Permission::Granted);
-    assert_eq!(permission(&leased, 7_000), Permission::Denied(Why::LeaseOver));
-    assert_eq!(leased.permission(&key(), 7_000), Some(Permission::Denied(Why::LeaseOver)));
+    let mut leased = state(assignment(HostRole::Primary, 10), 0);
+    leased.mark_confirmed([key().0]);
+    assert_eq!(permission(&leased, 500), ComponentStartPermission::Unconfirmed, "no renewal has arrived yet");
+    assert_eq!(permission(&leased, 1_000), ComponentStartPermission::Denied(ComponentStopReason::LeaseExpired));
+    leased.on_heartbeat_reply("c1", 2, 2_000, &[renewal(10)], 2_000);
+    assert_eq!(permission(&leased, 6_999), ComponentStartPermission::Granted);
+    assert_eq!(permission(&leased, 7_000), ComponentStartPermission::Denied(ComponentStopReason::LeaseExpired));
+    assert_eq!(
+        leased.permission(&key(), 7_000),
+        Some(ComponentStartPermission::Denied(ComponentStopReason::LeaseExpired))
+    );
     leased.assign(assigned(Vec::new()), 7_000, NOW);
-    assert_eq!(leased.permission(&key(), 7_000), None, "nobody says anything of it");
+    assert_eq!(leased.permission(&key(), 7_000), None, "the group is no longer assigned");
 }
 
 #[test]
-fn what_starts_at_boot_is_told_of_its_own_group() {
-    let mut state = state(assignment(Part::Standby, 10), 0);
+fn boot_enabled_components_are_reported_per_group() {
+    let mut state = state(assignment(HostRole::Standby, 10), 0);
     let other = ("other".parse().expect("a name"), key().1);
     let found = [(key(), "worker starts".to_owned()), (other, "another starts".to_owned())];
-    state.found_to_start_at_boot(found.into());
+    state.set_enabled_at_boot(found.into());
     assert_eq!(state.lease_reports(0)[0].starts_at_boot.as_deref(), Some("worker starts"));
 }
 
 #[test]
-fn a_host_that_was_never_measured_stays_a_standby_and_nothing_follows_from_its_silence() {
+fn host_without_self_test_cannot_become_primary_under_lease() {
     let of = |part, lease| {
-        let mut state = state(Assignment { lease, ..assignment(part, 7) }, 0);
-        state.found_unmeasured("nobody has measured it".to_owned());
+        let mut state = state(RoleAssignment { lease, ..assignment(part, 7) }, 0);
+        state.set_unmeasured("nobody has measured it".to_owned());
         state
     };
-    let lease = assignment(Part::Standby, 7).lease;
+    let lease = assignment(HostRole::Standby, 7).lease;
     let code = |state: &HostState, group: Option<&GroupName>| state.may_take_over(group).err().map(|fault| fault.code);
-    let (standby, group) = (of(Part::Standby, lease), key().0);
+    let (standby, group) = (of(HostRole::Standby, lease), key().0);
     assert_eq!(code(&standby, Some(&group)).as_deref(), Some("BTN-0566"));
     assert_eq!(code(&standby, None).as_deref(), Some("BTN-0566"));
     let refused = standby.may_begin(&group, Some(0), 0).expect_err("refused");
-    // A running agent does not know what was measured beside it.
-    assert!(refused.code == "BTN-0566" && refused.remedy.contains("then restart its agent"), "{refused}");
+    // A running agent does not pick up the result of a later self-test.
+    assert!(refused.code == "BTN-0566" && refused.remedy.contains("then restart the agent"), "{refused}");
     assert_eq!(standby.lease_reports(0)[0].unable.as_deref(), Some("nobody has measured it"));
     assert_eq!(code(&standby, Some(&"other".parse().expect("a name"))), None);
-    // A primary must be able to hand over its role.
-    assert_eq!(code(&of(Part::Primary, lease), Some(&group)), None);
-    assert_eq!(code(&of(Part::Standby, None), Some(&group)), None, "nobody relies on it");
+    // A host that is already primary is not refused, because it must still be able to hand over its role.
+    assert_eq!(code(&of(HostRole::Primary, lease), Some(&group)), None);
+    assert_eq!(code(&of(HostRole::Standby, None), Some(&group)), None, "the group has no lease");
 }

@@ -1,4 +1,4 @@
-//! Tests what is reported of a task that an earlier process of the agent had begun.
+//! Tests the outcome of a task that was interrupted by an agent restart.
 
 use std::sync::{
     Arc,
@@ -7,34 +7,34 @@ use std::sync::{
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
-use baton_model::{fence::Fence, ids::StepId, time::Span};
+use baton_model::{fence::FencingToken, ids::StepId, time::TimeSpan};
 use baton_platform::clock::SystemClock;
 use serde_json::json;
 
 use super::*;
 use crate::{
-    executor::crash::Never, host::Host, ledger::Ledger, performer::Performer, policy::Policy, secrets::SecretStore,
-    shared_state::SharedHostState,
+    executor::failpoints::NoFailpoints, host::HostEnvironment, ledger::JournalLedger, policy::Policy,
+    runner::ActionRunner, secrets::SecretStore, state::shared_state::SharedHostState,
 };
 
-/// A service that was told to stop, and is down by itself when the action looks again.
+/// A mock service that is already stopping, and is down by the time the action runs.
 #[derive(Default)]
-struct Stopping {
+struct StoppingService {
     is_down: AtomicBool,
 }
 
 #[async_trait]
-impl Perform for Stopping {
-    async fn observe(&self, _: &Context) -> Result<Observation, Fault> {
+impl HostAction for StoppingService {
+    async fn observe(&self, _: &ActionContext) -> Result<DryRunObservation, Fault> {
         Ok(match self.is_down.load(Ordering::Relaxed) {
-            true => Observation::InPlace { note: "it is down".to_owned() },
-            false => Observation::Differs { change: "it is stopping".to_owned() },
+            true => DryRunObservation::InPlace { note: "it is down".to_owned() },
+            false => DryRunObservation::Differs { change: "it is stopping".to_owned() },
         })
     }
 
-    async fn act(&self, _: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, _: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         self.is_down.store(true, Ordering::Relaxed);
-        Ok(Effect { changed: Some(false), ..Effect::new("it is down") })
+        Ok(ActionEffect { changed: Some(false), ..ActionEffect::new("it is down") })
     }
 
     fn repeatable(&self) -> bool {
@@ -42,62 +42,62 @@ impl Perform for Stopping {
     }
 }
 
-/// The outcome of an attempt. `verdict` says whether it may begin.
-async fn outcome(interrupted: bool, verdict: Result<(), Fault>) -> Outcome {
+/// Runs an attempt and returns its outcome. `verdict` is the executor's reply to the start request.
+async fn attempt_outcome(interrupted: bool, verdict: Result<(), Fault>) -> TaskOutcome {
     let directory = tempfile::tempdir().expect("a directory");
     let clock = Arc::new(SystemClock::new());
     let policy = Policy::parse(Path::new("policy"), "services = ['*']").expect("a policy");
-    let options = Options {
+    let options = ExecutorOptions {
         host_name: "db1".parse().expect("a host"),
         state_directory: directory.path().to_owned(),
-        performer: Performer {
+        runner: ActionRunner {
             policy: Arc::new(ArcSwap::from_pointee(policy)),
             secrets: Arc::new(SecretStore::new(Default::default())),
-            host: Host::default(),
-            bind: Arc::new(|_: &Action| Ok(Box::new(Stopping::default()) as Box<dyn Perform>)),
+            host: HostEnvironment::default(),
+            bind: Arc::new(|_: &Action| Ok(Box::new(StoppingService::default()) as Box<dyn HostAction>)),
         },
         clock: clock.clone(),
         tasks_max: 1,
         observations_max: 1,
-        crash: Arc::new(Never),
-        host_state: SharedHostState::new(clock, &Ledger::default()),
+        crash: Arc::new(NoFailpoints),
+        host_state: SharedHostState::new(clock, &JournalLedger::default()),
     };
     let run = "g-1".parse().expect("a run");
-    let order = Order {
+    let order = TaskOrder {
         task: TaskId { run, step: StepId("1".into()), host: "db1".parse().expect("a host"), attempt: 1 },
-        fence: Fence { generation: 1, term: 1, index: 10 },
+        fence: FencingToken { generation: 1, term: 1, index: 10 },
         action: "service.stop".to_owned(),
         params: json!({ "name": "app" }),
-        timeout: Span::from_secs(60),
+        timeout: TimeSpan::from_secs(60),
     };
-    let (asks, mut asked) = mpsc::channel(1);
+    let (requests, mut receiver) = mpsc::channel(1);
     tokio::spawn(async move {
-        while let Some(ask) = asked.recv().await {
-            if let Ask::Begin { answer, .. } = ask {
+        while let Some(request) = receiver.recv().await {
+            if let TaskAttemptRequest::Begin { reply: answer, .. } = request {
                 let _ = answer.send(verdict.clone());
             }
         }
     });
-    let attempt = Attempt {
+    let attempt = TaskAttempt {
         order,
         received: Moment(options.clock.now_unix_ms()),
         interrupted,
         superseded: false,
         cancel: CancellationToken::new(),
-        directories: Directories::new(options.state_directory.clone()),
+        directories: RunDirectories::new(options.state_directory.clone()),
         options,
-        asks,
+        requests,
     };
     attempt.perform().await.outcome
 }
 
-/// The first process had stopped the database. The second one reported "unchanged" or "refused", and the abort started
-/// nothing.
+/// Regression test. One agent process stopped the database, and the restarted agent reported the task as "unchanged" or
+/// "refused". Aborting the run then left the database stopped.
 #[tokio::test]
-async fn what_an_earlier_process_has_begun_is_never_called_without_effect() {
+async fn task_resumed_after_restart_never_reports_unchanged_or_refused() {
     let raised = || Err(Fault::new("BTN-0435", "the run has gone on", ""));
-    assert_eq!(outcome(false, Ok(())).await, Outcome::Unchanged);
-    assert_eq!(outcome(true, Ok(())).await, Outcome::Changed);
-    assert_eq!(outcome(false, raised()).await, Outcome::Refused);
-    assert_eq!(outcome(true, raised()).await, Outcome::Failed);
+    assert_eq!(attempt_outcome(false, Ok(())).await, TaskOutcome::Unchanged);
+    assert_eq!(attempt_outcome(true, Ok(())).await, TaskOutcome::Changed);
+    assert_eq!(attempt_outcome(false, raised()).await, TaskOutcome::Refused);
+    assert_eq!(attempt_outcome(true, raised()).await, TaskOutcome::Failed);
 }

@@ -1,21 +1,22 @@
-//! Every runbook that moves a role, with its last successful run. Those without one come first, then the oldest.
+//! The drills page: every runbook that moves the primary role, with its last successful run. Runbooks that have never
+//! succeeded come first, then the oldest.
 //!
-//! A real failover counts too. If a run is older than those that the coordinators keep, one line about it is left.
+//! A real failover counts too. For a run that the coordinators no longer retain, only a one-line summary remains.
 
 use std::collections::HashMap;
 
 use baton_model::{
     ids::{GroupName, RunbookName},
-    plan::Kind,
-    time::{Moment, shown},
+    plan::RunbookKind,
+    time::{Moment, display},
     view::{GroupView, RunSummary, RunbookView},
 };
 use maud::{Markup, html};
 
-use super::{Part, Reader, Sheet, Sign};
+use super::{PageBody, PageFragment, PageRenderContext, StatusIcon};
 
-/// `runs`: the newest first.
-pub fn sheet(groups: &[GroupView], runs: &[RunSummary], now: Moment, reader: &Reader) -> Sheet {
+/// `runs` must be sorted newest first.
+pub fn render(groups: &[GroupView], runs: &[RunSummary], now: Moment, context: &PageRenderContext) -> PageBody {
     let mut last: HashMap<(&GroupName, &RunbookName), &RunSummary> = HashMap::new();
     for run in runs.iter().filter(|run| run.phase == "succeeded") {
         last.entry((&run.group, &run.runbook)).or_insert(run);
@@ -32,37 +33,43 @@ pub fn sheet(groups: &[GroupView], runs: &[RunSummary], now: Moment, reader: &Re
     let markup = html! {
         section.sheet {
             h1 { "Drills" }
-            p.soft { "When each way to move a role went well last, in a drill or when it was needed." }
+            p.soft { "The last successful run of each switchover or failover runbook, in a drill or in a real incident." }
             table.wide {
-                thead { tr { th { "group" } th { "runbook" } th { "went well last" } th { "took" } th { "without service" } } }
-                tbody { @for (run, group, runbook) in rows { (row(run, group, runbook, now, reader)) } }
+                thead { tr { th { "group" } th { "runbook" } th { "last success" } th { "duration" } th { "downtime" } } }
+                tbody { @for (run, group, runbook) in rows { (render_row(run, group, runbook, now, context)) } }
             }
         }
     };
-    Sheet { title: "Drills".to_owned(), now, is_typed_in: false, parts: vec![Part { id: "drills", markup }] }
+    PageBody { title: "Drills".to_owned(), now, has_form: false, parts: vec![PageFragment { id: "drills", markup }] }
 }
 
-fn row(run: Option<&RunSummary>, group: &GroupView, runbook: &RunbookView, now: Moment, reader: &Reader) -> Markup {
-    let took = run.and_then(|run| Some(shown::span(run.ended?.since(run.started.when))));
+fn render_row(
+    run: Option<&RunSummary>,
+    group: &GroupView,
+    runbook: &RunbookView,
+    now: Moment,
+    context: &PageRenderContext,
+) -> Markup {
+    let took = run.and_then(|run| Some(display::format_duration(run.ended?.since(run.started.when))));
     html! {
         tr {
-            td { a href=(reader.to(format_args!("group/{}", group.name))) { (group.name) } }
-            td data-of="runbook" { (runbook.name) @if runbook.kind == Kind::Forced { " " span.bad { "forced" } } }
+            td { a href=(context.url(format_args!("group/{}", group.name))) { (group.name) } }
+            td data-of="runbook" { (runbook.name) @if runbook.kind == RunbookKind::Forced { " " span.failures { "forced" } } }
             td {
                 @match run {
-                    Some(run) => { a href=(reader.to(format_args!("run/{}", run.id))) { (run.id) } " " (reader.at(run.started.when, now)) }
+                    Some(run) => { a href=(context.url(format_args!("run/{}", run.id))) { (run.id) } " " (context.timestamp(run.started.when, now)) }
                     None => {
                         @match &runbook.practised {
-                            Some(practised) => { (practised.run) " " (reader.at(practised.at, now)) }
-                            None => { (Sign::Unknown) "none is known" }
+                            Some(practised) => { (practised.run) " " (context.timestamp(practised.at, now)) }
+                            None => { (StatusIcon::Unknown) "none recorded" }
                         }
                     }
                 }
             }
-            td data-of="took" { (took.unwrap_or_default()) }
-            td data-of="without service" {
+            td data-of="duration" { (took.unwrap_or_default()) }
+            td data-of="downtime" {
                 @if let Some(outage) = runbook.practised.as_ref().and_then(|practised| practised.outage) {
-                    "at most " (shown::span(outage.lasted(now)))
+                    "at most " (display::format_duration(outage.max_duration(now)))
                 }
             }
         }

@@ -1,71 +1,71 @@
-//! One group: its members side by side with what runs on their hosts, what can be done with it, and its past.
+//! The group page: members and their components, runbooks, and history.
 
 use baton_model::{
-    assignment::Health,
-    matter::{self, Grade},
-    plan::Kind,
-    readiness::Readiness,
-    replication::{Assessment, MemberReplication},
-    time::{Moment, shown},
-    view::{ComponentView, GroupView, HostView, MemberView, ReadinessView, RunSummary, RunbookView},
+    alert::{self, AlertSeverity},
+    assignment::ComponentHealth,
+    plan::RunbookKind,
+    readiness::RunbookReadiness,
+    replication::{MemberReplicationStatus, StandbyPromotionReadiness},
+    time::{Moment, display},
+    view::{ComponentView, GroupView, HostView, MemberView, RunSummary, RunbookReadinessView, RunbookView},
 };
 use maud::{Markup, html};
 
-use super::{Part, Reader, Sheet, Sign, groups::way};
+use super::{PageBody, PageFragment, PageRenderContext, StatusIcon, groups::alert_link};
 
 const RUNS_MAX: usize = 12;
 const RECORD_MAX: usize = 12;
 
-/// `runs`: all of this group, the newest first.
-pub fn sheet(view: &GroupView, runs: &[RunSummary], reader: &Reader) -> Sheet {
+/// `runs` holds all runs of this group, newest first.
+pub fn render(view: &GroupView, runs: &[RunSummary], context: &PageRenderContext) -> PageBody {
     let below = html! {
         div.cols {
-            div { (runbooks(view, reader)) (unlike(view, reader)) (alerts(view, reader)) }
-            aside { (before(runs, view.now, reader)) (record(view, reader)) }
+            div { (render_runbooks(view, context)) (render_drift(view, context)) (render_interventions(view, context)) }
+            aside { (render_recent_runs(runs, view.now, context)) (render_history(view, context)) }
         }
     };
     let parts = vec![
-        Part { id: "group", markup: head(view, reader) },
-        Part { id: "members", markup: members(view) },
-        Part { id: "below", markup: below },
+        PageFragment { id: "group", markup: render_header(view, context) },
+        PageFragment { id: "members", markup: render_members(view) },
+        PageFragment { id: "below", markup: below },
     ];
-    Sheet { title: view.name.to_string(), now: view.now, is_typed_in: false, parts }
+    PageBody { title: view.name.to_string(), now: view.now, has_form: false, parts }
 }
 
-fn head(view: &GroupView, reader: &Reader) -> Markup {
-    // Worked out here, because coordinators of older versions do not send them.
-    let matters = matter::of_group(view);
-    let is_mild = matters.first().is_some_and(|matter| matter.grade == Grade::Warning);
+fn render_header(view: &GroupView, context: &PageRenderContext) -> Markup {
+    // Compute the alerts here, because older coordinators do not send them.
+    let alerts = alert::group_alerts(view);
+    let is_mild = alerts.first().is_some_and(|alert| alert.grade == AlertSeverity::Warning);
     html! {
-        section.sheet.first.mild[is_mild].calm[matters.is_empty()] {
+        section.sheet.first.mild[is_mild].faults_disabled[alerts.is_empty()] {
             div.head {
                 h1 { (view.name) }
                 span.soft {
                     (view.description) @if let Some(product) = &view.product { " (" (product) ")" }
-                    " · " (view.primary) " is primary since " (reader.at(view.primary_since, view.now))
+                    " · " (view.primary) " has been primary since " (context.timestamp(view.primary_since, view.now))
                     " · epoch " (view.epoch) ", revision " (view.revision)
                 }
             }
             @if let Some(run) = &view.open_run {
-                p.do { a.button.main href=(reader.to(format_args!("run/{}", run.id))) { (run.id) " is " (run.phase) } }
+                p.do { a.button.main href=(context.url(format_args!("run/{}", run.id))) { (run.id) " is " (run.phase) } }
             }
             @if let Some(automatic) = &view.automatic {
                 p.soft {
-                    "automatic failover is " (automatic.mode) @if automatic.paused.is_some() { ", and paused" }
+                    "automatic failover is " (automatic.mode) @if automatic.paused.is_some() { " (paused)" }
                     @if !automatic.what.is_empty() { ": " (automatic.what) }
                 }
             }
-            @if matters.is_empty() { p { (Sign::Well) " Baton knows of nothing that needs a person" } }
+            @if alerts.is_empty() { p { (StatusIcon::Healthy) " No active alerts" } }
             ul.matters {
-                @for matter in &matters {
+                @for alert in &alerts {
                     li {
-                        (Sign::from(matter.grade))
+                        (StatusIcon::from(alert.grade))
                         span {
-                            (matter.says)
-                            @if let Some((page, does)) = way(matter, std::slice::from_ref(view), reader) { " " a href=(page) { (does) } }
-                            @if let Some(command) = &matter.command { code { (command) } }
+                            (alert.says)
+                            @if let Some((page, label)) = alert_link(alert, std::slice::from_ref(view), context) { " " a href=(page) { (label) } }
+                            @if let Some(command) = &alert.command { code { (command) } }
                         }
-                        span.when { @if let Some(since) = matter.since { "since " (reader.at(since, view.now)) } }
+                        span.when { @if let Some(since) = alert.since { "since " (context.timestamp(since, view.now)) } }
                     }
                 }
             }
@@ -73,14 +73,14 @@ fn head(view: &GroupView, reader: &Reader) -> Markup {
     }
 }
 
-/// Side by side, and beside them the hosts of no member, by what they are to the group.
-fn members(view: &GroupView) -> Markup {
+/// Renders the members side by side, followed by the hosts that belong to no member, grouped by role.
+fn render_members(view: &GroupView) -> Markup {
     html! {
         div.sites {
-            @for member in &view.members { (card(member, view)) }
+            @for member in &view.members { (render_member_card(member, view)) }
             @for (role, hosts) in &view.roles {
                 section.sheet.site {
-                    h2 { (role) " " span.soft { "of no member" } }
+                    h2 { (role) " " span.soft { "not part of a member" } }
                     table { @for host in hosts { (host_rows(host, view)) } }
                 }
             }
@@ -88,36 +88,36 @@ fn members(view: &GroupView) -> Markup {
     }
 }
 
-fn card(member: &MemberView, view: &GroupView) -> Markup {
-    let sign = match (member.primary, member.standing.as_str()) {
-        (true, _) => Sign::Primary,
-        (false, "standby") => Sign::Standby,
-        (false, _) => Sign::Off,
+fn render_member_card(member: &MemberView, view: &GroupView) -> Markup {
+    let icon = match (member.primary, member.standing.as_str()) {
+        (true, _) => StatusIcon::Primary,
+        (false, "standby") => StatusIcon::Standby,
+        (false, _) => StatusIcon::Off,
     };
     html! {
         section.sheet.site.holds[member.primary] {
             div.head {
-                h2 { (sign) " " (member.name) " " span.soft { (member.standing) } }
+                h2 { (icon) " " (member.name) " " span.soft { (member.standing) } }
                 @if let Some(site) = &member.site { span.soft { (site) } }
             }
             @if !member.because.is_empty() { p.soft { (member.because) } }
-            @if let Some(standby) = &member.replication { (replication(standby)) }
+            @if let Some(standby) = &member.replication { (render_replication(standby)) }
             table { @for host in &member.hosts { (host_rows(host, view)) } }
         }
     }
 }
 
-/// Empty for the primary.
-fn replication(standby: &MemberReplication) -> Markup {
+/// Renders a standby's replication status. Empty for the primary.
+fn render_replication(standby: &MemberReplicationStatus) -> Markup {
     let Some(assessment) = standby.assessment else { return html! {} };
     let status = &standby.status;
     html! {
         p {
-            b.bad[assessment != Assessment::Ready] { (assessment.as_str()) }
+            b.failures[assessment != StandbyPromotionReadiness::Ready] { (assessment.as_str()) }
             " · " (status.state.as_str())
             @if let Some(mode) = status.mode { " · " (mode.as_str()) }
-            @if let Some(lag) = status.lag { " · lag " (baton_model::bill::length(lag)) }
-            @if assessment != Assessment::Ready { br; span.soft { (status.reason) } }
+            @if let Some(lag) = status.lag { " · lag " (baton_model::data_loss::format_duration(lag)) }
+            @if assessment != StandbyPromotionReadiness::Ready { br; span.soft { (status.reason) } }
         }
     }
 }
@@ -125,15 +125,15 @@ fn replication(standby: &MemberReplication) -> Markup {
 fn host_rows(host: &HostView, view: &GroupView) -> Markup {
     let components = view.components.iter().filter(|component| component.host == host.name);
     let lease = view.lease.as_ref().and_then(|lease| Some((lease.lasts, lease.holders.get(&host.name)?)));
-    let (sign, agent) = match (host.reached_by.as_slice(), host.not_reached_by.as_slice()) {
-        ([], []) => (Sign::Unknown, "unknown"),
-        ([], _) => (Sign::Bad, "out of reach"),
-        _ => (Sign::Well, "agent"),
+    let (icon, agent) = match (host.reached_by.as_slice(), host.not_reached_by.as_slice()) {
+        ([], []) => (StatusIcon::Unknown, "unknown"),
+        ([], _) => (StatusIcon::Failed, "unreachable"),
+        _ => (StatusIcon::Healthy, "agent"),
     };
     html! {
         tr {
             td { b { (host.name) } " " small { (host.address.as_deref().unwrap_or_default()) } }
-            td { (sign) (agent) }
+            td { (icon) (agent) }
         }
         @for component in components { (component_row(component)) }
         @if let Some((lasts, left)) = lease {
@@ -141,10 +141,11 @@ fn host_rows(host: &HostView, view: &GroupView) -> Markup {
                 td { "lease of " (lasts) }
                 td {
                     @match left {
-                        // A lease is renewed several times while it lasts. Only one that was not is worth a remark.
-                        Some(left) if left.0 * 2 >= lasts.0 => { (Sign::Well) "held" }
-                        Some(left) => { (Sign::Waits) (shown::span(*left)) " left when it was heard last" }
-                        None => { (Sign::Waits) "holds none" }
+                        // Show the remaining lease time only once less than half is left, which means that renewals
+                        // were missed.
+                        Some(left) if left.0 * 2 >= lasts.0 => { (StatusIcon::Healthy) "held" }
+                        Some(left) => { (StatusIcon::Waiting) (display::format_duration(*left)) " left at last report" }
+                        None => { (StatusIcon::Waiting) "not held" }
                     }
                 }
             }
@@ -153,35 +154,35 @@ fn host_rows(host: &HostView, view: &GroupView) -> Markup {
 }
 
 fn component_row(component: &ComponentView) -> Markup {
-    let (sign, health) = match component.health {
-        None => (Sign::Unknown, "no word"),
-        Some(health) => (sign_of(health), health.as_str()),
+    let (icon, health) = match component.health {
+        None => (StatusIcon::Unknown, "no report"),
+        Some(health) => (health_icon(health), health.as_str()),
     };
     html! {
         tr {
             td { (component.component) @if component.exclusive { " " small { "exclusive" } } }
-            td title=(component.what) { (sign) (health) }
+            td title=(component.what) { (icon) (health) }
         }
     }
 }
 
-fn sign_of(health: Health) -> Sign {
+fn health_icon(health: ComponentHealth) -> StatusIcon {
     match health {
-        Health::Healthy => Sign::Well,
-        Health::Failed | Health::Intruding => Sign::Bad,
-        Health::Unknown => Sign::Unknown,
-        Health::Stopped => Sign::Standby,
+        ComponentHealth::Healthy => StatusIcon::Healthy,
+        ComponentHealth::Failed | ComponentHealth::Intruding => StatusIcon::Failed,
+        ComponentHealth::Unknown => StatusIcon::Unknown,
+        ComponentHealth::Stopped => StatusIcon::Standby,
     }
 }
 
-fn runbooks(view: &GroupView, reader: &Reader) -> Markup {
+fn render_runbooks(view: &GroupView, context: &PageRenderContext) -> Markup {
     let row = |runbook: &RunbookView| {
         html! {
             tr {
-                td { b { (runbook.name) } @if runbook.kind == Kind::Forced { " " span.bad { "forced" } } }
-                td { (runbook.description) @if let Some(look) = &runbook.ready { (readiness(look, view.now, reader)) } }
+                td { b { (runbook.name) } @if runbook.kind == RunbookKind::Forced { " " span.failures { "forced" } } }
+                td { (runbook.description) @if let Some(check) = &runbook.ready { (render_readiness(check, view.now, context)) } }
                 td {
-                    a.button href=(reader.to(format_args!("group/{}/plan/{}", view.name, runbook.name)))
+                    a.button href=(context.url(format_args!("group/{}/plan/{}", view.name, runbook.name)))
                         aria-label={ "Plan… " (runbook.name) } { "Plan…" }
                 }
             }
@@ -189,44 +190,44 @@ fn runbooks(view: &GroupView, reader: &Reader) -> Markup {
     };
     html! {
         section.sheet {
-            h2 { "What can be done" }
-            p.soft { "A plan asks every host what would change, and changes nothing." }
+            h2 { "Runbooks" }
+            p.soft { "A plan is a dry run: it shows what would change on each host and changes nothing." }
             table.move { @for runbook in &view.runbooks { (row(runbook)) } }
         }
     }
 }
 
-/// The result of the last check of a runbook: ready, or since when and why not.
-fn readiness(look: &ReadinessView, now: Moment, reader: &Reader) -> Markup {
-    let since = || html! { " since " (reader.at(look.since, now)) };
+/// Renders the result of a runbook's last readiness check, with its start time and any failure reason.
+fn render_readiness(check: &RunbookReadinessView, now: Moment, context: &PageRenderContext) -> Markup {
+    let since = || html! { " since " (context.timestamp(check.since, now)) };
     html! {
-        @match &look.readiness {
-            Readiness::Ready => { p { (Sign::Well) "ready" span.soft { (since()) } } }
-            Readiness::NotReady { because } => {
-                p { (Sign::Waits) b.wait { "not ready" (since()) } ", because " (because.message) " " (because.remedy) " " (reader.code(&because.code)) }
+        @match &check.readiness {
+            RunbookReadiness::Ready => { p { (StatusIcon::Healthy) "ready" span.soft { (since()) } } }
+            RunbookReadiness::NotReady { because } => {
+                p { (StatusIcon::Waiting) b.wait { "not ready" (since()) } ", because " (because.message) " " (because.remedy) " " (context.error_code_link(&because.code)) }
             }
-            Readiness::NotTried { because } => { p.soft { (Sign::ToDo) "not tried: " (because) } }
+            RunbookReadiness::NotTried { because } => { p.soft { (StatusIcon::Pending) "not checked: " (because) } }
         }
-        @if !look.left_out.is_empty() { p { small { "does not count: " (look.left_out.join("; ")) } } }
+        @if !check.left_out.is_empty() { p { small { "not included in the check: " (check.left_out.join("; ")) } } }
     }
 }
 
-fn unlike(view: &GroupView, reader: &Reader) -> Markup {
+fn render_drift(view: &GroupView, context: &PageRenderContext) -> Markup {
     if view.alike.is_empty() {
         return Markup::default();
     }
     html! {
         section.sheet {
-            h2 { "What differs between the hosts" }
+            h2 { "Configuration drift" }
             table.wide {
-                thead { tr { th { "what" } th { "on" } th { "differs" } th { "since" } } }
+                thead { tr { th { "item" } th { "hosts" } th { "difference" } th { "since" } } }
                 tbody {
                     @for unlike in &view.alike {
                         tr {
                             td { b { (unlike.name) } }
-                            td { (unlike.host) " with " (unlike.with) }
-                            td { (unlike.told(usize::MAX)) }
-                            td.soft { (reader.at(unlike.since, view.now)) }
+                            td { (unlike.host) " vs. " (unlike.with) }
+                            td { (unlike.describe(usize::MAX)) }
+                            td.soft { (context.timestamp(unlike.since, view.now)) }
                         }
                     }
                 }
@@ -235,19 +236,19 @@ fn unlike(view: &GroupView, reader: &Reader) -> Markup {
     }
 }
 
-fn alerts(view: &GroupView, reader: &Reader) -> Markup {
+fn render_interventions(view: &GroupView, context: &PageRenderContext) -> Markup {
     if view.alerts.is_empty() {
         return Markup::default();
     }
     html! {
         section.sheet {
-            h2 { "What agents did by themselves" }
+            h2 { "Agent interventions" }
             ul.matters {
                 @for alert in view.alerts.iter().rev() {
                     li {
-                        (if alert.failed { Sign::Bad } else { Sign::Waits })
+                        (if alert.failed { StatusIcon::Failed } else { StatusIcon::Waiting })
                         span { b { (alert.host) } ": " (alert.what) }
-                        span.when { (reader.at(alert.at, view.now)) }
+                        span.when { (context.timestamp(alert.at, view.now)) }
                     }
                 }
             }
@@ -255,55 +256,55 @@ fn alerts(view: &GroupView, reader: &Reader) -> Markup {
     }
 }
 
-fn before(runs: &[RunSummary], now: Moment, reader: &Reader) -> Markup {
+fn render_recent_runs(runs: &[RunSummary], now: Moment, context: &PageRenderContext) -> Markup {
     let (latest, older) = runs.split_at(runs.len().min(RUNS_MAX));
     html! {
         section.sheet {
             h2 { "Runs" }
             @if runs.is_empty() { p.soft { "None yet" } }
-            ul.matters { @for run in latest { (line(run, now, reader)) } }
+            ul.matters { @for run in latest { (render_run_item(run, now, context)) } }
             @if !older.is_empty() {
-                details { summary { (older.len()) " older" } ul.matters { @for run in older { (line(run, now, reader)) } } }
+                details { summary { (older.len()) " older" } ul.matters { @for run in older { (render_run_item(run, now, context)) } } }
             }
         }
     }
 }
 
-fn line(run: &RunSummary, now: Moment, reader: &Reader) -> Markup {
+fn render_run_item(run: &RunSummary, now: Moment, context: &PageRenderContext) -> Markup {
     html! {
         li {
-            (sign_of_run(run))
+            (run_icon(run))
             span {
-                a href=(reader.to(format_args!("run/{}", run.id))) { (run.id) } " " (run.runbook) " "
+                a href=(context.url(format_args!("run/{}", run.id))) { (run.id) } " " (run.runbook) " "
                 span.soft { (run.phase) @if !run.why.is_empty() { ": " (run.why) } }
             }
-            span.when { (reader.at(run.started.when, now)) }
+            span.when { (context.timestamp(run.started.when, now)) }
         }
     }
 }
 
-pub fn sign_of_run(run: &RunSummary) -> Sign {
+pub fn run_icon(run: &RunSummary) -> StatusIcon {
     match run.phase.as_str() {
-        "succeeded" => Sign::Well,
-        "rolled back" => Sign::LeftOut,
-        _ if run.over => Sign::Bad,
-        "running" if run.waiting => Sign::Waits,
-        phase if phase.contains("halted") => Sign::Bad,
-        _ => Sign::Runs,
+        "succeeded" => StatusIcon::Healthy,
+        "rolled back" => StatusIcon::Skipped,
+        _ if run.over => StatusIcon::Failed,
+        "running" if run.waiting => StatusIcon::Waiting,
+        phase if phase.contains("halted") => StatusIcon::Failed,
+        _ => StatusIcon::Running,
     }
 }
 
-fn record(view: &GroupView, reader: &Reader) -> Markup {
+fn render_history(view: &GroupView, context: &PageRenderContext) -> Markup {
     if view.record.is_empty() {
         return Markup::default();
     }
     html! {
         section.sheet {
-            h2 { "Said about the group" }
+            h2 { "Group history" }
             ol.hist {
                 @for line in view.record.iter().rev().take(RECORD_MAX) {
                     li {
-                        (reader.at(line.author.when, view.now)) " " (line.author.who) ": " (line.what)
+                        (context.timestamp(line.author.when, view.now)) " " (line.author.who) ": " (line.what)
                         @if !line.author.why.is_empty() { " (" (line.author.why) ")" }
                     }
                 }

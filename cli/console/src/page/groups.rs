@@ -1,163 +1,166 @@
-//! All groups: first what needs a person, with the worst in large, then every group with its primary.
+//! The overview page: alerts first, with the most severe highlighted, then every group with its primary.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
+    alert::{Alert, AlertSeverity},
     ids::{GroupName, RunId},
-    matter::{Grade, Matter},
     time::Moment,
-    view::{ClusterView, GroupView, MemberView, RunSummary, RunView, StatusView},
+    view::{ClusterView, GroupView, MemberView, RunSummary, RunView, SystemStatusView},
 };
 use maud::{Markup, html};
 
-use super::{Part, Reader, Sheet, Sign, run::evidence, wall::says};
-use crate::plan_requests::page_of;
+use super::{
+    PageBody, PageFragment, PageRenderContext, StatusIcon, run::render_first_failure, wall::public_alert_text,
+};
+use crate::plan_requests::plan_page_for_command;
 
-/// The most sites with a column each. If there are more, members stand beside each other.
+/// Maximum number of site columns. With more sites, all members share one column.
 const SITES_MAX: usize = 4;
-/// The most matters below the first one. The others are counted, and stand with their groups.
-const MATTERS_MAX: usize = 12;
+/// Maximum number of alerts listed below the top alert. The rest are counted and shown with their groups.
+const ALERTS_MAX: usize = 12;
 
-/// The run that the worst matter is about. Its page shows what its program printed, which tells more than any sentence.
-pub fn in_question(view: &StatusView) -> Option<&RunId> {
-    run_of(view.matters.first()?, &view.groups).map(|run| &run.id)
+/// Returns the run that the top alert refers to. The page shows its task output, which usually explains the failure
+/// best.
+pub fn top_alert_run(view: &SystemStatusView) -> Option<&RunId> {
+    run_for_alert(view.matters.first()?, &view.groups).map(|run| &run.id)
 }
 
-/// `run` is the one that the worst matter is about, if it could be fetched.
-pub fn sheet(view: &StatusView, run: Option<&RunView>, reader: &Reader) -> Sheet {
+/// `run` is the run that the top alert refers to, if it could be fetched.
+pub fn render(view: &SystemStatusView, run: Option<&RunView>, context: &PageRenderContext) -> PageBody {
     let now = view.cluster.now;
     let title = match view.matters.len() {
         0 => "Groups".to_owned(),
         number => format!("({number}) Groups"),
     };
     let parts = vec![
-        Part { id: "first", markup: first(view, run, reader) },
-        Part { id: "then", markup: then(view, reader) },
-        Part { id: "all", markup: all(view, reader) },
+        PageFragment { id: "first", markup: render_top_alert(view, run, context) },
+        PageFragment { id: "then", markup: render_other_alerts(view, context) },
+        PageFragment { id: "all", markup: render_group_table(view, context) },
     ];
-    Sheet { title, now, is_typed_in: false, parts }
+    PageBody { title, now, has_form: false, parts }
 }
 
-fn first(view: &StatusView, run: Option<&RunView>, reader: &Reader) -> Markup {
-    let Some(matter) = view.matters.first() else {
+fn render_top_alert(view: &SystemStatusView, run: Option<&RunView>, context: &PageRenderContext) -> Markup {
+    let Some(alert) = view.matters.first() else {
         let groups = match view.groups.len() {
-            0 => "There are no groups yet: \"baton apply GROUP-FILE\" defines one.".to_owned(),
-            1 => "The one group is as it should be.".to_owned(),
-            number => format!("All {number} groups are as they should be."),
+            0 => "There are no groups yet. Create one with \"baton apply GROUP-FILE\".".to_owned(),
+            1 => "The group is healthy.".to_owned(),
+            number => format!("All {number} groups are healthy."),
         };
         return html! {
-            section.sheet.first.calm { h1 { (Sign::Well) " Baton knows of nothing that needs a person" } p { (groups) } }
+            section.sheet.first.calm { h1 { (StatusIcon::Healthy) " No active alerts" } p { (groups) } }
         };
     };
     let now = view.cluster.now;
-    let look = || {
-        let group = matter.group.as_ref()?;
-        Some((reader.to(format_args!("group/{group}")), format!("Look at {group}")))
+    let group_link = || {
+        let group = alert.group.as_ref()?;
+        Some((context.url(format_args!("group/{group}")), format!("View {group}")))
     };
     html! {
-        section.sheet.first.mild[matter.grade == Grade::Warning] aria-live="assertive" {
+        section.sheet.first.mild[alert.grade == AlertSeverity::Warning] aria-live="assertive" {
             h1 {
-                (Sign::from(matter.grade)) " "
-                @if let Some(group) = &matter.group { (group) ": " }
-                (matter.says)
+                (StatusIcon::from(alert.grade)) " "
+                @if let Some(group) = &alert.group { (group) ": " }
+                (alert.says)
             }
-            @if let Some(since) = matter.since {
-                p.soft { "since " (reader.at(since, now)) ", for " (reader.since(since, now)) }
+            @if let Some(since) = alert.since {
+                p.soft { "since " (context.timestamp(since, now)) ", for " (context.since(since, now)) }
             }
-            @if let Some(run) = run { (evidence(run)) }
+            @if let Some(run) = run { (render_first_failure(run)) }
             p.do {
-                @if let Some((page, does)) = way(matter, &view.groups, reader).or_else(look) {
-                    a.button.main href=(page) { (does) }
+                @if let Some((page, label)) = alert_link(alert, &view.groups, context).or_else(group_link) {
+                    a.button.main href=(page) { (label) }
                 }
-                @if let Some(command) = &matter.command { code.soft { (command) } }
+                @if let Some(command) = &alert.command { code.soft { (command) } }
             }
         }
     }
 }
 
-/// The page on which a matter can be dealt with, and the words of the link.
-pub(super) fn way(matter: &Matter, groups: &[GroupView], reader: &Reader) -> Option<(String, String)> {
-    if let Some(run) = run_of(matter, groups) {
-        return Some((reader.to(format_args!("run/{}", run.id)), format!("Decide about {}", run.id)));
+/// Returns the URL and label of the page on which an alert can be resolved.
+pub(super) fn alert_link(alert: &Alert, groups: &[GroupView], context: &PageRenderContext) -> Option<(String, String)> {
+    if let Some(run) = run_for_alert(alert, groups) {
+        return Some((context.url(format_args!("run/{}", run.id)), format!("Review {}", run.id)));
     }
-    let (page, runbook) = page_of(matter.command.as_deref()?)?;
-    Some((reader.to(page), format!("Plan {runbook}…")))
+    let (page, runbook) = plan_page_for_command(alert.command.as_deref()?)?;
+    Some((context.url(page), format!("Plan {runbook}…")))
 }
 
-/// Compares the whole key, because a component may be called `run` too.
-fn is_about_the_run(matter: &Matter) -> bool {
-    matter.group.as_ref().is_some_and(|group| matter.key.strip_prefix(group.as_str()) == Some("/run"))
+/// Compares the full alert key, because a component may also be named `run`.
+fn is_run_alert(alert: &Alert) -> bool {
+    alert.group.as_ref().is_some_and(|group| alert.key.strip_prefix(group.as_str()) == Some("/run"))
 }
 
-/// The open run that a matter is about.
-fn run_of<'a>(matter: &Matter, groups: &'a [GroupView]) -> Option<&'a RunSummary> {
-    let name = matter.group.as_ref().filter(|_| is_about_the_run(matter))?;
+/// Returns the open run that an alert refers to.
+fn run_for_alert<'a>(alert: &Alert, groups: &'a [GroupView]) -> Option<&'a RunSummary> {
+    let name = alert.group.as_ref().filter(|_| is_run_alert(alert))?;
     groups.iter().find(|group| group.name == *name)?.open_run.as_ref()
 }
 
-fn then(view: &StatusView, reader: &Reader) -> Markup {
-    let (matters, now) = (view.matters.get(1..).unwrap_or_default(), view.cluster.now);
-    if matters.is_empty() {
+fn render_other_alerts(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
+    let (alerts, now) = (view.matters.get(1..).unwrap_or_default(), view.cluster.now);
+    if alerts.is_empty() {
         return Markup::default();
     }
-    let (told, more) = matters.split_at(matters.len().min(MATTERS_MAX));
+    let (listed, more) = alerts.split_at(alerts.len().min(ALERTS_MAX));
     html! {
         section.sheet {
-            h2 { "Then" }
+            h2 { "Other alerts" }
             ul.matters {
-                @for matter in told {
+                @for alert in listed {
                     li {
-                        (Sign::from(matter.grade))
+                        (StatusIcon::from(alert.grade))
                         span {
-                            @if let Some(group) = &matter.group { a href=(reader.to(format_args!("group/{group}"))) { (group) } ": " }
-                            (matter.says)
-                            @if let Some((page, does)) = way(matter, &view.groups, reader) { " " a href=(page) { (does) } }
-                            @if let Some(command) = &matter.command { code { (command) } }
+                            @if let Some(group) = &alert.group { a href=(context.url(format_args!("group/{group}"))) { (group) } ": " }
+                            (alert.says)
+                            @if let Some((page, label)) = alert_link(alert, &view.groups, context) { " " a href=(page) { (label) } }
+                            @if let Some(command) = &alert.command { code { (command) } }
                         }
-                        span.when { @if let Some(since) = matter.since { "since " (reader.at(since, now)) } }
+                        span.when { @if let Some(since) = alert.since { "since " (context.timestamp(since, now)) } }
                     }
                 }
             }
-            @if !more.is_empty() { p.soft { "and " (more.len()) " more: they are counted with their groups" } }
+            @if !more.is_empty() { p.soft { "and " (more.len()) " more, counted under their groups" } }
         }
     }
 }
 
-/// Every group with its matters. Those with trouble come first, then the others by name.
-pub(super) fn worst_first(view: &StatusView) -> Vec<(&GroupView, Vec<&Matter>)> {
-    let mut matters: BTreeMap<&GroupName, Vec<&Matter>> = BTreeMap::new();
-    for matter in &view.matters {
-        if let Some(group) = &matter.group {
-            matters.entry(group).or_default().push(matter);
+/// Returns every group with its alerts, sorted by severity and then by name.
+pub(super) fn groups_by_severity(view: &SystemStatusView) -> Vec<(&GroupView, Vec<&Alert>)> {
+    let mut alerts: BTreeMap<&GroupName, Vec<&Alert>> = BTreeMap::new();
+    for alert in &view.matters {
+        if let Some(group) = &alert.group {
+            alerts.entry(group).or_default().push(alert);
         }
     }
-    let groups = view.groups.iter().map(|group| (group, matters.remove(&group.name).unwrap_or_default()));
-    let mut groups: Vec<(&GroupView, Vec<&Matter>)> = groups.collect();
-    // The worst of a group's matters comes first among them.
-    groups.sort_by_cached_key(|(group, matters)| {
-        let worst = matters.first().map(|matter| matter.grade);
+    let groups = view.groups.iter().map(|group| (group, alerts.remove(&group.name).unwrap_or_default()));
+    let mut groups: Vec<(&GroupView, Vec<&Alert>)> = groups.collect();
+    // Each group's alerts are already sorted with the most severe first.
+    groups.sort_by_cached_key(|(group, alerts)| {
+        let worst = alerts.first().map(|alert| alert.grade);
         (worst.is_none(), worst, group.name.clone())
     });
     groups
 }
 
-fn all(view: &StatusView, reader: &Reader) -> Markup {
-    let sites = sites(&view.groups);
+fn render_group_table(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
+    let sites = site_columns(&view.groups);
     html! {
         section.sheet {
-            div.head { h2 { "Groups" } span.soft { (coordinators(&view.cluster)) } }
+            div.head { h2 { "Groups" } span.soft { (format_cluster_summary(&view.cluster)) } }
             table.groups.wide {
                 thead {
                     tr {
                         th { "group" }
-                        @for site in &sites { th { (heading(*site, &sites)) } }
-                        th { "ready to move?" }
+                        @for site in &sites { th { (site_heading(*site, &sites)) } }
+                        th { "failover readiness" }
                         th { "primary since" }
                     }
                 }
                 tbody {
-                    @for (group, matters) in worst_first(view) {
-                        (row(group, &matters, &sites, view.cluster.now, reader))
+                    @for (group, alerts) in groups_by_severity(view) {
+                        (render_row(group, &alerts, &sites, view.cluster.now, context))
                     }
                 }
             }
@@ -165,14 +168,15 @@ fn all(view: &StatusView, reader: &Reader) -> Markup {
     }
 }
 
-pub(super) fn coordinators(cluster: &ClusterView) -> String {
-    let answer = cluster.members.iter().filter(|member| !member.silent).count();
-    let leads = cluster.leader.as_ref().map_or_else(|| "nobody leads".to_owned(), |leader| format!("{leader} leads"));
-    format!("{leads}, {answer} of {} answer", cluster.members.len())
+pub(super) fn format_cluster_summary(cluster: &ClusterView) -> String {
+    let reachable = cluster.members.iter().filter(|member| !member.silent).count();
+    let leads = cluster.leader.as_ref().map_or_else(|| "no leader".to_owned(), |leader| format!("leader {leader}"));
+    format!("{leads}, {reachable} of {} coordinators reachable", cluster.members.len())
 }
 
-/// A column for each site, and a last one for members without a site. One column for all if there are too many.
-fn sites(groups: &[GroupView]) -> Vec<Option<&str>> {
+/// Returns one column per site, plus a last one for members without a site. With too many sites, returns a single
+/// column.
+fn site_columns(groups: &[GroupView]) -> Vec<Option<&str>> {
     let members = groups.iter().flat_map(|group| &group.members);
     let sites: BTreeSet<Option<&str>> = members.map(|member| member.site.as_deref()).collect();
     if sites.len() > SITES_MAX {
@@ -182,62 +186,69 @@ fn sites(groups: &[GroupView]) -> Vec<Option<&str>> {
     named.into_iter().chain(nowhere).collect()
 }
 
-fn heading<'a>(site: Option<&'a str>, sites: &[Option<&str>]) -> &'a str {
+fn site_heading<'a>(site: Option<&'a str>, sites: &[Option<&str>]) -> &'a str {
     site.unwrap_or(if sites.len() == 1 { "members" } else { "no site" })
 }
 
-fn row(group: &GroupView, matters: &[&Matter], sites: &[Option<&str>], now: Moment, reader: &Reader) -> Markup {
-    let is_trouble = matters.first().is_some_and(|matter| matter.grade == Grade::Critical);
+fn render_row(
+    group: &GroupView,
+    alerts: &[&Alert],
+    sites: &[Option<&str>],
+    now: Moment,
+    context: &PageRenderContext,
+) -> Markup {
+    let is_trouble = alerts.first().is_some_and(|alert| alert.grade == AlertSeverity::Critical);
     let is_at = |member: &MemberView, site: Option<&str>| sites.len() == 1 || member.site.as_deref() == site;
     html! {
         tr.trouble[is_trouble] {
-            td { a href=(reader.to(format_args!("group/{}", group.name))) { (group.name) } small { (group.description) } }
+            td { a href=(context.url(format_args!("group/{}", group.name))) { (group.name) } small { (group.description) } }
             @for site in sites {
-                td data-of=(heading(*site, sites)) {
+                td data-of=(site_heading(*site, sites)) {
                     @for member in group.members.iter().filter(|member| is_at(member, *site)) {
-                        div { (standing(member)) }
+                        div { (render_member_status(member)) }
                     }
                 }
             }
-            td { (ready(group, matters, now, reader)) }
-            td.soft data-of="primary since" { (reader.at(group.primary_since, now)) }
+            td { (render_readiness(group, alerts, now, context)) }
+            td.soft data-of="primary since" { (context.timestamp(group.primary_since, now)) }
         }
     }
 }
 
-pub(super) fn standing(member: &MemberView) -> Markup {
+pub(super) fn render_member_status(member: &MemberView) -> Markup {
     match (member.primary, member.standing.as_str()) {
-        (true, _) => html! { (Sign::Primary) b { (member.name) } " primary" },
-        (false, "standby") => html! { (Sign::Standby) (member.name) },
-        (false, other) => html! { (Sign::Off) (member.name) " " span.wait { (other) } },
+        (true, _) => html! { (StatusIcon::Primary) b { (member.name) } " primary" },
+        (false, "standby") => html! { (StatusIcon::Standby) (member.name) },
+        (false, other) => html! { (StatusIcon::Off) (member.name) " " span.wait { (other) } },
     }
 }
 
-/// What keeps the group from being ready: the open run, or else the worst of its matters.
-fn ready(group: &GroupView, matters: &[&Matter], now: Moment, reader: &Reader) -> Markup {
-    let others = matters.iter().filter(|matter| !is_about_the_run(matter)).count();
+/// Renders a group's status cell in the overview table: its unfinished run if there is one, otherwise its most severe
+/// alert.
+fn render_readiness(group: &GroupView, alerts: &[&Alert], now: Moment, context: &PageRenderContext) -> Markup {
+    let others = alerts.iter().filter(|alert| !is_run_alert(alert)).count();
     let more = |number: usize| html! { @if number > 0 { " " small { "and " (number) " more" } } };
     if let Some(run) = &group.open_run {
         let waits = run.phase == "running" && (run.waiting || !run.why.is_empty());
-        let (sign, does) = match (waits, run.waiting) {
-            (true, _) => (Sign::Waits, "waits"),
-            (false, true) => (Sign::Bad, run.phase.as_str()),
-            (false, false) => (Sign::Runs, run.phase.as_str()),
+        let (icon, label) = match (waits, run.waiting) {
+            (true, _) => (StatusIcon::Waiting, "waiting"),
+            (false, true) => (StatusIcon::Failed, run.phase.as_str()),
+            (false, false) => (StatusIcon::Running, run.phase.as_str()),
         };
-        return html! { (sign) a href=(reader.to(format_args!("run/{}", run.id))) { (run.id) " " (does) } (more(others)) };
+        return html! { (icon) a href=(context.url(format_args!("run/{}", run.id))) { (run.id) " " (label) } (more(others)) };
     }
-    let looks = group.runbooks.iter().filter_map(|runbook| runbook.ready.as_ref());
+    let checks = group.runbooks.iter().filter_map(|runbook| runbook.ready.as_ref());
     html! {
-        @match matters.first() {
-            Some(worst) => { (Sign::from(worst.grade)) (says(worst, std::slice::from_ref(group))) (more(others.saturating_sub(1))) }
-            None => { (well(group)) @if let Some(since) = looks.map(|look| look.since).max() { " " span.soft { "since " (reader.at(since, now)) } } }
+        @match alerts.first() {
+            Some(worst) => { (StatusIcon::from(worst.grade)) (public_alert_text(worst, std::slice::from_ref(group))) (more(others.saturating_sub(1))) }
+            None => { (render_healthy(group)) @if let Some(since) = checks.map(|check| check.since).max() { " " span.soft { "since " (context.timestamp(since, now)) } } }
         }
     }
 }
 
-/// For a group without trouble. It is called ready only if its runbooks were checked.
-pub(super) fn well(group: &GroupView) -> Markup {
+/// Renders the status of a group without alerts. It is "ready" only if its runbooks were checked.
+pub(super) fn render_healthy(group: &GroupView) -> Markup {
     let is_known = group.runbooks.iter().any(|runbook| runbook.ready.is_some());
     let moves = group.automatic.as_ref().is_some_and(|automatic| automatic.mode == "on");
-    html! { (Sign::Well) (if is_known { "ready" } else { "well" }) @if moves { ", moves by itself" } }
+    html! { (StatusIcon::Healthy) (if is_known { "ready" } else { "healthy" }) @if moves { ", automatic failover on" } }
 }

@@ -1,62 +1,62 @@
-//! What each error means, and what to do: the rows of the manual's page, so that both say the same.
+//! The error reference. It is generated from the manual's error table, so the two cannot diverge.
 
 use baton_model::time::Moment;
 use maud::{Markup, html};
 
-use super::{Part, Reader, Sheet};
+use super::{PageBody, PageFragment, PageRenderContext};
 
 const MANUAL: &str = include_str!("../../../../docs/errors/README.md");
 
-struct Row {
+struct ErrorCodeEntry {
     code: &'static str,
-    means: &'static str,
-    to_do: &'static str,
+    meaning: &'static str,
+    remedy: &'static str,
 }
 
-fn rows() -> impl Iterator<Item = Row> {
+fn error_entries() -> impl Iterator<Item = ErrorCodeEntry> {
     MANUAL.lines().filter_map(|line| {
         let mut cells = line.strip_prefix("| BTN-")?.strip_suffix(" |")?.splitn(3, " | ");
         let (_, means, to_do) = (cells.next()?, cells.next()?, cells.next()?);
-        Some(Row { code: line.get(2..10)?, means, to_do })
+        Some(ErrorCodeEntry { code: line.get(2..10)?, meaning: means, remedy: to_do })
     })
 }
 
-/// Every code.
-pub fn sheet(now: Moment, reader: &Reader) -> Sheet {
+/// Renders the list of all error codes.
+pub fn render(now: Moment, context: &PageRenderContext) -> PageBody {
     let markup = html! {
         section.sheet {
-            h1 { "What errors mean" }
+            h1 { "Error codes" }
             table.wide {
                 thead { tr { th { "code" } th { "meaning" } th { "what to do" } } }
                 tbody {
-                    @for row in rows() {
-                        tr { td { (reader.code(row.code)) } td { (words(row.means)) } td { (words(row.to_do)) } }
+                    @for row in error_entries() {
+                        tr { td { (context.error_code_link(row.code)) } td { (render_markdown(row.meaning)) } td { (render_markdown(row.remedy)) } }
                     }
                 }
             }
         }
     };
-    Sheet { title: "Help".to_owned(), now, is_typed_in: false, parts: vec![Part { id: "help", markup }] }
+    PageBody { title: "Help".to_owned(), now, has_form: false, parts: vec![PageFragment { id: "help", markup }] }
 }
 
-/// One code. None where the manual does not have it.
-pub fn of_code(code: &str, now: Moment, reader: &Reader) -> Option<Sheet> {
-    let row = rows().find(|row| row.code == code)?;
+/// Renders the page for one error code. Returns `None` if the manual does not list it.
+pub fn render_code(code: &str, now: Moment, context: &PageRenderContext) -> Option<PageBody> {
+    let row = error_entries().find(|row| row.code == code)?;
     let markup = html! {
         section.sheet {
             h1 { (row.code) }
-            p { (words(row.means)) }
+            p { (render_markdown(row.meaning)) }
             h2 { "What to do" }
-            p { (words(row.to_do)) }
-            p { a href=(reader.to("help")) { "All codes" } }
+            p { (render_markdown(row.remedy)) }
+            p { a href=(context.url("help")) { "All codes" } }
         }
     };
-    Some(Sheet { title: code.to_owned(), now, is_typed_in: false, parts: vec![Part { id: "help", markup }] })
+    Some(PageBody { title: code.to_owned(), now, has_form: false, parts: vec![PageFragment { id: "help", markup }] })
 }
 
-/// The manual's own marks: code stands between backticks, and a link becomes its words with the page's name.
-fn words(text: &str) -> Markup {
-    let text = without_links(text);
+/// Renders the manual's Markdown: backticks become `<code>`, and a link becomes its label followed by the page name.
+fn render_markdown(text: &str) -> Markup {
+    let text = flatten_links(text);
     html! {
         @for (number, part) in text.split('`').enumerate() {
             @if number % 2 == 1 { code { (part) } } @else { (part.replace("**", "")) }
@@ -64,16 +64,16 @@ fn words(text: &str) -> Markup {
     }
 }
 
-fn without_links(text: &str) -> String {
-    let (mut told, mut rest) = (String::new(), text);
+fn flatten_links(text: &str) -> String {
+    let (mut output, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("](") {
         let ((lead, label), (target, behind)) =
             (before.rsplit_once('[').unwrap_or((before, "")), after.split_once(')').unwrap_or((after, "")));
         let page = target.split('#').next().unwrap_or_default().trim_start_matches("../");
-        told.push_str(&format!("{lead}{label} (docs/{page})"));
+        output.push_str(&format!("{lead}{label} (docs/{page})"));
         rest = behind;
     }
-    told + rest
+    output + rest
 }
 
 #[cfg(test)]
@@ -81,15 +81,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_code_of_the_manual_has_its_row() {
-        let codes: Vec<&str> = rows().map(|row| row.code).collect();
+    fn help_page_lists_every_error_code_in_manual() {
+        let codes: Vec<&str> = error_entries().map(|row| row.code).collect();
         assert_eq!(codes.len(), MANUAL.matches("\n| BTN-").count());
         assert!(codes.contains(&"BTN-0101") && codes.iter().all(|code| code.len() == 8));
     }
 
     #[test]
-    fn the_manuals_marks_become_words() {
-        let drawn = words("Use `baton <x>`, **not** that: see [a lease](../runbooks.md#lease).").into_string();
+    fn markdown_code_and_links_are_converted_for_display() {
+        let drawn =
+            render_markdown("Use `baton <x>`, **not** that: see [a lease](../runbooks.md#lease).").into_string();
         assert_eq!(drawn, "Use <code>baton &lt;x&gt;</code>, not that: see a lease (docs/runbooks.md).");
     }
 }

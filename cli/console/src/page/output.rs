@@ -1,4 +1,4 @@
-//! All output of a task, as text.
+//! The page that shows the full output of a task.
 
 use baton_model::{
     ids::{HostName, RunId},
@@ -6,25 +6,29 @@ use baton_model::{
 };
 use maud::html;
 
-use super::{Part, Reader, Sheet};
+use super::{PageBody, PageFragment, PageRenderContext};
 
-/// How much is shown. More can be fetched than a browser shows well, and the end tells most.
+/// Maximum bytes displayed. Browsers handle large output poorly, so only the tail is shown.
 const SHOWN_MAX: usize = 512 << 10;
 
-pub fn sheet(run: &RunId, step: &str, host: &HostName, output: &str, now: Moment, reader: &Reader) -> Sheet {
-    let mut from = output.len().saturating_sub(SHOWN_MAX);
-    while !output.is_char_boundary(from) {
-        from += 1;
-    }
+pub fn render(
+    run: &RunId,
+    step: &str,
+    host: &HostName,
+    output: &str,
+    now: Moment,
+    context: &PageRenderContext,
+) -> PageBody {
+    let from = output.ceil_char_boundary(output.len().saturating_sub(SHOWN_MAX));
     let title = format!("Output of step {step} of {run} on {host}");
     let markup = html! {
         section.sheet {
             h1 { (title) }
-            p { a href=(reader.to(format_args!("run/{run}"))) { "Back to the run" } }
-            @if from > 0 { p.soft { "The first " (from) " bytes are left out: " code { (format!("baton output {run} {step} {host}")) } } }
-            @if output.is_empty() { p.soft { "It said nothing" } }
+            p { a href=(context.url(format_args!("run/{run}"))) { "Back to the run" } }
+            @if from > 0 { p.soft { "The first " (from) " bytes are omitted. Full output: " code { (format!("baton output {run} {step} {host}")) } } }
+            @if output.is_empty() { p.soft { "No output" } }
             pre { (&output[from..]) }
         }
     };
-    Sheet { title, now, is_typed_in: false, parts: vec![Part { id: "output", markup }] }
+    PageBody { title, now, has_form: false, parts: vec![PageFragment { id: "output", markup }] }
 }

@@ -1,73 +1,81 @@
-//! A plan before it runs: what it costs, what would change on each host, and below it the button that starts exactly that.
+//! The plan page: the data-loss estimate, the changes on each host, and a button that starts exactly this plan.
 //!
-//! Nothing is shortened, because a person says yes to all of it.
+//! Nothing is truncated, because the operator confirms all of it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use baton_model::{
-    action::only_looks,
-    bill::Bill,
+    action::is_read_only,
+    data_loss::DataLossEstimate,
     ids::{HostName, StepId},
-    outcome::{Fault, Observation},
-    plan::{Condition, Kind, OnFailure, Plan, Sentence, Step, Task, Unreachable, Work},
-    time::{Moment, shown},
-    view::{GroupView, ObservedTask, PlanView, RunSummary, RunbookView},
+    outcome::{DryRunObservation, Fault},
+    plan::{
+        ExecutionPlan, PlanDisplayText, PlanStep, PlannedTask, RunbookKind, StepCondition, StepFailurePolicy,
+        StepOperation, UnreachableHostPolicy,
+    },
+    time::{Moment, display},
+    view::{GroupView, PlanView, RunSummary, RunbookView, TaskDryRunResult},
 };
-use baton_platform::identity::Role;
+use baton_platform::identity::OperatorRole;
 use baton_proto::v1::PlanRequest;
 use jiff::tz::TimeZone;
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::{Part, Reader, Sheet, Sign, fault};
+use super::{PageBody, PageFragment, PageRenderContext, StatusIcon, render_fault};
 
-/// What the page is about.
-pub struct Wanted<'a> {
+/// The group, runbook and request that a plan page is rendered for.
+pub struct RunPlanPageParams<'a> {
     pub group: &'a GroupView,
     pub runbook: &'a RunbookView,
-    /// As it was asked for.
+    /// The request as the user submitted it.
     pub request: &'a PlanRequest,
     pub now: Moment,
 }
 
-/// A plan that can be started as it is shown. It is remembered under its `id`.
-pub struct Offer<'a> {
+/// A plan that can be started as displayed. It is cached under `id`.
+pub struct StartablePlan<'a> {
     pub id: &'a str,
     pub view: &'a PlanView,
 }
 
-/// `refused` is why it was not started, or why there is no plan.
-pub fn sheet(wanted: &Wanted, offer: Option<&Offer>, refused: Option<&Fault>, reader: &Reader) -> Sheet {
-    let Wanted { group, runbook, now, .. } = wanted;
+/// Renders the plan page, including any error that prevented planning or starting the run.
+pub fn render(
+    params: &RunPlanPageParams,
+    offer: Option<&StartablePlan>,
+    refused: Option<&Fault>,
+    context: &PageRenderContext,
+) -> PageBody {
+    let RunPlanPageParams { group, runbook, now, .. } = params;
     let markup = html! {
-        @if let Some(refused) = refused { (fault(refused, reader)) }
-        @if let Some(offer) = offer { (heading(offer.view, *now, reader)) }
+        @if let Some(refused) = refused { (render_fault(refused, context)) }
+        @if let Some(offer) = offer { (render_heading(offer.view, *now, context)) }
         @else { h1 { "Plan " (runbook.name) " of " (group.name) } }
-        @if let Some(run) = &group.open_run { (busy(run, reader)) }
-        (wish(wanted, offer.map(|offer| &offer.view.plan), reader))
+        @if let Some(run) = &group.open_run { (render_open_run_warning(run, context)) }
+        (render_options_form(params, offer.map(|offer| &offer.view.plan), context))
         @if let Some(offer) = offer {
-            (too_late(offer.view))
-            @if let Some(bill) = &offer.view.bill { (loss(bill)) }
-            (steps(offer.view))
-            (start(wanted, offer, reader))
-            (paper(offer.view, *now, reader))
+            (render_post_transfer_failures(offer.view))
+            @if let Some(data_loss) = &offer.view.bill { (render_data_loss(data_loss)) }
+            (render_steps(offer.view))
+            (render_start_form(params, offer, context))
+            (render_print_footer(offer.view, *now, context))
         }
     };
     let title = format!("{} of {}", runbook.name, group.name);
-    Sheet { title, now: *now, is_typed_in: true, parts: vec![Part { id: "plan", markup }] }
+    PageBody { title, now: *now, has_form: true, parts: vec![PageFragment { id: "plan", markup }] }
 }
 
-/// The coordinators would refuse the start, and the way on is to that run.
-fn busy(run: &RunSummary, reader: &Reader) -> Markup {
+/// Warns that an open run would block the start, and links to that run.
+fn render_open_run_warning(run: &RunSummary, context: &PageRenderContext) -> Markup {
     html! {
         section.sheet.first.mild.noprint {
-            p { b { (run.id) " is " (run.phase) } ": nothing else starts in " (run.group) " before it is over" }
-            p.do { a.button href=(reader.to(format_args!("run/{}", run.id))) { "Look at " (run.id) } }
+            p { b { (run.id) " is " (run.phase) } ": no other run can start in " (run.group) " until it finishes" }
+            p.do { a.button href=(context.url(format_args!("run/{}", run.id))) { "View " (run.id) } }
         }
     }
 }
 
-fn heading(view: &PlanView, now: Moment, reader: &Reader) -> Markup {
+fn render_heading(view: &PlanView, now: Moment, context: &PageRenderContext) -> Markup {
     let plan = &view.plan;
     html! {
         h1 {
@@ -77,30 +85,36 @@ fn heading(view: &PlanView, now: Moment, reader: &Reader) -> Markup {
                 (Some(target), None) => { (plan.old) " stays primary, " (target) " is the target" }
                 (None, _) => { (plan.old) " stays primary" }
             }
-            @if plan.kind == Kind::Forced { " " span.bad { "by force" } }
+            @if plan.kind == RunbookKind::Forced { " " span.failures { "forced" } }
         }
         p.soft {
-            "made at " (reader.at(now, now)) " from epoch " (plan.epoch) ", revision " (plan.group_revision) " · digest "
+            "planned at " (context.timestamp(now, now)) " from epoch " (plan.epoch) ", revision " (plan.group_revision) " · digest "
             code { (view.digest.short()) }
             @if !plan.description.is_empty() { " · " (plan.description) }
         }
     }
 }
 
-/// The form for the target, inputs and guards. It is open if there is no plan yet, because then it has to be filled in.
-fn wish(wanted: &Wanted, plan: Option<&Plan>, reader: &Reader) -> Markup {
-    let Wanted { group, runbook, request, .. } = wanted;
+/// Renders the form for the target, inputs and overrides. It is expanded if there is no plan yet, because it must then
+/// be filled in.
+fn render_options_form(
+    params: &RunPlanPageParams,
+    plan: Option<&ExecutionPlan>,
+    context: &PageRenderContext,
+) -> Markup {
+    let RunPlanPageParams { group, runbook, request, .. } = params;
     let others = group.members.iter().filter(|member| !member.primary);
-    let lifted: BTreeMap<&String, &String> = request.overrides.iter().collect();
+    let overrides: BTreeMap<&String, &String> = request.overrides.iter().collect();
     html! {
         details.sheet.noprint open[plan.is_none()] {
-            summary { "Another target, inputs, or a guard that is lifted" }
-            // The path is written out, because this page may also be the answer to a start.
-            form.wish method="get" action=(reader.to(format_args!("group/{}/plan/{}", group.name, runbook.name))) {
+            summary { "Change target, inputs or overrides" }
+            // Give the form an explicit URL, because this page may also be rendered in response to a start request at a
+            // different URL.
+            form.options method="get" action=(context.url(format_args!("group/{}/plan/{}", group.name, runbook.name))) {
                 label {
-                    span { "To" }
+                    span { "Target" }
                     select name="to" {
-                        option value="" { "as the group says" }
+                        option value="" { "group default" }
                         @for member in others {
                             option value=(member.name) selected[member.name.as_str() == request.to] { (member.name) }
                         }
@@ -112,88 +126,96 @@ fn wish(wanted: &Wanted, plan: Option<&Plan>, reader: &Reader) -> Markup {
                         input name={ "input." (name) } value=(given) placeholder=(taken) autocomplete="off";
                     }
                 }
-                label { span { "Why, for the record" } input name="reason" value=(request.reason) autocomplete="off"; }
-                @for (guard, because) in lifted {
-                    label { span { "Lift " (guard) ", because" } input name={ "override." (guard) } value=(because) autocomplete="off"; }
+                label { span { "Reason" } input name="reason" value=(request.reason) autocomplete="off"; }
+                @for (guard, because) in overrides {
+                    label { span { "Reason for overriding " (guard) } input name={ "override." (guard) } value=(because) autocomplete="off"; }
                 }
                 label {
-                    span { "Lift a guard" }
+                    span { "Safety check to override" }
                     input name="guard" placeholder="window, detached, lease, moved, standby" autocomplete="off";
                 }
-                label { span { "because" } input name="because" autocomplete="off"; }
+                label { span { "Reason for the override" } input name="because" autocomplete="off"; }
                 p.do { button { "Show the plan" } }
             }
         }
     }
 }
 
-/// The runbook's inputs, each with the value that was given, and with the one that the plan has taken. Without a plan only
-/// those are known that somebody must give.
+/// Returns each runbook input with the value given and the value that the plan resolved. Without a plan, only required
+/// inputs are known.
 fn inputs<'a>(
     runbook: &'a RunbookView,
     request: &'a PlanRequest,
-    plan: Option<&'a Plan>,
+    plan: Option<&'a ExecutionPlan>,
 ) -> Vec<(&'a str, &'a str, String)> {
     let planned = plan.into_iter().flat_map(|plan| plan.inputs.keys());
     let names: BTreeSet<&String> = runbook.asks.iter().chain(request.inputs.keys()).chain(planned).collect();
     let input = |name: &'a String| {
         let given = request.inputs.get(name).map(String::as_str).unwrap_or_default();
-        let taken = plan.and_then(|plan| plan.inputs.get(name)).map(typed).unwrap_or_default();
+        let taken = plan.and_then(|plan| plan.inputs.get(name)).map(format_input_value).unwrap_or_default();
         (name.as_str(), given, taken)
     };
     names.into_iter().map(input).collect()
 }
 
-/// A value as it would be typed.
-fn typed(value: &Value) -> String {
+/// Formats a value as it would be typed on the command line.
+fn format_input_value(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.clone(),
-        Value::Array(items) => items.iter().map(typed).collect::<Vec<_>>().join(","),
+        Value::Array(items) => items.iter().map(format_input_value).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
 }
 
-/// What would halt the run after the role has moved, when nothing can be undone any more.
-fn too_late(view: &PlanView) -> Markup {
+/// Warns about steps that would halt the run after the role has moved, when rollback is no longer possible.
+fn render_post_transfer_failures(view: &PlanView) -> Markup {
     if view.fails_after_move.is_empty() {
         return Markup::default();
     }
     html! {
         section.sheet.first {
-            h2 { (Sign::Bad) " As things are now this run would halt after the role has moved, and nothing undoes the move" }
-            ul { @for told in &view.fails_after_move { li { (told) } } }
+            h2 { (StatusIcon::Failed) " In the current state, this run would halt after the role has moved, and the move cannot be \
+             rolled back" }
+            ul { @for message in &view.fails_after_move { li { (message) } } }
         }
     }
 }
 
-fn loss(bill: &Bill) -> Markup {
-    let cautions = bill.databases.iter().flat_map(|one| one.cautions.iter().map(move |told| (one.name.as_str(), told)));
+fn render_data_loss(data_loss: &DataLossEstimate) -> Markup {
+    let cautions = data_loss
+        .databases
+        .iter()
+        .flat_map(|estimate| estimate.cautions.iter().map(move |message| (estimate.name.as_str(), message)));
     html! {
         section.sheet.first {
-            h2 { "What this would lose: " (bill.verdict()) }
+            h2 { "Estimated data loss: " (data_loss.verdict()) }
             table.wide {
-                thead { tr { th { "database" } th { "last commit of the old primary" } th { "of the target" } th { "loss" } } }
+                thead { tr { th { "database" } th { "last commit on old primary" } th { "last commit on target" } th { "loss" } } }
                 tbody {
-                    @for one in &bill.databases {
+                    @for estimate in &data_loss.databases {
                         tr {
-                            td { b { (one.name) } }
-                            td data-of="old" { (one.old.last_commit.value().map_or("unknown", String::as_str)) }
-                            td data-of="target" { (one.target.last_commit.value().map_or("unknown", String::as_str)) }
-                            td data-of="loss" { (one.sentence(bill.made)) }
+                            td { b { (estimate.name) } }
+                            td data-of="old" { (estimate.old.last_commit.value().map_or("unknown", String::as_str)) }
+                            td data-of="target" { (estimate.target.last_commit.value().map_or("unknown", String::as_str)) }
+                            td data-of="loss" { (estimate.describe_loss(data_loss.made)) }
                         }
                     }
                 }
             }
-            @for caution in &bill.cautions { p.wait { (caution) } }
+            @for caution in &data_loss.cautions { p.wait { (caution) } }
             @for (database, caution) in cautions { p.wait { (database) ": " (caution) } }
-            p.soft { "The worst database governs, since all of them move. Unknown counts as worse than any number." }
+            p.soft { "All databases move together, so the worst case applies. An unknown loss ranks above any known loss." }
         }
     }
 }
 
-fn steps(view: &PlanView) -> Markup {
-    let observed: HashMap<_, _> = view.observations.iter().map(|seen| ((&seen.step, &seen.host), seen)).collect();
+fn render_steps(view: &PlanView) -> Markup {
+    let observed: HashMap<_, _> = view
+        .observations
+        .iter()
+        .map(|observed_task| ((&observed_task.step, &observed_task.host), observed_task))
+        .collect();
     let plan = &view.plan;
     html! {
         section.sheet {
@@ -202,12 +224,12 @@ fn steps(view: &PlanView) -> Markup {
             ol.plan {
                 @for stage in &plan.stages {
                     @for step in &stage.steps {
-                        li.turn[matches!(step.work, Work::Transfer { .. })] {
+                        li.turn[matches!(step.work, StepOperation::Transfer { .. })] {
                             span.id { (step.id) }
                             div {
-                                b { (step.name) } " " span.soft { (remarks(step, plan)) }
-                                (condition(step))
-                                @if !matches!(step.condition, Condition::Never(_)) { (work(step, stage.precheck, &observed, plan)) }
+                                b { (step.name) } " " span.soft { (format_step_notes(step, plan)) }
+                                (render_condition(step))
+                                @if !matches!(step.condition, StepCondition::Never(_)) { (render_step_work(step, stage.precheck, &observed, plan)) }
                             }
                         }
                     }
@@ -217,96 +239,111 @@ fn steps(view: &PlanView) -> Markup {
     }
 }
 
-fn remarks(step: &Step, plan: &Plan) -> String {
+fn format_step_notes(step: &PlanStep, plan: &ExecutionPlan) -> String {
     let mut remarks = Vec::new();
     if let Some(window) = &step.window {
         remarks.push(match plan.overrides.contains_key("window") {
-            true => format!("does not wait for window {}, which is overridden", window.name),
+            true => format!("ignores window {} (overridden)", window.name),
             false => format!("waits for window {} ({})", window.name, window.definition),
         });
     }
-    if step.unreachable == Unreachable::Skip {
-        remarks.push("hosts out of reach are skipped".to_owned());
+    if step.unreachable == UnreachableHostPolicy::Skip {
+        remarks.push("unreachable hosts are skipped".to_owned());
     }
-    if step.on_failure == OnFailure::Continue {
-        remarks.push("goes on if it fails".to_owned());
+    if step.on_failure == StepFailurePolicy::Continue {
+        remarks.push("continues on failure".to_owned());
     }
     remarks.join(", ")
 }
 
-fn condition(step: &Step) -> Markup {
+fn render_condition(step: &PlanStep) -> Markup {
     html! {
         @match &step.condition {
-            Condition::Always => {}
-            Condition::Never(why) => { p.soft { (Sign::LeftOut) " skipped: " (why) " is false" } }
-            Condition::Deferred(when) => { p.soft { "only if " (when) ", which earlier steps decide" } }
+            StepCondition::Always => {}
+            StepCondition::Never(reason) => { p.soft { (StatusIcon::Skipped) " skipped: " (reason) " is false" } }
+            StepCondition::Deferred(when) => { p.soft { "only if " (when) " (depends on earlier steps)" } }
         }
-        @if let Some(refusal) = &step.refusal { p.soft { "The start is refused unless it holds: " (refusal.remedy) } }
+        @if let Some(refusal) = &step.refusal { p.soft { "The run cannot start unless this check passes: " (refusal.remedy) } }
     }
 }
 
-type Observed<'a> = HashMap<(&'a StepId, &'a HostName), &'a ObservedTask>;
+type ObservationsByTask<'a> = HashMap<(&'a StepId, &'a HostName), &'a TaskDryRunResult>;
 
-fn work(step: &Step, is_precheck: bool, observed: &Observed, plan: &Plan) -> Markup {
+fn render_step_work(step: &PlanStep, is_precheck: bool, observed: &ObservationsByTask, plan: &ExecutionPlan) -> Markup {
     match &step.work {
-        Work::Act { tasks } => html! {
-            @for task in tasks { (act(step, task, observed.get(&(&step.id, &task.host)).copied(), is_precheck)) }
+        StepOperation::Act { tasks } => html! {
+            @for task in tasks { (render_task(step, task, observed.get(&(&step.id, &task.host)).copied(), is_precheck)) }
         },
-        Work::Transfer { detach_old, because } => {
+        StepOperation::Transfer { detach_old, because } => {
             let new = plan.new.as_ref().map_or("the target", |new| new.as_str());
             html! {
                 p { "Point of no return: " (new) " becomes primary, in epoch " (plan.epoch.0 + 1) }
-                @if *detach_old { p { (detached(plan.old.as_str(), because.as_ref())) } }
+                @if *detach_old { p { (format_detach(plan.old.as_str(), because.as_ref())) } }
             }
         }
-        Work::Detach { member, because } => html! { p.wait { (detached(member.as_str(), Some(because))) } },
-        Work::Rejoin { member } => html! { p { (member) " counts as a good standby again" } },
-        Work::Rearm => html! { p { "the group may fail over by itself again" } },
-        Work::ProveUnreachable { endpoints, from, .. } => html! {
-            p { "at least " (from) " coordinators must find that nothing answers at " (endpoints.join(", ")) }
+        StepOperation::Detach { member, because } => {
+            html! { p.wait { (format_detach(member.as_str(), Some(because))) } }
+        }
+        StepOperation::Rejoin { member } => html! { p { (member) " is marked as a healthy standby again" } },
+        StepOperation::Rearm => html! { p { "automatic failover is re-armed" } },
+        StepOperation::ProveUnreachable { endpoints, from, .. } => html! {
+            p { "at least " (from) " coordinators must confirm that these endpoints are unreachable: " (endpoints.join(", ")) }
         },
-        Work::Confirm { text } => html! { p.wait { "a person confirms: " (text) } },
-        Work::Approval { text } => html! { p.wait { "a second person approves: " (text) } },
+        StepOperation::Confirm { text } => html! { p.wait { "requires confirmation: " (text) } },
+        StepOperation::Approval { text } => html! { p.wait { "requires approval by a second person: " (text) } },
     }
 }
 
-fn detached(member: &str, because: Option<&Sentence>) -> String {
-    let why = match because {
-        Some(because) if because.deferred => " (why: earlier steps decide)".to_owned(),
+fn format_detach(member: &str, because: Option<&PlanDisplayText>) -> String {
+    let reason = match because {
+        Some(because) if because.deferred => " (reason depends on earlier steps)".to_owned(),
         Some(because) => format!(" ({})", because.text),
         None => String::new(),
     };
-    format!("{member} is detached{why}: it must rejoin before the role can move again")
+    format!("{member} is detached{reason}: it must rejoin before the role can move again")
 }
 
-/// What a host would do, as it said in the dry run.
-fn act(step: &Step, task: &Task, seen: Option<&ObservedTask>, is_precheck: bool) -> Markup {
-    let fault = seen.and_then(|seen| seen.fault.as_ref());
-    let (sign, words, change) = match seen.map(|seen| &seen.observation) {
-        _ if task.deferred => (Sign::ToDo, "depends on what earlier steps find".to_owned(), None),
-        _ if fault.is_some() => (Sign::Bad, "could not be asked".to_owned(), None),
-        None => (Sign::ToDo, "not asked".to_owned(), None),
-        Some(None) => (Sign::Unknown, "no answer".to_owned(), None),
-        Some(Some(Observation::InPlace { note })) if note.is_empty() => (Sign::Well, "nothing to do".to_owned(), None),
-        Some(Some(Observation::InPlace { note })) => (Sign::Well, format!("nothing to do: {note}"), None),
-        Some(Some(Observation::CannotTell { why })) => (Sign::Unknown, format!("cannot tell: {why}"), None),
-        Some(Some(Observation::Differs { change })) => {
-            let (sign, words) = match (is_precheck, only_looks(&task.action)) {
-                (true, _) => (Sign::Bad, "does not hold now"),
-                (false, true) if step.on_failure == OnFailure::Continue => {
-                    (Sign::ToDo, "is not so now; if it stays so, the run goes on all the same")
+/// Renders the dry-run result of one task.
+fn render_task(
+    step: &PlanStep,
+    task: &PlannedTask,
+    observed_task: Option<&TaskDryRunResult>,
+    is_precheck: bool,
+) -> Markup {
+    let fault = observed_task.and_then(|observed_task| observed_task.fault.as_ref());
+    let (icon, text, change) = match observed_task.map(|observed_task| &observed_task.observation) {
+        _ if task.deferred => (StatusIcon::Pending, "depends on the results of earlier steps".to_owned(), None),
+        _ if fault.is_some() => (StatusIcon::Failed, "could not be checked".to_owned(), None),
+        None => (StatusIcon::Pending, "not checked".to_owned(), None),
+        Some(None) => (StatusIcon::Unknown, "no response".to_owned(), None),
+        Some(Some(DryRunObservation::InPlace { note })) if note.is_empty() => {
+            (StatusIcon::Healthy, "nothing to do".to_owned(), None)
+        }
+        Some(Some(DryRunObservation::InPlace { note })) => {
+            (StatusIcon::Healthy, format!("nothing to do: {note}"), None)
+        }
+        Some(Some(DryRunObservation::CannotTell { why: reason })) => {
+            (StatusIcon::Unknown, format!("cannot determine: {reason}"), None)
+        }
+        Some(Some(DryRunObservation::Differs { change })) => {
+            let (icon, text) = match (is_precheck, is_read_only(&task.action)) {
+                (true, _) => (StatusIcon::Failed, "check fails now"),
+                (false, true) if step.on_failure == StepFailurePolicy::Continue => {
+                    (StatusIcon::Pending, "condition not met yet; the run continues even if it stays unmet")
                 }
-                (false, true) => (Sign::ToDo, "is not so now; if it stays so, the run waits or halts here"),
-                (false, false) => (Sign::Change, "would change"),
+                (false, true) => {
+                    (StatusIcon::Pending, "condition not met yet; the run waits or halts here if it stays unmet")
+                }
+                (false, false) => (StatusIcon::Change, "would change"),
             };
-            (sign, words.to_owned(), Some(change.trim_end()))
+            (icon, text.to_owned(), Some(change.trim_end()))
         }
     };
     html! {
         div.t {
-            (sign)
+            (icon)
             span { (task.host) }
-            span { span.soft { (task.action) ": " } (words) @if let Some(fault) = fault { ": " (fault.message) " " (fault.remedy) } }
+            span { span.soft { (task.action) ": " } (text) @if let Some(fault) = fault { ": " (fault.message) " " (fault.remedy) } }
         }
         @if let Some(change) = change {
             pre.diff { @for line in change.lines() { span.add[line.starts_with('+')].del[line.starts_with('-')] { (line) } } }
@@ -314,72 +351,74 @@ fn act(step: &Step, task: &Task, seen: Option<&ObservedTask>, is_precheck: bool)
     }
 }
 
-/// The reason, the name that accepts a loss, and the button.
-fn start(wanted: &Wanted, offer: &Offer, reader: &Reader) -> Markup {
-    let Offer { id, view } = offer;
-    let (plan, accepts) = (&view.plan, wanted.request.accept_data_loss || view.needs_acceptance());
-    let dead = match reader.role {
-        _ if reader.read_only => Some("These pages only look".to_owned()),
-        role if role < Role::Operator => Some(format!("It takes the role {}, and you are {role}", Role::Operator)),
+/// Renders the start form: the reason, the data-loss confirmation and the button.
+fn render_start_form(params: &RunPlanPageParams, offer: &StartablePlan, context: &PageRenderContext) -> Markup {
+    let StartablePlan { id, view } = offer;
+    let (plan, accepts) = (&view.plan, params.request.accept_data_loss || view.needs_acceptance());
+    let disabled_reason = match context.role {
+        _ if context.read_only => Some("This console is read-only".to_owned()),
+        role if role < OperatorRole::Operator => {
+            Some(format!("Requires the {} role; your role is {role}", OperatorRole::Operator))
+        }
         _ => None,
     };
     html! {
         section.sheet.first.mild[!accepts].noprint {
-            h2 { "Start it?" }
+            h2 { "Start this run?" }
             p { b { (view.consequence) } }
-            form method="post" action=(reader.to("start")) {
+            form method="post" action=(context.url("start")) {
                 button hidden disabled {}
                 input type="hidden" name="plan" value=(id);
                 div.go {
-                    label { "Why, for the record" input name="reason" value=(plan.reason) autocomplete="off" maxlength="500"; }
+                    label { "Reason" input name="reason" value=(plan.reason) autocomplete="off" maxlength="500"; }
                     @if accepts {
                         label {
-                            "To accept that data may be lost, type the group's name"
-                            input name="typed" data-wants=[dead.is_none().then_some(&plan.group)] autocomplete="off" autocapitalize="off" spellcheck="false";
+                            "To accept possible data loss, type the group name"
+                            input name="typed" data-wants=[disabled_reason.is_none().then_some(&plan.group)] autocomplete="off" autocapitalize="off" spellcheck="false";
                         }
                     }
-                    button.main disabled[dead.is_some()] { "Start " (plan.runbook) }
+                    button.main disabled[disabled_reason.is_some()] { "Start " (plan.runbook) }
                 }
             }
-            @if let Some(why) = dead { p.wait { (why) } }
-            p { code.soft { (command(wanted.request, accepts)) } }
+            @if let Some(reason) = disabled_reason { p.wait { (reason) } }
+            p { code.soft { (format_cli_command(params.request, accepts)) } }
         }
     }
 }
 
-/// A line for a printed page: the page's head has neither the date nor the reader's name.
-fn paper(view: &PlanView, now: Moment, reader: &Reader) -> Markup {
-    let [own, utc] = [&reader.zone, &TimeZone::UTC].map(|zone| shown::stamp(now, zone));
+/// Renders a footer for printouts, which would otherwise lack the date and the user name.
+fn render_print_footer(view: &PlanView, now: Moment, context: &PageRenderContext) -> Markup {
+    let [own, utc] = [&context.zone, &TimeZone::UTC].map(|zone| display::format_datetime(now, zone));
     html! {
         p.paper {
-            "Baton, plan " (view.digest) " of " (view.plan.group) ", shown to " (reader.who) " at " (own) " (" (utc) " UTC). "
-            "What was shown is what runs."
-            @if view.plan.reason.is_empty() { " A reason that is given only at the start changes the digest." }
+            "Baton, plan " (view.digest) " of " (view.plan.group) ", shown to " (context.user) " at " (own) " (" (utc) " UTC). "
+            "The run executes exactly this plan."
+            @if view.plan.reason.is_empty() { " Adding a reason at start changes the digest." }
         }
     }
 }
 
-/// The command that starts the same, as it is typed.
-fn command(request: &PlanRequest, accepts: bool) -> String {
-    let own = ["switchover", "failover", "adopt"].contains(&request.runbook.as_str());
-    let mut words = vec!["baton".to_owned()];
-    match own {
-        true => words.extend([request.runbook.clone(), request.group.clone()]),
-        false => words.extend(["run".to_owned(), request.group.clone(), request.runbook.clone()]),
+/// Returns the equivalent CLI command.
+fn format_cli_command(request: &PlanRequest, accepts: bool) -> String {
+    let has_own_command = ["switchover", "failover", "adopt"].contains(&request.runbook.as_str());
+    let mut args = vec!["baton".to_owned()];
+    match has_own_command {
+        true => args.extend([request.runbook.clone(), request.group.clone()]),
+        false => args.extend(["run".to_owned(), request.group.clone(), request.runbook.clone()]),
     }
     if !request.to.is_empty() {
-        words.extend(["--to".to_owned(), request.to.clone()]);
+        args.extend(["--to".to_owned(), request.to.clone()]);
     }
     let mut pairs: Vec<(&str, &String, &String)> =
         request.inputs.iter().map(|(name, value)| ("--input", name, value)).collect();
     pairs.extend(request.overrides.iter().map(|(name, value)| ("--override", name, value)));
     pairs.sort();
     for (option, name, value) in pairs {
-        words.extend([option.to_owned(), format!("{name}='{}'", value.replace('\'', r"'\''"))]);
+        args.extend([option.to_owned(), format!("{name}='{}'", value.replace('\'', r"'\''"))]);
     }
-    words.push("--reason …".to_owned());
+    args.push("--reason …".to_owned());
     if accepts {
-        words.push("--accept-data-loss".to_owned());
+        args.push("--accept-data-loss".to_owned());
     }
-    words.join(" ")
+    args.join(" ")
 }

@@ -1,29 +1,29 @@
-//! A report of a run: one file without a script, which prints well and contains the run's JSON document.
+//! The run report: a single printable HTML file without scripts that embeds the run's JSON document.
 //!
-//! It says whether the move kept the group's objective, who decided what, what was done, and what is still open. A
-//! figure that nobody has measured is never made up.
+//! It shows whether the recovery objectives were met, the operator decisions, the steps, and the remaining alerts.
+//! Values that were not measured are never estimated.
 
 use std::collections::BTreeSet;
 
 use baton_model::{
-    author::{Actor, Author},
+    alert,
+    author::{ChangeActor, ChangeAuthor},
     ended_run,
-    group::Objective,
-    matter,
-    plan::Kind,
-    time::{Moment, Span, shown},
-    view::{GroupView, RunView, StepView, StepWord, TaskView},
+    group::RecoveryObjective,
+    plan::RunbookKind,
+    time::{Moment, TimeSpan, display},
+    view::{GroupView, RunView, StepDisplayState, StepView, TaskView},
 };
 use jiff::tz::TimeZone;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use super::{SIGNS, Sign, is_hidden, run::is_the_move, told};
+use super::{ICONS_SVG, StatusIcon, is_hidden, render_html, run::is_transfer_step};
 
-/// `group` is the group as it is now, for what is still open.
-pub fn whole(run: &RunView, group: &GroupView, zone: &TimeZone) -> String {
+/// `group` is the group's current state, used for the remaining alerts.
+pub fn render_document(run: &RunView, group: &GroupView, zone: &TimeZone) -> String {
     let summary = &run.summary;
-    let Author { who, when, .. } = &summary.started;
-    told(html! {
+    let ChangeAuthor { who, when, .. } = &summary.started;
+    render_html(html! {
         (DOCTYPE)
         html lang="en" {
             head {
@@ -33,31 +33,31 @@ pub fn whole(run: &RunView, group: &GroupView, zone: &TimeZone) -> String {
                 style { (PreEscaped(include_str!("../../asset/baton.css"))) (PreEscaped(include_str!("../../asset/report.css"))) }
             }
             body {
-                (SIGNS)
+                (ICONS_SVG)
                 main {
-                    div.mast { span { b { "Baton" } ", report of " (summary.id) } span { "as of " (both(run.now, zone)) } }
+                    div.mast { span { b { "Baton" } ", report of " (summary.id) } span { "as of " (format_local_and_utc(run.now, zone)) } }
                     h1 { (title(run)) }
                     p.soft {
-                        "Asked for by " (who) " at " (both(*when, zone))
-                        @if let Some(ended) = summary.ended { ", over at " (both(ended, zone)) }
+                        "Requested by " (who) " at " (format_local_and_utc(*when, zone))
+                        @if let Some(ended) = summary.ended { ", finished at " (format_local_and_utc(ended, zone)) }
                         @if !run.reason.is_empty() { ": " (run.reason) }
                     }
-                    (verdict(run, group))
-                    (decisions(run, zone))
-                    (steps(run))
+                    (render_summary(run, group))
+                    (render_decisions(run, zone))
+                    (render_steps(run))
                     @if let Some(loss) = &run.accepted_loss {
-                        h2 { "Accepted loss" }
+                        h2 { "Accepted data loss" }
                         p { (who) " accepted it by typing " code { (loss.typed) } ": " (loss.bill.verdict()) }
                     }
-                    (open(run, group, zone))
+                    (render_active_alerts(run, group, zone))
                     h2 { "Evidence" }
                     dl {
-                        dt { "plan" } dd { code { (run.digest) } ", as it was shown and as it ran" }
-                        dt { "run" } dd { "its whole document lies in this file, as " code { (format!("baton show {} -o json", summary.id)) } " told it" }
+                        dt { "plan" } dd { code { (run.digest) } ", identical as displayed and as executed" }
+                        dt { "run" } dd { "this file embeds the output of " code { (format!("baton show {} -o json", summary.id)) } "." }
                     }
-                    div.sign { span { "read by" } span { "what follows from it" } span { "date" } }
+                    div.operator { span { "reviewed by" } span { "follow-up actions" } span { "date" } }
                 }
-                script type="application/json" id="document" { (PreEscaped(document(run))) }
+                script type="application/json" id="document" { (PreEscaped(embedded_json(run))) }
             }
         }
     })
@@ -65,7 +65,7 @@ pub fn whole(run: &RunView, group: &GroupView, zone: &TimeZone) -> String {
 
 fn title(run: &RunView) -> String {
     let (summary, old) = (&run.summary, &run.old);
-    let force = if summary.kind == Kind::Forced { " by force" } else { "" };
+    let force = if summary.kind == RunbookKind::Forced { " (forced)" } else { "" };
     match &run.new {
         Some(new) if run.transferred => format!("{} moved from {old} to {new}{force}", summary.group),
         Some(new) => {
@@ -76,96 +76,96 @@ fn title(run: &RunView) -> String {
     }
 }
 
-/// A time in both zones: paper has no tooltip.
-fn both(moment: Moment, zone: &TimeZone) -> String {
-    format!("{} ({} UTC)", shown::stamp(moment, zone), shown::stamp(moment, &TimeZone::UTC))
+/// Formats a time in both the local zone and UTC, because printouts have no tooltips.
+fn format_local_and_utc(moment: Moment, zone: &TimeZone) -> String {
+    format!("{} ({} UTC)", display::format_datetime(moment, zone), display::format_datetime(moment, &TimeZone::UTC))
 }
 
-fn verdict(run: &RunView, group: &GroupView) -> Markup {
+fn render_summary(run: &RunView, group: &GroupView) -> Markup {
     let summary = &run.summary;
     let lasted = summary.ended.unwrap_or(run.now).since(summary.started.when);
     let people: BTreeSet<&String> = run
         .history
         .iter()
         .filter_map(|line| match &line.author.who {
-            Actor::Operator(name) => Some(name),
-            Actor::Agent(_) | Actor::Coordinator(_) => None,
+            ChangeActor::Operator(name) => Some(name),
+            ChangeActor::Agent(_) | ChangeActor::Coordinator(_) => None,
         })
         .collect();
     html! {
         div.verdict {
-            div { small { "it" } " " b { (summary.phase) } small { (summary.why) } }
-            div { small { "the run took" } " " b { (shown::span(lasted)) } @if !summary.over { small { "so far" } } }
-            (service(run, group.objective.as_ref()))
-            @if run.transferred { (loss(run, group.objective.as_ref())) }
-            div { small { "people" } " " b { (people.len()) } small { (people.into_iter().cloned().collect::<Vec<_>>().join(", ")) } }
+            div { small { "result" } " " b { (summary.phase) } small { (summary.why) } }
+            div { small { "duration" } " " b { (display::format_duration(lasted)) } @if !summary.over { small { "so far" } } }
+            (render_downtime(run, group.objective.as_ref()))
+            @if run.transferred { (render_data_loss(run, group.objective.as_ref())) }
+            div { small { "operators" } " " b { (people.len()) } small { (people.into_iter().cloned().collect::<Vec<_>>().join(", ")) } }
         }
     }
 }
 
-/// How long nobody was served.
-fn service(run: &RunView, objective: Option<&Objective>) -> Markup {
-    let said = match (&run.outage, objective) {
+/// Renders the downtime and compares it with the RTO.
+fn render_downtime(run: &RunView, objective: Option<&RecoveryObjective>) -> Markup {
+    let text = match (&run.outage, objective) {
         (_, None) => String::new(),
-        (Some(outage), Some(Objective { back_within: Some(within), .. })) => {
-            format!("objective {within}: {}", kept(outage.keeps(*within, run.now)))
+        (Some(outage), Some(RecoveryObjective { back_within: Some(within), .. })) => {
+            format!("objective {within}: {}", objective_label(outage.meets_objective(*within, run.now)))
         }
-        (Some(_), Some(_)) => "there is no objective for it".to_owned(),
+        (Some(_), Some(_)) => "no downtime objective is set".to_owned(),
         (None, Some(_)) if !run.transferred => "the role did not move".to_owned(),
-        (None, Some(_)) => "no coordinator saw when it was served last".to_owned(),
+        (None, Some(_)) => "no coordinator observed when the service was last available".to_owned(),
     };
     html! {
         div {
-            small { "without service" } " "
+            small { "downtime" } " "
             b {
                 @match &run.outage {
-                    Some(outage) => { "at most " (shown::span(outage.lasted(run.now))) }
+                    Some(outage) => { "at most " (display::format_duration(outage.max_duration(run.now))) }
                     None => { "not measured" }
                 }
             }
-            @if !said.is_empty() { small { (said) } }
+            @if !text.is_empty() { small { (text) } }
         }
     }
 }
 
-/// How much of what was committed on the old primary is lost.
-fn loss(run: &RunView, objective: Option<&Objective>) -> Markup {
+/// Renders the loss of transactions committed on the old primary, and compares it with the RPO.
+fn render_data_loss(run: &RunView, objective: Option<&RecoveryObjective>) -> Markup {
     let lost = ended_run::loss(run.summary.kind, run.accepted_loss.as_ref());
     let at_most = objective.and_then(|objective| objective.lose_at_most);
     html! {
         div {
-            small { "lost" } " "
+            small { "data loss" } " "
             b {
                 @match lost {
-                    Some(Span(0)) => { "nothing" }
-                    Some(lost) => { "at most " (shown::span(lost)) }
+                    Some(TimeSpan(0)) => { "none" }
+                    Some(lost) => { "at most " (display::format_duration(lost)) }
                     None => { "unknown" }
                 }
             }
             @if let Some(at_most) = at_most {
-                small { "objective " (at_most) ": " (kept(lost.map(|lost| lost <= at_most))) }
+                small { "objective " (at_most) ": " (objective_label(lost.map(|lost| lost <= at_most))) }
             }
         }
     }
 }
 
-fn kept(verdict: Option<bool>) -> &'static str {
+fn objective_label(verdict: Option<bool>) -> &'static str {
     match verdict {
-        Some(true) => "kept",
+        Some(true) => "met",
         Some(false) => "missed",
-        None => "nobody can tell",
+        None => "unknown",
     }
 }
 
-fn decisions(run: &RunView, zone: &TimeZone) -> Markup {
-    let said =
-        run.history.iter().filter(|line| matches!(line.author.who, Actor::Operator(_)) && !line.is_the_runs_own());
+fn render_decisions(run: &RunView, zone: &TimeZone) -> Markup {
+    let text =
+        run.history.iter().filter(|line| matches!(line.author.who, ChangeActor::Operator(_)) && !line.is_run_outcome());
     html! {
-        h2 { "What was decided, by whom" }
+        h2 { "Operator decisions" }
         table {
-            @for line in said {
+            @for line in text {
                 tr {
-                    td.nb.soft { (shown::clock(line.author.when, zone)) }
+                    td.nb.soft { (display::format_time(line.author.when, zone)) }
                     td { (line.author.who) }
                     td { (line.what) @if !line.author.why.is_empty() { ": “" (line.author.why) "”" } }
                 }
@@ -174,21 +174,21 @@ fn decisions(run: &RunView, zone: &TimeZone) -> Markup {
     }
 }
 
-fn steps(run: &RunView) -> Markup {
-    let took = |step: &StepView| Some(shown::span(step.ended?.since(step.began?)));
+fn render_steps(run: &RunView) -> Markup {
+    let took = |step: &StepView| Some(display::format_duration(step.ended?.since(step.began?)));
     let host = |task: &TaskView| match task.attempt {
         0 | 1 => task.host.to_string(),
         attempts => format!("{} ({attempts} attempts)", task.host),
     };
     html! {
-        h2 { "What was done" }
+        h2 { "Steps" }
         table {
             @for step in &run.steps {
-                tr.turn[is_the_move(step, run)] {
+                tr.turn[is_transfer_step(step, run)] {
                     td.soft { (step.id) }
                     td { (step.name) @if !step.note.is_empty() { " " span.soft { (step.note) } } }
                     td { (step.tasks.iter().map(host).collect::<Vec<_>>().join(", ")) }
-                    td.nb { (sign(step.state)) (word(step.state)) }
+                    td.nb { (step_icon(step.state)) (step_label(step.state)) }
                     td.nb { (took(step).unwrap_or_default()) }
                 }
             }
@@ -196,46 +196,46 @@ fn steps(run: &RunView) -> Markup {
     }
 }
 
-fn sign(state: StepWord) -> Sign {
+fn step_icon(state: StepDisplayState) -> StatusIcon {
     match state {
-        StepWord::Pending => Sign::ToDo,
-        StepWord::Running => Sign::Runs,
-        StepWord::Waiting => Sign::Waits,
-        StepWord::Done => Sign::Well,
-        StepWord::Skipped => Sign::LeftOut,
-        StepWord::Failed => Sign::Bad,
-        StepWord::Unknown => Sign::Unknown,
+        StepDisplayState::Pending => StatusIcon::Pending,
+        StepDisplayState::Running => StatusIcon::Running,
+        StepDisplayState::Waiting => StatusIcon::Waiting,
+        StepDisplayState::Done => StatusIcon::Healthy,
+        StepDisplayState::Skipped => StatusIcon::Skipped,
+        StepDisplayState::Failed => StatusIcon::Failed,
+        StepDisplayState::Unknown => StatusIcon::Unknown,
     }
 }
 
-fn word(state: StepWord) -> &'static str {
+fn step_label(state: StepDisplayState) -> &'static str {
     match state {
-        StepWord::Pending => "not done",
-        StepWord::Running => "at work",
-        StepWord::Waiting => "waits",
-        StepWord::Done => "done",
-        StepWord::Skipped => "left out",
-        StepWord::Failed => "failed",
-        StepWord::Unknown => "unknown",
+        StepDisplayState::Pending => "not run",
+        StepDisplayState::Running => "running",
+        StepDisplayState::Waiting => "waiting",
+        StepDisplayState::Done => "done",
+        StepDisplayState::Skipped => "skipped",
+        StepDisplayState::Failed => "failed",
+        StepDisplayState::Unknown => "unknown",
     }
 }
 
-/// What is still open in the group, whoever has left it so.
-fn open(run: &RunView, group: &GroupView, zone: &TimeZone) -> Markup {
-    let matters = matter::of_group(group);
+/// Renders the group's active alerts, whether or not this run caused them.
+fn render_active_alerts(run: &RunView, group: &GroupView, zone: &TimeZone) -> Markup {
+    let alerts = alert::group_alerts(group);
     html! {
-        h2 { "Still open with " (run.summary.group) }
-        @if matters.is_empty() { p { "Baton knows of nothing that needs a person." } }
+        h2 { "Active alerts for " (run.summary.group) }
+        @if alerts.is_empty() { p { "No active alerts." } }
         ul {
-            @for matter in &matters {
-                li { (matter.says) @if let Some(since) = matter.since { ", since " (shown::minute(since, zone)) } }
+            @for alert in &alerts {
+                li { (alert.says) @if let Some(since) = alert.since { ", since " (display::format_minute(since, zone)) } }
             }
         }
     }
 }
 
-/// The run as JSON in a page. `<` and hidden characters are written by their numbers, which mean the same in JSON.
-fn document(run: &RunView) -> String {
+/// Serializes the run as JSON that is safe to embed in HTML: `<` and hidden characters become `\u` escapes.
+fn embedded_json(run: &RunView) -> String {
     let json = serde_json::to_string(run).expect("a view has string keys");
     let mut text = String::with_capacity(json.len());
     for c in json.chars() {

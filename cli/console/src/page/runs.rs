@@ -1,46 +1,46 @@
-//! The runs of all groups, the newest first.
+//! The runs page: runs of all groups, newest first.
 
 use baton_model::{
-    time::{Moment, shown},
+    time::{Moment, display},
     view::RunSummary,
 };
 use maud::{Markup, html};
 
-use super::{Part, Reader, Sheet, group::sign_of_run};
+use super::{PageBody, PageFragment, PageRenderContext, group::run_icon};
 
-/// Older runs are found on the page of their group.
+/// Maximum number of runs listed. Older runs appear on their group's page.
 const RUNS_MAX: usize = 200;
 
-pub fn sheet(runs: &[RunSummary], now: Moment, reader: &Reader) -> Sheet {
+pub fn render(runs: &[RunSummary], now: Moment, context: &PageRenderContext) -> PageBody {
     let markup = html! {
         section.sheet {
             h1 { "Runs" }
             @if runs.is_empty() { p.soft { "None yet" } }
             table.wide {
-                thead { tr { th { "run" } th { "started" } th { "by" } th { "took" } th { "state" } } }
-                tbody { @for run in runs.iter().take(RUNS_MAX) { (row(run, now, reader)) } }
+                thead { tr { th { "run" } th { "started" } th { "by" } th { "duration" } th { "state" } } }
+                tbody { @for run in runs.iter().take(RUNS_MAX) { (render_row(run, now, context)) } }
             }
             @if runs.len() > RUNS_MAX {
-                p.soft { "and " (runs.len() - RUNS_MAX) " older ones, which stand with their groups" }
+                p.soft { "and " (runs.len() - RUNS_MAX) " older runs, listed on their group pages" }
             }
         }
     };
-    Sheet { title: "Runs".to_owned(), now, is_typed_in: false, parts: vec![Part { id: "runs", markup }] }
+    PageBody { title: "Runs".to_owned(), now, has_form: false, parts: vec![PageFragment { id: "runs", markup }] }
 }
 
-fn row(run: &RunSummary, now: Moment, reader: &Reader) -> Markup {
+fn render_row(run: &RunSummary, now: Moment, context: &PageRenderContext) -> Markup {
     html! {
         tr {
-            td { a href=(reader.to(format_args!("run/{}", run.id))) { (run.id) } " " (run.runbook) }
-            td data-of="started" { (reader.at(run.started.when, now)) }
+            td { a href=(context.url(format_args!("run/{}", run.id))) { (run.id) } " " (run.runbook) }
+            td data-of="started" { (context.timestamp(run.started.when, now)) }
             td data-of="by" { (run.started.who) }
-            td data-of="took" {
+            td data-of="duration" {
                 @match run.ended {
-                    Some(ended) => { (shown::span(ended.since(run.started.when))) }
-                    None => { (reader.since(run.started.when, now)) }
+                    Some(ended) => { (display::format_duration(ended.since(run.started.when))) }
+                    None => { (context.since(run.started.when, now)) }
                 }
             }
-            td { (sign_of_run(run)) (run.phase) @if !run.why.is_empty() { ": " span.soft { (run.why) } } }
+            td { (run_icon(run)) (run.phase) @if !run.why.is_empty() { ": " span.soft { (run.why) } } }
         }
     }
 }

@@ -1,36 +1,36 @@
-//! All groups, to be read from across a room. Everybody who passes by sees it, so it names nobody and
-//! quotes neither hosts nor people.
+//! The wall display: all groups, readable from across a room. It is public, so it shows no user names and no text from
+//! hosts or operators.
 
 use baton_model::{
-    matter::{Grade, Matter},
-    time::shown,
-    view::{GroupView, StatusView},
+    alert::{Alert, AlertSeverity},
+    time::display,
+    view::{GroupView, SystemStatusView},
 };
 use maud::{DOCTYPE, Markup, html};
 
 use super::{
-    Part, Reader, SIGNS, Sheet, Sign,
-    groups::{coordinators, standing, well, worst_first},
-    told,
+    ICONS_SVG, PageBody, PageFragment, PageRenderContext, StatusIcon,
+    groups::{format_cluster_summary, groups_by_severity, render_healthy, render_member_status},
+    render_html,
 };
 
-pub fn sheet(view: &StatusView, reader: &Reader) -> Sheet {
+pub fn render(view: &SystemStatusView, context: &PageRenderContext) -> PageBody {
     let parts = vec![
-        Part { id: "first", markup: first(view, reader) },
-        Part {
+        PageFragment { id: "first", markup: render_top_alert(view, context) },
+        PageFragment {
             id: "all",
             markup: html! {
-                ul.cards { @for (group, matters) in worst_first(view) { (card(group, &matters)) } }
-                p.soft { (coordinators(&view.cluster)) }
+                ul.cards { @for (group, alerts) in groups_by_severity(view) { (render_group_card(group, &alerts)) } }
+                p.soft { (format_cluster_summary(&view.cluster)) }
             },
         },
     ];
-    Sheet { title: coordinators(&view.cluster), now: view.cluster.now, is_typed_in: false, parts }
+    PageBody { title: format_cluster_summary(&view.cluster), now: view.cluster.now, has_form: false, parts }
 }
 
-/// The whole page. It has no links.
-pub fn whole(sheet: &Sheet, reader: &Reader) -> String {
-    told(html! {
+/// Renders the complete HTML document. It contains no links.
+pub fn render_document(page_body: &PageBody, context: &PageRenderContext) -> String {
+    render_html(html! {
         (DOCTYPE)
         html.wall lang="en" {
             head {
@@ -41,105 +41,105 @@ pub fn whole(sheet: &Sheet, reader: &Reader) -> String {
                 script src="/baton.js" defer {}
                 noscript { meta http-equiv="refresh" content="5"; }
             }
-            body data-live="/live" data-now=(sheet.now.0) {
-                (SIGNS)
+            body data-live="/live" data-now=(page_body.now.0) {
+                (ICONS_SVG)
                 header.top {
                     div {
                         b { "Baton" }
                         span.live {
-                            span.asof { "as of " span #clock { (shown::clock(sheet.now, &reader.zone)) } }
+                            span.asof { "as of " span #clock { (display::format_time(page_body.now, &context.zone)) } }
                             b.good { " live" }
-                            b.gone.bad { "not live since " span #last {} ", " span #fault { "asking the coordinators" } }
+                            b.gone.failures { "not live since " span #last {} ", " span #fault { "waiting for the coordinators" } }
                         }
                     }
                 }
-                main { @for part in &sheet.parts { div id=(part.id) { (part.markup) } } }
+                main { @for part in &page_body.parts { div id=(part.id) { (part.markup) } } }
             }
         }
     })
 }
 
-fn first(view: &StatusView, reader: &Reader) -> Markup {
-    let Some(matter) = view.matters.first() else {
-        return html! { section.sheet.first.calm { h1 { (Sign::Well) " Nothing needs a person" } } };
+fn render_top_alert(view: &SystemStatusView, context: &PageRenderContext) -> Markup {
+    let Some(alert) = view.matters.first() else {
+        return html! { section.sheet.first.calm { h1 { (StatusIcon::Healthy) " No active alerts" } } };
     };
     let more = view.matters.len() - 1;
     html! {
-        section.sheet.first.mild[matter.grade == Grade::Warning] {
+        section.sheet.first.mild[alert.grade == AlertSeverity::Warning] {
             h1 {
-                (Sign::from(matter.grade)) " "
-                @if let Some(group) = &matter.group { (group) ": " }
-                (says(matter, &view.groups))
+                (StatusIcon::from(alert.grade)) " "
+                @if let Some(group) = &alert.group { (group) ": " }
+                (public_alert_text(alert, &view.groups))
             }
             p {
-                @if let Some(since) = matter.since { "for " (reader.since(since, view.cluster.now)) " " }
-                @if more > 0 { "and " (more) " more to see to" }
+                @if let Some(since) = alert.since { "for " (context.since(since, view.cluster.now)) " " }
+                @if more > 0 { "and " (more) " more" }
             }
         }
     }
 }
 
-fn card(group: &GroupView, matters: &[&Matter]) -> Markup {
-    let worst = matters.first();
+fn render_group_card(group: &GroupView, alerts: &[&Alert]) -> Markup {
+    let worst = alerts.first();
     html! {
-        li.card.trouble[worst.is_some_and(|matter| matter.grade == Grade::Critical)] {
+        li.card.trouble[worst.is_some_and(|alert| alert.grade == AlertSeverity::Critical)] {
             h2 { (group.name) }
             @for member in &group.members {
-                div { @if let Some(site) = &member.site { small { (site) } " " } (standing(member)) }
+                div { @if let Some(site) = &member.site { small { (site) } " " } (render_member_status(member)) }
             }
             p {
                 @match worst {
-                    Some(matter) => { (Sign::from(matter.grade)) (says(matter, std::slice::from_ref(group))) }
-                    None => { (well(group)) }
+                    Some(alert) => { (StatusIcon::from(alert.grade)) (public_alert_text(alert, std::slice::from_ref(group))) }
+                    None => { (render_healthy(group)) }
                 }
             }
         }
     }
 }
 
-/// A sentence made from the matter's kind alone, because its own may quote a person or a host. The names in a key are
-/// of components, members and coordinators.
-pub(super) fn says(matter: &Matter, groups: &[GroupView]) -> String {
-    let (of, kind) = matter.key.split_once('/').unwrap_or_default();
-    let (kind, about) = kind.split_once('/').unwrap_or((kind, ""));
-    let is_critical = matter.grade == Grade::Critical;
+/// Describes an alert for the public status page, using only the alert's key. The full message may quote text from an
+/// operator or a host, whereas keys contain only component, member and coordinator names.
+pub(super) fn public_alert_text(alert: &Alert, groups: &[GroupView]) -> String {
+    let (scope, kind) = alert.key.split_once('/').unwrap_or_default();
+    let (kind, subject) = kind.split_once('/').unwrap_or((kind, ""));
+    let is_critical = alert.grade == AlertSeverity::Critical;
     match kind {
-        _ if matter.group.is_none() && of == "notices" => "a channel takes no notices".to_owned(),
-        _ if matter.group.is_none() => match kind {
-            "leader" => "no coordinator leads: nothing can move".to_owned(),
-            "certificates" => "certificates of coordinators end soon".to_owned(),
-            name => format!("coordinator {name} takes no part"),
+        _ if alert.group.is_none() && scope == "notices" => "a notification channel is failing".to_owned(),
+        _ if alert.group.is_none() => match kind {
+            "leader" => "no coordinator leader: failover is unavailable".to_owned(),
+            "certificates" => "coordinator certificates expire soon".to_owned(),
+            name => format!("coordinator {name} is not participating"),
         },
-        "active" => format!("{about} runs where the role is not"),
-        "serving" if is_critical => format!("nobody serves: {about} has failed"),
-        "serving" => format!("{about} has failed on a host"),
-        "unclear" => format!("nobody can tell how {about} is"),
-        "unstopped" => format!("{about} runs where it must not"),
-        "drift" if is_critical => "two say that they are primary".to_owned(),
-        "drift" => "somebody else has moved the role".to_owned(),
+        "active" => format!("{subject} is running on a non-primary member"),
+        "serving" if is_critical => format!("service is down: {subject} has failed"),
+        "serving" => format!("{subject} has failed on a host"),
+        "unclear" => format!("the state of {subject} is unknown"),
+        "unstopped" => format!("{subject} is running where it must be stopped"),
+        "drift" if is_critical => "two members report being primary".to_owned(),
+        "drift" => "the primary was changed outside Baton".to_owned(),
         "run" => {
-            let group = groups.iter().find(|group| Some(&group.name) == matter.group.as_ref());
+            let group = groups.iter().find(|group| Some(&group.name) == alert.group.as_ref());
             let run = group.and_then(|group| group.open_run.as_ref());
             run.map_or_else(
-                || "a run waits".to_owned(),
+                || "a run is waiting".to_owned(),
                 |run| match run.phase.as_str() {
-                    "running" => format!("{} waits", run.id),
+                    "running" => format!("{} is waiting", run.id),
                     phase => format!("{} is {phase}", run.id),
                 },
             )
         }
-        "unfinished" => "an aborted run is not settled".to_owned(),
-        "automatic" => match about {
+        "unfinished" => "an aborted run is unresolved".to_owned(),
+        "automatic" => match subject {
             "paused" => "automatic failover is paused".to_owned(),
-            "limited" => "it does not fail over by itself any more".to_owned(),
-            _ => "it should have failed over by itself, and could not".to_owned(),
+            "limited" => "automatic failover has reached its limit".to_owned(),
+            _ => "automatic failover was needed but could not proceed".to_owned(),
         },
-        "member" => format!("{about} is detached"),
-        "standby" => "nobody could take over".to_owned(),
-        "hosts" => "hosts are out of reach".to_owned(),
-        "certificates" => "certificates of hosts end soon".to_owned(),
-        "alike" => "hosts differ that should be alike".to_owned(),
-        "ready" => "a runbook would not work now".to_owned(),
-        _ => "somebody should look".to_owned(),
+        "member" => format!("{subject} is detached"),
+        "standby" => "no standby can take over".to_owned(),
+        "hosts" => "hosts are unreachable".to_owned(),
+        "certificates" => "host certificates expire soon".to_owned(),
+        "alike" => "configuration drift between hosts".to_owned(),
+        "ready" => "a runbook is not ready".to_owned(),
+        _ => "needs attention".to_owned(),
     }
 }

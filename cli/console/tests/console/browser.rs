@@ -1,4 +1,4 @@
-//! A browser of a few lines, and the desk behind the pages.
+//! A minimal test browser and a mock console backend.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,14 +8,14 @@ use axum::{
     body::{Body, to_bytes},
     http::{Request, StatusCode, header},
 };
-use baton_console::{console::Console, desk::Desk, page::Reader};
+use baton_console::{backend::ConsoleBackend, console::WebConsole, page::PageRenderContext};
 use baton_model::{
     ids::{GroupName, HostName, RunId},
     outcome::Fault,
-    plan::Kind,
-    view::{GroupView, HostView, PlanView, RunSummary, RunView, StatusView},
+    plan::RunbookKind,
+    view::{GroupView, HostView, PlanView, RunSummary, RunView, SystemStatusView},
 };
-use baton_platform::{identity::Role, random::Random};
+use baton_platform::{identity::OperatorRole, random::RandomSource};
 use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
 use tower::Service as _;
 
@@ -23,32 +23,32 @@ use crate::{clusters, documents};
 
 pub const HOST: &str = "127.0.0.1:41873";
 
-/// The desk's answers, and the requests that it got.
-pub struct Script {
-    pub status: StatusView,
+/// The mock backend's canned responses and the requests it has received.
+pub struct MockBackendState {
+    pub status: SystemStatusView,
     pub run: RunView,
-    /// Made again for each request, with its reason.
+    /// Returned for each plan request, with that request's reason.
     pub plan: PlanView,
-    /// So many questions for the status get no answer.
-    pub silent: usize,
-    /// Every command and every start is refused with this.
-    pub refuses: Option<Fault>,
+    /// The number of upcoming status requests that will fail.
+    pub status_failures: usize,
+    /// If set, every command and start request fails with this error.
+    pub rejection: Option<Fault>,
     pub plans: Vec<PlanRequest>,
     pub starts: Vec<StartRequest>,
     pub acts: Vec<ActRequest>,
-    pub told: Vec<String>,
+    pub messages: Vec<String>,
 }
 
-pub struct Scripted(pub Mutex<Script>);
+pub struct MockBackend(pub Mutex<MockBackendState>);
 
 #[async_trait]
-impl Desk for Scripted {
-    async fn status(&self) -> Result<StatusView, Fault> {
-        let mut script = self.0.lock().unwrap();
-        if script.silent == 0 {
-            return Ok(script.status.clone());
+impl ConsoleBackend for MockBackend {
+    async fn status(&self) -> Result<SystemStatusView, Fault> {
+        let mut state = self.0.lock().unwrap();
+        if state.status_failures == 0 {
+            return Ok(state.status.clone());
         }
-        script.silent -= 1;
+        state.status_failures -= 1;
         Err(Fault::new("BTN-0803", "no coordinator can be reached.", "Check the addresses."))
     }
 
@@ -62,8 +62,8 @@ impl Desk for Scripted {
     }
 
     async fn hosts(&self) -> Result<Vec<HostView>, Fault> {
-        let script = self.0.lock().unwrap();
-        Ok(script.status.groups.iter().flat_map(|group| group.hosts().into_values().cloned()).collect())
+        let state = self.0.lock().unwrap();
+        Ok(state.status.groups.iter().flat_map(|group| group.hosts().into_values().cloned()).collect())
     }
 
     async fn output(&self, run: &RunId, step: &str, host: &HostName) -> Result<String, Fault> {
@@ -71,18 +71,18 @@ impl Desk for Scripted {
     }
 
     async fn plan(&self, request: PlanRequest) -> Result<PlanView, Fault> {
-        let mut script = self.0.lock().unwrap();
-        let mut view = script.plan.clone();
+        let mut state = self.0.lock().unwrap();
+        let mut view = state.plan.clone();
         request.reason.clone_into(&mut view.plan.reason);
         view.digest = view.plan.digest();
-        script.plans.push(request);
+        state.plans.push(request);
         Ok(view)
     }
 
     async fn start(&self, request: StartRequest) -> Result<RunId, Fault> {
-        let mut script = self.0.lock().unwrap();
-        script.starts.push(request);
-        script.refuses.clone().map_or_else(|| Ok(script.run.summary.id.clone()), Err)
+        let mut state = self.0.lock().unwrap();
+        state.starts.push(request);
+        state.rejection.clone().map_or_else(|| Ok(state.run.summary.id.clone()), Err)
     }
 
     async fn run(&self, run: &RunId) -> Result<RunView, Fault> {
@@ -95,35 +95,35 @@ impl Desk for Scripted {
     }
 
     async fn act(&self, request: ActRequest) -> Result<RunView, Fault> {
-        let mut script = self.0.lock().unwrap();
-        script.acts.push(request);
-        script.refuses.clone().map_or_else(|| Ok(script.run.clone()), Err)
+        let mut state = self.0.lock().unwrap();
+        state.acts.push(request);
+        state.rejection.clone().map_or_else(|| Ok(state.run.clone()), Err)
     }
 
-    fn tell(&self, words: &str) {
-        self.0.lock().unwrap().told.push(words.to_owned());
+    fn print_line(&self, message: &str) {
+        self.0.lock().unwrap().messages.push(message.to_owned());
     }
 }
 
-pub fn reader(role: Role) -> Reader {
-    Reader {
+pub fn page_context(role: OperatorRole) -> PageRenderContext {
+    PageRenderContext {
         base: "/KEY".into(),
         zone: jiff::tz::TimeZone::UTC,
-        who: "ben".into(),
+        user: "ben".into(),
         role,
         read_only: false,
-        page: "PAGE".into(),
-        counts: false,
+        page_id: "PAGE".into(),
+        client_side_timers: false,
     }
 }
 
-pub struct Answer {
+pub struct TestResponse {
     pub status: StatusCode,
     pub headers: axum::http::HeaderMap,
     pub body: String,
 }
 
-impl Answer {
+impl TestResponse {
     pub fn header(&self, name: header::HeaderName) -> &str {
         self.headers.get(name).map(|value| value.to_str().unwrap()).unwrap_or_default()
     }
@@ -134,67 +134,67 @@ impl Answer {
         self
     }
 
-    /// The value of the first field of that name.
+    /// Returns the value of the first form field with this name.
     pub fn field(&self, name: &str) -> String {
-        let (_, rest) = self.body.split_once(&format!("name=\"{name}\" value=\"")).expect("there is such a field");
+        let (_, rest) = self.body.split_once(&format!("name=\"{name}\" value=\"")).expect("the form field exists");
         rest.split('"').next().unwrap_or_default().replace("&amp;", "&")
     }
 }
 
-pub struct Browser {
-    pub desk: Arc<Scripted>,
-    pub way_in: String,
+pub struct TestBrowser {
+    pub backend: Arc<MockBackend>,
+    pub login_path: String,
     router: Router,
 }
 
-impl Browser {
-    pub fn new(reader: Reader) -> Self {
-        let status = StatusView::new(clusters::cluster_view(), vec![clusters::group_view()]);
-        let script = Script {
+impl TestBrowser {
+    pub fn new(context: PageRenderContext) -> Self {
+        let status = SystemStatusView::new(clusters::cluster_view(), vec![clusters::group_view()]);
+        let state = MockBackendState {
             status,
             run: documents::halted(),
-            plan: documents::plan(Kind::Planned),
-            silent: 0,
-            refuses: None,
+            plan: documents::plan(RunbookKind::Planned),
+            status_failures: 0,
+            rejection: None,
             plans: Vec::new(),
             starts: Vec::new(),
             acts: Vec::new(),
-            told: Vec::new(),
+            messages: Vec::new(),
         };
-        let desk = Arc::new(Scripted(Mutex::new(script)));
-        let console = Console::new(desk.clone(), Random::from_seed(7), reader);
-        Self { desk, way_in: console.way_in(), router: console.router() }
+        let backend = Arc::new(MockBackend(Mutex::new(state)));
+        let console = WebConsole::new(backend.clone(), RandomSource::from_seed(7), context);
+        Self { backend, login_path: console.login_path(), router: console.router() }
     }
 
-    /// A browser that has opened the pages, and the path that they begin with.
-    pub async fn inside(reader: Reader) -> (Self, String) {
-        let browser = Self::new(reader);
-        let led = browser.get(&browser.way_in).await.expect(StatusCode::SEE_OTHER);
-        let base = led.header(header::LOCATION).trim_end_matches('/').to_owned();
+    /// Returns a logged-in browser and the base path of its session.
+    pub async fn logged_in(context: PageRenderContext) -> (Self, String) {
+        let browser = Self::new(context);
+        let redirect = browser.get(&browser.login_path).await.expect(StatusCode::SEE_OTHER);
+        let base = redirect.header(header::LOCATION).trim_end_matches('/').to_owned();
         (browser, base)
     }
 
-    pub async fn get(&self, path: &str) -> Answer {
-        self.ask(Request::get(path).header(header::HOST, HOST).body(Body::empty()).unwrap()).await
+    pub async fn get(&self, path: &str) -> TestResponse {
+        self.request(Request::get(path).header(header::HOST, HOST).body(Body::empty()).unwrap()).await
     }
 
-    /// A form of our own page.
-    pub async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Answer {
-        self.send(path, fields, &format!("http://{HOST}")).await
+    /// Submits a same-origin form.
+    pub async fn post(&self, path: &str, fields: &[(&str, &str)]) -> TestResponse {
+        self.post_from_origin(path, fields, &format!("http://{HOST}")).await
     }
 
-    pub async fn send(&self, path: &str, fields: &[(&str, &str)], origin: &str) -> Answer {
+    pub async fn post_from_origin(&self, path: &str, fields: &[(&str, &str)], origin: &str) -> TestResponse {
         let mut form = form_urlencoded::Serializer::new(String::new());
         form.extend_pairs(fields);
         let request = Request::post(path).header(header::HOST, HOST).header(header::ORIGIN, origin);
         let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        self.ask(request.body(Body::from(form.finish())).unwrap()).await
+        self.request(request.body(Body::from(form.finish())).unwrap()).await
     }
 
-    pub async fn ask(&self, request: Request<Body>) -> Answer {
+    pub async fn request(&self, request: Request<Body>) -> TestResponse {
         let response = self.router.clone().call(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let body = to_bytes(body, usize::MAX).await.unwrap();
-        Answer { status: parts.status, headers: parts.headers, body: String::from_utf8(body.to_vec()).unwrap() }
+        TestResponse { status: parts.status, headers: parts.headers, body: String::from_utf8(body.to_vec()).unwrap() }
     }
 }

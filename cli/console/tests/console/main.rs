@@ -1,4 +1,4 @@
-//! The pages as a browser gets them, over a desk that says what it is told to say: no network, no coordinator.
+//! Console page tests against a mock backend, with no network and no coordinator.
 
 #[path = "../../../tests/command/clusters.rs"]
 #[allow(dead_code)]
@@ -10,7 +10,7 @@ mod documents;
 mod browser;
 mod text;
 
-mod entering;
-mod saying;
-mod showing;
+mod authentication;
+mod run_commands;
+mod rendering;
 mod starting;

@@ -1,20 +1,20 @@
-//! Runs that are started from a page: exactly the plan that it showed.
+//! Tests that the console starts exactly the plan that it displayed.
 
 use axum::http::{StatusCode, header};
-use baton_model::{ids::Epoch, outcome::Fault, plan::Kind, view::RunbookView};
-use baton_platform::identity::Role;
+use baton_model::{ids::Epoch, outcome::Fault, plan::RunbookKind, view::RunbookView};
+use baton_platform::identity::OperatorRole;
 
 use crate::{
-    browser::{Browser, reader},
+    browser::{TestBrowser, page_context},
     documents, text,
 };
 
 #[tokio::test]
-async fn a_plan_is_shown_whole_and_asks_for_what_was_wished() {
-    let (browser, base) = Browser::inside(reader(Role::Operator)).await;
-    let wish = "to=db1&input.mode=fast&input.other=&reason=patching&guard=window&because=tonight";
-    let page = browser.get(&format!("{base}/group/pom/plan/switchover?{wish}")).await.expect(StatusCode::OK);
-    // What was given stands in the form again, and beside it what the runbook takes by default.
+async fn plan_page_forwards_options_and_shows_full_plan() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    let query = "to=db1&input.mode=fast&input.other=&reason=patching&guard=window&because=tonight";
+    let page = browser.get(&format!("{base}/group/pom/plan/switchover?{query}")).await.expect(StatusCode::OK);
+    // The form shows the submitted values again, with the runbook's defaults as placeholders.
     for field in [
         "name=\"input.mode\" value=\"fast\"",
         "name=\"input.copy_database\" value=\"\" placeholder=\"false\"",
@@ -22,22 +22,22 @@ async fn a_plan_is_shown_whole_and_asks_for_what_was_wished() {
     ] {
         assert!(page.body.contains(field), "no {field} in {}", page.body);
     }
-    let page = text::of(&page.body);
-    for told in [
+    let page = text::extract_text(&page.body);
+    for expected in [
         "switchover of pom: db1 → db2\n",
-        "\npom-17 is halted: nothing else starts in pom before it is over\nLook at pom-17\n",
+        "\npom-17 is halted: no other run can start in pom until it finishes\nView pom-17\n",
         "[chg] db2 file.properties: would change\n--- /etc/fdb.properties",
-        "[bad] db1 service.stop: could not be asked: host db1 is out of reach. Start its agent.\n",
+        "[bad] db1 service.stop: could not be checked: host db1 is out of reach. Start its agent.\n",
         "[skip] skipped: input.copy_database is false\n",
         "Point of no return: db2 becomes primary, in epoch 5\n",
         ", shown to ben at 20",
         "db2 becomes primary of pom instead of db1; clients of db1 are cut off.\n",
         "baton switchover pom --to db1 --input mode='fast' --override window='tonight' --reason …",
     ] {
-        assert!(page.contains(told), "no {told:?} in\n{page}");
+        assert!(page.contains(expected), "no {expected:?} in\n{page}");
     }
-    let script = browser.desk.0.lock().unwrap();
-    let [plan] = script.plans.as_slice() else { panic!("{:?}", script.plans) };
+    let state = browser.backend.0.lock().unwrap();
+    let [plan] = state.plans.as_slice() else { panic!("{:?}", state.plans) };
     assert_eq!((plan.to.as_str(), plan.reason.as_str(), plan.observe), ("db1", "patching", true));
     assert_eq!(
         (plan.inputs.len(), plan.inputs["mode"].as_str(), plan.overrides["window"].as_str()),
@@ -46,83 +46,83 @@ async fn a_plan_is_shown_whole_and_asks_for_what_was_wished() {
 }
 
 #[tokio::test]
-async fn what_was_shown_is_what_is_started_and_once() {
-    let (browser, base) = Browser::inside(reader(Role::Operator)).await;
+async fn start_submits_displayed_plan_with_stable_request_id() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
     let id = page.field("plan");
     for _ in 0..2 {
         let fields = [("plan", id.as_str()), ("reason", "patching pomdb1")];
-        let led = browser.post(&format!("{base}/start"), &fields).await.expect(StatusCode::SEE_OTHER);
-        assert_eq!(led.header(header::LOCATION), format!("{base}/run/pom-17"));
+        let redirect = browser.post(&format!("{base}/start"), &fields).await.expect(StatusCode::SEE_OTHER);
+        assert_eq!(redirect.header(header::LOCATION), format!("{base}/run/pom-17"));
     }
-    let script = browser.desk.0.lock().unwrap();
-    let mut plan = documents::plan(Kind::Planned).plan;
+    let state = browser.backend.0.lock().unwrap();
+    let mut plan = documents::plan(RunbookKind::Planned).plan;
     plan.reason = "patching pomdb1".into();
-    for start in &script.starts {
+    for start in &state.starts {
         assert_eq!((&start.digest, start.accepted_data_loss.as_str()), (&plan.digest().0, ""));
         assert_eq!(start.plan.as_ref().unwrap().reason, plan.reason);
-        assert_eq!(start.request_id, script.starts[0].request_id);
+        assert_eq!(start.request_id, state.starts[0].request_id);
     }
-    assert_eq!(script.starts.len(), 2);
+    assert_eq!(state.starts.len(), 2);
 }
 
 #[tokio::test]
-async fn a_start_without_an_answer_leads_to_its_run_when_it_is_sent_again() {
-    let (browser, base) = Browser::inside(reader(Role::Operator)).await;
+async fn resent_start_request_redirects_to_original_run() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
     let (id, start) = (page.field("plan"), format!("{base}/start"));
     let fields = [("plan", id.as_str()), ("reason", "patching pomdb1")];
-    browser.desk.0.lock().unwrap().refuses = Some(Fault::new("BTN-0805", "nobody can tell.", "Look."));
+    browser.backend.0.lock().unwrap().rejection = Some(Fault::new("BTN-0805", "nobody can tell.", "Look."));
     let unknown = browser.post(&start, &fields).await.expect(StatusCode::SERVICE_UNAVAILABLE);
     assert!(unknown.body.contains(&format!("action=\"{start}\"")), "{}", unknown.body);
     let [plan, reason] = ["plan", "reason"].map(|name| unknown.field(name));
-    assert_eq!([plan, reason], fields.map(|(_, value)| value.to_owned()), "one button sends it again");
-    browser.desk.0.lock().unwrap().refuses = None;
-    // It had begun, and has moved the role since.
-    browser.desk.0.lock().unwrap().plan.plan.epoch = Epoch(9);
-    let led = browser.post(&start, &fields).await.expect(StatusCode::SEE_OTHER);
-    assert_eq!(led.header(header::LOCATION), format!("{base}/run/pom-17"));
-    let script = browser.desk.0.lock().unwrap();
-    assert_eq!(script.starts[0], script.starts[1]);
+    assert_eq!([plan, reason], fields.map(|(_, value)| value.to_owned()), "the button resends the same fields");
+    browser.backend.0.lock().unwrap().rejection = None;
+    // The first request did start the run, which has since moved the role.
+    browser.backend.0.lock().unwrap().plan.plan.epoch = Epoch(9);
+    let redirect = browser.post(&start, &fields).await.expect(StatusCode::SEE_OTHER);
+    assert_eq!(redirect.header(header::LOCATION), format!("{base}/run/pom-17"));
+    let state = browser.backend.0.lock().unwrap();
+    assert_eq!(state.starts[0], state.starts[1]);
 }
 
 #[tokio::test]
-async fn a_plan_that_is_another_one_by_now_is_shown_anew_and_not_started() {
-    let (browser, base) = Browser::inside(reader(Role::Operator)).await;
+async fn outdated_plan_is_redisplayed_instead_of_started() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
-    browser.desk.0.lock().unwrap().plan.plan.epoch = Epoch(9);
+    browser.backend.0.lock().unwrap().plan.plan.epoch = Epoch(9);
     let id = page.field("plan");
     let fields = [("plan", id.as_str()), ("reason", "patching")];
-    let anew = browser.post(&format!("{base}/start"), &fields).await.expect(StatusCode::CONFLICT);
-    assert!(anew.body.contains("BTN-0102") && anew.body.contains("from epoch 9"), "{}", anew.body);
-    assert_ne!(anew.field("plan"), id);
-    let wish = format!("method=\"get\" action=\"{base}/group/pom/plan/switchover\"");
-    assert!(anew.body.contains(&wish), "another plan is asked for where plans are: {}", anew.body);
-    assert!(browser.desk.0.lock().unwrap().starts.is_empty());
-    // One that nobody has seen starts nothing either.
+    let response = browser.post(&format!("{base}/start"), &fields).await.expect(StatusCode::CONFLICT);
+    assert!(response.body.contains("BTN-0102") && response.body.contains("from epoch 9"), "{}", response.body);
+    assert_ne!(response.field("plan"), id);
+    let query = format!("method=\"get\" action=\"{base}/group/pom/plan/switchover\"");
+    assert!(response.body.contains(&query), "the options form must target the plan page: {}", response.body);
+    assert!(browser.backend.0.lock().unwrap().starts.is_empty());
+    // An unknown plan ID does not start a run either.
     let unknown = browser.post(&format!("{base}/start"), &[("plan", "0")]).await.expect(StatusCode::CONFLICT);
     assert!(unknown.body.contains("BTN-0286"), "{}", unknown.body);
 }
 
 #[tokio::test]
-async fn a_move_that_somebody_else_has_made_is_taken_over_in_every_group() {
-    let (browser, base) = Browser::inside(reader(Role::Operator)).await;
+async fn plan_for_adopt_runbook_is_available_for_every_group() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/adopt")).await.expect(StatusCode::OK);
     assert!(page.body.contains("<code class=\"soft\">baton adopt pom --reason …</code>"), "{}", page.body);
-    assert_eq!(browser.desk.0.lock().unwrap().plans[0].runbook, "adopt");
+    assert_eq!(browser.backend.0.lock().unwrap().plans[0].runbook, "adopt");
 }
 
 #[tokio::test]
-async fn a_loss_wants_the_typed_name_and_the_coordinators_judge_it() {
-    let (browser, base) = Browser::inside(reader(Role::Operator)).await;
+async fn data_loss_confirmation_is_validated_by_coordinators() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
     {
-        let mut script = browser.desk.0.lock().unwrap();
-        script.plan = documents::plan(Kind::Forced);
-        script.plan.plan.loses_data = true;
-        script.refuses = Some(Fault::new("BTN-0171", "the loss of data is not accepted.", "Read the bill."));
-        script.status.groups[0].runbooks.push(RunbookView {
+        let mut state = browser.backend.0.lock().unwrap();
+        state.plan = documents::plan(RunbookKind::Forced);
+        state.plan.plan.loses_data = true;
+        state.rejection = Some(Fault::new("BTN-0171", "the loss of data is not accepted.", "Read the bill."));
+        state.status.groups[0].runbooks.push(RunbookView {
             name: "failover".parse().unwrap(),
-            kind: Kind::Forced,
+            kind: RunbookKind::Forced,
             description: "Move the database although the old side is lost".into(),
             transfers: true,
             asks: vec![],
@@ -136,22 +136,22 @@ async fn a_loss_wants_the_typed_name_and_the_coordinators_judge_it() {
     let refused = browser.post(&format!("{base}/start"), &[("plan", id.as_str()), ("typed", "pon")]).await;
     let refused = refused.expect(StatusCode::CONFLICT);
     assert!(refused.body.contains("BTN-0171") && refused.body.contains("data-wants=\"pom\""), "{}", refused.body);
-    let script = browser.desk.0.lock().unwrap();
-    assert_eq!(script.starts[0].accepted_data_loss, "pon");
-    assert!(script.plans.iter().all(|plan| plan.accept_data_loss));
+    let state = browser.backend.0.lock().unwrap();
+    assert_eq!(state.starts[0].accepted_data_loss, "pon");
+    assert!(state.plans.iter().all(|plan| plan.accept_data_loss));
 }
 
 #[tokio::test]
-async fn who_only_looks_sees_the_plan_and_a_dead_button() {
-    let (browser, base) = Browser::inside(reader(Role::Viewer)).await;
+async fn viewer_sees_plan_with_disabled_start_button() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Viewer)).await;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
     assert!(page.body.contains("<button class=\"main\" disabled>Start switchover</button>"), "{}", page.body);
-    assert!(page.body.contains("It takes the role operator, and you are viewer"), "{}", page.body);
-    browser.desk.0.lock().unwrap().plan.plan.loses_data = true;
+    assert!(page.body.contains("Requires the operator role; your role is viewer"), "{}", page.body);
+    browser.backend.0.lock().unwrap().plan.plan.loses_data = true;
     let page = browser.get(&format!("{base}/group/pom/plan/switchover")).await.expect(StatusCode::OK);
     assert!(
         page.body.contains("name=\"typed\"") && !page.body.contains("data-wants"),
-        "a name makes it live: {}",
+        "typing the group name would enable the button: {}",
         page.body
     );
 }

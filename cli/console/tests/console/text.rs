@@ -1,23 +1,23 @@
-//! A page as text: its words line by line, and each sign by its name.
+//! Converts an HTML page to plain text, with each icon replaced by its name.
 
-/// Each of these stands on a line of its own.
+/// Block-level tags, each of which starts a new line.
 const BLOCKS: [&str; 19] = [
     "aside", "button", "dd", "details", "div", "dt", "form", "h1", "h2", "header", "label", "li", "main", "p", "pre",
     "section", "summary", "td", "th",
 ];
 
-/// The text between `<main>` and its end.
-pub fn of(page: &str) -> String {
+/// Returns the text content of the `<main>` element.
+pub fn extract_text(page: &str) -> String {
     let (_, main) = page.split_once("<main>").expect("a page has a main part");
-    let (main, _) = main.split_once("</main>").expect("it ends");
+    let (main, _) = main.split_once("</main>").expect("the main element is closed");
     let mut text = String::new();
     for piece in main.split('<') {
-        let (tag, words) = piece.split_once('>').unwrap_or(("", piece));
+        let (tag, content) = piece.split_once('>').unwrap_or(("", piece));
         let name = tag.trim_start_matches('/').split(' ').next().unwrap_or_default();
         if BLOCKS.contains(&name) {
             text.push('\n');
         }
-        // The page's style keeps these apart.
+        // The stylesheet puts space between these inline elements.
         if ["a", "code", "small", "span"].contains(&tag.split(' ').next().unwrap_or_default()) {
             text.push(' ');
         }
@@ -25,7 +25,7 @@ pub fn of(page: &str) -> String {
             let sign = tag.split('"').nth(1).unwrap_or_default();
             text.push_str(&format!("[{}]", sign.trim_start_matches('#')));
         }
-        text.push_str(words);
+        text.push_str(content);
     }
     for (code, sign) in [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&amp;", "&")] {
         text = text.replace(code, sign);

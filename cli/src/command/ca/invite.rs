@@ -1,80 +1,86 @@
-//! `baton ca invite`: prints one line with which a host requests its certificate. The certificate's key never leaves the host.
+//! `baton ca invite`: prints a join token with which a host requests its certificate. The private key never leaves the
+//! host.
 
 use std::{path::PathBuf, time::Duration};
 
 use baton_platform::{
-    ca::{CertificateAuthority, IssueOptions, Ledger},
+    ca::{CaLedger, CertificateAuthority, CertificateOptions},
     clock::SystemClock,
-    identity::{Identity, Name},
+    identity::{Identity, IdentityName},
 };
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::revocations::{AfterRevocation, alternative_names};
-use crate::{command::Session, failure::Failure, settings::Settings, values::span};
+use super::revocations::{AfterRevocationArgs, alternative_names};
+use crate::{command::CliSession, failure::CliError, settings::ConnectionSettings, values::parse_duration};
 
-/// Print one line with which a host or a coordinator asks for its certificate
+/// Print a one-time join token for a host or coordinator
+///
+/// The host uses the token to request its certificate.
 #[derive(Debug, Args)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
-pub struct Invite {
+pub struct CaInviteArgs {
     #[command(subcommand)]
-    whom: Whom,
+    whom: CaInviteTarget,
 }
 
 #[derive(Debug, Subcommand)]
-enum Whom {
+enum CaInviteTarget {
     /// Invite a coordinator
     Coordinator {
-        name: Name,
-        /// A DNS name or IP address under which it is called; repeat it for several
+        name: IdentityName,
+        /// A DNS name or IP address of the coordinator; can be repeated
         #[arg(long = "address", value_name = "HOST", required = true)]
         addresses: Vec<String>,
         #[command(flatten)]
-        terms: Terms,
+        terms: CaInviteOptions,
     },
     /// Invite a host's agent
     Agent {
-        host: Name,
+        host: IdentityName,
         #[command(flatten)]
-        terms: Terms,
+        terms: CaInviteOptions,
     },
 }
 
 #[derive(Debug, Args)]
-struct Terms {
-    /// The authority
+struct CaInviteOptions {
+    /// The CA directory
     #[arg(long, value_name = "DIR", default_value = "ca")]
     ca: PathBuf,
-    /// How long the line can be used, as in 30m or 24h
-    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = span)]
+    /// How long the token is valid, such as 30m or 24h
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_duration)]
     valid: Duration,
     #[command(flatten)]
-    revocation: AfterRevocation,
+    revocation: AfterRevocationArgs,
 }
 
-impl Invite {
-    pub async fn perform(&self, session: &Session) -> Result<(), Failure> {
+impl CaInviteArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<(), CliError> {
         match &self.whom {
-            Whom::Coordinator { name, addresses, terms } => {
+            CaInviteTarget::Coordinator { name, addresses, terms } => {
                 terms.invite(session, &Identity::Coordinator { name: name.clone() }, addresses).await
             }
-            Whom::Agent { host, terms } => terms.invite(session, &Identity::Agent { host: host.clone() }, &[]).await,
+            CaInviteTarget::Agent { host, terms } => {
+                terms.invite(session, &Identity::Agent { host: host.clone() }, &[]).await
+            }
         }
     }
 }
 
-impl Terms {
-    async fn invite(&self, session: &Session, whom: &Identity, addresses: &[String]) -> Result<(), Failure> {
-        let coordinators = Settings::coordinators(&session.global)?;
-        let authority = CertificateAuthority::open(&self.ca)?;
-        let names = alternative_names(addresses, self.revocation.resolve(session, whom, None).await?);
-        let mut ledger = Ledger::open(&self.ca)?;
-        let options = IssueOptions { validity: self.valid };
-        let line = authority.invite(whom, &names, &coordinators, &options, &mut ledger, &SystemClock::new())?;
-        session.data(&json!({"identity": whom.to_string(), "line": *line}), || format!("{}\n", *line))?;
-        session.talk(format!(
-            "Whoever has this line can be {whom}, once. On that host type \"baton-{} join\" and paste it; then, here, \"baton ca sign\".",
-            whom.kind()
+impl CaInviteOptions {
+    async fn invite(&self, session: &CliSession, identity: &Identity, addresses: &[String]) -> Result<(), CliError> {
+        let coordinators = ConnectionSettings::coordinators(&session.global)?;
+        let ca = CertificateAuthority::open(&self.ca)?;
+        let names = alternative_names(addresses, self.revocation.resolve(session, identity, None).await?);
+        let mut ledger = CaLedger::open(&self.ca)?;
+        let options = CertificateOptions { validity: self.valid };
+        let token = ca.invite(identity, &names, &coordinators, &options, &mut ledger, &SystemClock::new())?;
+        session.print_result(&json!({"identity": identity.to_string(), "line": *token}), || format!("{}\n", *token))?;
+        session.print_message(format!(
+            "Keep this token secret: it can be used once to enroll as {identity}. On that host, run \"baton-{} \
+             join\" and paste it. Then run \"baton ca sign\" here.",
+            identity.kind()
         ))
     }
 }

@@ -1,7 +1,8 @@
-//! `baton ca replace`: a new authority takes the place of an old one, and nobody is cut off meanwhile.
+//! `baton ca replace`: rotates the CA without disconnecting any host.
 //!
-//! First everybody learns to trust both. Then agents get certificates of the new authority, and at the end coordinators,
-//! which everybody calls. Each call does what can be done now, so it can be repeated and interrupted.
+//! First, every host and coordinator trusts both CAs. Then agents get certificates from the new CA. Coordinators come
+//! last, because all clients must accept them. Each invocation does what is currently possible, so it is safe to
+//! interrupt and repeat.
 
 use std::{
     collections::BTreeMap,
@@ -11,153 +12,161 @@ use std::{
 
 use baton_model::view::{ClusterView, HostView};
 use baton_platform::{
-    ca::{CERTIFICATE_VALIDITY_DEFAULT, CertificateAuthority, CreateOptions, Standing, Succession},
+    ca::{CERTIFICATE_VALIDITY_DEFAULT, CaOptions, CaRotation, CaTrustState, CertificateAuthority},
     clock::SystemClock,
-    identity::{Identity, Validity, read_certificate},
-    tls::Material,
+    identity::{CertificateValidity, Identity, read_certificate},
+    tls::TlsMaterial,
 };
 use baton_proto::v1::{CertificateRequest, SignRequest, certificates_client::CertificatesClient};
 use clap::Args;
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::{revocations::alternative_names, sign::round};
+use super::{revocations::alternative_names, sign::sign_pending};
 use crate::{
-    client::{Client, Verdict, judge},
-    command::Session,
-    exit::Exit,
-    failure::{Failure, code},
+    client::{CoordinatorClient, RetryDecision, classify_status},
+    command::CliSession,
+    exit::ExitStatus,
+    failure::{CliError, code},
 };
 
-/// A certificate that ends within this time is renewed at once. For a short-lived one that is the last quarter.
-const SOON: Duration = Duration::from_secs(21 * 86_400);
+/// A certificate that expires within this period is renewed immediately. For a short-lived certificate, the period is
+/// the last quarter of its validity.
+const URGENT_RENEWAL_WINDOW: Duration = Duration::from_secs(21 * 86_400);
 
-/// Let a new authority take the place of an old one, in steps that can be repeated
+/// Rotate to a new CA
+///
+/// Each invocation advances the rotation and is safe to repeat.
 #[derive(Debug, Args)]
-pub struct Replace {
-    /// The old authority
+pub struct RotateCaArgs {
+    /// The directory of the old CA
     old: PathBuf,
-    /// The new one; it is made if it is not there
+    /// The directory of the new CA; created if it does not exist
     new: PathBuf,
-    /// The last step: nobody trusts the old authority any more
+    /// Complete the rotation: stop trusting the old CA
     #[arg(long)]
     finish: bool,
-    /// Finish although some have no new certificate: they have to be invited again
+    /// Finish even if some hosts or coordinators have no new certificate; they must be invited again
     #[arg(long, requires = "finish")]
     anyway: bool,
 }
 
-/// Who may have a certificate of the new authority now.
+/// Which identities may currently get a certificate from the new CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
-    /// Some coordinator would not accept it yet.
-    Nobody,
-    /// Coordinators accept it, but not everybody accepts a coordinator that has one.
-    Agents,
-    Everybody,
+pub enum CaRotationPhase {
+    /// At least one coordinator does not trust the new CA yet.
+    Blocked,
+    /// All coordinators trust the new CA, but some clients may not yet accept a coordinator certificate from it.
+    AgentsOnly,
+    Unrestricted,
 }
 
-impl Turn {
-    /// Without a succession, or after it, everybody gets what they ask for.
-    pub async fn now(client: &Client, succession: Option<&Succession>) -> Result<Self, Failure> {
-        match succession.filter(|succession| !succession.is_over()) {
-            Some(succession) => Ok(Progress::ask(client, succession).await?.turn()),
-            None => Ok(Turn::Everybody),
+impl CaRotationPhase {
+    /// Returns the current phase. Unless a rotation is in progress, every request is allowed.
+    pub async fn current(client: &CoordinatorClient, rotation: Option<&CaRotation>) -> Result<Self, CliError> {
+        match rotation.filter(|rotation| !rotation.is_finished()) {
+            Some(rotation) => Ok(CaRotationProgress::fetch(client, rotation).await?.phase()),
+            None => Ok(CaRotationPhase::Unrestricted),
         }
     }
 
-    pub fn is_of(self, request: &CertificateRequest) -> bool {
-        let shown = read_certificate(&request.certificate);
-        let is_urgent = shown.as_ref().is_ok_and(|(whose, validity)| is_urgent(whose, *validity));
+    pub fn allows(self, request: &CertificateRequest) -> bool {
+        let presented = read_certificate(&request.certificate);
+        let is_urgent = presented.as_ref().is_ok_and(|(identity, validity)| is_urgent(identity, *validity));
         match self {
-            Turn::Nobody => is_urgent,
-            Turn::Agents => is_urgent || !matches!(shown, Ok((Identity::Coordinator { .. }, _))),
-            Turn::Everybody => true,
+            CaRotationPhase::Blocked => is_urgent,
+            CaRotationPhase::AgentsOnly => is_urgent || !matches!(presented, Ok((Identity::Coordinator { .. }, _))),
+            CaRotationPhase::Unrestricted => true,
         }
     }
 }
 
-/// Whether somebody has no certificate without a new one, now or soon. That is worse than one that not everybody accepts.
-/// And a lost coordinator, for which the others wait, is replaced by one that is invited.
-fn is_urgent(whose: &Identity, validity: Validity) -> bool {
-    let lasts = validity.ends_unix_s.saturating_sub(validity.begins_unix_s);
-    let soon = SOON.min(Duration::from_secs(lasts.unsigned_abs() / 4));
-    matches!(whose, Identity::Invited { .. }) || !validity.holds_at(SystemTime::now() + soon)
+/// Returns whether the identity needs a certificate urgently, because it has none or its certificate expires soon.
+/// Having no certificate is worse than having one that some peers reject.
+///
+/// Invited identities are urgent too, because the CA rotation may be waiting for a lost coordinator's replacement.
+fn is_urgent(identity: &Identity, validity: CertificateValidity) -> bool {
+    let lifetime = validity.ends_unix_s.saturating_sub(validity.begins_unix_s);
+    let window = URGENT_RENEWAL_WINDOW.min(Duration::from_secs(lifetime.unsigned_abs() / 4));
+    matches!(identity, Identity::Invited { .. }) || !validity.is_valid_at(SystemTime::now() + window)
 }
 
-/// How far everybody has followed the new authority.
+/// The rotation state of every coordinator and host.
 #[derive(Debug, Serialize)]
-struct Progress {
-    /// As in `agent/db1`; none for whom no coordinator has heard.
-    standings: BTreeMap<String, Option<Standing>>,
+struct CaRotationProgress {
+    /// The CA trust state of each identity, such as `agent/db1`. The value is `None` if no coordinator has a report
+    /// from that identity.
+    standings: BTreeMap<String, Option<CaTrustState>>,
     finished: bool,
 }
 
-impl Progress {
-    /// Tells every coordinator of the succession, and asks who trusts which authorities.
-    async fn ask(client: &Client, succession: &Succession) -> Result<Self, Failure> {
-        let mut asking = client.clone();
-        let cluster: ClusterView = asking.list("members", "").await?;
-        let hosts: Vec<HostView> = asking.list("hosts", "").await?;
+impl CaRotationProgress {
+    /// Announces the rotation to every coordinator, and collects which CAs each identity trusts.
+    async fn fetch(client: &CoordinatorClient, rotation: &CaRotation) -> Result<Self, CliError> {
+        let mut list_client = client.clone();
+        let cluster: ClusterView = list_client.list("members", "").await?;
+        let hosts: Vec<HostView> = list_client.list("hosts", "").await?;
         let coordinators = cluster.members.iter().map(|member| format!("coordinator/{}", member.name));
         let names = coordinators.chain(hosts.iter().map(|host| format!("agent/{}", host.name)));
-        let mut standings: BTreeMap<String, Option<Standing>> = names.map(|name| (name, None)).collect();
-        for (_, channel) in client.each() {
-            let question =
-                SignRequest { succession: succession.to_json().into(), survey: true, ..SignRequest::default() };
-            let reply = match timeout(client.timeout(), CertificatesClient::new(channel).sign(question)).await {
+        let mut trust_states: BTreeMap<String, Option<CaTrustState>> = names.map(|name| (name, None)).collect();
+        for (_, channel) in client.all_channels() {
+            let request = SignRequest { succession: rotation.to_json().into(), survey: true, ..SignRequest::default() };
+            let reply = match timeout(client.timeout(), CertificatesClient::new(channel).sign(request)).await {
                 Ok(Ok(reply)) => reply.into_inner(),
-                Ok(Err(status)) => match judge(&status) {
-                    Verdict::Final(failure) => return Err(failure),
-                    Verdict::Follow(_) | Verdict::Elsewhere { .. } => continue,
+                Ok(Err(status)) => match classify_status(&status) {
+                    RetryDecision::Final(failure) => return Err(failure),
+                    RetryDecision::Redirect(_) | RetryDecision::TryAnother { .. } => continue,
                 },
                 Err(_) => continue,
             };
             for trust in reply.trust {
                 let name = trust.identity.strip_prefix("baton://").unwrap_or_default();
-                if let Some(known) = standings.get_mut(name) {
-                    // Another coordinator may have heard less.
-                    *known = (*known).max(Some(succession.standing(&trust.authorities)));
+                if let Some(known) = trust_states.get_mut(name) {
+                    // Keep the most advanced CA trust state reported for this identity, because some coordinators may
+                    // hold older reports.
+                    *known = (*known).max(Some(rotation.progress(&trust.authorities)));
                 }
             }
         }
-        Ok(Self { standings, finished: succession.is_over() })
+        Ok(Self { standings: trust_states, finished: rotation.is_finished() })
     }
 
-    /// Those whose standing is as given.
-    fn of(&self, is_one: impl Fn(&str, Option<Standing>) -> bool) -> Vec<&str> {
-        let ones = self.standings.iter().filter(|(name, standing)| is_one(name, **standing));
-        ones.map(|(name, _)| name.as_str()).collect()
+    /// Returns the identities whose state matches the predicate.
+    fn names_where(&self, predicate: impl Fn(&str, Option<CaTrustState>) -> bool) -> Vec<&str> {
+        let matching = self.standings.iter().filter(|(name, state)| predicate(name, **state));
+        matching.map(|(name, _)| name.as_str()).collect()
     }
 
-    fn turn(&self) -> Turn {
-        let unready = self.of(|name, standing| is_coordinator(name) && standing < Some(Standing::Both));
-        if unready.is_empty() { Turn::Agents } else { Turn::Nobody }
+    fn phase(&self) -> CaRotationPhase {
+        let unready = self.names_where(|name, state| is_coordinator(name) && state < Some(CaTrustState::Both));
+        if unready.is_empty() { CaRotationPhase::AgentsOnly } else { CaRotationPhase::Blocked }
     }
 
-    /// Those who would be cut off if the old authority ended now.
-    fn late(&self) -> Vec<&str> {
-        self.of(|name, standing| standing < Some(if is_coordinator(name) { Standing::Both } else { Standing::New }))
+    /// Returns the identities that would be disconnected if the old CA were distrusted now.
+    fn lagging(&self) -> Vec<&str> {
+        self.names_where(|name, state| {
+            state < Some(if is_coordinator(name) { CaTrustState::Both } else { CaTrustState::New })
+        })
     }
 
-    /// Whether most coordinators would go on without the old authority.
+    /// Whether a majority of coordinators would keep working without the old CA.
     fn has_majority(&self) -> bool {
-        let ready = self.of(|name, standing| is_coordinator(name) && standing >= Some(Standing::Both)).len();
-        ready * 2 > self.of(|name, _| is_coordinator(name)).len()
+        let ready = self.names_where(|name, state| is_coordinator(name) && state >= Some(CaTrustState::Both)).len();
+        ready * 2 > self.names_where(|name, _| is_coordinator(name)).len()
     }
 
-    fn told(&self) -> String {
+    fn format_summary(&self) -> String {
         let parts = [
-            (Some(Standing::New), "with a certificate of the new authority"),
-            (Some(Standing::Both), "trust both authorities"),
-            (Some(Standing::Old), "trust only the old one"),
-            (None, "not heard"),
+            (Some(CaTrustState::New), "have a certificate from the new CA"),
+            (Some(CaTrustState::Both), "trust both CAs"),
+            (Some(CaTrustState::Old), "trust only the old CA"),
+            (None, "no report"),
         ];
-        let told = parts.into_iter().filter_map(|(wanted, what)| {
-            let names = self.of(|_, standing| standing == wanted);
-            (!names.is_empty()).then(|| format!("{what}: {}\n", names.join(", ")))
+        let lines = parts.into_iter().filter_map(|(wanted, label)| {
+            let names = self.names_where(|_, state| state == wanted);
+            (!names.is_empty()).then(|| format!("{label}: {}\n", names.join(", ")))
         });
-        told.collect()
+        lines.collect()
     }
 }
 
@@ -165,93 +174,98 @@ fn is_coordinator(name: &str) -> bool {
     name.starts_with("coordinator/")
 }
 
-impl Replace {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl RotateCaArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let identity = session.settings()?.identity;
-        let options = CreateOptions::named("baton".parse().expect("it is a name"));
-        let mut succession = Succession::begin(&self.old, &self.new, &options, &SystemClock::new())?;
-        succession.follow(&identity)?;
+        let options = CaOptions::named("baton".parse().expect("the CA name is valid"));
+        let mut rotation = CaRotation::begin(&self.old, &self.new, &options, &SystemClock::new())?;
+        rotation.update_trust_bundle(&identity)?;
         let client = session.client()?;
-        let mut progress = Progress::ask(&client, &succession).await?;
-        let mut turn = if succession.is_over() { Turn::Everybody } else { progress.turn() };
-        if self.finish && !succession.is_over() {
-            self.may_finish(&progress)?;
-            turn = Turn::Everybody;
-            let is_both = |standing: Option<Standing>| standing == Some(Standing::Both);
-            if progress.of(|name, standing| is_coordinator(name) && is_both(standing)).is_empty() {
-                succession.end(&self.new)?;
-                progress = Progress::ask(&client, &succession).await?;
+        let mut progress = CaRotationProgress::fetch(&client, &rotation).await?;
+        let mut phase = if rotation.is_finished() { CaRotationPhase::Unrestricted } else { progress.phase() };
+        if self.finish && !rotation.is_finished() {
+            self.check_can_finish(&progress)?;
+            phase = CaRotationPhase::Unrestricted;
+            let is_both = |state: Option<CaTrustState>| state == Some(CaTrustState::Both);
+            if progress.names_where(|name, state| is_coordinator(name) && is_both(state)).is_empty() {
+                rotation.finish(&self.new)?;
+                progress = CaRotationProgress::fetch(&client, &rotation).await?;
             }
         }
-        let signed = round(&client, &self.new, CERTIFICATE_VALIDITY_DEFAULT, Some(&succession), turn).await?;
-        follow(&identity, &self.new, CERTIFICATE_VALIDITY_DEFAULT, &succession, turn)?;
-        session.data(&progress, || progress.told())?;
-        signed.iter().try_for_each(|one| session.talk(one.told().trim_end()))?;
-        let (exit, next) = self.next(&progress);
-        session.talk(next)?;
+        let signed = sign_pending(&client, &self.new, CERTIFICATE_VALIDITY_DEFAULT, Some(&rotation), phase).await?;
+        rotate_own_identity(&identity, &self.new, CERTIFICATE_VALIDITY_DEFAULT, &rotation, phase)?;
+        session.print_result(&progress, || progress.format_summary())?;
+        signed.iter().try_for_each(|result| session.print_message(result.format_line().trim_end()))?;
+        let (exit, next) = self.next_step(&progress);
+        session.print_message(next)?;
         Ok(exit)
     }
 
-    fn may_finish(&self, progress: &Progress) -> Result<(), Failure> {
-        let late = progress.late();
+    fn check_can_finish(&self, progress: &CaRotationProgress) -> Result<(), CliError> {
+        let late = progress.lagging();
         if late.is_empty() {
             return Ok(());
         }
         if self.anyway {
-            return if progress.has_majority() { Ok(()) } else { Err(too_early()) };
+            return if progress.has_majority() { Ok(()) } else { Err(no_majority_error()) };
         }
-        Err(Failure::new(
-            Exit::Refused,
-            code::OLD_AUTHORITY,
-            format!("without the old authority these would be cut off: {}.", late.join(", ")),
-            "See that they run, in this version, and repeat the command without --finish until they have followed. With \
-             --anyway they are left behind, and have to be invited again.",
+        Err(CliError::new(
+            ExitStatus::Refused,
+            code::OLD_CA_STILL_NEEDED,
+            format!("cannot finish the CA rotation, because these would be disconnected: {}.", late.join(", ")),
+            "Check that they are running this version, and repeat the command without --finish until they \
+             have switched. With --anyway they are disconnected and must be invited again.",
         ))
     }
 
-    /// What there is to do now.
-    fn next(&self, progress: &Progress) -> (Exit, String) {
+    /// Returns the exit code and the operator's next step.
+    fn next_step(&self, progress: &CaRotationProgress) -> (ExitStatus, String) {
         let new = self.new.display();
         if progress.finished {
-            let done = "The old authority is trusted no more, within minutes everywhere. Its directory can be deleted.";
-            return (Exit::Done, done.to_owned());
+            let done = "The old CA is no longer trusted; this takes effect everywhere within minutes. You can delete \
+             its directory.";
+            return (ExitStatus::Done, done.to_owned());
         }
         if self.finish {
-            return (Exit::Waiting, "Coordinators get their certificates now. Repeat this in a minute.".to_owned());
+            return (
+                ExitStatus::Waiting,
+                "Coordinators are now getting their certificates. Repeat this command in a minute.".to_owned(),
+            );
         }
-        if !progress.late().is_empty() {
-            let next = "Repeat this: coordinators and hosts hear of the new authority within five minutes, and then ask for \
-                        certificates.";
-            return (Exit::Waiting, next.to_owned());
+        if !progress.lagging().is_empty() {
+            let next = "Repeat this command: coordinators and hosts learn of the new CA within five minutes, and then \
+             request certificates.";
+            return (ExitStatus::Waiting, next.to_owned());
         }
         let next = format!(
-            "Every host is ready. Make a new identity for each operator: \"baton ca operator NAME --role ROLE --ca {new} --replace\". \
-             Then repeat this with --finish."
+            "All hosts are ready. Issue a new certificate for each operator: \"baton ca operator NAME \
+             --role ROLE --ca {new} --replace\". Then repeat this command with --finish."
         );
-        (Exit::Done, next)
+        (ExitStatus::Done, next)
     }
 }
 
-fn too_early() -> Failure {
-    Failure::new(
-        Exit::Refused,
-        code::OLD_AUTHORITY,
-        "most coordinators do not trust the new authority yet, and without them everybody would be cut off.",
+fn no_majority_error() -> CliError {
+    CliError::new(
+        ExitStatus::Refused,
+        code::OLD_CA_STILL_NEEDED,
+        "cannot finish the CA rotation: a majority of coordinators must trust the new CA first, or all \
+         clients would be disconnected.",
         "Repeat the command without --finish until they do.",
     )
 }
 
-/// Lets the identity with which a command asks follow the new authority. It has no process that would do that.
-pub fn follow(
+/// Moves the CLI's own certificate to the new CA. Unlike an agent, the CLI has no daemon to do this.
+pub fn rotate_own_identity(
     identity: &Path,
     ca: &Path,
     validity: Duration,
-    succession: &Succession,
-    turn: Turn,
-) -> Result<(), Failure> {
-    succession.follow(identity)?;
-    let material = Material::load(identity)?;
-    if turn != Turn::Nobody && succession.standing(material.authorities()) != Standing::New {
+    rotation: &CaRotation,
+    phase: CaRotationPhase,
+) -> Result<(), CliError> {
+    rotation.update_trust_bundle(identity)?;
+    let material = TlsMaterial::load(identity)?;
+    if phase != CaRotationPhase::Blocked && rotation.progress(material.authorities()) != CaTrustState::New {
         let (authority, clock) = (CertificateAuthority::open(ca)?, SystemClock::new());
         let options = authority.options_within(validity, &clock);
         let names = alternative_names(&[], material.validity().after_revocation);

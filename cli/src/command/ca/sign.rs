@@ -1,5 +1,5 @@
-//! `baton ca sign` and `baton ca serve`: the authority's machine fetches certificate requests from the coordinators, and brings the
-//! certificates back. Nobody connects to it.
+//! `baton ca sign` and `baton ca serve`: the CA machine polls the coordinators for certificate requests and returns the
+//! signed certificates. It accepts no inbound connections.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,11 +8,11 @@ use std::{
 };
 
 use baton_platform::{
-    address::Address,
-    ca::{Answer, CertificateAuthority, Ledger, Succession},
+    address::HostPort,
+    ca::{CaLedger, CaRotation, CertificateAuthority, CertificateSigningDecision},
     clock::SystemClock,
-    identity::{PeerError, Revoked, read_certificate},
-    tls::Material,
+    identity::{PeerAuthError, RevocationList, read_certificate},
+    tls::TlsMaterial,
 };
 use baton_proto::v1::{CertificateAnswer, CertificateRequest, SignRequest, certificates_client::CertificatesClient};
 use clap::Args;
@@ -21,234 +21,245 @@ use tokio::time::timeout;
 use tonic::{Code, transport::Channel};
 
 use super::{
-    replace::{Turn, follow},
+    replace::{CaRotationPhase, rotate_own_identity},
     revocations::{self, alternative_names},
     validity,
 };
 use crate::{
-    client::{Client, Verdict, judge},
-    command::Session,
-    exit::Exit,
-    failure::{Failure, code},
+    client::{CoordinatorClient, RetryDecision, classify_status},
+    command::CliSession,
+    exit::ExitStatus,
+    failure::{CliError, code},
 };
 
-/// The time between two rounds of `serve`.
-const SERVE_EVERY: Duration = Duration::from_secs(10);
+/// The poll interval of `serve`.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Sign the certificates that hosts and coordinators have asked for
+/// Sign pending certificate requests from hosts and coordinators
 #[derive(Debug, Args)]
-pub struct Sign {
-    /// The authority
+pub struct CaSignArgs {
+    /// The CA directory
     #[arg(long, value_name = "DIR", default_value = "ca")]
     ca: PathBuf,
-    /// How long the certificates are valid, in days
+    /// The validity period of the certificates, in days
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u64).range(1..))]
     days: u64,
 }
 
-/// Sign them until it is ended, so that certificates renew themselves
+/// Keep signing certificate requests, for automatic renewal
 #[derive(Debug, Args)]
-pub struct Serve {
-    /// The authority
+pub struct CaServeArgs {
+    /// The CA directory
     #[arg(long, value_name = "DIR", default_value = "ca")]
     ca: PathBuf,
-    /// How long the certificates are valid, in days
+    /// The validity period of the certificates, in days
     #[arg(long, value_name = "DAYS", default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..))]
     days: u64,
 }
 
-/// The result of one request.
+/// The outcome of one certificate request.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Signed {
+pub(super) struct CertificateSigningOutcome {
     #[serde(skip_serializing_if = "Option::is_none")]
     identity: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     refused: Option<String>,
 }
 
-impl Signed {
-    pub(super) fn told(&self) -> String {
+impl CertificateSigningOutcome {
+    pub(super) fn format_line(&self) -> String {
         match (&self.identity, &self.refused) {
-            (Some(identity), _) => format!("{identity} is signed\n"),
-            (None, why) => format!("refused: {}\n", why.as_deref().unwrap_or_default()),
+            (Some(identity), _) => format!("signed {identity}\n"),
+            (None, reason) => format!("refused: {}\n", reason.as_deref().unwrap_or_default()),
         }
     }
 }
 
-impl Sign {
-    pub async fn perform(&self, session: &Session) -> Result<(), Failure> {
+impl CaSignArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<(), CliError> {
         let client = session.client()?;
-        let succession = Succession::read(&self.ca)?;
-        let turn = Turn::now(&client, succession.as_ref()).await?;
-        if turn != Turn::Everybody {
-            session.talk(
-                "This authority takes the place of another, and some certificates wait for that: see \"baton ca replace --help\".",
+        let rotation = CaRotation::read(&self.ca)?;
+        let phase = CaRotationPhase::current(&client, rotation.as_ref()).await?;
+        if phase != CaRotationPhase::Unrestricted {
+            session.print_message(
+                "A CA rotation is in progress, so some certificate requests are deferred. See \"baton ca replace --help\".",
             )?;
         }
-        let signed = round(&client, &self.ca, validity(self.days), succession.as_ref(), turn).await?;
+        let signed = sign_pending(&client, &self.ca, validity(self.days), rotation.as_ref(), phase).await?;
         if signed.is_empty() {
-            session.talk("Nobody asks for a certificate.")?;
+            session.print_message("No certificate requests are pending.")?;
         }
-        session.data(&signed, || signed.iter().map(Signed::told).collect())
+        session.print_result(&signed, || signed.iter().map(CertificateSigningOutcome::format_line).collect())
     }
 }
 
-impl Serve {
-    pub async fn perform(&self, session: &Session) -> Result<(), Failure> {
-        // Faults that are there from the start end the command at once, so that whoever has started it sees them, and systemd too.
+impl CaServeArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<(), CliError> {
+        // Fail immediately on startup errors, so that the operator and systemd see them.
         CertificateAuthority::open(&self.ca)?;
-        Material::load(&session.settings()?.identity)?;
-        let mut said = String::new();
+        TlsMaterial::load(&session.settings()?.identity)?;
+        let mut last_error = String::new();
         loop {
-            match self.round(session).await {
+            match self.poll_once(session).await {
                 Ok(signed) => {
-                    said.clear();
-                    signed.iter().try_for_each(|one| session.data(one, || one.told()))?;
+                    last_error.clear();
+                    signed.iter().try_for_each(|outcome| session.print_result(outcome, || outcome.format_line()))?;
                 }
-                // The same failure is reported once.
-                Err(failure) if failure.fault.to_string() != said => {
-                    said = failure.fault.to_string();
-                    failure.tell(session.format);
+                // Report a repeated error only once.
+                Err(failure) if failure.fault.to_string() != last_error => {
+                    last_error = failure.fault.to_string();
+                    failure.print(session.format);
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(SERVE_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn round(&self, session: &Session) -> Result<Vec<Signed>, Failure> {
+    async fn poll_once(&self, session: &CliSession) -> Result<Vec<CertificateSigningOutcome>, CliError> {
         let settings = session.settings()?;
-        let succession = Succession::read(&self.ca)?;
-        // This also renews the certificate that the command itself uses, because nobody else would.
-        let material = Material::load(&settings.identity)?;
-        let is_under_way = succession.as_ref().is_some_and(|succession| !succession.is_over());
-        if !is_under_way && material.is_due(SystemTime::now()) {
+        let rotation = CaRotation::read(&self.ca)?;
+        // Also renew the client certificate that this command uses, because no other process renews it.
+        let material = TlsMaterial::load(&settings.identity)?;
+        let is_under_way = rotation.as_ref().is_some_and(|rotation| !rotation.is_finished());
+        if !is_under_way && material.is_renewal_due(SystemTime::now()) {
             let (authority, clock) = (CertificateAuthority::open(&self.ca)?, SystemClock::new());
             let options = authority.options_within(validity(self.days), &clock);
             let names = alternative_names(&[], material.validity().after_revocation);
             let issued = authority.issue(material.identity().clone(), &names, &options, &clock)?;
             issued.replace(&settings.identity)?;
         }
-        let client = Client::open(&settings)?;
-        let turn = Turn::now(&client, succession.as_ref()).await?;
-        if let Some(succession) = &succession {
-            follow(&settings.identity, &self.ca, validity(self.days), succession, turn)?;
+        let client = CoordinatorClient::open(&settings)?;
+        let phase = CaRotationPhase::current(&client, rotation.as_ref()).await?;
+        if let Some(rotation) = &rotation {
+            rotate_own_identity(&settings.identity, &self.ca, validity(self.days), rotation, phase)?;
         }
-        round(&client, &self.ca, validity(self.days), succession.as_ref(), turn).await
+        sign_pending(&client, &self.ca, validity(self.days), rotation.as_ref(), phase).await
     }
 }
 
-/// Every coordinator is asked, because a host may reach another one than this machine does.
-pub(super) async fn round(
-    client: &Client,
+/// Signs the pending requests of every coordinator, because a host may be connected to any of them.
+pub(super) async fn sign_pending(
+    client: &CoordinatorClient,
     ca: &Path,
     validity: Duration,
-    succession: Option<&Succession>,
-    turn: Turn,
-) -> Result<Vec<Signed>, Failure> {
+    rotation: Option<&CaRotation>,
+    phase: CaRotationPhase,
+) -> Result<Vec<CertificateSigningOutcome>, CliError> {
     let authority = CertificateAuthority::open(ca)?;
-    let coordinators = client.each();
-    let patience = client.timeout();
-    let mut desk = Desk {
+    let coordinators = client.all_channels();
+    let request_timeout = client.timeout();
+    let mut signer = CertificateSigner {
         authority,
         ca,
         validity,
-        succession: succession.map(Succession::to_json).unwrap_or_default(),
-        turn,
+        rotation: rotation.map(CaRotation::to_json).unwrap_or_default(),
+        phase,
         coordinators: &coordinators,
-        patience,
+        request_timeout,
         revoked: None,
         answers: BTreeMap::new(),
         signed: Vec::new(),
     };
-    let (mut heard, mut refused, mut unheard) = (false, None, Vec::new());
+    let (mut any_reached, mut refused, mut unreachable) = (false, None, Vec::new());
     for (address, channel) in &coordinators {
-        match desk.visit(channel.clone()).await? {
-            Visit::Done => heard = true,
-            Visit::Refused(failure) => refused = Some(failure),
-            Visit::Unheard(why) => unheard.push(format!("{address}: {why}")),
+        match signer.poll_coordinator(channel.clone()).await? {
+            CertificateRequestPollResult::Done => any_reached = true,
+            CertificateRequestPollResult::Refused(failure) => refused = Some(failure),
+            CertificateRequestPollResult::Unreachable(reason) => unreachable.push(format!("{address}: {reason}")),
         }
     }
-    if heard {
-        return Ok(desk.signed);
+    if any_reached {
+        return Ok(signer.signed);
     }
-    let message = format!("no coordinator can be reached ({}).", unheard.join("; "));
-    let unreached = Failure::new(
-        Exit::Unreachable,
+    let message = format!("no coordinator can be reached ({}).", unreachable.join("; "));
+    let unreached = CliError::new(
+        ExitStatus::Unreachable,
         code::UNREACHABLE,
         message,
-        "Check the addresses, and that this identity is of the same authority.",
+        "Check the addresses, and that the client certificate was issued by the cluster's CA.",
     );
     Err(refused.unwrap_or(unreached))
 }
 
-/// The result of asking one coordinator. None of them holds up the requests that wait with the others.
-enum Visit {
+/// The result of polling one coordinator for certificate requests. A failure on one coordinator does not block the
+/// requests on the others.
+enum CertificateRequestPollResult {
     Done,
-    Refused(Failure),
-    Unheard(String),
+    Refused(CliError),
+    Unreachable(String),
 }
 
-/// Why nothing is signed for somebody whose certificate is revoked.
-fn shut_out(request: &CertificateRequest, revoked: &Revoked) -> Option<String> {
-    let (who, validity) = read_certificate(&request.certificate).ok()?;
-    revoked.covers(&who, validity).then(|| PeerError::Revoked { id: revoked.id_of(&who), who }.to_string())
+/// Returns the rejection reason if the requester's certificate is revoked.
+fn revocation_error(request: &CertificateRequest, revoked: &RevocationList) -> Option<String> {
+    let (identity, validity) = read_certificate(&request.certificate).ok()?;
+    revoked
+        .covers(&identity, validity)
+        .then(|| PeerAuthError::Revoked { id: revoked.id_of(&identity), who: identity }.to_string())
 }
 
-struct Desk<'a> {
+struct CertificateSigner<'a> {
     authority: CertificateAuthority,
     ca: &'a Path,
     validity: Duration,
-    /// For everybody who asks the coordinators.
-    succession: String,
-    turn: Turn,
-    coordinators: &'a [(Address, Channel)],
+    /// The CA rotation as JSON, which the coordinators pass on to their clients.
+    rotation: String,
+    phase: CaRotationPhase,
+    coordinators: &'a [(HostPort, Channel)],
     /// The timeout for each coordinator.
-    patience: Duration,
-    /// Fetched when there is something to sign.
-    revoked: Option<Revoked>,
-    /// The answers by request, because several coordinators have the same one.
+    request_timeout: Duration,
+    /// Fetched lazily, once there is a request to sign.
+    revoked: Option<RevocationList>,
+    /// Cached responses by request, because several coordinators may hold the same request.
     answers: BTreeMap<Vec<u8>, CertificateAnswer>,
-    signed: Vec<Signed>,
+    signed: Vec<CertificateSigningOutcome>,
 }
 
-impl Desk<'_> {
-    /// Brings one coordinator every answer that it waits for. An error concerns this machine alone.
-    async fn visit(&mut self, channel: Channel) -> Result<Visit, Failure> {
+impl CertificateSigner<'_> {
+    /// Answers all pending requests of one coordinator. Returns an error only for local failures.
+    async fn poll_coordinator(&mut self, channel: Channel) -> Result<CertificateRequestPollResult, CliError> {
         let mut coordinator = CertificatesClient::new(channel);
-        let (mut answers, mut brought) = (Vec::new(), BTreeSet::new());
+        let (mut answers, mut handled) = (Vec::new(), BTreeSet::new());
         loop {
-            let question = SignRequest { answers, succession: self.succession.clone().into(), survey: false };
-            let reply = match timeout(self.patience, coordinator.sign(question)).await {
+            let sign_request = SignRequest { answers, succession: self.rotation.clone().into(), survey: false };
+            let reply = match timeout(self.request_timeout, coordinator.sign(sign_request)).await {
                 Ok(Ok(reply)) => reply.into_inner(),
                 Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                    return Ok(Visit::Unheard("it is of an older version".to_owned()));
+                    return Ok(CertificateRequestPollResult::Unreachable("its version is too old".to_owned()));
                 }
-                Ok(Err(status)) => match judge(&status) {
-                    Verdict::Final(failure) => return Ok(Visit::Refused(failure)),
-                    Verdict::Elsewhere { why, .. } => return Ok(Visit::Unheard(why)),
-                    Verdict::Follow(_) => return Ok(Visit::Unheard(status.message().to_owned())),
+                Ok(Err(status)) => match classify_status(&status) {
+                    RetryDecision::Final(failure) => return Ok(CertificateRequestPollResult::Refused(failure)),
+                    RetryDecision::TryAnother { reason, .. } => {
+                        return Ok(CertificateRequestPollResult::Unreachable(reason));
+                    }
+                    RetryDecision::Redirect(_) => {
+                        return Ok(CertificateRequestPollResult::Unreachable(status.message().to_owned()));
+                    }
                 },
-                Err(_) => return Ok(Visit::Unheard("no answer".to_owned())),
+                Err(_) => return Ok(CertificateRequestPollResult::Unreachable("no response".to_owned())),
             };
-            let waiting = reply.waiting.into_iter().filter(|request| brought.insert(request.request.to_vec()));
+            let waiting = reply.waiting.into_iter().filter(|request| handled.insert(request.request.to_vec()));
             let waiting: Vec<CertificateRequest> = waiting.collect();
             if waiting.is_empty() {
-                return Ok(Visit::Done);
+                return Ok(CertificateRequestPollResult::Done);
             }
             let revoked = match self.revoked.take() {
                 Some(revoked) => revoked,
-                None => revocations::fetch(self.coordinators, self.patience).await.unwrap_or_default(),
+                None => revocations::fetch(self.coordinators, self.request_timeout).await.unwrap_or_default(),
             };
-            answers = self.answer(&waiting, &revoked)?;
+            answers = self.answer_requests(&waiting, &revoked)?;
             self.revoked = Some(revoked);
         }
     }
 
-    fn answer(&mut self, waiting: &[CertificateRequest], revoked: &Revoked) -> Result<Vec<CertificateAnswer>, Failure> {
-        let mut ledger = Ledger::open(self.ca)?;
-        let (mut answers, turn) = (Vec::new(), self.turn);
-        for request in waiting.iter().filter(|request| turn.is_of(request)) {
+    fn answer_requests(
+        &mut self,
+        waiting: &[CertificateRequest],
+        revoked: &RevocationList,
+    ) -> Result<Vec<CertificateAnswer>, CliError> {
+        let mut ledger = CaLedger::open(self.ca)?;
+        let (mut answers, phase) = (Vec::new(), self.phase);
+        for request in waiting.iter().filter(|request| phase.allows(request)) {
             let known = self.answers.get(&request.request[..]).cloned();
             let answer = match known {
                 Some(answer) => answer,
@@ -262,25 +273,25 @@ impl Desk<'_> {
     fn sign(
         &mut self,
         request: &CertificateRequest,
-        revoked: &Revoked,
-        ledger: &mut Ledger,
-    ) -> Result<CertificateAnswer, Failure> {
+        revoked: &RevocationList,
+        ledger: &mut CaLedger,
+    ) -> Result<CertificateAnswer, CliError> {
         let mut answer = CertificateAnswer { request: request.request.clone(), ..CertificateAnswer::default() };
-        let judged = match shut_out(request, revoked) {
+        let decision = match revocation_error(request, revoked) {
             Some(refusal) => Err(refusal),
-            None => match self.authority.answer(request, ledger, self.validity, &SystemClock::new())? {
-                Answer::Signed(issued) => Ok(issued),
-                Answer::Refused(refusal) => Err(refusal.to_string()),
+            None => match self.authority.process_request(request, ledger, self.validity, &SystemClock::new())? {
+                CertificateSigningDecision::Signed(issued) => Ok(issued),
+                CertificateSigningDecision::Refused(refusal) => Err(refusal.to_string()),
             },
         };
-        let signed = match judged {
+        let signed = match decision {
             Ok(issued) => {
                 answer.certificate = issued.certificate_pem().to_owned();
-                Signed { identity: Some(issued.identity().to_string()), refused: None }
+                CertificateSigningOutcome { identity: Some(issued.identity().to_string()), refused: None }
             }
             Err(refusal) => {
                 answer.refusal.clone_from(&refusal);
-                Signed { identity: None, refused: Some(refusal) }
+                CertificateSigningOutcome { identity: None, refused: Some(refusal) }
             }
         };
         self.signed.push(signed);

@@ -1,57 +1,57 @@
-//! `baton cluster backup` and `check-backup`: all that the coordinators know, as a file.
+//! `baton cluster backup` and `check-backup`: write and verify a backup of the cluster state.
 //!
-//! The check needs no cluster, because a backup is read when there is none any more.
+//! Verification works offline, because a backup is needed when the cluster is gone.
 
 use std::{fs, path::Path};
 
-use baton_model::backup::{self, About, Unusable};
-use baton_platform::atomic_file::{self, WriteOptions};
+use baton_model::backup::{self, BackupError, BackupManifest};
+use baton_platform::atomic_file::{self, AtomicWriteOptions};
 
-use super::Session;
+use super::CliSession;
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
+    exit::ExitStatus,
+    failure::{CliError, code},
     output::text,
 };
 
-/// An older file of that name is replaced when the new one is whole.
-pub async fn write(session: &Session, path: &Path) -> Result<Exit, Failure> {
+/// Writes a backup. An existing file is replaced only once the new one is complete.
+pub async fn write(session: &CliSession, path: &Path) -> Result<ExitStatus, CliError> {
     let content = session.client()?.backup().await?;
-    backup::read(&content).map_err(|why| unusable("what the coordinators sent", &why, "Try it again."))?;
-    let options = WriteOptions { mode: Some(0o600), ..WriteOptions::default() };
+    backup::read(&content).map_err(|cause| unusable("the data from the coordinators", &cause, "Retry the command."))?;
+    let options = AtomicWriteOptions { mode: Some(0o600), ..AtomicWriteOptions::default() };
     atomic_file::write(path, &content, &options).map_err(|error| {
-        Failure::new(Exit::Usage, code::FILE, format!("{error}."), "Name a file that can be written there.")
+        CliError::new(ExitStatus::Usage, code::FILE, format!("{error}."), "Specify a writable path.")
     })?;
     check(session, path)
 }
 
-pub fn check(session: &Session, path: &Path) -> Result<Exit, Failure> {
+pub fn check(session: &CliSession, path: &Path) -> Result<ExitStatus, CliError> {
     let content = fs::read(path).map_err(|error| {
         let message = format!("cannot read {}: {error}.", path.display());
-        Failure::new(Exit::Usage, code::FILE, message, "Name a file that \"baton cluster backup\" has written.")
+        CliError::new(ExitStatus::Usage, code::FILE, message, "Specify a file written by \"baton cluster backup\".")
     })?;
     let remedy =
-        "Take another one. Each coordinator keeps its own of seven days in the folder \"backups\" of its data.";
-    let unusable = |why: Unusable| unusable(&path.display().to_string(), &why, remedy);
-    let (about, _) = backup::read(&content).map_err(unusable)?;
-    session.data(&about, || sentence(path, &about))?;
+        "Use another backup. Each coordinator keeps seven days of backups under \"backups\" in its data directory.";
+    let unusable = |cause: BackupError| unusable(&path.display().to_string(), &cause, remedy);
+    let (metadata, _) = backup::read(&content).map_err(unusable)?;
+    session.print_result(&metadata, || format_summary(path, &metadata))?;
     let stored = backup::read_audit_trail(&content).map_err(unusable)?.len() as u64;
-    if let Some(head) = about.audit.as_ref().filter(|head| stored < head.lines) {
-        session.talk(format!(
+    if let Some(head) = metadata.audit.as_ref().filter(|head| stored < head.lines) {
+        session.print_message(format!(
             "{} {} contains only {stored} of the {} lines of the audit trail. It can be restored. Keep your exports of the other lines.",
             code::BACKUP_LACKS_AUDIT_LINES,
             path.display(),
             head.lines
         ))?;
     }
-    Ok(Exit::Done)
+    Ok(ExitStatus::Done)
 }
 
-fn sentence(path: &Path, about: &About) -> String {
-    let (path, groups) = (path.display(), text::count(about.groups, "group"));
-    format!("{path} is whole: cluster {} with {groups}, as of {}\n", about.cluster, about.made.utc())
+fn format_summary(path: &Path, metadata: &BackupManifest) -> String {
+    let (path, groups) = (path.display(), text::count(metadata.groups, "group"));
+    format!("{path} is intact: cluster {} with {groups}, as of {}\n", metadata.cluster, metadata.made.utc())
 }
 
-fn unusable(what: &str, why: &Unusable, remedy: &str) -> Failure {
-    Failure::new(Exit::Failed, code::NO_BACKUP, format!("{what} is no whole backup: {why}."), remedy)
+fn unusable(source: &str, error: &BackupError, remedy: &str) -> CliError {
+    CliError::new(ExitStatus::Failed, code::INVALID_BACKUP, format!("{source} is not a valid backup: {error}."), remedy)
 }

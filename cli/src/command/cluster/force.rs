@@ -1,81 +1,84 @@
-//! `baton cluster force-quorum`: one coordinator goes on alone, because the majority is gone for good.
+//! `baton cluster force-quorum`: continues with one coordinator after the majority is permanently lost.
 //!
-//! It is confirmed with the cluster's name and not with yes: it may lose what others acknowledged, and cannot be taken back.
+//! The operator confirms with the cluster name instead of "yes", because this can lose committed changes and is
+//! irreversible.
 
-use baton_model::{outcome::Fault, view::MembersChangeView};
+use baton_model::{outcome::Fault, view::MembershipChangeView};
 use baton_proto::v1::ClusterRequest;
 use clap::Args;
 
-use super::{Session, members};
+use super::{CliSession, members};
 use crate::{
-    exit::Exit,
-    failure::{Failure, code},
+    exit::ExitStatus,
+    failure::{CliError, code},
     output::cluster,
     terminal,
-    values::reason,
+    values::parse_reason,
 };
 
 #[derive(Debug, Args)]
-pub struct ForceQuorum {
-    /// Who goes on: the one that has most of the log
+pub struct ForceQuorumArgs {
+    /// The surviving coordinator: the one with the most complete Raft log
     #[arg(value_name = "COORDINATOR")]
     name: String,
-    /// Those whose disks are lost: all that do not answer
+    /// The coordinators whose disks are permanently lost; every unreachable coordinator must be one of them
     #[arg(long, required = true, value_delimiter = ',', value_name = "COORDINATORS")]
     gone: Vec<String>,
-    /// Why, for the record
-    #[arg(short, long, value_parser = reason)]
+    /// The reason, for the audit trail
+    #[arg(short, long, value_parser = parse_reason)]
     reason: String,
-    /// So many hosts cannot tell, and somebody has looked there
-    #[arg(long, value_name = "HOSTS")]
+    /// The number of unreachable or outdated hosts that you have checked by hand
+    #[arg(long = "unreachable-agents", alias = "unheard", value_name = "HOSTS")]
     unheard: Option<u32>,
-    /// The cluster's name, which is asked for otherwise
+    /// The cluster's name, instead of typing it to confirm
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 }
 
-impl ForceQuorum {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl ForceQuorumArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ClusterRequest {
             verb: "force-quorum".to_owned(),
             to: self.name.clone(),
-            // The list as people write it.
+            // Tolerate spaces and empty items in the list.
             names: self.gone.iter().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect(),
             reason: self.reason.clone(),
             unheard: self.unheard.unwrap_or(0),
             ..ClusterRequest::default()
         };
-        let shown: MembersChangeView = client.cluster(ClusterRequest { dry_run: true, ..request.clone() }).await?;
-        shown.plan.iter().try_for_each(|sentence| session.talk(sentence))?;
+        let preview: MembershipChangeView = client.cluster(ClusterRequest { dry_run: true, ..request.clone() }).await?;
+        preview.plan.iter().try_for_each(|sentence| session.print_message(sentence))?;
         let typed = confirm_with_name(self.cluster.as_deref())?;
-        let _: MembersChangeView = client.cluster(ClusterRequest { typed, ..request }).await?;
-        // The coordinator restarts meanwhile, and leads then.
-        let view = members(&mut client).await.map_err(|failure| self.not_back(failure))?;
-        session.data(&view, || cluster::members(&view, &session.look))?;
-        session.talk("\"baton status\" names the groups of which somebody must say who is primary.")?;
-        Ok(Exit::Done)
+        let _: MembershipChangeView = client.cluster(ClusterRequest { typed, ..request }).await?;
+        // The coordinator restarts and then becomes the leader.
+        let view = members(&mut client).await.map_err(|failure| self.explain_slow_restart(failure))?;
+        session.print_result(&view, || cluster::members(&view, &session.style))?;
+        session.print_message("\"baton status\" lists the groups whose primary you must confirm.")?;
+        Ok(ExitStatus::Done)
     }
 
-    /// The coordinator needs longer than the command waits. The usual remedies are for a change that was not made.
-    fn not_back(&self, failure: Failure) -> Failure {
+    /// Replaces the error's advice when the coordinator's restart takes longer than the timeout. The default advice
+    /// wrongly assumes that force-quorum was not applied.
+    fn explain_slow_restart(&self, failure: CliError) -> CliError {
         let name = &self.name;
         let remedy = format!(
-            "{name} was told to go on alone, and starts again for that: \"baton cluster members\" shows when it leads."
+            "{name} accepted the command and is restarting as the only coordinator. Run \"baton cluster \
+             members\" to see when it is the leader."
         );
-        Failure { exit: failure.exit, fault: Fault { remedy, ..failure.fault } }
+        CliError { exit: failure.exit, fault: Fault { remedy, ..failure.fault } }
     }
 }
 
-/// Asks for the cluster's name, unless `--cluster` gave it.
-pub(super) fn confirm_with_name(given: Option<&str>) -> Result<String, Failure> {
+/// Prompts for the cluster name, unless `--cluster` supplied it.
+pub(super) fn confirm_with_name(given: Option<&str>) -> Result<String, CliError> {
     if let Some(name) = given {
         return Ok(name.to_owned());
     }
-    if !terminal::can_ask() {
-        let remedy = "Nothing was changed. Give --cluster NAME where nobody can type it.";
-        let message = "this wants the cluster's name, and there is no terminal to ask on.";
-        return Err(Failure::new(Exit::Refused, code::NOT_CONFIRMED, message, remedy));
+    if !terminal::is_interactive() {
+        let remedy = "Nothing was changed. Pass --cluster NAME in non-interactive use.";
+        let message = "cannot prompt for the cluster name: there is no terminal.";
+        return Err(CliError::new(ExitStatus::Refused, code::NOT_CONFIRMED, message, remedy));
     }
-    terminal::ask("Type the cluster's name to do it, anything else to leave it: ")
+    terminal::prompt("Type the cluster name to continue, or anything else to cancel: ")
 }

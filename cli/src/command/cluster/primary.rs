@@ -1,28 +1,28 @@
-//! `baton cluster confirm-primary`: says who is primary of a group, after the cluster has begun anew.
+//! `baton cluster confirm-primary`: confirms a group's primary after disaster recovery.
 
 use baton_model::ids::{GroupName, MemberName};
 use baton_proto::v1::ActRequest;
 use clap::Args;
 use serde_json::Value;
 
-use super::Session;
-use crate::{exit::Exit, failure::Failure};
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError};
 
 #[derive(Debug, Args)]
-pub struct ConfirmPrimary {
+pub struct ConfirmPrimaryArgs {
     group: GroupName,
-    /// Who serves now. Elsewhere, what is exclusive is stopped
+    /// The member that is primary now. Exclusive components on other members are stopped
     member: MemberName,
-    /// Why, for the record
+    /// The reason, for the audit trail
     #[arg(short, long)]
     reason: String,
-    /// Also where what is exclusive runs on another member
+    /// Confirm even if an exclusive component is running on another member
     #[arg(long)]
     anyway: bool,
 }
 
-impl ConfirmPrimary {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl ConfirmPrimaryArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ActRequest {
             request_id: client.request_id(),
@@ -34,7 +34,7 @@ impl ConfirmPrimary {
             ..ActRequest::default()
         };
         let done: Value = client.act(request).await?;
-        session.data(&done, || format!("{} is primary of {}\n", self.member, self.group))?;
-        Ok(Exit::Done)
+        session.print_result(&done, || format!("{} is primary of {}\n", self.member, self.group))?;
+        Ok(ExitStatus::Done)
     }
 }

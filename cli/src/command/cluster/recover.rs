@@ -1,27 +1,27 @@
-//! `baton cluster recover`: continues above the generation, epochs and run numbers that the agents report.
+//! `baton cluster recover`: advances the generation, epochs and run numbers past those that the agents report.
 
-use baton_model::view::MembersChangeView;
+use baton_model::view::MembershipChangeView;
 use baton_proto::v1::ClusterRequest;
 use clap::Args;
 
-use super::{Session, force::confirm_with_name};
-use crate::{exit::Exit, failure::Failure, output::cluster, values::reason};
+use super::{CliSession, force::confirm_with_name};
+use crate::{exit::ExitStatus, failure::CliError, output::cluster, values::parse_reason};
 
 #[derive(Debug, Args)]
-pub struct Recover {
+pub struct ClusterRecoverArgs {
     /// The reason, for the audit trail
-    #[arg(short, long, value_parser = reason)]
+    #[arg(short, long, value_parser = parse_reason)]
     reason: String,
     /// Accept this many disconnected hosts, after checking that they reach no other coordinator
-    #[arg(long, value_name = "HOSTS")]
+    #[arg(long = "unreachable-agents", alias = "unheard", value_name = "HOSTS")]
     unheard: Option<u32>,
     /// The cluster's name, instead of typing it to confirm
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 }
 
-impl Recover {
-    pub async fn perform(&self, session: &Session) -> Result<Exit, Failure> {
+impl ClusterRecoverArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
         let mut client = session.client()?;
         let request = ClusterRequest {
             verb: "recover".to_owned(),
@@ -30,14 +30,15 @@ impl Recover {
             request_id: client.request_id(),
             ..ClusterRequest::default()
         };
-        let mut view: MembersChangeView = client.cluster(ClusterRequest { dry_run: true, ..request.clone() }).await?;
-        view.plan.iter().try_for_each(|sentence| session.talk(sentence))?;
+        let mut view: MembershipChangeView =
+            client.cluster(ClusterRequest { dry_run: true, ..request.clone() }).await?;
+        view.plan.iter().try_for_each(|sentence| session.print_message(sentence))?;
         if !view.done {
             let typed = confirm_with_name(self.cluster.as_deref())?;
             view = client.cluster(ClusterRequest { typed, ..request }).await?;
-            session.talk("Recovered. \"baton status\" lists the groups whose primary you must confirm.")?;
+            session.print_message("Recovered. \"baton status\" lists the groups whose primary you must confirm.")?;
         }
-        session.data(&view.cluster, || cluster::members(&view.cluster, &session.look))?;
-        Ok(Exit::Done)
+        session.print_result(&view.cluster, || cluster::members(&view.cluster, &session.style))?;
+        Ok(ExitStatus::Done)
     }
 }

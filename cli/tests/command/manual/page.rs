@@ -1,16 +1,17 @@
-//! What the manual shows as code below one of its headings.
+//! Extracts the code spans under one heading of the manual.
 
-use super::{has, read, word};
+use super::{contains_word, read, search_term};
 
-/// See the module.
-pub struct Page {
-    /// Each heading's own part; the first is that of the heading itself. None: the help of commands, which clap makes.
+/// The code spans of one section of the manual.
+pub struct UserManualSection {
+    /// The title and text of each subsection, starting with the section's own text. `None` for command help, which clap
+    /// generates.
     parts: Option<Vec<(String, String)>>,
 }
 
-impl Page {
-    /// `page`: a Markdown file, a sample, or `COMMAND --help`.
-    pub fn of(page: &str, heading: &str) -> Self {
+impl UserManualSection {
+    /// Loads a section. `page` is a Markdown file, a sample file, or `COMMAND --help`.
+    pub fn load(page: &str, heading: &str) -> Self {
         if page.ends_with("--help") {
             return Self { parts: None };
         }
@@ -41,17 +42,20 @@ impl Page {
         Self { parts: Some(parts) }
     }
 
-    /// Whether the page names an option. A parameter may stand in its action's own part, or in what is said of all beforehand.
-    pub fn names(&self, option: &str) -> bool {
+    /// Whether the page mentions an option. An action parameter may appear in the action's subsection or in the
+    /// introduction.
+    pub fn mentions(&self, option: &str) -> bool {
         let Some(parts) = &self.parts else { return true };
         let (owner, _) = option.rsplit_once('.').unwrap_or_default();
         let has_own = parts.iter().any(|(title, _)| title == owner);
         let mut parts = parts.iter().enumerate();
-        parts.any(|(number, (title, part))| (!has_own || number == 0 || title == owner) && has(part, word(option)))
+        parts.any(|(number, (title, part))| {
+            (!has_own || number == 0 || title == owner) && contains_word(part, search_term(option))
+        })
     }
 }
 
-/// What stands between backticks, and in blocks.
+/// Extracts inline code and indented code blocks.
 fn code(text: &str) -> String {
     let spans = text.split('`').skip(1).step_by(2);
     spans.chain(text.lines().filter(|line| line.starts_with("    "))).collect::<Vec<_>>().join("\n")

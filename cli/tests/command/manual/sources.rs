@@ -1,46 +1,47 @@
-//! Checks that the tests that are named as trials exist, and that they mention the option at all.
+//! Checks that the tests listed in `option-coverage.txt` exist and mention their option.
 
 use std::collections::BTreeMap;
 
-use super::{has, read};
+use super::{contains_word, read};
 
-/// Read once each.
+/// Parsed test source files, cached by path.
 #[derive(Default)]
-pub struct Sources(BTreeMap<String, Source>);
+pub struct TestSourceCache(BTreeMap<String, TestSourceFile>);
 
-/// A file's tests by their names, and everything beside them, which they share.
-struct Source {
+/// A source file, split into test bodies by name and the remaining shared code.
+struct TestSourceFile {
     tests: BTreeMap<String, String>,
     rest: String,
 }
 
-impl Sources {
-    /// Why these tests are no trial of `word`. Each of `tests` is FILE::TEST; the files in `with` may name the word for them.
-    pub fn fault(&mut self, word: &str, tests: &[String], with: &[String]) -> Option<String> {
-        let mut speaks = false;
+impl TestSourceCache {
+    /// Checks that `tests` mention the option keyword `word`, and returns the problem if they do not. Each test is
+    /// given as `FILE::TEST`. A mention in one of the helper files in `with` also counts.
+    pub fn check_coverage(&mut self, word: &str, tests: &[String], with: &[String]) -> Option<String> {
+        let mut is_mentioned = false;
         for test in tests {
             let (file, name) = test.rsplit_once("::").expect("a file and a test");
             let source = self.source(file);
-            let Some(body) = source.tests.get(name) else { return Some(format!("has no trial: there is no {test}")) };
-            speaks |= has(body, word) || has(&source.rest, word);
+            let Some(body) = source.tests.get(name) else { return Some(format!("has no test: {test} does not exist")) };
+            is_mentioned |= contains_word(body, word) || contains_word(&source.rest, word);
         }
         for file in with {
             let source = self.source(file);
-            speaks |= has(&source.rest, word);
+            is_mentioned |= contains_word(&source.rest, word);
         }
-        (!speaks).then(|| format!("has no trial: {word:?} stands nowhere in {}", tests.join(" ")))
+        (!is_mentioned).then(|| format!("has no test: {word:?} does not appear in {}", tests.join(" ")))
     }
 
-    fn source(&mut self, file: &str) -> &Source {
-        self.0.entry(file.to_owned()).or_insert_with(|| Source::of(&read(file)))
+    fn source(&mut self, file: &str) -> &TestSourceFile {
+        self.0.entry(file.to_owned()).or_insert_with(|| TestSourceFile::parse(&read(file)))
     }
 }
 
-impl Source {
-    /// Of formatted text: a function ends with the brace that stands below its beginning.
-    fn of(text: &str) -> Self {
+impl TestSourceFile {
+    /// Parses rustfmt-formatted source, in which a function ends at the first brace with the same indentation.
+    fn parse(text: &str) -> Self {
         let (mut tests, mut rest) = (BTreeMap::new(), String::new());
-        // In a string a new line is written as two letters, which are no part of the word behind them.
+        // Replace newline escapes in strings, so that their `n` does not join the following word.
         let text = text.replace("\\n", " ");
         let mut lines = text.lines();
         let mut is_test = false;
@@ -65,7 +66,7 @@ impl Source {
     }
 }
 
-/// The name of the function that begins here.
+/// Returns the name of the function declared on this line, if any.
 fn function(code: &str) -> Option<&str> {
     code.strip_prefix("async ").unwrap_or(code).strip_prefix("fn ")?.split('(').next()
 }

@@ -1,51 +1,63 @@
-//! Aborts a run. Before the transfer, the steps' undo actions run in reverse order. After it, only
-//! another switchover moves the role back.
+//! Aborts a run. Before the role transfer, the undo actions run in reverse order. After it, only another switchover
+//! moves the role back.
 
 use baton_model::{ids::RunId, outcome::Fault};
 
 use crate::{
-    command::Answer,
+    command::ProposalResult,
+    level::FeatureLevel,
     progress,
-    state::{Phase, Run, State, TaskStatus},
+    state::{ReplicatedState, Run, RunPhase, TaskStatus},
 };
 
-use super::{Context, retry_tasks::is_over, with_run};
+use super::{LogApplyContext, retry_tasks::run_finished_error, with_run};
 
-pub(super) fn abort(state: &mut State, context: &Context<'_>, id: &RunId) -> Result<Answer, Fault> {
+pub(super) fn abort(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &RunId,
+) -> Result<ProposalResult, Fault> {
     with_run(state, id, |state, run| {
-        if run.phase.is_over() {
-            return Err(is_over(run, "abort"));
+        if run.phase.is_finished() {
+            return Err(run_finished_error(run, "abort"));
         }
         if context.author.why.trim().is_empty() {
             return Err(Fault::new("BTN-0122", format!("aborting {id} needs a reason."), "Give one with --reason."));
         }
-        if run.phase == Phase::Aborting {
-            return Ok(Answer::Already);
+        if run.phase == RunPhase::Aborting {
+            return Ok(ProposalResult::Already);
         }
-        if let Phase::AbortHalted { .. } = run.phase {
-            give_up_undo(run)?;
+        if let RunPhase::AbortHalted { .. } = run.phase {
+            abandon_undo(run, context.level)?;
         } else {
             progress::fence_open_tasks(run, context.author.when, context.index);
         }
-        run.phase = Phase::Aborting;
-        run.note(context.author, "abort");
+        run.phase = RunPhase::Aborting;
+        run.record_event(context.author, "abort");
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }
 
-/// A second abort gives up the undo steps that are left. People must do them by hand.
-fn give_up_undo(run: &mut Run) -> Result<(), Fault> {
+/// Handles a second abort of the same run by abandoning the remaining undo steps. An operator must then perform them
+/// manually.
+fn abandon_undo(run: &mut Run, level: FeatureLevel) -> Result<(), Fault> {
     let steps = run.current_steps();
-    let at_work = steps.iter().filter_map(|step| run.steps.get(step)).any(|step| {
+    let is_running = steps.iter().filter_map(|step| run.steps.get(step)).any(|step| {
         step.tasks.iter().any(|task| matches!(task.status, TaskStatus::Due { .. } | TaskStatus::Fencing { .. }))
     });
-    if at_work {
-        let message = format!("an undo step of {} is still at work.", run.id);
+    if is_running {
+        let message =
+            text!(level, undo_running, "cannot abort {run} again: an undo step is still running.", run = run.id);
         return Err(Fault::new(
             "BTN-0118",
             message,
-            format!("Watch it with \"baton watch {}\", and abort then.", run.id),
+            text!(
+                level,
+                undo_running_remedy,
+                "Wait for the step with \"baton watch {run}\", then abort again.",
+                run = run.id
+            ),
         ));
     }
     run.undo = Some(Vec::new());

@@ -1,31 +1,31 @@
-//! A host has the raised fence on disk, and nothing older runs there. The retry, skip or abort that
-//! waited for this takes effect.
+//! Handles a host's acknowledgement that it has persisted the new fence and runs no task from before that fence. The
+//! pending retry, skip or abort then takes effect.
 
 use baton_model::{
     ids::{HostName, RunId, StepId},
-    outcome::{Fault, Outcome},
+    outcome::{Fault, TaskOutcome},
 };
 
 use crate::{
-    command::Answer,
+    command::ProposalResult,
     progress,
-    state::{State, TaskStatus, run::Intent},
+    state::{ReplicatedState, TaskStatus, run::ActionAfterFenceAck},
 };
 
-use super::{Context, with_run};
+use super::{LogApplyContext, with_run};
 
 pub(super) fn acknowledge(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     id: &RunId,
     host: &HostName,
     acknowledged: u64,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(id) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     with_run(state, id, |state, run| {
-        let waiting: Vec<(StepId, Intent)> = run
+        let waiting: Vec<(StepId, ActionAfterFenceAck)> = run
             .steps
             .iter()
             .flat_map(|(step, state)| state.tasks.iter().map(move |task| (step, task)))
@@ -38,19 +38,23 @@ pub(super) fn acknowledge(
             })
             .collect();
         if waiting.is_empty() {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         }
         for (step, intent) in waiting {
             match intent {
-                // The new attempt begins when the run goes on, within the step's `parallel`.
-                Intent::Retry => progress::set(run, &step, host, TaskStatus::Pending),
-                Intent::Skip { why } => progress::set(run, &step, host, TaskStatus::Skipped { why }),
-                // The order was withdrawn before anybody reported how it ended.
-                Intent::Abort => progress::set(run, &step, host, TaskStatus::Ended { outcome: Outcome::Unknown }),
+                // The new attempt starts when the run continues, within the step's `parallel` limit.
+                ActionAfterFenceAck::Retry => progress::set_task_status(run, &step, host, TaskStatus::Pending),
+                ActionAfterFenceAck::Skip { why } => {
+                    progress::set_task_status(run, &step, host, TaskStatus::Skipped { why })
+                }
+                // The run is being aborted, and the task was cancelled before it reported an outcome.
+                ActionAfterFenceAck::Abort => {
+                    progress::set_task_status(run, &step, host, TaskStatus::Ended { outcome: TaskOutcome::Unknown })
+                }
             }
         }
-        run.note(context.author, format!("{host} acknowledged fence {acknowledged}"));
+        run.record_event(context.author, format!("{host} acknowledged fence {acknowledged}"));
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }

@@ -1,68 +1,82 @@
-//! The cause of an automatic run is checked again before the run acts. If it is gone, the run is called off.
+//! Rechecks the cause of an automatic run before the run acts. If the cause has cleared, the run is canceled.
 
 use baton_model::{ids::RunId, outcome::Fault};
 
 use crate::{
-    command::Answer,
+    command::ProposalResult,
     progress,
-    state::{Limited, Phase, Run, State, automatic::WORDS_BYTES_MAX},
+    state::{AutomaticFailoverLockout, ReplicatedState, Run, RunPhase, automatic::TEXT_BYTES_MAX},
 };
 
-use super::{Context, with_run};
+use super::{LogApplyContext, with_run};
 
-/// The cause still exists, and the run may act. From here on the group is limited, however the run
-/// ends, so that no second automatic run follows.
-pub(super) fn confirm(state: &mut State, context: &Context<'_>, id: &RunId, evidence: &str) -> Result<Answer, Fault> {
+/// Confirms that the failure behind an automatic run still exists, and lets the run proceed. Whatever the run's
+/// outcome, further automatic runs stay blocked for the group.
+pub(super) fn confirm(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &RunId,
+    evidence: &str,
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(id) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     with_run(state, id, |state, run| {
-        if run.phase != Phase::Checking {
-            return Ok(Answer::Already);
+        if run.phase != RunPhase::Checking {
+            return Ok(ProposalResult::Already);
         }
-        // An operator has paused the group since the run started, and that comes before a
-        // coordinator's decision.
+        // An operator paused automatic failover after the run started. That takes precedence over the coordinator's
+        // decision.
         if let Some(paused) = state.groups.get(&id.group).and_then(|group| group.automatic.paused.clone()) {
-            end(state, context, run, &format!("{} paused the group: {}", paused.who, paused.why));
-            return Ok(Answer::Done);
+            finish_canceled(state, context, run, &format!("{} paused the group: {}", paused.who, paused.why));
+            return Ok(ProposalResult::Done);
         }
-        let evidence = within(evidence);
-        run.note(context.author, format!("still so: {evidence}"));
+        let evidence = truncate_text(evidence);
+        run.record_event(
+            context.author,
+            text!(context.level, failure_confirmed, "failure confirmed: {evidence}", evidence),
+        );
         if let Some(group) = state.groups.get_mut(&id.group) {
             group.automatic.fired = Some(context.author.when);
-            group.automatic.limited = Some(Limited { by: id.clone(), since: context.author.when, why: evidence });
+            group.automatic.limited =
+                Some(AutomaticFailoverLockout { by: id.clone(), since: context.author.when, why: evidence });
         }
-        run.phase = Phase::Running;
+        run.phase = RunPhase::Running;
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }
 
-pub(super) fn call_off(state: &mut State, context: &Context<'_>, id: &RunId, why: &str) -> Result<Answer, Fault> {
+pub(super) fn cancel(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &RunId,
+    reason: &str,
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(id) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     with_run(state, id, |state, run| {
-        if run.phase != Phase::Checking {
-            return Ok(Answer::Already);
+        if run.phase != RunPhase::Checking {
+            return Ok(ProposalResult::Already);
         }
-        end(state, context, run, why);
-        Ok(Answer::Done)
+        finish_canceled(state, context, run, reason);
+        Ok(ProposalResult::Done)
     })
 }
 
-fn end(state: &mut State, context: &Context<'_>, run: &mut Run, why: &str) {
-    let note = format!("called off before anything was done: {}", within(why));
+fn finish_canceled(state: &mut ReplicatedState, context: &LogApplyContext<'_>, run: &mut Run, reason: &str) {
+    let note =
+        text!(context.level, run_cancelled, "cancelled before any step ran: {reason}", reason = truncate_text(reason));
     if let Some(group) = state.groups.get_mut(&run.id.group) {
-        group.automatic.judge(context.author.when, format!("{} {note}", run.id));
+        group.automatic.record_decision(context.author.when, format!("{} {note}", run.id));
     }
-    run.note(context.author, note.clone());
-    run.phase = Phase::Aborted { note };
+    run.record_event(context.author, note.clone());
+    run.phase = RunPhase::Aborted { note };
     run.ended = Some(context.author.when);
 }
 
-/// Replicated state stays small.
-pub(super) fn within(words: &str) -> String {
-    let end = (0..=WORDS_BYTES_MAX.min(words.len())).rev().find(|at| words.is_char_boundary(*at)).unwrap_or(0);
-    words[..end].to_owned()
+/// Truncates a text to keep the replicated state small.
+pub(super) fn truncate_text(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }

@@ -1,69 +1,93 @@
-//! A person confirms who is primary after the cluster has begun anew. Until then the group is
-//! unsettled: its hosts get no assignments, and its role does not move.
+//! Handles an operator's confirmation of the primary after disaster recovery. Until then, the group's hosts get no role
+//! assignments and the primary role cannot move.
 //!
-//! No other command changes a primary without a run. Here the role had moved already, and this
-//! state did not know it.
+//! This is the only command that changes the primary without a run, because the role had already moved in the log
+//! entries that were lost.
 
 use baton_model::{
     ids::{Epoch, GroupName, MemberName, RunId},
     outcome::Fault,
-    plan::Plan,
+    plan::ExecutionPlan,
 };
 
 use crate::{
-    command::{Answer, Command},
-    state::{Group, MemberCondition, Run, State, run::Before},
+    command::{LogCommand, ProposalResult},
+    level::FeatureLevel,
+    state::{Group, MemberUnavailability, ReplicatedState, Run, run::GroupBeforeRun},
 };
 
-use super::{Context, no_group, note};
-
-const BECAUSE: &str = "another member was primary when the cluster began anew";
+use super::{LogApplyContext, group_not_found, record_history};
 
 pub(super) fn confirm(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     name: &GroupName,
     member: &MemberName,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     let level = state.level;
-    let group = state.groups.get_mut(name).ok_or_else(|| no_group(name))?;
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
     if !group.definition.members.contains(member) {
         let members: Vec<&str> = group.definition.members.iter().map(MemberName::as_str).collect();
-        let message = format!("{member} is no member of group {name}.");
-        let remedy = format!("There is: {}. If the group's file is newer, apply it first.", members.join(", "));
+        let message = text!(level, not_a_member, "{member} is not a member of group {name}.", member, name);
+        let remedy = text!(
+            level,
+            not_a_member_remedy,
+            "Choose one of: {members}. If the group file has changed, apply it first.",
+            members = members.join(", ")
+        );
         return Err(Fault::new("BTN-0294", message, remedy));
     }
     if group.unsettled.is_none() {
         if group.primary == *member {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         }
         return Err(Fault::new(
             "BTN-0294",
-            format!("{} is primary of {name}, and nothing speaks against it.", group.primary),
-            format!(
-                "Move the role with \"baton switchover {name}\"; if it has moved already, \
-                 \"baton adopt {name} --reason …\"."
+            text!(
+                level,
+                nothing_to_confirm,
+                "{name} needs no confirmation: {primary} is its recorded primary.",
+                name,
+                primary = group.primary
+            ),
+            text!(
+                level,
+                nothing_to_confirm_remedy,
+                "Run \"baton switchover {name}\" to move the role. If it has already moved, run \"baton adopt \
+                 {name} --reason …\".",
+                name
             ),
         ));
     }
     if context.author.why.trim().is_empty() {
-        let message = format!("saying who is primary of {name} needs a reason.");
+        let message = text!(level, confirmation_needs_reason, "confirming the primary of {name} needs a reason.", name);
         return Err(Fault::new("BTN-0122", message, "Give one with --reason."));
     }
     group.unsettled = None;
     group.disputed = None;
     group.revision += 1;
-    note(group, level, context, format!("{member} is primary: said after the cluster had begun anew"));
+    record_history(
+        group,
+        level,
+        context,
+        text!(level, primary_confirmed, "{member} confirmed as primary after disaster recovery", member),
+    );
     if group.primary != *member {
         let run = group.open_run.as_ref().and_then(|id| state.runs.get_mut(id));
-        moved(name, group, run, member, context);
+        record_moved_role(name, group, run, member, context);
     }
-    Ok(Answer::Done)
+    Ok(ProposalResult::Done)
 }
 
-/// The role is not where this state had it. An open run cannot take that back, and goes on only if
-/// this member was its target.
-fn moved(name: &GroupName, group: &mut Group, run: Option<&mut Run>, member: &MemberName, context: &Context<'_>) {
+/// Records that the confirmed primary differs from the one in the recovered state. An unfinished run cannot roll back
+/// that change, and can continue only if the confirmed primary was its target.
+fn record_moved_role(
+    name: &GroupName,
+    group: &mut Group,
+    run: Option<&mut Run>,
+    member: &MemberName,
+    context: &LogApplyContext<'_>,
+) {
     let old = std::mem::replace(&mut group.primary, member.clone());
     group.epoch = Epoch(group.epoch.0 + 1);
     group.primary_since = context.author.when;
@@ -72,70 +96,105 @@ fn moved(name: &GroupName, group: &mut Group, run: Option<&mut Run>, member: &Me
     group.doubted.clear();
     let last = RunId { group: name.clone(), number: group.last_run };
     let by = group.open_run.clone().unwrap_or(last);
-    let detached = MemberCondition::Detached { by, since: context.author.when, because: BECAUSE.to_owned() };
+    let because =
+        text!(context.level, detached_by_recovery, "another member was confirmed as primary after disaster recovery");
+    let detached = MemberUnavailability::Detached { by, since: context.author.when, because };
     group.standings.insert(old, detached);
     if let Some(run) = run {
         run.transferred = true;
-        run.before = Before::default();
-        run.note(context.author, format!("{member} is primary already"));
+        run.before = GroupBeforeRun::default();
+        run.record_event(context.author, format!("{member} is primary already"));
     }
 }
 
-/// Refuses commands that would move the role of an unsettled group, or continue a run that was
-/// planned for another primary.
-pub(super) fn may_act(state: &State, command: &Command) -> Result<(), Fault> {
+/// Rejects commands that would move the role while the primary is unconfirmed, or continue a run planned for another
+/// primary.
+pub(super) fn check_command_allowed(state: &ReplicatedState, command: &LogCommand) -> Result<(), Fault> {
     let (name, run) = match command {
-        Command::StartRun { plan, .. } | Command::StartBooked { plan, .. } => (&plan.group, None),
-        Command::RemoveGroup { group } => (group, None),
-        Command::AbortRun { run } => (&run.group, None),
-        Command::ResumeRun { run } | Command::RetryTasks { run, .. } | Command::SkipTasks { run, .. } => {
-            (&run.group, state.runs.get(run).filter(|run| !run.phase.is_over()))
+        LogCommand::StartRun { plan, .. } | LogCommand::StartBooked { plan, .. } => (&plan.group, None),
+        LogCommand::RemoveGroup { group } => (group, None),
+        LogCommand::AbortRun { run } => (&run.group, None),
+        LogCommand::ResumeRun { run } | LogCommand::RetryTasks { run, .. } | LogCommand::SkipTasks { run, .. } => {
+            (&run.group, state.runs.get(run).filter(|run| !run.phase.is_finished()))
         }
         _ => return Ok(()),
     };
     let Some(group) = state.groups.get(name) else { return Ok(()) };
     let plan = match command {
-        Command::StartRun { plan, .. } | Command::StartBooked { plan, .. } => Some(&**plan),
+        LogCommand::StartRun { plan, .. } | LogCommand::StartBooked { plan, .. } => Some(&**plan),
         _ => run.map(|run| &*run.plan),
     };
-    if let Some(fault) = doubt(name, group).or_else(|| unheard(state, plan?)) {
+    if let Some(fault) =
+        unconfirmed_primary_error(name, group, state.level).or_else(|| blocked_by_other_group(state, plan?))
+    {
         return Err(fault);
     }
     let Some(run) = run else { return Ok(()) };
     let moves = run.plan.transfer_stage().is_some() && !run.phase.is_abort();
-    let goes_on = match run.transferred {
+    let can_continue = match run.transferred {
         true => moves && run.plan.new.as_ref() == Some(&group.primary),
         false => run.plan.old == group.primary,
     };
-    if goes_on {
+    if can_continue {
         return Ok(());
     }
-    let message =
-        format!("{} cannot go on: {} is primary of {name}, and it was made for another one.", run.id, group.primary);
-    Err(Fault::new("BTN-0293", message, format!("End it with \"baton abort {} --reason …\".", run.id)))
+    let message = text!(
+        state.level,
+        planned_for_other_primary,
+        "{run} cannot continue: it was planned for a different primary, and {primary} is now primary \
+                 of {name}.",
+        name,
+        run = run.id,
+        primary = group.primary
+    );
+    Err(Fault::new(
+        "BTN-0293",
+        message,
+        text!(
+            state.level,
+            planned_for_other_primary_remedy,
+            "Abort it with \"baton abort {run} --reason …\".",
+            run = run.id
+        ),
+    ))
 }
 
-/// Why the plan's hosts could not learn what becomes of them: one of their other groups is unsettled,
-/// so they get no assignments. Their agents would stop what the run starts on the new primary.
-pub(super) fn unheard(state: &State, plan: &Plan) -> Option<Fault> {
+/// Returns an error if a host in the plan also belongs to a group whose primary is unconfirmed. Such a host gets no
+/// role assignments, so its agent would stop any service that the run starts there.
+pub(super) fn blocked_by_other_group(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
     let group = state.groups.get(&plan.group)?;
     if group.definition.lease.is_none() && plan.transfer_stage().is_none() {
         return None;
     }
     let others = state.groups.iter().filter(|(name, _)| **name != plan.group);
-    let (other, host) = others.filter(|(_, other)| other.silences_hosts(state.anew)).find_map(|(name, other)| {
-        let host = other.definition.hosts.intersection(&group.definition.hosts).next()?;
-        Some((name, host))
-    })?;
+    let (other, host) =
+        others.filter(|(_, other)| other.blocks_assignments(state.last_recovery)).find_map(|(name, other)| {
+            let host = other.definition.hosts.intersection(&group.definition.hosts).next()?;
+            Some((name, host))
+        })?;
     Some(Fault::new(
         "BTN-0293",
-        format!("{host} is told nothing of {} before somebody has said who is primary of {other}.", plan.group),
-        format!("See who it is, and say so: \"baton cluster confirm-primary {other} MEMBER --reason …\"."),
+        text!(
+            state.level,
+            shared_host_unconfirmed,
+            "{host} receives no updates for {group} until the primary of {other}, which shares this host, \
+                 is confirmed.",
+            host,
+            other,
+            group = plan.group
+        ),
+        text!(
+            state.level,
+            shared_host_unconfirmed_remedy,
+            "Check which member is primary, then run \"baton cluster confirm-primary {other} MEMBER \
+                 --reason …\".",
+            other
+        ),
     ))
 }
 
-/// Why nothing may move in this group. `None` if its primary is certain.
-pub(super) fn doubt(name: &GroupName, group: &Group) -> Option<Fault> {
+/// Returns an error if the group's primary is unconfirmed or disputed.
+pub(super) fn unconfirmed_primary_error(name: &GroupName, group: &Group, level: FeatureLevel) -> Option<Fault> {
     if let Some(evidence) = &group.disputed {
         let message = format!("the recorded state of {name} is outdated: {evidence}.");
         return Some(Fault::new("BTN-0293", message, "Run \"baton cluster recover --reason …\"."));
@@ -143,8 +202,19 @@ pub(super) fn doubt(name: &GroupName, group: &Group) -> Option<Fault> {
     group.unsettled.map(|_| {
         Fault::new(
             "BTN-0293",
-            format!("the cluster has begun anew, and nobody has said since who is primary of {name}."),
-            format!("See who it is, and say so: \"baton cluster confirm-primary {name} MEMBER --reason …\"."),
+            text!(
+                level,
+                primary_unconfirmed,
+                "the primary of {name} has not been confirmed since disaster recovery.",
+                name
+            ),
+            text!(
+                level,
+                primary_unconfirmed_remedy,
+                "Check which member is primary, then run \"baton cluster confirm-primary {name} MEMBER \
+                 --reason …\".",
+                name
+            ),
         )
     })
 }

@@ -1,78 +1,95 @@
-//! A person confirms a step. An approval must come from somebody else than the person who started the run.
+//! Handles an operator's confirmation of a step. An approval must come from someone other than the operator who started
+//! the run.
 
 use baton_model::{
-    author::Author,
+    author::ChangeAuthor,
     ids::{RunId, StepId},
     outcome::Fault,
-    plan::Work,
+    plan::StepOperation,
 };
 
 use crate::{
-    command::Answer,
-    level::Level,
+    command::ProposalResult,
+    level::GatedClusterFeature,
     progress,
-    state::{Run, State, run::Verdict},
+    state::{ReplicatedState, Run, run::StepVerdict},
 };
 
-use super::{Context, with_run};
+use super::{LogApplyContext, with_run};
 
-pub(super) fn confirm(state: &mut State, context: &Context<'_>, id: &RunId, step: &StepId) -> Result<Answer, Fault> {
+pub(super) fn confirm(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &RunId,
+    step: &StepId,
+) -> Result<ProposalResult, Fault> {
     with_run(state, id, |state, run| {
-        let nothing = || {
+        let not_waiting = || {
             Fault::new(
                 "BTN-0116",
-                format!("step {step} of {id} is not waiting for an answer."),
+                text!(
+                    context.level,
+                    not_awaiting_confirmation,
+                    "step {step} of {id} is not waiting for confirmation or approval.",
+                    step,
+                    id
+                ),
                 format!("See what it waits for with \"baton show {id}\"."),
             )
         };
-        if run.phase.is_over() || run.phase.is_abort() {
-            return Err(nothing());
+        if run.phase.is_finished() || run.phase.is_abort() {
+            return Err(not_waiting());
         }
-        let planned = run.planned_step(step).ok_or_else(nothing)?;
+        let planned = run.planned_step(step).ok_or_else(not_waiting)?;
         let approval = match planned.work {
-            Work::Approval { .. } => true,
-            Work::Confirm { .. } => false,
-            Work::Act { .. }
-            | Work::Transfer { .. }
-            | Work::Rejoin { .. }
-            | Work::Detach { .. }
-            | Work::Rearm
-            | Work::ProveUnreachable { .. } => return Err(nothing()),
+            StepOperation::Approval { .. } => true,
+            StepOperation::Confirm { .. } => false,
+            StepOperation::Act { .. }
+            | StepOperation::Transfer { .. }
+            | StepOperation::Rejoin { .. }
+            | StepOperation::Detach { .. }
+            | StepOperation::Rearm
+            | StepOperation::ProveUnreachable { .. } => return Err(not_waiting()),
         };
         if approval {
-            second_person(run, step, context)?;
+            require_second_operator(run, step, context)?;
         }
-        let asked = match &planned.work {
-            Work::Confirm { text } | Work::Approval { text } if state.level >= Level(4) => Some(text.clone()),
+        let prompt = match &planned.work {
+            StepOperation::Confirm { text } | StepOperation::Approval { text }
+                if state.level.has(GatedClusterFeature::DetailedHistory) =>
+            {
+                Some(text.clone())
+            }
             _ => None,
         };
-        let state_of_step = run.steps.get_mut(step).ok_or_else(nothing)?;
+        let step_state = run.steps.get_mut(step).ok_or_else(not_waiting)?;
         let note = if approval { "approved" } else { "confirmed" };
-        match &state_of_step.verdict {
-            Verdict::Waiting => {}
-            // Another person's confirmation, or another reason, goes into the record too.
-            Verdict::Done { by: Some(by), .. } if asked.is_some() && says_more(by, context.author) => {
-                run.note(context.author, format!("{note} step {step} as well"));
-                return Ok(Answer::Done);
+        match &step_state.verdict {
+            StepVerdict::Waiting => {}
+            // If the step is already confirmed, still record a confirmation from another operator or with another
+            // reason.
+            StepVerdict::Done { by: Some(by), .. } if prompt.is_some() && adds_information(by, context.author) => {
+                run.record_event(context.author, format!("{note} step {step} as well"));
+                return Ok(ProposalResult::Done);
             }
-            Verdict::Done { .. } => return Ok(Answer::Already),
-            _ => return Err(nothing()),
+            StepVerdict::Done { .. } => return Ok(ProposalResult::Already),
+            _ => return Err(not_waiting()),
         }
-        state_of_step.verdict = Verdict::Done { note: note.to_owned(), by: Some(context.author.clone()) };
-        state_of_step.ended = Some(context.author.when);
-        let asked = asked.map(|text| format!(": {}", state_of_step.question.as_ref().unwrap_or(&text)));
-        run.note(context.author, format!("{note} step {step}{}", asked.unwrap_or_default()));
+        step_state.verdict = StepVerdict::Done { note: note.to_owned(), by: Some(context.author.clone()) };
+        step_state.ended = Some(context.author.when);
+        let prompt = prompt.map(|text| format!(": {}", step_state.question.as_ref().unwrap_or(&text)));
+        run.record_event(context.author, format!("{note} step {step}{}", prompt.unwrap_or_default()));
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }
 
-fn says_more(before: &Author, now: &Author) -> bool {
+fn adds_information(before: &ChangeAuthor, now: &ChangeAuthor) -> bool {
     !now.why.trim().is_empty() && (&before.who, &before.why) != (&now.who, &now.why)
 }
 
-/// Whoever started the run can neither give an approval nor leave it out.
-pub(super) fn second_person(run: &Run, step: &StepId, context: &Context<'_>) -> Result<(), Fault> {
+/// The operator who started the run can neither give nor skip an approval.
+pub(super) fn require_second_operator(run: &Run, step: &StepId, context: &LogApplyContext<'_>) -> Result<(), Fault> {
     if run.started.who != context.author.who {
         return Ok(());
     }
@@ -82,6 +99,10 @@ pub(super) fn second_person(run: &Run, step: &StepId, context: &Context<'_>) -> 
             "step {step} of {} needs the approval of a second person, and {} started the run.",
             run.id, context.author.who
         ),
-        "Somebody else with the role approver or admin approves it.",
+        text!(
+            context.level,
+            second_person_remedy,
+            "Ask another operator with the approver or admin role to approve it."
+        ),
     ))
 }

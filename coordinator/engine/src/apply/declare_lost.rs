@@ -1,4 +1,4 @@
-//! The member will not come back as it was; the role may move without waiting for it.
+//! Declares a member permanently lost, so that the role can move without waiting for it.
 
 use baton_model::{
     ids::{GroupName, MemberName},
@@ -6,23 +6,23 @@ use baton_model::{
 };
 
 use crate::{
-    command::Answer,
-    level::Level,
-    state::{MemberCondition, State},
+    command::ProposalResult,
+    level::GatedClusterFeature,
+    state::{MemberUnavailability, ReplicatedState},
 };
 
-use super::{Context, define_group::busy, no_group, note};
+use super::{LogApplyContext, define_group::group_busy, group_not_found, record_history};
 
 pub(super) fn declare(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     name: &GroupName,
     member: &MemberName,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     let level = state.level;
-    let group = state.groups.get_mut(name).ok_or_else(|| no_group(name))?;
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
     if let Some(open) = &group.open_run {
-        return Err(busy(name, open));
+        return Err(group_busy(name, open, level));
     }
     if context.author.why.trim().is_empty() {
         return Err(Fault::new(
@@ -39,17 +39,17 @@ pub(super) fn declare(
         ));
     }
     let mut since = context.author.when;
-    if let Some(MemberCondition::Lost { since: before, why }) = group.standings.get(member) {
-        // A new reason replaces the first one. The record has both.
-        if level < Level(4) || *why == context.author.why {
-            return Ok(Answer::Already);
+    if let Some(MemberUnavailability::Lost { since: before, why }) = group.standings.get(member) {
+        // A new reason replaces the old one. The history keeps both.
+        if !level.has(GatedClusterFeature::GroupHistory) || *why == context.author.why {
+            return Ok(ProposalResult::Already);
         }
         since = *before;
     }
-    group.standings.insert(member.clone(), MemberCondition::Lost { since, why: context.author.why.clone() });
+    group.standings.insert(member.clone(), MemberUnavailability::Lost { since, why: context.author.why.clone() });
     group.revision += 1;
-    note(group, level, context, format!("{member} declared lost"));
-    Ok(Answer::Done)
+    record_history(group, level, context, format!("{member} declared lost"));
+    Ok(ProposalResult::Done)
 }
 
 fn join<'a>(members: impl Iterator<Item = &'a MemberName>) -> String {

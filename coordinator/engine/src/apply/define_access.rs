@@ -1,17 +1,17 @@
-//! Applies an access file. The engine only keeps it: rights are checked before an entry is written.
+//! Stores an access file. Permissions are checked before an entry is proposed, not in the engine.
 
 use std::sync::Arc;
 
-use baton_model::access::Access;
+use baton_model::access::AccessRules;
 
-use crate::{command::Answer, state::State};
+use crate::{command::ProposalResult, state::ReplicatedState};
 
-pub(super) fn define(state: &mut State, access: &Access) -> Answer {
-    // A file that names nobody counts as none.
-    let access = (*access != Access::default()).then(|| Arc::new(access.clone()));
+pub(super) fn define(state: &mut ReplicatedState, access: &AccessRules) -> ProposalResult {
+    // An empty access file is the same as none.
+    let access = (*access != AccessRules::default()).then(|| Arc::new(access.clone()));
     if access == state.access {
-        return Answer::Already;
+        return ProposalResult::Already;
     }
     state.access = access;
-    Answer::Done
+    ProposalResult::Done
 }

@@ -1,4 +1,4 @@
-//! Define, change or remove a group. The first definition is epoch 1; later ones never move the role.
+//! Creates, updates or removes a group. The first definition starts at epoch 1. Updates never move the role.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,30 +9,30 @@ use baton_model::{
     ids::{Epoch, GroupName, HostName, MemberName},
     outcome::Fault,
     runbook::ADOPT,
-    time::Span,
+    time::TimeSpan,
 };
 
 use crate::{
     assign,
-    command::{Answer, AsBefore, Definition, LeaseRule},
-    level::Level,
-    state::{Group, REMOVED_MAX, Removed, State},
+    command::{GroupDefinition, GroupLeaseSettings, HostsWithUnchangedLeaseTerms, ProposalResult},
+    level::{FeatureLevel, GatedClusterFeature},
+    state::{Group, REMOVED_MAX, RemovedGroup, ReplicatedState},
 };
 
-use super::{Context, begin_anew::beyond, holding, no_group, note};
+use super::{LogApplyContext, group_not_found, lease_holders, record_history, recover_cluster::jump_counter};
 
-/// For this long after the cluster has begun anew, a group that it does not know may be older than
-/// that, and its file is merely applied again.
-const APPLIED_AGAIN: Span = Span::from_secs(30 * 86_400);
+/// For this long after disaster recovery, a newly applied group is assumed to have possibly existed in the Raft log
+/// entries that were lost.
+const POST_RECOVERY_PERIOD: TimeSpan = TimeSpan::from_secs(30 * 86_400);
 
 pub(super) fn define(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     name: &GroupName,
-    definition: &Definition,
-    as_before: Option<&AsBefore>,
-) -> Result<Answer, Fault> {
-    let defined = (state.level >= Level(3)).then_some(context.index);
+    definition: &GroupDefinition,
+    as_before: Option<&HostsWithUnchangedLeaseTerms>,
+) -> Result<ProposalResult, Fault> {
+    let defined = (state.level.has(GatedClusterFeature::LeaseAcknowledgement)).then_some(context.index);
     if !definition.members.contains(&definition.first_primary) {
         return Err(Fault::new(
             "BTN-0112",
@@ -42,7 +42,7 @@ pub(super) fn define(
     }
     let Some(group) = state.groups.get_mut(name) else {
         let primary = definition.first_primary.clone();
-        // Removing a group and defining it again is no way to move its role.
+        // Removing and recreating a group must not move its role.
         if let Some(last) = state.removed.get(name).and_then(|before| before.primary.as_ref())
             && *last != primary
         {
@@ -53,29 +53,30 @@ pub(super) fn define(
             ));
         }
         let before = state.removed.remove(name);
-        // If the group may be older than the cluster's new beginning, hosts may remember its
-        // numbers, and its role may be elsewhere than the file says.
-        let older = state.anew.filter(|anew| context.author.when.since(anew.at) < APPLIED_AGAIN);
-        let leapt = older.map_or(0, |anew| beyond(0, anew.leap));
-        let (mut automatic, standings) =
+        // A group applied soon after disaster recovery may have existed before it. Hosts may then remember its epoch
+        // and run numbers, and its real primary may differ from the one in the file.
+        let recent_recovery =
+            state.last_recovery.filter(|recovery| context.author.when.since(recovery.at) < POST_RECOVERY_PERIOD);
+        let first_number = recent_recovery.map_or(0, |recovery| jump_counter(0, recovery.leap));
+        let (mut automatic, statuses) =
             before.as_ref().map(|before| (before.automatic.clone(), before.standings.clone())).unwrap_or_default();
-        if older.is_some() && definition.automatic.is_some() {
+        if recent_recovery.is_some() && definition.automatic.is_some() {
             automatic.paused.get_or_insert_with(|| context.author.clone());
         }
-        let revision = before.as_ref().map_or(leapt.max(1), |before| before.revision + 1);
+        let revision = before.as_ref().map_or(first_number.max(1), |before| before.revision + 1);
         state.groups.insert(
             name.clone(),
             Group {
                 definition: Arc::new(definition.clone()),
                 revision,
-                epoch: Epoch(before.as_ref().map_or(leapt.max(1), |before| before.epoch.0 + 1)),
+                epoch: Epoch(before.as_ref().map_or(first_number.max(1), |before| before.epoch.0 + 1)),
                 primary,
                 primary_since: context.author.when,
-                standings,
+                standings: statuses,
                 facts: BTreeMap::new(),
                 samples: BTreeMap::new(),
                 open_run: None,
-                last_run: before.map_or(leapt, |before| before.last_run),
+                last_run: before.map_or(first_number, |before| before.last_run),
                 automatic,
                 alerts: Default::default(),
                 lease_before: None,
@@ -88,53 +89,70 @@ pub(super) fn define(
                 ends: Default::default(),
                 booking: None,
                 drill_put_off: None,
-                unsettled: older.map(|_| context.author.when),
+                unsettled: recent_recovery.map(|_| context.author.when),
                 disputed: None,
                 rollback: None,
                 skipped: BTreeMap::new(),
             },
         );
         if let Some(group) = state.groups.get_mut(name) {
-            note(group, state.level, context, format!("defined, at revision {revision}"));
+            record_history(
+                group,
+                state.level,
+                context,
+                text!(context.level, group_created, "group created at revision {revision}", revision),
+            );
         }
-        return Ok(Answer::Defined { revision });
+        return Ok(ProposalResult::Defined { revision });
     };
     if *group.definition == *definition {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
-    // In an unsettled group it is not known who is primary, and nobody holds a lease.
-    let is_settled = group.unsettled.is_none();
+    // While the primary is unconfirmed, no host holds a lease.
+    let is_confirmed = group.unsettled.is_none();
     if let Some(open) = &group.open_run {
-        // The run cannot be ended before somebody has named the primary, which may have joined the group later than
-        // this state.
-        if is_settled || state.level < Level(6) {
-            return Err(busy(name, open));
+        // Allow the update during an unfinished run if the primary is unconfirmed. The run cannot finish until the
+        // primary is confirmed, and that primary may be a member that the recovered state lacks.
+        if is_confirmed || !state.level.has(GatedClusterFeature::RedefineDuringRecovery) {
+            return Err(group_busy(name, open, context.level));
         }
         if !adds_only(&group.definition, definition) {
-            let remedy = "Apply a file that keeps the members and hosts of before, and adds the new ones. End the run \
-                          once the primary is confirmed, and apply your file then.";
-            return Err(Fault { remedy: remedy.to_owned(), ..busy(name, open) });
+            let remedy = text!(
+                context.level,
+                only_additions_remedy,
+                "Apply a file that only adds members and hosts. Then confirm the primary, finish or abort the \
+                 run, and apply the final file."
+            );
+            return Err(Fault { remedy, ..group_busy(name, open, context.level) });
         }
     }
-    if is_settled && !definition.members.contains(&group.primary) {
+    if is_confirmed && !definition.members.contains(&group.primary) {
         return Err(Fault::new(
             "BTN-0113",
             format!("group {name}: the new definition has no member {}, which is primary now.", group.primary),
             "Move the role to another member first, or keep the member.",
         ));
     }
-    if is_settled && let Some(host) = assign::holders(group).find(|host| leaves(&group.primary, host, definition)) {
+    if is_confirmed
+        && let Some(host) =
+            assign::lease_holders(group).find(|host| host_leaves_primary(&group.primary, host, definition))
+    {
         return Err(Fault::new(
             "BTN-0185",
-            format!(
-                "group {name}: {host} may hold the lease of {}, which is primary now, and the new definition takes it away from it.",
-                group.primary
+            text!(
+                context.level,
+                lease_holder_removed,
+                "group {name}: the new definition removes {host} from the current primary {primary}, but that \
+                 host may still hold the lease.",
+                name,
+                host,
+                primary = group.primary
             ),
-            "Move the role to another member first, and apply the file then.",
+            text!(context.level, lease_holder_removed_remedy, "Move the role to another member, then apply the file."),
         ));
     }
-    group.lease_before = remembered(group.lease_before.take(), &group.definition, definition);
-    holding::redefine(group, definition, as_before, defined);
+    group.lease_before = outstanding_lease(group.lease_before.take(), &group.definition, definition);
+    lease_holders::redefine(group, definition, as_before, defined, context.level);
     group.definition = Arc::new(definition.clone());
     group.revision += 1;
     if !definition.members.contains(&group.primary) {
@@ -151,23 +169,32 @@ pub(super) fn define(
     group.readiness.retain(|runbook, _| definition.runbooks.contains_key(runbook));
     group.ends.retain(|runbook, _| runbook.as_str() == ADOPT || definition.runbooks.contains_key(runbook));
     let revision = group.revision;
-    note(group, state.level, context, format!("defined anew, at revision {revision}"));
-    Ok(Answer::Defined { revision })
+    record_history(
+        group,
+        state.level,
+        context,
+        text!(context.level, group_updated, "group updated to revision {revision}", revision),
+    );
+    Ok(ProposalResult::Defined { revision })
 }
 
-fn adds_only(old: &Definition, new: &Definition) -> bool {
+fn adds_only(old: &GroupDefinition, new: &GroupDefinition) -> bool {
     new.members.is_superset(&old.members) && new.hosts.is_superset(&old.hosts)
 }
 
-/// Whether the new definition takes the host out of the group, or gives it to another member.
-fn leaves(primary: &MemberName, host: &HostName, new: &Definition) -> bool {
+/// Whether the new definition removes the host from the group or moves it to another member.
+fn host_leaves_primary(primary: &MemberName, host: &HostName, new: &GroupDefinition) -> bool {
     let of_others = new.lease.iter().flat_map(|rule| &rule.holders).filter(|(member, _)| *member != primary);
     !new.hosts.contains(host) || of_others.into_iter().any(|(_, hosts)| hosts.contains(host))
 }
 
-/// The leases on which holders may still rely. A file that shortens a lease, drops it or takes
-/// hosts out of it does not shorten what was granted before.
-fn remembered(before: Option<LeaseRule>, old: &Definition, new: &Definition) -> Option<LeaseRule> {
+/// Returns the lease terms that hosts may still rely on after a group update. Leases already granted stay valid even if
+/// the update shortens or removes the lease.
+fn outstanding_lease(
+    before: Option<GroupLeaseSettings>,
+    old: &GroupDefinition,
+    new: &GroupDefinition,
+) -> Option<GroupLeaseSettings> {
     let Some(old) = old.lease.as_ref().filter(|rule| new.lease.as_ref() != Some(rule)) else { return before };
     let Some(mut before) = before else { return Some(old.clone()) };
     before.lease.lasts = before.lease.lasts.max(old.lease.lasts);
@@ -178,39 +205,51 @@ fn remembered(before: Option<LeaseRule>, old: &Definition, new: &Definition) -> 
     Some(before)
 }
 
-pub(super) fn remove(state: &mut State, name: &GroupName) -> Result<Answer, Fault> {
-    let group = state.groups.get(name).ok_or_else(|| no_group(name))?;
+pub(super) fn remove(state: &mut ReplicatedState, name: &GroupName) -> Result<ProposalResult, Fault> {
+    let group = state.groups.get(name).ok_or_else(|| group_not_found(name))?;
     if let Some(open) = &group.open_run {
-        return Err(busy(name, open));
+        return Err(group_busy(name, open, state.level));
     }
     if state.removed.len() >= REMOVED_MAX {
         return Err(Fault::new(
             "BTN-0129",
-            format!("{REMOVED_MAX} groups were removed already, and their names are remembered."),
-            "Define a removed group again under its name instead of a new one.",
+            text!(
+                state.level,
+                too_many_removed,
+                "cannot remove group {name}: the limit of {REMOVED_MAX} removed groups has been reached.",
+                REMOVED_MAX
+            ),
+            text!(
+                state.level,
+                too_many_removed_remedy,
+                "Reuse the name of a removed group instead of creating a new one."
+            ),
         ));
     }
-    let left = Removed {
+    let removed = RemovedGroup {
         epoch: group.epoch,
         revision: group.revision,
         last_run: group.last_run,
         primary: Some(group.primary.clone()),
         automatic: group.automatic.clone(),
         standings: group.standings.clone(),
-        hosts: if state.level >= Level(4) { group.definition.hosts.clone() } else { BTreeSet::new() },
+        hosts: if state.level.has(GatedClusterFeature::RemovedGroupHosts) {
+            group.definition.hosts.clone()
+        } else {
+            BTreeSet::new()
+        },
     };
     state.groups.remove(name);
-    state.removed.insert(name.clone(), left);
+    state.removed.insert(name.clone(), removed);
     state.runs.retain(|id, _| &id.group != name);
-    Ok(Answer::Done)
+    Ok(ProposalResult::Done)
 }
 
-/// Why nothing else begins in a group with an open run. The coordinator that an operator asks says
-/// so before it writes an entry.
-pub fn busy(group: &GroupName, open: &baton_model::ids::RunId) -> Fault {
+/// The error for a group that already has an open run. The coordinator also returns it before proposing an entry.
+pub fn group_busy(group: &GroupName, open: &baton_model::ids::RunId, level: FeatureLevel) -> Fault {
     Fault::new(
         "BTN-0101",
-        format!("group {group} is busy: run {open} is open."),
+        text!(level, group_busy, "group {group} is busy: run {open} has not finished.", group, open),
         format!("Watch it with \"baton watch {open}\"; if it is halted, resume or abort it."),
     )
 }

@@ -1,5 +1,5 @@
-//! The lease of one of the old primary's hosts has ended, has not ended after all, or did not end
-//! in time. The transfer that waits goes on when all of the leases have ended.
+//! Records that the lease of an old primary's host has ended, is held again, or did not end in time. The role transfer
+//! proceeds once all leases have ended.
 
 use std::sync::Arc;
 
@@ -10,44 +10,44 @@ use baton_model::{
 
 use crate::{
     assign,
-    command::Answer,
+    command::ProposalResult,
     progress,
-    state::{Phase, State, run::Verdict},
+    state::{ReplicatedState, RunPhase, run::StepVerdict},
 };
 
-use super::{Context, with_run};
+use super::{LogApplyContext, with_run};
 
 pub(super) fn end(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     id: &RunId,
     step: &StepId,
     since: u64,
     host: &HostName,
     how: &str,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(id) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     with_run(state, id, |state, run| {
-        if run.phase.is_over() || run.phase.is_abort() {
-            return Ok(Answer::Already);
+        if run.phase.is_finished() || run.phase.is_abort() {
+            return Ok(ProposalResult::Already);
         }
-        let Some(Verdict::AwaitsLease { index, ended, .. }) = run.steps.get_mut(step).map(|step| &mut step.verdict)
+        let Some(StepVerdict::AwaitsLease { index, ended, .. }) = run.steps.get_mut(step).map(|step| &mut step.verdict)
         else {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         };
-        // What was proven for an earlier wait says nothing about this one: the lease was renewed in between.
+        // Ignore a report that belongs to an earlier wait for the lease, because the lease has been renewed since.
         if *index != since || ended.contains_key(host) {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         }
-        let Some(group) = state.groups.get(&id.group) else { return Ok(Answer::Already) };
-        if !assign::holders(group).any(|holder| holder == host) {
-            return Ok(Answer::Already);
+        let Some(group) = state.groups.get(&id.group) else { return Ok(ProposalResult::Already) };
+        if !assign::lease_holders(group).any(|holder| holder == host) {
+            return Ok(ProposalResult::Already);
         }
         ended.insert(host.clone(), how.to_owned());
-        let all = assign::holders(group).all(|holder| ended.contains_key(holder));
-        run.note(context.author, format!("the lease of {host} has ended: {how}"));
+        let all = assign::lease_holders(group).all(|holder| ended.contains_key(holder));
+        run.record_event(context.author, format!("the lease of {host} has ended: {how}"));
         if all {
             let plan = Arc::clone(&run.plan);
             if let Some(planned) = plan.steps().find(|planned| planned.id == *step) {
@@ -55,58 +55,61 @@ pub(super) fn end(
             }
         }
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }
 
 pub(super) fn reopen(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     id: &RunId,
     step: &StepId,
     since: u64,
     host: &HostName,
     why: &str,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(id) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     with_run(state, id, |_, run| {
-        if run.phase.is_over() || run.phase.is_abort() {
-            return Ok(Answer::Already);
+        if run.phase.is_finished() || run.phase.is_abort() {
+            return Ok(ProposalResult::Already);
         }
-        let Some(Verdict::AwaitsLease { index, ended, .. }) = run.steps.get_mut(step).map(|step| &mut step.verdict)
+        let Some(StepVerdict::AwaitsLease { index, ended, .. }) = run.steps.get_mut(step).map(|step| &mut step.verdict)
         else {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         };
         if *index != since || ended.remove(host).is_none() {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         }
-        run.note(context.author, format!("the lease of {host} is waited for again: {why}"));
-        Ok(Answer::Done)
+        run.record_event(
+            context.author,
+            text!(context.level, lease_reopened, "waiting again for the lease of {host} to end: {why}", host, why),
+        );
+        Ok(ProposalResult::Done)
     })
 }
 
 pub(super) fn give_up(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     id: &RunId,
     step: &StepId,
     since: u64,
     why: &str,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(id) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     with_run(state, id, |state, run| {
-        let Some(current) = run.steps.get_mut(step) else { return Ok(Answer::Already) };
-        let waits = matches!(current.verdict, Verdict::AwaitsLease { index, .. } if index == since);
-        if !waits || !matches!(run.phase, Phase::Running | Phase::Halted { .. }) {
-            return Ok(Answer::Already);
+        let Some(current) = run.steps.get_mut(step) else { return Ok(ProposalResult::Already) };
+        let waits = matches!(current.verdict, StepVerdict::AwaitsLease { index, .. } if index == since);
+        if !waits || !matches!(run.phase, RunPhase::Running | RunPhase::Halted { .. }) {
+            return Ok(ProposalResult::Already);
         }
-        current.verdict = Verdict::Failed { why: why.to_owned() };
+        current.verdict = StepVerdict::Failed { why: why.to_owned() };
         current.ended = Some(context.author.when);
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }

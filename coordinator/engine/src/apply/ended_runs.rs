@@ -1,45 +1,49 @@
-//! What a group remembers of its ended runs.
+//! Retention of a group's finished runs.
 //!
-//! Every coordinator holds them and every snapshot contains them, so they are bounded in number and
-//! in bytes. Routine runs go first. A run that accepted a loss of data, overrode a guard or left a
-//! member detached is kept longer, because people still ask about it thirty runs later.
+//! Every coordinator and snapshot holds them, so both their count and size are bounded. Routine runs are pruned first.
+//! Runs that accepted data loss, overrode a safety check or left a member detached are kept longer, because operators
+//! investigate them much later.
 
 use std::collections::BTreeSet;
 
 use baton_model::{
-    ended_run::{End, EndedRun, loss},
+    ended_run::{FinishedRunSummary, RunResult, loss},
     ids::{GroupName, RunId},
-    outcome::Report,
-    plan::Kind,
+    outcome::TaskReport,
+    plan::RunbookKind,
 };
 use serde_json::Value;
 
 use crate::{
-    level::Level,
+    level::GatedClusterFeature,
     state::{
-        ENDED_BYTES_MAX, ENDED_RUNS_MAX, ENDED_TASKS_MAX, EVIDENCE_RUNS_MAX, MemberCondition, OUTPUT_LEFT_BYTES, Phase,
-        REMEMBERED_RUNS_MAX, Run, State,
+        ENDED_BYTES_MAX, ENDED_RUNS_MAX, ENDED_TASKS_MAX, EVIDENCE_RUNS_MAX, MemberUnavailability, RUN_SUMMARIES_MAX,
+        ReplicatedState, Run, RunPhase, TRIMMED_OUTPUT_BYTES,
     },
 };
 
-/// The full output of a task, which stays on its host. Every run with much output has such a file.
+/// A task's full output, stored on its host. Any run with large output has this attachment.
 const OUTPUT_FILE: &str = "output.txt";
 
-/// Keeps a summary of an ended run, and counts the run for ever.
-pub(super) fn remember(state: &mut State, id: &RunId) {
+/// Stores a summary of a finished run and updates the permanent counters.
+pub(super) fn record_summary(state: &mut ReplicatedState, id: &RunId) {
     let latest = state.latest;
     let (Some(run), Some(group)) = (state.runs.get(id), state.groups.get_mut(&id.group)) else { return };
     let end = match run.phase {
-        Phase::Succeeded => End::Succeeded,
-        Phase::Aborted { .. } => End::Aborted,
-        Phase::RolledBack => End::RolledBack,
-        Phase::Checking | Phase::Running | Phase::Halted { .. } | Phase::Aborting | Phase::AbortHalted { .. } => return,
+        RunPhase::Succeeded => RunResult::Succeeded,
+        RunPhase::Aborted { .. } => RunResult::Aborted,
+        RunPhase::RolledBack => RunResult::RolledBack,
+        RunPhase::Checking
+        | RunPhase::Running
+        | RunPhase::Halted { .. }
+        | RunPhase::Aborting
+        | RunPhase::AbortHalted { .. } => return,
     };
     group.ends.entry(run.plan.runbook.clone()).or_default().count(end);
-    if group.ended.len() == REMEMBERED_RUNS_MAX {
+    if group.ended.len() == RUN_SUMMARIES_MAX {
         group.ended.pop_front();
     }
-    group.ended.push_back(EndedRun {
+    group.ended.push_back(FinishedRunSummary {
         number: id.number,
         runbook: run.plan.runbook.clone(),
         kind: run.plan.kind,
@@ -53,81 +57,83 @@ pub(super) fn remember(state: &mut State, id: &RunId) {
     });
 }
 
-/// Removes what is too much after a run has ended.
-pub(super) fn forget(state: &mut State, group: &GroupName) {
-    if state.level < Level(4) {
-        return forget_oldest(state, group);
+/// Prunes finished runs that exceed the retention limits.
+pub(super) fn prune(state: &mut ReplicatedState, group: &GroupName) {
+    if !state.level.has(GatedClusterFeature::EvidenceRuns) {
+        return prune_oldest(state, group);
     }
-    let named: BTreeSet<RunId> = named(state, group).into_iter().rev().take(EVIDENCE_RUNS_MAX).collect();
-    let mut room = EVIDENCE_RUNS_MAX - named.len();
-    // Guards have half of the room, so that one that is overridden every night does not push out the failover.
-    let mut room_of_guards = EVIDENCE_RUNS_MAX / 2;
+    let referenced: BTreeSet<RunId> = referenced_runs(state, group).into_iter().rev().take(EVIDENCE_RUNS_MAX).collect();
+    let mut slots = EVIDENCE_RUNS_MAX - referenced.len();
+    // Runs that overrode a safety check get at most half of the long-term retention slots, so that nightly overrides
+    // cannot evict a failover run.
+    let mut override_slots = EVIDENCE_RUNS_MAX / 2;
     let (mut newer, mut tasks, mut bytes) = (0, 0, 0);
-    let (mut gone, mut heavy) = (Vec::new(), Vec::new());
-    for run in state.runs_of(group).rev().filter(|run| run.phase.is_over()) {
+    let (mut expired, mut oversized) = (Vec::new(), Vec::new());
+    for run in state.runs_of(group).rev().filter(|run| run.phase.is_finished()) {
         tasks += run.steps.values().map(|step| step.tasks.len()).sum::<usize>();
         let is_recent = newer == 0 || (newer < ENDED_RUNS_MAX && tasks <= ENDED_TASKS_MAX);
-        if !is_recent && !named.contains(&run.id) {
-            let only_guards = !is_grave(run);
-            if room == 0 || (only_guards && (room_of_guards == 0 || !lifts_a_guard(run))) {
-                gone.push(run.id.clone());
+        if !is_recent && !referenced.contains(&run.id) {
+            let is_minor = !is_significant(run);
+            if slots == 0 || (is_minor && (override_slots == 0 || !has_overrides(run))) {
+                expired.push(run.id.clone());
                 continue;
             }
-            room -= 1;
-            room_of_guards -= usize::from(only_guards);
+            slots -= 1;
+            override_slots -= usize::from(is_minor);
         }
-        let weight: usize = reports(run).map(weight).sum();
+        let weight: usize = reports(run).map(report_size).sum();
         if newer > 0 && bytes + weight > ENDED_BYTES_MAX {
-            heavy.push(run.id.clone());
+            oversized.push(run.id.clone());
         } else {
             bytes += weight;
         }
         newer += 1;
     }
-    for id in gone {
+    for id in expired {
         state.runs.remove(&id);
     }
-    for id in heavy {
+    for id in oversized {
         let tasks = state.runs.get_mut(&id).into_iter().flat_map(|run| run.steps.values_mut());
-        tasks.flat_map(|step| &mut step.tasks).filter_map(|task| task.report.as_mut()).for_each(lighten);
+        tasks.flat_map(|step| &mut step.tasks).filter_map(|task| task.report.as_mut()).for_each(trim_report);
     }
 }
 
-fn forget_oldest(state: &mut State, group: &GroupName) {
-    let ended: Vec<RunId> = state.runs_of(group).filter(|run| run.phase.is_over()).map(|run| run.id.clone()).collect();
+fn prune_oldest(state: &mut ReplicatedState, group: &GroupName) {
+    let ended: Vec<RunId> =
+        state.runs_of(group).filter(|run| run.phase.is_finished()).map(|run| run.id.clone()).collect();
     for old in ended.iter().take(ended.len().saturating_sub(ENDED_RUNS_MAX)) {
         state.runs.remove(old);
     }
 }
 
-/// Runs to which "baton status" refers.
-fn named(state: &State, group: &GroupName) -> BTreeSet<RunId> {
-    let left = state.given_up(group).map(|run| run.id.clone());
+/// Returns the runs that `baton status` refers to.
+fn referenced_runs(state: &ReplicatedState, group: &GroupName) -> BTreeSet<RunId> {
+    let left = state.unresolved_aborted_run(group).map(|run| run.id.clone());
     let Some(group) = state.groups.get(group) else { return BTreeSet::new() };
-    let by = |standing: &MemberCondition| match standing {
-        MemberCondition::Detached { by, .. } => Some(by.clone()),
-        MemberCondition::Lost { .. } => None,
+    let by = |status: &MemberUnavailability| match status {
+        MemberUnavailability::Detached { by, .. } => Some(by.clone()),
+        MemberUnavailability::Lost { .. } => None,
     };
     let limited = group.automatic.limited.iter().map(|limited| limited.by.clone());
     group.standings.values().filter_map(by).chain(limited).chain(left).collect()
 }
 
-/// Whether data may have been given up, or hosts keep files of the run.
-fn is_grave(run: &Run) -> bool {
-    let files = |report: &Report| report.attachments.iter().any(|file| file.name != OUTPUT_FILE);
-    run.plan.kind == Kind::Forced || run.accepted_loss.is_some() || reports(run).any(files)
+/// Whether the run may have lost data, or left files on hosts.
+fn is_significant(run: &Run) -> bool {
+    let files = |report: &TaskReport| report.attachments.iter().any(|file| file.name != OUTPUT_FILE);
+    run.plan.kind == RunbookKind::Forced || run.accepted_loss.is_some() || reports(run).any(files)
 }
 
-fn lifts_a_guard(run: &Run) -> bool {
+fn has_overrides(run: &Run) -> bool {
     !run.plan.overrides.is_empty() || !run.overrides.is_empty()
 }
 
-fn reports(run: &Run) -> impl Iterator<Item = &Report> {
+fn reports(run: &Run) -> impl Iterator<Item = &TaskReport> {
     run.steps.values().flat_map(|step| &step.tasks).filter_map(|task| task.report.as_ref())
 }
 
-/// Bytes that only people read, roughly.
-fn weight(report: &Report) -> usize {
+/// Estimates the size of a report's output and data in bytes.
+fn report_size(report: &TaskReport) -> usize {
     report.output.head.len() + report.output.tail.len() + size(&report.data)
 }
 
@@ -141,8 +147,8 @@ fn size(value: &Value) -> usize {
     }
 }
 
-/// Keeps only the end of the output. The host has all of it.
-fn lighten(report: &mut Report) {
-    report.output.keep_last(OUTPUT_LEFT_BYTES);
+/// Keeps only the tail of the output. The full output stays on the host.
+fn trim_report(report: &mut TaskReport) {
+    report.output.keep_last(TRIMMED_OUTPUT_BYTES);
     report.data = Value::Null;
 }

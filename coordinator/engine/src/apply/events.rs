@@ -1,37 +1,37 @@
-//! Events for the channels that want them: a run begins or ends, the role moves, somebody changes a
-//! group or overrides a guard.
+//! Generates notification events: a run starts or finishes, the role moves, or an operator changes a group or overrides
+//! a safety check.
 //!
-//! The commands know nothing of events. A group is compared with its state before the entry. The
-//! texts become part of the state, so another text needs a new level.
+//! Command handlers are unaware of events, which are derived by comparing a group before and after the entry. The texts
+//! are part of the replicated state, so changing one requires a new feature level.
 
 use baton_model::{
-    author::Author,
+    author::ChangeAuthor,
     ids::{Epoch, GroupName, RunId},
-    notices::Severity,
+    notifications::NotificationSeverity,
 };
 
 use crate::{
-    command::{Command, Note},
-    state::{Group, Happening, Phase, Run, State},
+    command::{LogCommand, RaisedAlert},
+    state::{Group, HistoryEvent, ReplicatedState, Run, RunPhase},
 };
 
-use super::{Context, notices::begin};
+use super::{LogApplyContext, notifications::raise_alert};
 
-/// A group before the entry.
-pub(super) struct Before {
+/// A snapshot of a group before an entry is applied.
+pub(super) struct GroupSnapshotBeforeLogEntry {
     group: GroupName,
     last_run: u64,
     open_run: Option<RunId>,
     epoch: Option<Epoch>,
-    recorded: Option<Happening>,
+    recorded: Option<HistoryEvent>,
 }
 
-/// `None` if no channel wants events, or if the command changes no group.
-pub(super) fn before(state: &State, command: &Command) -> Option<Before> {
-    state.notices.as_ref().filter(|notices| notices.events)?;
-    let name = concerned(command)?;
+/// Returns `None` if no channel subscribes to events or the command changes no group.
+pub(super) fn capture(state: &ReplicatedState, command: &LogCommand) -> Option<GroupSnapshotBeforeLogEntry> {
+    state.notices.as_ref().filter(|notifications| notifications.events)?;
+    let name = affected_group(command)?;
     let group = state.groups.get(name);
-    Some(Before {
+    Some(GroupSnapshotBeforeLogEntry {
         group: name.clone(),
         last_run: group.map_or(0, |group| group.last_run),
         open_run: group.and_then(|group| group.open_run.clone()),
@@ -40,101 +40,133 @@ pub(super) fn before(state: &State, command: &Command) -> Option<Before> {
     })
 }
 
-/// Notes an event for each difference.
-pub(super) fn note(state: &mut State, context: &Context<'_>, command: &Command, before: Before) {
+/// Records an event for each change to the group.
+pub(super) fn record(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    command: &LogCommand,
+    before: GroupSnapshotBeforeLogEntry,
+) {
     let mut events = match state.groups.get(&before.group) {
-        Some(group) => of_group(state, group, &before),
-        None => vec![(format!("the group was removed{}", by(context.author)), None)],
+        Some(group) => group_events(state, group, &before),
+        None => vec![(format!("the group was removed{}", author_suffix(context.author)), None)],
     };
-    if let Command::OverrideGuard { run, guard } = command {
-        events.push((format!("guard {guard} of {run} was overridden{}", by(context.author)), Some(run.clone())));
+    if let LogCommand::OverrideGuard { run, guard } = command {
+        events.push((
+            text!(
+                context.level,
+                event_override,
+                "safety check {guard} of {run} was overridden{by}",
+                guard,
+                run,
+                by = author_suffix(context.author)
+            ),
+            Some(run.clone()),
+        ));
     }
-    let Some(notices) = &mut state.notices else { return };
-    for (number, (says, run)) in events.into_iter().enumerate() {
+    let Some(notifications) = &mut state.notices else { return };
+    for (number, (message, run)) in events.into_iter().enumerate() {
         let key = format!("{}/event/{}.{number}", before.group, context.index);
         let command = run.map(|run| format!("baton show {run}"));
         let (group, since) = (Some(before.group.clone()), context.author.when);
-        let event = Note { key: key.clone(), grade: Severity::Info, group, since, says, command };
-        if begin(notices, context.index, &event)
-            && let Some(noted) = notices.noted.get_mut(&key)
+        let event =
+            RaisedAlert { key: key.clone(), grade: NotificationSeverity::Info, group, since, says: message, command };
+        if raise_alert(notifications, context.index, &event)
+            && let Some(alert) = notifications.noted.get_mut(&key)
         {
-            // It is over as soon as it has happened.
-            noted.ended = Some(since);
+            // An event is stored as an alert that is already resolved.
+            alert.ended = Some(since);
         }
     }
 }
 
-fn of_group(state: &State, group: &Group, before: &Before) -> Vec<(String, Option<RunId>)> {
+fn group_events(
+    state: &ReplicatedState,
+    group: &Group,
+    before: &GroupSnapshotBeforeLogEntry,
+) -> Vec<(String, Option<RunId>)> {
     let mut events = Vec::new();
     if group.record.back() != before.recorded.as_ref()
-        && let Some(Happening { author, what }) = group.record.back()
+        && let Some(HistoryEvent { author, what }) = group.record.back()
     {
-        events.push((format!("{what}{}", by(author)), None));
+        events.push((format!("{what}{}", author_suffix(author)), None));
     }
-    let begun =
+    let started =
         (group.last_run > before.last_run).then(|| RunId { group: before.group.clone(), number: group.last_run });
-    if let Some(run) = begun.as_ref().and_then(|id| state.runs.get(id)) {
+    if let Some(run) = started.as_ref().and_then(|id| state.runs.get(id)) {
         let loss = if run.accepted_loss.is_some() { "; a loss of data is accepted" } else { "" };
-        let says = format!("{} ({}) has begun{}{loss}", run.id, run.plan.runbook, by(&run.started));
-        events.push((says, Some(run.id.clone())));
+        let message = text!(
+            state.level,
+            event_started,
+            "{run} ({runbook}) started{by}{loss}",
+            loss,
+            run = run.id,
+            runbook = run.plan.runbook,
+            by = author_suffix(&run.started)
+        );
+        events.push((message, Some(run.id.clone())));
     }
     if before.epoch.is_some_and(|epoch| epoch != group.epoch) {
         events.push((format!("the role has moved to {}", group.primary), None));
     }
-    let ran = begun.or_else(|| before.open_run.clone()).and_then(|id| state.runs.get(&id));
-    events.extend(
-        ran.and_then(|run| Some((format!("{} ({}) {}", run.id, run.plan.runbook, end(run)?), Some(run.id.clone())))),
-    );
+    let ran = started.or_else(|| before.open_run.clone()).and_then(|id| state.runs.get(&id));
+    events.extend(ran.and_then(|run| {
+        Some((format!("{} ({}) {}", run.id, run.plan.runbook, outcome_text(run)?), Some(run.id.clone())))
+    }));
     events
 }
 
-/// None while it is open.
-fn end(run: &Run) -> Option<&'static str> {
+/// Describes how the run finished. `None` while it is open.
+fn outcome_text(run: &Run) -> Option<&'static str> {
     match run.phase {
-        Phase::Succeeded => Some("has succeeded"),
-        Phase::Aborted { .. } => Some("was aborted"),
-        Phase::RolledBack => Some("was rolled back"),
-        Phase::Checking | Phase::Running | Phase::Halted { .. } | Phase::Aborting | Phase::AbortHalted { .. } => None,
+        RunPhase::Succeeded => Some("has succeeded"),
+        RunPhase::Aborted { .. } => Some("was aborted"),
+        RunPhase::RolledBack => Some("was rolled back"),
+        RunPhase::Checking
+        | RunPhase::Running
+        | RunPhase::Halted { .. }
+        | RunPhase::Aborting
+        | RunPhase::AbortHalted { .. } => None,
     }
 }
 
-fn by(author: &Author) -> String {
+fn author_suffix(author: &ChangeAuthor) -> String {
     let why = if author.why.is_empty() { String::new() } else { format!(": {}", author.why) };
     format!(", by {}{why}", author.who)
 }
 
-/// The group that a command may change. `None` for commands that only report what was seen.
-fn concerned(command: &Command) -> Option<&GroupName> {
+/// Returns the group that a command may change. `None` for commands that only record observations.
+fn affected_group(command: &LogCommand) -> Option<&GroupName> {
     match command {
-        Command::DefineGroup { group, .. }
-        | Command::RemoveGroup { group }
-        | Command::SetAutomatic { group, .. }
-        | Command::DeclareLost { group, .. }
-        | Command::ConfirmPrimary { group, .. }
-        | Command::BookDrill { group, .. }
-        | Command::PutOffDrill { group }
-        | Command::Unbook { group }
-        | Command::MissBooking { group, .. } => Some(group),
-        Command::StartRun { plan, .. } | Command::BookRun { plan, .. } | Command::StartBooked { plan, .. } => {
-            Some(&plan.group)
-        }
-        Command::ReportTask { task, .. }
-        | Command::DeclineTask { task, .. }
-        | Command::ExpireTask { task }
-        | Command::SkipUnreachable { task, .. } => Some(&task.run.group),
-        Command::ConfirmCause { run, .. }
-        | Command::CallOffRun { run, .. }
-        | Command::EndLease { run, .. }
-        | Command::GiveUpLease { run, .. }
-        | Command::AcknowledgeFence { run, .. }
-        | Command::ConfirmStep { run, .. }
-        | Command::OpenWindow { run, .. }
-        | Command::ReportSightings { run, .. }
-        | Command::OverrideGuard { run, .. }
-        | Command::RetryTasks { run, .. }
-        | Command::SkipTasks { run, .. }
-        | Command::ResumeRun { run }
-        | Command::AbortRun { run } => Some(&run.group),
+        LogCommand::DefineGroup { .. }
+        | LogCommand::RemoveGroup { .. }
+        | LogCommand::SetAutomatic { .. }
+        | LogCommand::DeclareLost { .. }
+        | LogCommand::ConfirmPrimary { .. }
+        | LogCommand::BookDrill { .. }
+        | LogCommand::PutOffDrill { .. }
+        | LogCommand::Unbook { .. }
+        | LogCommand::MissBooking { .. }
+        | LogCommand::StartRun { .. }
+        | LogCommand::BookRun { .. }
+        | LogCommand::StartBooked { .. }
+        | LogCommand::ReportTask { .. }
+        | LogCommand::DeclineTask { .. }
+        | LogCommand::ExpireTask { .. }
+        | LogCommand::SkipUnreachable { .. }
+        | LogCommand::ConfirmCause { .. }
+        | LogCommand::CallOffRun { .. }
+        | LogCommand::EndLease { .. }
+        | LogCommand::GiveUpLease { .. }
+        | LogCommand::AcknowledgeFence { .. }
+        | LogCommand::ConfirmStep { .. }
+        | LogCommand::OpenWindow { .. }
+        | LogCommand::ReportSightings { .. }
+        | LogCommand::OverrideGuard { .. }
+        | LogCommand::RetryTasks { .. }
+        | LogCommand::SkipTasks { .. }
+        | LogCommand::ResumeRun { .. }
+        | LogCommand::AbortRun { .. } => command.group(),
         _ => None,
     }
 }

@@ -1,65 +1,84 @@
-//! Ends a task that has not reported by its deadline plus a grace period. Its outcome is unknown: neither success
+//! Expires a task that has not reported by its deadline plus a grace period. Its outcome is unknown: neither success
 //! nor failure.
 
 use baton_model::{
     ids::TaskId,
-    outcome::{Fault, Outcome, Report},
+    outcome::{Fault, TaskOutcome, TaskReport},
     time::Moment,
 };
 
 use crate::{
-    command::Answer,
+    command::ProposalResult,
     due,
-    level::Level,
+    level::FeatureLevel,
     progress,
-    state::{State, TaskState, TaskStatus},
+    state::{ReplicatedState, TaskState, TaskStatus},
 };
 
-use super::{Context, with_run};
+use super::{LogApplyContext, with_run};
 
-pub(super) fn expire(state: &mut State, context: &Context<'_>, id: &TaskId) -> Result<Answer, Fault> {
+pub(super) fn expire(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &TaskId,
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(&id.run) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     with_run(state, &id.run, |state, run| {
         let now = context.author.when;
-        let over = run.phase.is_over();
-        let Some(task) = run.task_mut(id) else { return Ok(Answer::Already) };
-        // Checked again here: the proposer's clock may be ahead of the one that stamped the beginning.
-        if over || task.attempt != id.attempt || due::gives_up(task, state.level).is_none_or(|at| now < at) {
-            return Ok(Answer::Already);
+        let is_finished = run.phase.is_finished();
+        let Some(task) = run.task_mut(id) else { return Ok(ProposalResult::Already) };
+        // Recheck the task's deadline, because the proposing leader's clock may be ahead of the clock that recorded the
+        // task's start.
+        if is_finished
+            || task.attempt != id.attempt
+            || due::expiry_deadline(task, state.level).is_none_or(|at| now < at)
+        {
+            return Ok(ProposalResult::Already);
         }
-        let report = silence(id, task, state.level, now);
-        let what = report.summary.clone();
-        task.set(TaskStatus::Ended { outcome: Outcome::Unknown });
+        let report = timeout_report(id, task, state.level, now);
+        let summary = report.summary.clone();
+        task.set(TaskStatus::Ended { outcome: TaskOutcome::Unknown });
         task.report = Some(report);
-        run.note(context.author, format!("{id} unknown: {what}"));
+        run.record_event(context.author, format!("{id} unknown: {summary}"));
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }
 
-/// The report for an attempt of which nothing was heard.
-fn silence(id: &TaskId, task: &TaskState, level: Level, now: Moment) -> Report {
+/// Builds the report for an attempt that timed out without a response.
+fn timeout_report(id: &TaskId, task: &TaskState, level: FeatureLevel, now: Moment) -> TaskReport {
     let (since, waited) = match &task.status {
         TaskStatus::Fencing { since, .. } => {
-            (*since, format!("its host did not acknowledge the fence within {}", due::FENCE_PATIENCE))
+            (*since, format!("its host did not acknowledge the fence within {}", due::FENCE_TIMEOUT))
         }
-        TaskStatus::Due { not_before, .. } => {
-            (*not_before, format!("no report within {} and a grace of {}", task.timeout, due::grace(task, level)))
-        }
+        TaskStatus::Due { not_before, .. } => (
+            *not_before,
+            text!(
+                level,
+                task_timed_out,
+                "no report within the timeout of {timeout} plus a grace period of {grace}",
+                timeout = task.timeout,
+                grace = due::grace(task, level)
+            ),
+        ),
         TaskStatus::Pending | TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => (now, String::new()),
     };
     let fault = Fault::new(
         "BTN-0121",
-        format!("{}: {waited}; whether it acted is not known.", id.host),
-        format!(
-            "Look at the host. Then \"baton retry {0}\" (it observes first), or \"baton skip {0} {1} --reason …\".",
-            id.run, id.step
+        text!(level, outcome_unknown, "{host}: {waited}; the outcome is unknown.", waited, host = id.host),
+        text!(
+            level,
+            outcome_unknown_remedy,
+            "Check the host. Then run \"baton retry {run}\", which checks the current state first, or \
+                 \"baton skip {run} {step} --reason …\".",
+            run = id.run,
+            step = id.step
         ),
     );
-    Report {
-        outcome: Outcome::Unknown,
+    TaskReport {
+        outcome: TaskOutcome::Unknown,
         summary: waited,
         fault: Some(fault),
         output: Default::default(),

@@ -1,43 +1,52 @@
-//! Records what an ended run leaves for operators: an automatic rollback, and steps skipped on unreachable hosts.
+//! Records follow-up work from a finished run: an automatic rollback, and steps skipped on unreachable hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
     ids::{HostName, RunId},
-    plan::{OnFailure, SkippedTask, SkippedWork, Step, Unreachable, Work},
+    plan::{PlanStep, SkippedHostTasks, SkippedTask, StepFailurePolicy, StepOperation, UnreachableHostPolicy},
     runbook::CATCH_UP,
-    view::Rollback,
+    view::RollbackRecord,
 };
 
-use super::confirm_cause::within;
+use super::confirm_cause::truncate_text;
 use crate::{
     progress::changes_host,
-    state::{Group, Phase, Run, State, TaskState, TaskStatus, run::Verdict},
+    state::{Group, ReplicatedState, Run, RunPhase, TaskState, TaskStatus, run::StepVerdict},
 };
 
-pub(super) fn record(state: &mut State, id: &RunId) {
+pub(super) fn record(state: &mut ReplicatedState, id: &RunId) {
     let Some((run, group)) = state.runs.get(id).zip(state.groups.get_mut(&id.group)) else { return };
     let at = run.ended.unwrap_or_default();
     if let Some(cause) = &run.rollback_cause {
-        group.rollback =
-            Some(Rollback { run: id.clone(), runbook: run.plan.runbook.clone(), at, cause: within(cause) });
-    } else if run.phase == Phase::Succeeded {
+        group.rollback = Some(RollbackRecord {
+            run: id.clone(),
+            runbook: run.plan.runbook.clone(),
+            at,
+            cause: truncate_text(cause),
+        });
+    } else if run.phase == RunPhase::Succeeded {
         group.rollback = None;
     }
-    // The cooldown separates role transfers. This automatic run made none.
+    // This automatic run did not move the primary role, so the cooldown between automatic failovers does not apply.
     if !run.transferred && group.automatic.limited.as_ref().is_some_and(|limited| limited.by == *id) {
         group.automatic.fired = None;
     }
-    if run.transferred || run.phase == Phase::Succeeded {
+    if run.transferred || run.phase == RunPhase::Succeeded {
         forget_superseded(group, run);
         for (host, tasks) in skipped_tasks(run) {
             let member = run.plan.member_of(&host);
-            // A detached or lost member comes back by its rejoin runbook.
+            // Do not record skipped steps for a detached or lost member, because its rejoin runbook repairs it.
             if member.as_ref().is_some_and(|member| group.standings.contains_key(member)) {
                 continue;
             }
-            let work =
-                SkippedWork { run: id.clone(), since: at, transferred: run.transferred, member, tasks: Vec::new() };
+            let work = SkippedHostTasks {
+                run: id.clone(),
+                since: at,
+                transferred: run.transferred,
+                member,
+                tasks: Vec::new(),
+            };
             let pending = &mut group.skipped.entry(host).or_insert(work).tasks;
             pending.retain(|task| !tasks.contains(task));
             pending.extend(tasks);
@@ -45,7 +54,7 @@ pub(super) fn record(state: &mut State, id: &RunId) {
     }
 }
 
-/// Drops skipped work that would be wrong or needless after this run.
+/// Removes the records of steps skipped on unreachable hosts, if this run has made those steps wrong or unnecessary.
 fn forget_superseded(group: &mut Group, run: &Run) {
     if run.transferred {
         return group.skipped.clear();
@@ -53,24 +62,24 @@ fn forget_superseded(group: &mut Group, run: &Run) {
     let is_catch_up = run.plan.runbook.as_str() == CATCH_UP;
     let is_done = |task: &&TaskState| is_catch_up || !matches!(task.status, TaskStatus::Skipped { .. });
     let changed: BTreeSet<&HostName> =
-        changing_tasks(run).map(|(_, task)| task).filter(is_done).map(|task| &task.host).collect();
+        mutating_tasks(run).map(|(_, task)| task).filter(is_done).map(|task| &task.host).collect();
     let has_ended =
-        |step: &&Step| run.steps.get(&step.id).is_some_and(|step| matches!(step.verdict, Verdict::Done { .. }));
+        |step: &&PlanStep| run.steps.get(&step.id).is_some_and(|step| matches!(step.verdict, StepVerdict::Done { .. }));
     let rejoined = |member| {
         run.plan
             .steps()
             .filter(has_ended)
-            .any(|step| matches!(&step.work, Work::Rejoin { member: back } if *back == member))
+            .any(|step| matches!(&step.work, StepOperation::Rejoin { member: back } if *back == member))
     };
-    // Unrelated maintenance does not make up for a part of a role transfer.
+    // Keep the skipped steps of a role transfer when the new run is only unrelated maintenance.
     group.skipped.retain(|host, work| {
         let is_redone = changed.contains(host) && (is_catch_up || !work.transferred);
         !is_redone && !work.member.clone().is_some_and(rejoined)
     });
 }
 
-/// The tasks that were due and change their host, in the order of the plan.
-fn changing_tasks(run: &Run) -> impl Iterator<Item = (&Step, &TaskState)> {
+/// Returns the attempted tasks that modify their host, in plan order.
+fn mutating_tasks(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
     let tasks = run.plan.steps().flat_map(|step| {
         run.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks).map(move |task| (step, task))
     });
@@ -79,8 +88,8 @@ fn changing_tasks(run: &Run) -> impl Iterator<Item = (&Step, &TaskState)> {
 
 fn skipped_tasks(run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
     let mut skipped: BTreeMap<HostName, Vec<SkippedTask>> = BTreeMap::new();
-    for (step, task) in changing_tasks(run) {
-        let was_unreachable = step.unreachable == Unreachable::Skip
+    for (step, task) in mutating_tasks(run) {
+        let was_unreachable = step.unreachable == UnreachableHostPolicy::Skip
             && task.report.is_none()
             && matches!(task.status, TaskStatus::Skipped { .. });
         if was_unreachable || skipped.contains_key(&task.host) {
@@ -89,7 +98,7 @@ fn skipped_tasks(run: &Run) -> BTreeMap<HostName, Vec<SkippedTask>> {
                 action: task.action.clone(),
                 params: task.params.clone(),
                 timeout: task.timeout,
-                may_fail: step.on_failure == OnFailure::Continue,
+                may_fail: step.on_failure == StepFailurePolicy::Continue,
                 overwrites_data: step.overwrite.is_some(),
             });
         }

@@ -1,63 +1,70 @@
-//! A maintenance window is open, and what waited for it begins.
+//! Starts the steps that were waiting for a maintenance window to open.
 //!
-//! The leader only proposes this. Every node compares the entry's stamp and the clocks of most
-//! coordinators with the openings in the plan, so a leader whose clock is wrong opens nothing.
+//! The leader only proposes this. Every node checks the entry's timestamp and a majority of coordinator clocks against
+//! the plan's openings, so a leader with a wrong clock cannot open a window.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use baton_model::{
     ids::{RunId, StepId},
     outcome::Fault,
-    plan::StepWindow,
+    plan::StepMaintenanceWindow,
     time::Moment,
 };
 
 use crate::{
-    command::Answer,
+    command::ProposalResult,
     progress,
-    state::{Phase, State, run::Verdict},
+    state::{ReplicatedState, RunPhase, run::StepVerdict},
 };
 
-use super::{Context, with_run};
+use super::{LogApplyContext, with_run};
 
 pub(super) fn open(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     id: &RunId,
     stage: usize,
     clocks: &BTreeMap<String, Moment>,
     coordinators: u32,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(id) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     with_run(state, id, |state, run| {
-        if run.phase != Phase::Running || run.stage != stage {
-            return Ok(Answer::Already);
+        if run.phase != RunPhase::Running || run.stage != stage {
+            return Ok(ProposalResult::Already);
         }
         let plan = Arc::clone(&run.plan);
-        let waiting: Vec<(&StepId, &StepWindow)> = run.awaited_windows(&plan);
+        let waiting: Vec<(&StepId, &StepMaintenanceWindow)> = run.awaited_windows(&plan);
         let now = context.author.when;
-        // All of them or none: what runs together begins together.
-        let open = |window: &StepWindow| window.is_open(now) && window.is_open_for_most(clocks.values(), coordinators);
+        // Parallel steps start together, so all their maintenance windows must be open.
+        let open = |window: &StepMaintenanceWindow| {
+            window.is_open(now) && window.is_open_for_majority(clocks.values(), coordinators)
+        };
         if waiting.is_empty() || !waiting.iter().all(|(_, window)| open(window)) {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         }
         for (step, window) in waiting {
             let Some(current) = run.steps.get_mut(step) else { continue };
-            current.verdict = Verdict::Open;
+            current.verdict = StepVerdict::Open;
             current.window_opened = Some(now);
-            let told = clocks.iter().filter(|(_, clock)| window.is_open(**clock)).map(|(name, _)| name.as_str());
-            let told: Vec<&str> = told.collect();
-            let what = format!(
-                "window {} is open by the clocks of {} of {coordinators} coordinators ({}): step {step} begins",
-                window.name,
-                told.len(),
-                told.join(", ")
+            let agreeing = clocks.iter().filter(|(_, clock)| window.is_open(**clock)).map(|(name, _)| name.as_str());
+            let agreeing: Vec<&str> = agreeing.collect();
+            let message = text!(
+                context.level,
+                window_opened,
+                "window {window} is open according to {count} of {coordinators} coordinators ({names}): \
+                 starting step {step}",
+                coordinators,
+                step,
+                window = window.name,
+                count = agreeing.len(),
+                names = agreeing.join(", ")
             );
-            run.note(context.author, what);
+            run.record_event(context.author, message);
         }
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }

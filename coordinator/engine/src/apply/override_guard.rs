@@ -1,64 +1,73 @@
-//! An operator overrides a guard of a run that has begun: for this run, with a reason, on the record.
+//! Overrides a safety check of a run in progress. The override applies to that run only, requires a reason and is
+//! recorded.
 
-use baton_model::{ids::RunId, outcome::Fault, plan::Work};
+use baton_model::{ids::RunId, outcome::Fault, plan::StepOperation};
 
 use crate::{
     assign,
-    command::Answer,
-    level::Level,
+    command::ProposalResult,
+    level::GatedClusterFeature,
     progress,
-    state::{Run, State},
+    state::{ReplicatedState, Run},
 };
 
-use super::{Context, retry_tasks::is_over, with_run};
+use super::{LogApplyContext, retry_tasks::run_finished_error, with_run};
 
 pub(super) fn override_guard(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     id: &RunId,
     guard: &str,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     with_run(state, id, |state, run| {
-        if run.phase.is_over() {
-            return Err(is_over(run, "override"));
+        if run.phase.is_finished() {
+            return Err(run_finished_error(run, "override"));
         }
         if context.author.why.trim().is_empty() {
             let message = format!("overriding {guard} in {id} needs a reason.");
             return Err(Fault::new("BTN-0122", message, "Give one with --reason."));
         }
-        let known = guards(state, run);
+        let known = overridable_guards(state, run);
         if !known.iter().any(|known| known == guard) {
-            let there = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            let available = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             return Err(Fault::new(
                 "BTN-0138",
-                format!("{id} has no guard {guard:?} to override while it runs (there are: {there})."),
+                text!(
+                    context.level,
+                    no_such_safety_check,
+                    "{id} has no safety check {guard:?} that can be overridden during the run (available: {available}).",
+                    id,
+                    guard,
+                    available
+                ),
                 format!("See \"baton show {id}\"."),
             ));
         }
         if run.overridden(guard).is_some() {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         }
         run.overrides.insert(guard.to_owned(), context.author.why.clone());
-        run.note(context.author, format!("override of {guard}"));
+        run.record_event(context.author, format!("override of {guard}"));
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }
 
-/// The guards of a run that can be overridden after its start.
-fn guards(state: &State, run: &Run) -> Vec<String> {
+/// Returns the safety checks that can still be overridden after the run has started.
+fn overridable_guards(state: &ReplicatedState, run: &Run) -> Vec<String> {
     let windows = run.plan.steps().any(|step| step.window.is_some());
     let mut guards: Vec<String> = windows.then(|| "window".to_owned()).into_iter().collect();
     for step in run.plan.steps() {
-        if let Work::ProveUnreachable { guard: Some(guard), .. } = &step.work
+        if let StepOperation::ProveUnreachable { guard: Some(guard), .. } = &step.work
             && !guards.contains(guard)
         {
             guards.push(guard.clone());
         }
     }
-    let moves = !run.transferred && run.plan.steps().any(|step| matches!(step.work, Work::Transfer { .. }));
-    let held = state.groups.get(&run.plan.group).is_some_and(|group| assign::holders(group).next().is_some());
-    if state.level >= Level(3) && moves && held {
+    let moves = !run.transferred && run.plan.steps().any(|step| matches!(step.work, StepOperation::Transfer { .. }));
+    let has_lease_holders =
+        state.groups.get(&run.plan.group).is_some_and(|group| assign::lease_holders(group).next().is_some());
+    if state.level.has(GatedClusterFeature::LeaseOverridePerHost) && moves && has_lease_holders {
         guards.push("lease".to_owned());
     }
     guards

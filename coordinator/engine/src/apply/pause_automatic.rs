@@ -1,77 +1,94 @@
-//! An operator pauses, resumes or rearms automatic failover. Whoever rearms it has looked into the
-//! group, so that also settles what an aborted run has left there.
+//! Pauses, resumes or rearms automatic failover. Rearming implies that the operator has inspected the group, so it also
+//! acknowledges changes left by an aborted run.
 
-use baton_model::{author::Author, ids::GroupName, outcome::Fault};
+use baton_model::{author::ChangeAuthor, ids::GroupName, outcome::Fault};
 
 use crate::{
-    command::{Answer, AutomaticWord},
-    level::Level,
-    state::State,
+    command::{AutomaticFailoverAction, ProposalResult},
+    level::GatedClusterFeature,
+    state::ReplicatedState,
 };
 
-use super::{Context, define_group::busy, no_group, note};
+use super::{LogApplyContext, define_group::group_busy, group_not_found, record_history};
 
-pub(super) fn say(
-    state: &mut State,
-    context: &Context<'_>,
+pub(super) fn set_automatic(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     name: &GroupName,
-    word: AutomaticWord,
-) -> Result<Answer, Fault> {
+    action: AutomaticFailoverAction,
+) -> Result<ProposalResult, Fault> {
     let level = state.level;
-    let settles = level >= Level(4) && word == AutomaticWord::Rearm;
-    let left = state.given_up(name).filter(|_| settles).map(|run| run.id.clone());
-    let group = state.groups.get_mut(name).ok_or_else(|| no_group(name))?;
-    if context.author.why.trim().is_empty() && word != AutomaticWord::Resume {
+    let settles = level.has(GatedClusterFeature::SettledRuns) && action == AutomaticFailoverAction::Rearm;
+    let aborted_run = state.unresolved_aborted_run(name).filter(|_| settles).map(|run| run.id.clone());
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
+    if context.author.why.trim().is_empty() && action != AutomaticFailoverAction::Resume {
         return Err(Fault::new(
             "BTN-0122",
-            format!("to {} the automatic failover of {name} needs a reason.", word.as_str()),
+            text!(
+                level,
+                automatic_needs_reason,
+                "cannot {verb} automatic failover of {name} without a reason.",
+                name,
+                verb = action.as_str()
+            ),
             "Give one with --reason.",
         ));
     }
-    match word {
-        AutomaticWord::Pause => {
-            // A new reason replaces the first one. The record has both.
-            let is_said = |paused: &Author| level < Level(4) || paused.why == context.author.why;
-            if group.automatic.paused.as_ref().is_some_and(is_said) {
-                return Ok(Answer::Already);
+    match action {
+        AutomaticFailoverAction::Pause => {
+            // A new reason replaces the old one. The history keeps both.
+            let is_unchanged = |paused: &ChangeAuthor| {
+                !level.has(GatedClusterFeature::GroupHistory) || paused.why == context.author.why
+            };
+            if group.automatic.paused.as_ref().is_some_and(is_unchanged) {
+                return Ok(ProposalResult::Already);
             }
             group.automatic.paused = Some(context.author.clone());
         }
-        AutomaticWord::Resume => {
+        AutomaticFailoverAction::Resume => {
             if group.automatic.paused.take().is_none() {
-                return Ok(Answer::Already);
+                return Ok(ProposalResult::Already);
             }
         }
-        AutomaticWord::Rearm => {
-            // The run that has limited the group must be over first.
+        AutomaticFailoverAction::Rearm => {
+            // Automatic failover cannot be rearmed until the run that triggered it has finished.
             if let Some(open) = &group.open_run {
-                return Err(busy(name, open));
+                return Err(group_busy(name, open, level));
             }
             let rollback = group.rollback.take();
             match group.automatic.limited.take() {
                 Some(limited) => {
-                    let Author { who, when, why } = context.author;
-                    let what = format!("armed again by {who} ({why}), after {}", limited.by);
-                    group.automatic.judge(*when, super::confirm_cause::within(&what));
+                    let ChangeAuthor { who, when, why } = context.author;
+                    let message =
+                        text!(level, rearmed, "rearmed by {who} ({why}) after {run}", who, why, run = limited.by);
+                    group.automatic.record_decision(*when, super::confirm_cause::truncate_text(&message));
                 }
-                None if left.is_none() && rollback.is_none() => return Ok(Answer::Already),
+                None if aborted_run.is_none() && rollback.is_none() => return Ok(ProposalResult::Already),
                 None => {}
             }
         }
     }
-    note(group, level, context, format!("automatic failover: {}", word.as_str()));
-    if let Some(id) = left
+    record_history(group, level, context, format!("automatic failover: {}", action.as_str()));
+    if let Some(id) = aborted_run
         && let Some(run) = state.runs.get_mut(&id)
     {
         run.settled = true;
-        run.note(context.author, "what it left is settled");
+        run.record_event(
+            context.author,
+            text!(level, leftovers_resolved, "the changes left by this run were marked as resolved"),
+        );
     }
-    Ok(Answer::Done)
+    Ok(ProposalResult::Done)
 }
 
-/// What a policy that only observes would have done.
-pub(super) fn judge(state: &mut State, context: &Context<'_>, name: &GroupName, what: &str) -> Result<Answer, Fault> {
-    let group = state.groups.get_mut(name).ok_or_else(|| no_group(name))?;
-    group.automatic.judge(context.author.when, super::confirm_cause::within(what));
-    Ok(Answer::Done)
+/// Records what the automatic failover policy would have done if it were not in observe-only mode.
+pub(super) fn record_decision(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    name: &GroupName,
+    message: &str,
+) -> Result<ProposalResult, Fault> {
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
+    group.automatic.record_decision(context.author.when, super::confirm_cause::truncate_text(message));
+    Ok(ProposalResult::Done)
 }

@@ -1,17 +1,23 @@
-//! Raises the generation above every earlier one, after the cluster has lost its majority for good.
+//! Raises the cluster generation after a permanent loss of quorum.
 
 use baton_model::outcome::Fault;
 
-use crate::{command::Answer, state::State};
+use crate::{command::ProposalResult, state::ReplicatedState};
 
-pub(super) fn raise(state: &mut State, generation: u64) -> Result<Answer, Fault> {
+pub(super) fn raise(state: &mut ReplicatedState, generation: u64) -> Result<ProposalResult, Fault> {
     if generation <= state.generation {
         return Err(Fault::new(
             "BTN-0125",
-            format!("generation {generation} is not above the present {}.", state.generation),
+            text!(
+                state.level,
+                generation_too_low,
+                "generation {generation} is not higher than the current generation {current}.",
+                generation,
+                current = state.generation
+            ),
             "Choose a higher one.",
         ));
     }
     state.generation = generation;
-    Ok(Answer::Done)
+    Ok(ProposalResult::Done)
 }

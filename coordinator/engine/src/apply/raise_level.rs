@@ -1,12 +1,12 @@
-//! Raises the level when every coordinator understands the next one. It holds from this entry on,
-//! for all of them alike. Two leaders may propose the same level one after the other.
+//! Raises the cluster's feature level once every coordinator supports it. The new feature level applies on all nodes
+//! from this log entry on. Two successive leaders may propose the same one.
 
-use crate::{command::Answer, level::Level, state::State};
+use crate::{command::ProposalResult, level::FeatureLevel, state::ReplicatedState};
 
-pub(super) fn raise(state: &mut State, level: Level) -> Answer {
+pub(super) fn raise(state: &mut ReplicatedState, level: FeatureLevel) -> ProposalResult {
     if level <= state.level {
-        return Answer::Already;
+        return ProposalResult::Already;
     }
     state.level = level;
-    Answer::Done
+    ProposalResult::Done
 }

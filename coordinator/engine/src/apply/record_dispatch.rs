@@ -1,20 +1,19 @@
-//! Records tasks that are about to be ordered and whose hosts may be left out. From here on they
-//! may be at work.
+//! Records that tasks of an `unreachable: skip` step are about to be sent. From then on they may be running.
 
 use baton_model::{ids::TaskId, outcome::Fault};
 
 use crate::{
-    command::Answer,
-    state::{State, TaskStatus},
+    command::ProposalResult,
+    state::{ReplicatedState, TaskStatus},
 };
 
-pub(super) fn record(state: &mut State, tasks: &[TaskId]) -> Result<Answer, Fault> {
-    let mut answer = Answer::Already;
+pub(super) fn record(state: &mut ReplicatedState, tasks: &[TaskId]) -> Result<ProposalResult, Fault> {
+    let mut answer = ProposalResult::Already;
     for id in tasks {
         let Some(task) = state.runs.get_mut(&id.run).and_then(|run| run.task_mut(id)) else { continue };
         if task.attempt == id.attempt && matches!(task.status, TaskStatus::Due { .. }) && !task.dispatched {
             task.dispatched = true;
-            answer = Answer::Done;
+            answer = ProposalResult::Done;
         }
     }
     Ok(answer)

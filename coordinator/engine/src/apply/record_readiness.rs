@@ -1,52 +1,53 @@
-//! Records whether a group's runbooks could run. This does not raise the revision: a mere look must
-//! not put a plan out of date.
+//! Records whether each runbook of a group is ready to run. This does not raise the revision, because a read-only check
+//! must not invalidate plans.
 
 use std::collections::BTreeMap;
 
 use baton_model::{
     ids::{GroupName, RunbookName},
     outcome::Fault,
-    readiness::{Readiness, Verdict},
+    readiness::{LatestRunbookReadiness, RunbookReadiness},
 };
 
-use crate::{command::Answer, level::Level, state::State};
+use crate::{command::ProposalResult, level::GatedClusterFeature, state::ReplicatedState};
 
-use super::{Context, confirm_cause::within, no_group};
+use super::{LogApplyContext, confirm_cause::truncate_text, group_not_found};
 
 pub(super) fn record(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     name: &GroupName,
-    found: &BTreeMap<RunbookName, Readiness>,
-) -> Result<Answer, Fault> {
-    if state.level < Level(5) {
-        return Ok(Answer::Already);
+    readiness: &BTreeMap<RunbookName, RunbookReadiness>,
+) -> Result<ProposalResult, Fault> {
+    if !state.level.has(GatedClusterFeature::RunbookReadiness) {
+        return Ok(ProposalResult::Already);
     }
-    let group = state.groups.get_mut(name).ok_or_else(|| no_group(name))?;
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
     let definition = group.definition.clone();
-    let mut answer = Answer::Already;
-    // A runbook may have been taken out since it was looked at.
-    for (runbook, found) in found.iter().filter(|(runbook, _)| definition.runbooks.contains_key(*runbook)) {
-        let found = bounded(found);
-        let known = group.readiness.get(runbook);
-        if known.is_some_and(|known| known.readiness == found) {
+    let mut answer = ProposalResult::Already;
+    // A runbook may have been removed since it was checked.
+    for (runbook, readiness) in readiness.iter().filter(|(runbook, _)| definition.runbooks.contains_key(*runbook)) {
+        let readiness = truncate_readiness(readiness);
+        let existing = group.readiness.get(runbook);
+        if existing.is_some_and(|existing| existing.readiness == readiness) {
             continue;
         }
-        // If only the reason is another one, the verdict keeps its beginning.
-        let since = known.filter(|known| known.readiness.is_alike(&found)).map(|known| known.since);
-        let verdict = Verdict { since: since.unwrap_or(context.author.when), readiness: found };
+        // Keep the `since` timestamp if only the reason changed.
+        let since =
+            existing.filter(|existing| existing.readiness.has_same_state(&readiness)).map(|existing| existing.since);
+        let verdict = LatestRunbookReadiness { since: since.unwrap_or(context.author.when), readiness };
         group.readiness.insert(runbook.clone(), verdict);
-        answer = Answer::Done;
+        answer = ProposalResult::Done;
     }
     Ok(answer)
 }
 
-fn bounded(readiness: &Readiness) -> Readiness {
+fn truncate_readiness(readiness: &RunbookReadiness) -> RunbookReadiness {
     match readiness {
-        Readiness::Ready => Readiness::Ready,
-        Readiness::NotReady { because: Fault { code, message, remedy } } => {
-            Readiness::NotReady { because: Fault::new(code, within(message), within(remedy)) }
+        RunbookReadiness::Ready => RunbookReadiness::Ready,
+        RunbookReadiness::NotReady { because: Fault { code, message, remedy } } => {
+            RunbookReadiness::NotReady { because: Fault::new(code, truncate_text(message), truncate_text(remedy)) }
         }
-        Readiness::NotTried { because } => Readiness::NotTried { because: within(because) },
+        RunbookReadiness::NotTried { because } => RunbookReadiness::NotTried { because: truncate_text(because) },
     }
 }

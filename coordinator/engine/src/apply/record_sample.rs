@@ -1,59 +1,73 @@
-//! Records a host's answer to a sample. This neither raises the revision nor enters a plan's digest, or every plan
-//! would be out of date at once. The exception is an answer that contradicts a stored proof of synchronous replication.
+//! Records a sample: the result of a periodic query on a host.
+//!
+//! Samples do not raise the group's revision or enter a plan's digest, because they would constantly invalidate plans.
+//! The exception is a sample that contradicts stored proof of synchronous replication.
 
 use baton_model::{
-    bill::{Kept, Sampled},
-    group::{SAMPLE_BYTES_MAX, SAMPLED_MAX},
+    data_loss::{HostSamples, TimestampedHostSample},
+    group::{SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX},
     ids::{GroupName, HostName, SampleName},
     outcome::Fault,
     replication::void_contradicted_proof,
 };
 
-use crate::{command::Answer, level::Level, state::State};
+use crate::{command::ProposalResult, level::GatedClusterFeature, state::ReplicatedState};
 
-use super::no_group;
+use super::group_not_found;
 
 pub(super) fn record(
-    state: &mut State,
+    state: &mut ReplicatedState,
     name: &GroupName,
     sample: &SampleName,
     host: &HostName,
-    sampled: &Sampled,
-) -> Result<Answer, Fault> {
+    sampled: &TimestampedHostSample,
+) -> Result<ProposalResult, Fault> {
     let level = state.level;
-    let group = state.groups.get_mut(name).ok_or_else(|| no_group(name))?;
-    let wrong = |what: String| {
-        Err(Fault::new("BTN-0173", format!("a sample of {host} is not kept: {what}."), "Look at the group's samples."))
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
+    let reject = |reason: String| {
+        Err(Fault::new(
+            "BTN-0173",
+            text!(level, sample_discarded, "sample from {host} discarded: {reason}.", host, reason),
+            text!(level, sample_discarded_remedy, "Check \"samples\" in the group file."),
+        ))
     };
     if !group.definition.hosts.contains(host) {
-        return wrong(format!("it is no host of group {name}"));
+        return reject(text!(level, sample_host_unknown, "the host is not in group {name}", name));
     }
     let bytes = sampled.data.to_string().len();
     if bytes > SAMPLE_BYTES_MAX {
-        return wrong(format!("it says {bytes} bytes, and {SAMPLE_BYTES_MAX} are kept"));
+        return reject(text!(
+            level,
+            sample_too_large,
+            "{bytes} bytes exceeds the limit of {SAMPLE_BYTES_MAX}",
+            bytes,
+            SAMPLE_BYTES_MAX
+        ));
     }
-    // This is a late sample from an older leader.
-    let kept = group.samples.get(sample).and_then(|hosts| hosts.get(host));
-    if kept.is_some_and(|kept| kept.latest.seen >= sampled.seen) {
-        return Ok(Answer::Already);
+    // Ignore a query result that is older than the stored one; it may come from an earlier leader.
+    let stored = group.samples.get(sample).and_then(|hosts| hosts.get(host));
+    if stored.is_some_and(|stored| stored.latest.seen >= sampled.seen) {
+        return Ok(ProposalResult::Already);
     }
-    if level >= Level(7) {
+    if level.has(GatedClusterFeature::ReplicationProgress) {
         let mut voided = false;
         for fact in group.facts.values_mut() {
             voided |= void_contradicted_proof(fact, host, &sampled.data, sampled.seen);
         }
         group.revision += u64::from(voided);
     }
-    if let Some(kept) = group.samples.get_mut(sample).and_then(|hosts| hosts.get_mut(host)) {
-        kept.take(sampled.clone());
-        return Ok(Answer::Done);
+    if let Some(stored) = group.samples.get_mut(sample).and_then(|hosts| hosts.get_mut(host)) {
+        stored.update(sampled.clone());
+        return Ok(ProposalResult::Done);
     }
-    if group.samples.values().map(|hosts| hosts.len()).sum::<usize>() >= SAMPLED_MAX {
-        // The sample that was seen longest ago makes room: a former definition asked for it.
-        let all =
-            group.samples.iter().flat_map(|(sample, hosts)| hosts.iter().map(move |(host, kept)| (sample, host, kept)));
+    if group.samples.values().map(|hosts| hosts.len()).sum::<usize>() >= SAMPLED_HOSTS_MAX {
+        // Evict the oldest stored query result, which belongs to an earlier group definition.
+        let all = group
+            .samples
+            .iter()
+            .flat_map(|(sample, hosts)| hosts.iter().map(move |(host, stored)| (sample, host, stored)));
         let oldest =
-            all.min_by_key(|(_, _, kept)| kept.latest.seen).map(|(sample, host, _)| (sample.clone(), host.clone()));
+            all.min_by_key(|(_, _, stored)| stored.latest.seen).map(|(sample, host, _)| (sample.clone(), host.clone()));
         if let Some((sample, host)) = oldest
             && let Some(hosts) = group.samples.get_mut(&sample)
         {
@@ -61,6 +75,6 @@ pub(super) fn record(
         }
         group.samples.retain(|_, hosts| !hosts.is_empty());
     }
-    group.samples.entry(sample.clone()).or_default().insert(host.clone(), Kept::new(sampled.clone()));
-    Ok(Answer::Done)
+    group.samples.entry(sample.clone()).or_default().insert(host.clone(), HostSamples::new(sampled.clone()));
+    Ok(ProposalResult::Done)
 }

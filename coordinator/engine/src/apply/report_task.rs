@@ -1,113 +1,131 @@
-//! An agent reports how a task ended, or that it refused the order.
+//! Handles an agent's report of a task's outcome, or its refusal to run the task.
 //!
-//! A report for an attempt that is no longer awaited changes nothing, and is answered so that the agent may forget it.
+//! A report for an obsolete attempt changes nothing, but is acknowledged so that the agent can discard it.
 
 use baton_model::{
     ids::TaskId,
-    outcome::{DATA_BYTES_MAX, Fault, OUTPUT_BYTES_MAX, Outcome, Report},
+    outcome::{DATA_BYTES_MAX, Fault, OUTPUT_BYTES_MAX, TaskOutcome, TaskReport},
 };
 
 use crate::{
-    command::Answer,
-    level::Level,
+    command::ProposalResult,
+    level::{FeatureLevel, GatedClusterFeature},
     progress,
-    state::{Phase, Run, State, TaskStatus, run::Intent},
+    state::{ReplicatedState, Run, RunPhase, TaskStatus, run::ActionAfterFenceAck},
 };
 
-use super::{Context, with_run};
+use super::{LogApplyContext, with_run};
 
 /// Whether a report of this task can still change anything.
-pub(super) fn is_awaited(state: &State, id: &TaskId) -> bool {
-    let run = state.runs.get(&id.run).filter(|run| !run.phase.is_over());
+pub(super) fn is_awaited(state: &ReplicatedState, id: &TaskId) -> bool {
+    let run = state.runs.get(&id.run).filter(|run| !run.phase.is_finished());
     let task = run.and_then(|run| run.task(id)).filter(|task| task.attempt == id.attempt);
     task.is_some_and(|task| match &task.status {
         TaskStatus::Due { .. } | TaskStatus::Fencing { .. } => true,
-        TaskStatus::Ended { outcome } => *outcome == Outcome::Unknown,
+        TaskStatus::Ended { outcome } => *outcome == TaskOutcome::Unknown,
         TaskStatus::Pending | TaskStatus::Skipped { .. } => false,
     })
 }
 
-pub(super) fn report(state: &mut State, context: &Context<'_>, id: &TaskId, report: &Report) -> Result<Answer, Fault> {
+pub(super) fn report(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &TaskId,
+    report: &TaskReport,
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(&id.run) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
-    within_bounds(report)?;
+    check_size(report, context.level)?;
     with_run(state, &id.run, |state, run| {
-        let over = run.phase.is_over();
-        // A host that found the work done reports no data, but an earlier run may have it.
-        let known = progress::reported_before(state, run, id, report);
-        let Some((position, task)) = run.task_at_mut(id) else { return Ok(Answer::Already) };
+        let is_finished = run.phase.is_finished();
+        // A host that found the work already done reports no data, so reuse the data of an earlier run.
+        let previous_data = progress::previous_result(state, run, id, report);
+        let Some((position, task)) = run.task_at_mut(id) else { return Ok(ProposalResult::Already) };
         let was_due = matches!(task.status, TaskStatus::Due { .. });
-        let was_unknown = task.status == TaskStatus::Ended { outcome: Outcome::Unknown };
-        if over || task.attempt != id.attempt {
-            return Ok(Answer::Already);
+        let was_unknown = task.status == TaskStatus::Ended { outcome: TaskOutcome::Unknown };
+        if is_finished || task.attempt != id.attempt {
+            return Ok(ProposalResult::Already);
         }
         let ended = TaskStatus::Ended { outcome: report.outcome };
         let next = match &task.status {
             TaskStatus::Due { .. } => Some(ended),
-            // The end came before the fence did: there is nothing left to wait for.
+            // The task finished before the fence arrived, so there is nothing left to wait for.
             TaskStatus::Fencing { intent, .. } => match (intent, report.outcome) {
-                (Intent::Abort, _) | (_, Outcome::Unchanged | Outcome::Changed) => Some(ended),
-                (Intent::Retry, Outcome::Failed | Outcome::Refused) => Some(TaskStatus::Pending),
-                (Intent::Skip { why }, Outcome::Failed | Outcome::Refused) => {
-                    Some(TaskStatus::Skipped { why: why.clone() })
+                (ActionAfterFenceAck::Abort, _) | (_, TaskOutcome::Unchanged | TaskOutcome::Changed) => Some(ended),
+                (ActionAfterFenceAck::Retry, TaskOutcome::Failed | TaskOutcome::Refused) => Some(TaskStatus::Pending),
+                (ActionAfterFenceAck::Skip { why: reason }, TaskOutcome::Failed | TaskOutcome::Refused) => {
+                    Some(TaskStatus::Skipped { why: reason.clone() })
                 }
-                // Only the fence ends the doubt.
-                (Intent::Retry | Intent::Skip { .. }, Outcome::Unknown) => None,
+                // If the outcome is unknown, the retry or skip must keep waiting for the host to acknowledge the fence.
+                (ActionAfterFenceAck::Retry | ActionAfterFenceAck::Skip { .. }, TaskOutcome::Unknown) => None,
             },
-            // A late report ends the doubt.
-            TaskStatus::Ended { outcome: Outcome::Unknown } => Some(ended),
-            TaskStatus::Pending | TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => return Ok(Answer::Already),
+            // A late report resolves an unknown outcome.
+            TaskStatus::Ended { outcome: TaskOutcome::Unknown } => Some(ended),
+            TaskStatus::Pending | TaskStatus::Ended { .. } | TaskStatus::Skipped { .. } => {
+                return Ok(ProposalResult::Already);
+            }
         };
-        if report.outcome == Outcome::Unknown && task.report.as_ref() == Some(report) {
-            return Ok(Answer::Already);
+        if report.outcome == TaskOutcome::Unknown && task.report.as_ref() == Some(report) {
+            return Ok(ProposalResult::Already);
         }
         if let Some(next) = next {
             task.set(next);
         }
-        let mut kept = report.clone();
-        if let Some(known) = known {
-            kept.data = known;
+        let mut stored = report.clone();
+        if let Some(previous_data) = previous_data {
+            stored.data = previous_data;
         }
-        task.report = Some(kept);
+        task.report = Some(stored);
         if !report.outcome.is_success() {
-            let why = report.fault.as_ref().map_or_else(|| report.summary.clone(), ToString::to_string);
-            run.note(context.author, format!("{id} {}: {why}", report.outcome.as_str()));
+            let reason = report.fault.as_ref().map_or_else(|| report.summary.clone(), ToString::to_string);
+            run.record_event(context.author, format!("{id} {}: {reason}", report.outcome.as_str()));
         }
-        if was_due && report.outcome.is_success() && progress::others_are_awaited(run, &id.step, position) {
+        if was_due && report.outcome.is_success() && progress::has_outstanding_tasks(run, &id.step, position) {
             debug_assert!(
-                progress::is_at_rest(state, run, context.author, context.index),
+                progress::advance_is_noop(state, run, context.author, context.index),
                 "{id}: something did follow"
             );
-            return Ok(Answer::Done);
+            return Ok(ProposalResult::Done);
         }
         progress::advance(state, run, context.author, context.index);
-        if was_unknown && report.outcome.is_success() && state.level >= Level(4) {
-            end_the_doubt(run, id, report.outcome, state.level);
+        if was_unknown && report.outcome.is_success() && state.level.has(GatedClusterFeature::DetailedHistory) {
+            update_halt_reason(run, id, report.outcome, state.level);
         }
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }
 
-/// Updates the reason of a halt if a late report has resolved it. The run stays halted until somebody decides.
-fn end_the_doubt(run: &mut Run, id: &TaskId, outcome: Outcome, level: Level) {
-    let is_held_up = progress::held_up(run, level);
-    if let Phase::Halted { why } | Phase::AbortHalted { why } = &mut run.phase
-        && !is_held_up
+/// Updates the halt reason if a late report has resolved it. The run stays halted until an operator decides.
+fn update_halt_reason(run: &mut Run, id: &TaskId, outcome: TaskOutcome, level: FeatureLevel) {
+    let is_blocked = progress::is_blocked(run, level);
+    if let RunPhase::Halted { why: reason } | RunPhase::AbortHalted { why: reason } = &mut run.phase
+        && !is_blocked
     {
-        *why = format!("nothing holds it up any more: {id} is {} after all", outcome.as_str());
+        *reason = text!(
+            level,
+            halt_resolved,
+            "the run can be resumed: a late report shows {id} as {outcome}",
+            id,
+            outcome = outcome.as_str()
+        );
     }
 }
 
-pub(super) fn decline(state: &mut State, context: &Context<'_>, id: &TaskId, fault: &Fault) -> Result<Answer, Fault> {
+pub(super) fn decline(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &TaskId,
+    fault: &Fault,
+) -> Result<ProposalResult, Fault> {
     let now = context.author.when;
     report(
         state,
         context,
         id,
-        &Report {
-            outcome: Outcome::Refused,
-            summary: "not admitted; nothing was done".to_owned(),
+        &TaskReport {
+            outcome: TaskOutcome::Refused,
+            summary: text!(context.level, order_rejected, "the agent rejected the order; nothing was changed"),
             fault: Some(fault.clone()),
             output: Default::default(),
             data: serde_json::Value::Null,
@@ -118,8 +136,8 @@ pub(super) fn decline(state: &mut State, context: &Context<'_>, id: &TaskId, fau
     )
 }
 
-/// Replicated state stays small. Agents cut before they report; what is larger comes from a broken one.
-fn within_bounds(report: &Report) -> Result<(), Fault> {
+/// Limits the size of the replicated state. Agents truncate before reporting, so a larger report indicates a bug.
+fn check_size(report: &TaskReport, level: FeatureLevel) -> Result<(), Fault> {
     let output = report.output.head.len() + report.output.tail.len();
     let data = report.data.to_string().len();
     let rest = report.summary.len() + report.fault.as_ref().map_or(0, |fault| fault.message.len() + fault.remedy.len());
@@ -130,7 +148,11 @@ fn within_bounds(report: &Report) -> Result<(), Fault> {
                 "the report is too large: {output} bytes of output, {data} of data, {rest} of summary and fault, {} attachments.",
                 report.attachments.len()
             ),
-            "Agents cut to 16 KiB each and 64 attachments; look at this agent's version.",
+            text!(
+                level,
+                report_too_large_remedy,
+                "Check the agent's version: agents truncate each part to 16 KiB and send at most 64 attachments."
+            ),
         ));
     }
     Ok(())

@@ -1,39 +1,49 @@
-//! Resumes a halted run whose cause is gone, because a late report said that the task went well after all.
+//! Resumes a halted run after a late report showed that the blocking task succeeded.
 
 use baton_model::{ids::RunId, outcome::Fault};
 
 use crate::{
-    command::Answer,
-    level::Level,
+    command::ProposalResult,
+    level::GatedClusterFeature,
     progress,
-    state::{Phase, State},
+    state::{ReplicatedState, RunPhase},
 };
 
-use super::{Context, retry_tasks::not_halted, with_run};
+use super::{LogApplyContext, retry_tasks::not_halted_error, with_run};
 
-pub(super) fn resume(state: &mut State, context: &Context<'_>, id: &RunId) -> Result<Answer, Fault> {
+pub(super) fn resume(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &RunId,
+) -> Result<ProposalResult, Fault> {
     with_run(state, id, |state, run| {
         if !run.phase.is_halted() {
-            return Err(not_halted(run, "resume"));
+            return Err(not_halted_error(run, "resume"));
         }
-        if progress::held_up(run, state.level) {
+        if progress::is_blocked(run, state.level) {
             let why = match &run.phase {
-                Phase::Halted { why } | Phase::AbortHalted { why } => why.clone(),
+                RunPhase::Halted { why } | RunPhase::AbortHalted { why } => why.clone(),
                 _ => String::new(),
             };
-            let ways = format!(
+            let options = format!(
                 "\"baton retry {id}\", or \"baton skip {id} STEP --reason …\", or \"baton abort {id} --reason …\"."
             );
-            return Err(if state.level >= Level(4) {
-                let message = format!("{id} cannot go on: {}.", why.trim_end_matches('.'));
-                Fault::new("BTN-0123", message, format!("Decide about it: {ways}"))
+            return Err(if state.level.has(GatedClusterFeature::DetailedHistory) {
+                let message = text!(
+                    context.level,
+                    cannot_resume,
+                    "cannot resume {id}: {reason}.",
+                    id,
+                    reason = why.trim_end_matches('.')
+                );
+                Fault::new("BTN-0123", message, text!(context.level, cannot_resume_remedy, "Run {options}", options))
             } else {
-                Fault::new("BTN-0123", format!("{id} cannot go on: {why}."), ways)
+                Fault::new("BTN-0123", format!(released!(cannot_resume_before_level_4), id = id, why = why), options)
             });
         }
-        run.phase = if run.phase.is_abort() { Phase::Aborting } else { Phase::Running };
-        run.note(context.author, "resumed");
+        run.phase = if run.phase.is_abort() { RunPhase::Aborting } else { RunPhase::Running };
+        run.record_event(context.author, "resumed");
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }

@@ -1,117 +1,128 @@
-//! Another attempt at what failed. An attempt of unknown end is fenced off first.
+//! Retries failed tasks. An attempt with an unknown outcome is fenced first.
 
 use std::collections::BTreeSet;
 
+use baton_encoding::truncate_list;
 use baton_model::{
     ids::{RunId, StepId},
-    outcome::{Fault, Outcome},
+    outcome::{Fault, TaskOutcome},
 };
 
 use crate::{
-    command::{Answer, Target},
-    level::Level,
-    progress::{self, Hold},
+    command::{ProposalResult, TaskSelector},
+    level::{FeatureLevel, GatedClusterFeature},
+    progress::{self, RunBlocker},
     state::{
-        Phase, Run, State, TaskState, TaskStatus,
-        run::{Intent, Verdict},
+        ReplicatedState, Run, RunPhase, TaskState, TaskStatus,
+        run::{ActionAfterFenceAck, StepVerdict},
     },
 };
 
-use super::{Context, with_run};
+use super::{LogApplyContext, with_run};
 
-/// Tasks that a refusal names.
-const NAMED_MAX: usize = 8;
+/// Maximum number of tasks listed in an error.
+const LISTED_TASKS_MAX: usize = 8;
 
-pub(super) fn retry(state: &mut State, context: &Context<'_>, id: &RunId, target: &Target) -> Result<Answer, Fault> {
+pub(super) fn retry(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &RunId,
+    target: &TaskSelector,
+) -> Result<ProposalResult, Fault> {
     with_run(state, id, |state, run| {
         if !run.phase.is_halted() {
-            return Err(not_halted(run, "retry"));
+            return Err(not_halted_error(run, "retry"));
         }
-        let mut again = Vec::new();
+        let mut retried = Vec::new();
         for step in run.current_steps() {
             let Some(step_state) = run.steps.get_mut(&step) else { continue };
-            if matches!(step_state.verdict, Verdict::Failed { .. })
-                && target.step.as_ref().is_none_or(|wanted| *wanted == step)
+            if matches!(step_state.verdict, StepVerdict::Failed { .. })
+                && target.step.as_ref().is_none_or(|selected| *selected == step)
             {
-                begin_again(run, &step);
-                again.push((step, 1));
+                restart_step(run, &step);
+                retried.push((step, 1));
                 continue;
             }
             let mut hosts = Vec::new();
-            let bad = |task: &&mut TaskState| task.status.is_bad() && target.covers(&step, &task.host);
+            let bad = |task: &&mut TaskState| task.status.is_unsuccessful() && target.covers(&step, &task.host);
             for task in step_state.tasks.iter_mut().filter(bad) {
-                // The step's own `retry` begins anew: whoever asks for a retry has changed something.
-                if state.level >= Level(4) {
+                // Reset the step's own `retry` budget, because the operator has presumably fixed something.
+                if state.level.has(GatedClusterFeature::RetryResetsAttempts) {
                     task.spent = task.attempt;
                 }
                 hosts.push((task.host.clone(), task.status.clone()));
             }
             let (count, mut unknown) = (hosts.len(), BTreeSet::new());
             for (host, status) in hosts {
-                if status == (TaskStatus::Ended { outcome: Outcome::Unknown }) {
+                if status == (TaskStatus::Ended { outcome: TaskOutcome::Unknown }) {
                     unknown.insert(host);
                 } else {
-                    progress::set(run, &step, &host, TaskStatus::Pending);
+                    progress::set_task_status(run, &step, &host, TaskStatus::Pending);
                 }
             }
-            progress::fence(run, &step, &unknown, &Intent::Retry, context.author.when, context.index);
+            progress::fence(run, &step, &unknown, &ActionAfterFenceAck::Retry, context.author.when, context.index);
             if count > 0 {
-                again.push((step, count));
+                retried.push((step, count));
             }
         }
-        if again.is_empty() {
-            // The retry was asked for before, and waits until the rest is decided.
-            let is_said = run.current_steps().iter().any(|step| awaits_retry(run, step, target));
-            let is_said = is_said && state.level >= Level(4);
-            return if is_said { Ok(Answer::Already) } else { Err(nothing_matches(run, target, state.level)) };
+        if retried.is_empty() {
+            // The retry was already requested and waits until the other blockers are resolved.
+            let is_already_requested = run.current_steps().iter().any(|step| awaits_retry(run, step, target));
+            let is_already_requested = is_already_requested && state.level.has(GatedClusterFeature::StepwiseDecisions);
+            return if is_already_requested {
+                Ok(ProposalResult::Already)
+            } else {
+                Err(no_matching_task_error(run, target, state.level))
+            };
         }
-        run.note(context.author, format!("retry of {}", told(&again, state.level)));
-        go_on(run, state.level);
+        run.record_event(context.author, format!("retry of {}", describe_steps(&retried, state.level)));
+        resume_if_unblocked(run, state.level);
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }
 
-/// Whether one of these tasks is to be tried again once everything that holds the run up is decided.
-pub(super) fn awaits_retry(run: &Run, step: &StepId, target: &Target) -> bool {
+/// Whether a selected task has a retry queued until all blockers of the run are resolved.
+pub(super) fn awaits_retry(run: &Run, step: &StepId, target: &TaskSelector) -> bool {
     let waits = |task: &TaskState| task.status == TaskStatus::Pending && task.attempt > 0;
     let mut tasks = run.steps.get(step).into_iter().flat_map(|state| &state.tasks);
     run.phase.is_halted() && tasks.any(|task| waits(task) && target.covers(step, &task.host))
 }
 
-/// The steps that a command covers, each with the number of its tasks.
-pub(super) fn told(steps: &[(StepId, usize)], level: Level) -> String {
-    if level < Level(4) {
+/// Formats the affected steps, each with its number of tasks.
+pub(super) fn describe_steps(steps: &[(StepId, usize)], level: FeatureLevel) -> String {
+    if !level.has(GatedClusterFeature::DetailedHistory) {
         return steps.iter().map(|(_, count)| count).sum::<usize>().to_string();
     }
-    let one = |(step, count): &(StepId, usize)| match count {
+    let describe = |(step, count): &(StepId, usize)| match count {
         1 => format!("step {step}"),
         count => format!("step {step} on {count} hosts"),
     };
-    steps.iter().map(one).collect::<Vec<_>>().join(", ")
+    steps.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
-/// The step failed in the coordinator, before any task was due. Its stage begins again.
-pub(super) fn begin_again(run: &mut Run, step: &StepId) {
+/// Resets a step that failed in the coordinator before any task was sent, and restarts its stage.
+pub(super) fn restart_step(run: &mut Run, step: &StepId) {
     let Some(state) = run.steps.get_mut(step) else { return };
-    state.verdict = Verdict::Open;
+    state.verdict = StepVerdict::Open;
     state.began = None;
     state.ended = None;
-    // A step that never began must begin inside its window. One that had begun goes on at any time.
+    // A step that never started must wait for its maintenance window again. A step that has started may continue at any
+    // time.
     if state.tasks.iter().all(|task| task.attempt == 0) {
         state.window_opened = None;
     }
     run.stage_begun = false;
 }
 
-/// Ends the halt if all of its causes are decided. Until then, the tasks that are to be tried again wait.
-pub(super) fn go_on(run: &mut Run, level: Level) {
-    if run.phase.is_halted() && !progress::held_up(run, level) {
-        run.phase = if run.phase.is_abort() { Phase::Aborting } else { Phase::Running };
+/// Resumes a halted run once all blockers are resolved. Until then, queued retries wait.
+pub(super) fn resume_if_unblocked(run: &mut Run, level: FeatureLevel) {
+    if run.phase.is_halted() && !progress::is_blocked(run, level) {
+        run.phase = if run.phase.is_abort() { RunPhase::Aborting } else { RunPhase::Running };
     }
 }
 
-pub(super) fn is_over(run: &Run, verb: &str) -> Fault {
+pub(super) fn run_finished_error(run: &Run, verb: &str) -> Fault {
     Fault::new(
         "BTN-0127",
         format!("run {} has finished ({}); there is nothing to {verb}.", run.id, run.phase.as_str()),
@@ -119,7 +130,7 @@ pub(super) fn is_over(run: &Run, verb: &str) -> Fault {
     )
 }
 
-pub(super) fn not_halted(run: &Run, verb: &str) -> Fault {
+pub(super) fn not_halted_error(run: &Run, verb: &str) -> Fault {
     Fault::new(
         "BTN-0118",
         format!("run {} is {}, not halted; there is nothing to {verb}.", run.id, run.phase.as_str()),
@@ -127,8 +138,12 @@ pub(super) fn not_halted(run: &Run, verb: &str) -> Fault {
     )
 }
 
-pub(super) fn nothing_matches(run: &Run, target: &Target, level: Level) -> Fault {
-    let at = if level >= Level(4) { held_at(run, level) } else { open_at(run) };
+pub(super) fn no_matching_task_error(run: &Run, target: &TaskSelector, level: FeatureLevel) -> Fault {
+    let at = if level.has(GatedClusterFeature::StepwiseDecisions) {
+        blocked_tasks(run, level)
+    } else {
+        unfinished_tasks(run)
+    };
     if at.is_empty() && run.phase.is_halted() {
         let message = format!("nothing in run {} needs a retry or a skip any more.", run.id);
         return Fault::new("BTN-0119", message, format!("Continue with \"baton resume {}\".", run.id));
@@ -138,28 +153,30 @@ pub(super) fn nothing_matches(run: &Run, target: &Target, level: Level) -> Fault
     let open = if at.is_empty() { "nothing".to_owned() } else { at.join(", ") };
     Fault::new(
         "BTN-0119",
-        format!("{} is not held up at {step} on {host}; it is held up at: {open}.", run.id),
+        text!(
+            level,
+            not_blocked_there,
+            "{run} is not blocked at {step} on {host}; it is blocked at: {open}.",
+            step,
+            host,
+            open,
+            run = run.id
+        ),
         format!("See \"baton show {}\".", run.id),
     )
 }
 
-/// The steps and hosts that need a decision.
-fn held_at(run: &Run, level: Level) -> Vec<String> {
-    let at = |hold: Hold| match hold.hosts.len() {
-        0 => vec![hold.step.to_string()],
-        _ => hold.hosts.iter().map(|host| format!("{} on {host}", hold.step)).collect(),
+/// Lists the steps and hosts that need an operator's decision.
+fn blocked_tasks(run: &Run, level: FeatureLevel) -> Vec<String> {
+    let at = |blocker: RunBlocker| match blocker.hosts.len() {
+        0 => vec![blocker.step.to_string()],
+        _ => blocker.hosts.iter().map(|host| format!("{} on {host}", blocker.step)).collect(),
     };
-    let mut at: Vec<String> = progress::holds(run, level).into_iter().flat_map(at).collect();
-    if at.len() > NAMED_MAX {
-        let more = at.len() - NAMED_MAX;
-        at.truncate(NAMED_MAX);
-        at.push(format!("{more} more"));
-    }
-    at
+    truncate_list(progress::blockers(run, level).into_iter().flat_map(at).collect(), LISTED_TASKS_MAX)
 }
 
-/// The same before level 4, with what was to be tried again.
-fn open_at(run: &Run) -> Vec<String> {
+/// The equivalent of `blocked_tasks` before feature level 4, which also lists queued retries.
+fn unfinished_tasks(run: &Run) -> Vec<String> {
     run.current_steps()
         .iter()
         .flat_map(|step| {
@@ -167,7 +184,7 @@ fn open_at(run: &Run) -> Vec<String> {
                 state
                     .tasks
                     .iter()
-                    .filter(|task| !task.status.is_good())
+                    .filter(|task| !task.status.is_successful())
                     .map(move |task| format!("{step} on {}", task.host))
             })
         })

@@ -1,26 +1,26 @@
-//! Revokes every certificate that an identity has had until now, because its key may be in other hands.
+//! Revokes all certificates issued to an identity so far, because its key may be compromised.
 
 use baton_model::outcome::Fault;
 
-use super::Context;
+use super::LogApplyContext;
 use crate::{
-    command::Answer,
-    state::{REVOKED_MAX, State},
+    command::ProposalResult,
+    state::{REVOKED_MAX, ReplicatedState},
 };
 
-/// Earlier revocations of one identity that are remembered.
+/// Maximum number of superseded revocations stored per identity.
 const SUPERSEDED_MAX: usize = 64;
 
-/// A repeated revocation counts from now: a certificate that was made in between may be stolen too. Only
-/// a revocation with the same ID is the same one.
+/// A repeated revocation takes effect from now, because a certificate issued in between may be compromised too. Only a
+/// revocation with the same ID is a duplicate.
 pub(super) fn revoke(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     identity: &str,
     id: Option<&String>,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     if id.is_some() && state.revocation_ids.get(identity) == id {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     if let Some(id) = id.filter(|id| state.superseded_revocations.get(identity).is_some_and(|ids| ids.contains(id))) {
         return Err(Fault::new(
@@ -34,8 +34,17 @@ pub(super) fn revoke(
     if state.revoked.len() >= REVOKED_MAX && !state.revoked.contains_key(identity) {
         return Err(Fault::new(
             "BTN-0337",
-            format!("certificates of {REVOKED_MAX} others are revoked already, and no more are remembered."),
-            "Nothing was changed. Replace the authority: docs/security.md says how.",
+            text!(
+                context.level,
+                too_many_revocations,
+                "cannot revoke {identity}: the limit of {REVOKED_MAX} revoked identities has been reached.",
+                REVOKED_MAX
+            ),
+            text!(
+                context.level,
+                too_many_revocations_remedy,
+                "Nothing was changed. Rotate the certificate authority as described in docs/security.md."
+            ),
         ));
     }
     state.revoked.insert(identity.to_owned(), context.author.when);
@@ -50,5 +59,5 @@ pub(super) fn revoke(
         }
         ids.push_back(superseded);
     }
-    Ok(Answer::Done)
+    Ok(ProposalResult::Done)
 }

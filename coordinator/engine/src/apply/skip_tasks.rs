@@ -1,65 +1,73 @@
-//! Leaves out a step or a host when an operator asks for it with a reason. What may still run is
-//! fenced off first.
+//! Skips a step or a host at an operator's request, with a reason. Tasks that may still be running are fenced first.
 //!
-//! With a host only that host is left out, and the others go on. Below level 2 a step that had not
-//! begun was left out on all of its hosts, and logs of that time must keep that meaning. Without a
-//! step, the one that holds the run up is left out, and only as far as it does. Below level 4
-//! everything that had gone wrong was left out at once.
+//! With a host, only that host is skipped. Below feature level 2, a step that had not started was skipped on all its
+//! hosts, and old logs must replay that way. Without a step, only the blocking tasks of the blocking step are skipped.
+//! Below feature level 4, all failed tasks were skipped at once.
 
 use std::collections::BTreeSet;
 
 use baton_model::{
     ids::{RunId, StepId},
     outcome::Fault,
-    plan::Work,
+    plan::StepOperation,
 };
 
 use crate::{
-    command::{Answer, Target},
-    level::Level,
-    progress::{self, Hold},
+    command::{ProposalResult, TaskSelector},
+    level::{FeatureLevel, GatedClusterFeature},
+    progress::{self, RunBlocker},
     state::{
-        Run, State, StepState, TaskState, TaskStatus,
-        run::{Intent, Verdict},
+        ReplicatedState, Run, StepState, TaskState, TaskStatus,
+        run::{ActionAfterFenceAck, StepVerdict},
     },
 };
 
 use super::{
-    Context, confirm_step,
-    retry_tasks::{awaits_retry, begin_again, go_on, is_over, not_halted, nothing_matches, told},
+    LogApplyContext, confirm_step,
+    retry_tasks::{
+        awaits_retry, describe_steps, no_matching_task_error, not_halted_error, restart_step, resume_if_unblocked,
+        run_finished_error,
+    },
     with_run,
 };
 
-pub(super) fn skip(state: &mut State, context: &Context<'_>, id: &RunId, target: &Target) -> Result<Answer, Fault> {
+pub(super) fn skip(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &RunId,
+    target: &TaskSelector,
+) -> Result<ProposalResult, Fault> {
     with_run(state, id, |state, run| {
-        if run.phase.is_over() {
-            return Err(is_over(run, "skip"));
+        if run.phase.is_finished() {
+            return Err(run_finished_error(run, "skip"));
         }
         if context.author.why.trim().is_empty() {
             return Err(Fault::new("BTN-0122", format!("skipping in {id} needs a reason."), "Give one with --reason."));
         }
         if target.step.is_none() && !run.phase.is_halted() {
-            return Err(not_halted(run, "skip"));
+            return Err(not_halted_error(run, "skip"));
         }
-        let why = format!("{}: {}", context.author.who, context.author.why);
-        let one_host = target.host.is_some() && state.level >= Level(2);
-        let leaves_out_whole = |state: &StepState, step: &StepId| !one_host && leaves_out_whole(state, step, target);
-        let held = match target.step {
-            None if state.level >= Level(4) => Some(one_hold(run, target, state.level)?),
+        let reason = format!("{}: {}", context.author.who, context.author.why);
+        let one_host = target.host.is_some() && state.level.has(GatedClusterFeature::SkipOneHost);
+        let leaves_out_whole = |state: &StepState, step: &StepId| !one_host && skips_whole_step(state, step, target);
+        let blocker = match target.step {
+            None if state.level.has(GatedClusterFeature::StepwiseDecisions) => {
+                Some(single_blocker(run, target, state.level)?)
+            }
             _ => None,
         };
-        let steps: Vec<StepId> = match &held {
-            Some(hold) => vec![hold.step.clone()],
+        let steps: Vec<StepId> = match &blocker {
+            Some(entry) => vec![entry.step.clone()],
             None => run.current_steps(),
         };
-        // Everything that may be refused comes before anything changes.
+        // Validate everything before changing any state.
         for step in &steps {
             if run.steps.get(step).is_none_or(|state| !leaves_out_whole(state, step)) {
                 continue;
             }
             match run.planned_step(step).map(|planned| &planned.work) {
-                Some(Work::Transfer { .. }) => return Err(no_way_around(run)),
-                Some(Work::Approval { .. }) => confirm_step::second_person(run, step, context)?,
+                Some(StepOperation::Transfer { .. }) => return Err(transfer_not_skippable_error(run, context.level)),
+                Some(StepOperation::Approval { .. }) => confirm_step::require_second_operator(run, step, context)?,
                 _ => {}
             }
         }
@@ -68,180 +76,225 @@ pub(super) fn skip(state: &mut State, context: &Context<'_>, id: &RunId, target:
         for step in steps {
             let named = target.step.as_ref() == Some(&step);
             let Some(step_state) = run.steps.get_mut(&step) else { continue };
-            let by_person = leaves_out_whole(step_state, &step);
-            if by_person {
+            let is_whole_step = leaves_out_whole(step_state, &step);
+            if is_whole_step {
                 for task in step_state.tasks.iter_mut().filter(|task| task.status == TaskStatus::Pending) {
-                    task.set(TaskStatus::Skipped { why: why.clone() });
+                    task.set(TaskStatus::Skipped { why: reason.clone() });
                 }
-                step_state.verdict = Verdict::Skipped { why: why.clone() };
+                step_state.verdict = StepVerdict::Skipped { why: reason.clone() };
                 step_state.ended = Some(context.author.when);
                 skipped.push((step, 1));
                 continue;
             }
-            // The step's condition or parameters had no value. That holds up all of its hosts,
-            // unless the run has gone past the step.
-            let never_began = one_host && matches!(step_state.verdict, Verdict::Failed { .. });
-            if never_began && !halted {
+            // The step's condition or parameters could not be evaluated. That blocks all its hosts, unless the run has
+            // moved past the step.
+            let never_started = one_host && matches!(step_state.verdict, StepVerdict::Failed { .. });
+            if never_started && !halted {
                 continue;
             }
             let hosts: Vec<_> = step_state
                 .tasks
                 .iter()
                 .filter(|task| target.covers(&step, &task.host))
-                .filter(|task| match &held {
-                    // Another attempt may be on its way on other hosts.
-                    Some(hold) if !hold.hosts.is_empty() => hold.hosts.contains(&task.host),
-                    _ => task.status.is_bad() || ((named || never_began) && !task.status.is_over()),
+                .filter(|task| match &blocker {
+                    // Another attempt may be in progress on other hosts.
+                    Some(entry) if !entry.hosts.is_empty() => entry.hosts.contains(&task.host),
+                    _ => task.status.is_unsuccessful() || ((named || never_started) && !task.status.is_finished()),
                 })
                 .map(|task| (task.host.clone(), task.status.clone()))
                 .collect();
-            if never_began && !hosts.is_empty() {
-                begin_again(run, &step);
+            if never_started && !hosts.is_empty() {
+                restart_step(run, &step);
             }
-            let (mut count, mut at_work) = (0, BTreeSet::new());
+            let (mut count, mut running) = (0, BTreeSet::new());
             for (host, status) in hosts {
                 match status {
-                    TaskStatus::Due { .. } => drop(at_work.insert(host)),
-                    // A fence is awaited already. The command that asked for it takes effect first.
+                    TaskStatus::Due { .. } => drop(running.insert(host)),
+                    // Leave a task that is already being fenced, because the earlier retry, skip or abort takes effect
+                    // first.
                     TaskStatus::Fencing { .. } => continue,
                     TaskStatus::Pending | TaskStatus::Ended { .. } => {
-                        progress::set(run, &step, &host, TaskStatus::Skipped { why: why.clone() });
+                        progress::set_task_status(run, &step, &host, TaskStatus::Skipped { why: reason.clone() });
                     }
                     TaskStatus::Skipped { .. } => continue,
                 }
                 count += 1;
             }
-            let intent = Intent::Skip { why: why.clone() };
-            progress::fence(run, &step, &at_work, &intent, context.author.when, context.index);
-            if count > 0 && state.level >= Level(2) {
-                end_where_nobody_is_left(run, &step, &why, context);
+            let intent = ActionAfterFenceAck::Skip { why: reason.clone() };
+            progress::fence(run, &step, &running, &intent, context.author.when, context.index);
+            if count > 0 && state.level.has(GatedClusterFeature::SkipOneHost) {
+                finish_if_all_skipped(run, &step, &reason, context);
             }
             if count > 0 {
                 skipped.push((step, count));
             }
         }
         if skipped.is_empty() {
-            return Err(nothing_to_leave_out(run, target, state.level));
+            return Err(nothing_to_skip_error(run, target, state.level));
         }
-        run.note(context.author, format!("skip of {}", told(&skipped, state.level)));
-        go_on(run, state.level);
+        run.record_event(context.author, format!("skip of {}", describe_steps(&skipped, state.level)));
+        resume_if_unblocked(run, state.level);
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }
 
-/// The step that is meant when an operator names none. If several hold the run up, each must be
-/// decided by name.
-fn one_hold(run: &Run, target: &Target, level: Level) -> Result<Hold, Fault> {
-    let mut holds = progress::holds(run, level);
+/// Returns the blocking step if the operator named none. If several steps block the run, each must be named explicitly.
+fn single_blocker(run: &Run, target: &TaskSelector, level: FeatureLevel) -> Result<RunBlocker, Fault> {
+    let mut blockers = progress::blockers(run, level);
     if let Some(host) = &target.host {
         let is_of =
             |step: &StepId| run.steps.get(step).is_some_and(|state| state.tasks.iter().any(|t| t.host == *host));
-        holds.retain(|hold| hold.hosts.contains(host) || (hold.hosts.is_empty() && is_of(&hold.step)));
-        holds.iter_mut().for_each(|hold| hold.hosts.retain(|held| held == host));
-        // A retry that still waits can be taken back.
+        blockers.retain(|entry| entry.hosts.contains(host) || (entry.hosts.is_empty() && is_of(&entry.step)));
+        blockers.iter_mut().for_each(|entry| entry.hosts.retain(|blocker| blocker == host));
+        // A queued retry can be withdrawn.
         let waits = run.current_steps().into_iter().filter(|step| awaits_retry(run, step, target));
-        holds.extend(waits.map(|step| Hold { step, hosts: BTreeSet::from([host.clone()]) }));
+        blockers.extend(waits.map(|step| RunBlocker { step, hosts: BTreeSet::from([host.clone()]) }));
     }
-    match holds.as_slice() {
-        [] => Err(nothing_to_leave_out(run, target, level)),
+    match blockers.as_slice() {
+        [] => Err(nothing_to_skip_error(run, target, level)),
         [only] => Ok(only.clone()),
         several => {
-            let steps: Vec<String> = several.iter().map(|hold| hold.step.to_string()).collect();
+            let steps: Vec<String> = several.iter().map(|entry| entry.step.to_string()).collect();
             Err(Fault::new(
                 "BTN-0177",
-                format!("{} is held up at {} steps: {}.", run.id, steps.len(), steps.join(", ")),
-                format!("Decide about each: \"baton skip {} {} --reason …\".", run.id, steps[0]),
+                text!(
+                    level,
+                    several_steps_blocked,
+                    "{run} is blocked at {count} steps: {steps}.",
+                    run = run.id,
+                    count = steps.len(),
+                    steps = steps.join(", ")
+                ),
+                text!(
+                    level,
+                    several_steps_blocked_remedy,
+                    "Skip each step by name, for example \"baton skip {run} {step} --reason …\".",
+                    run = run.id,
+                    step = steps[0]
+                ),
             ))
         }
     }
 }
 
-fn nothing_to_leave_out(run: &Run, target: &Target, level: Level) -> Fault {
-    let one_host = target.host.is_some() && level >= Level(2);
+fn nothing_to_skip_error(run: &Run, target: &TaskSelector, level: FeatureLevel) -> Fault {
+    let one_host = target.host.is_some() && level.has(GatedClusterFeature::SkipOneHost);
     let whole = run
         .current_steps()
         .into_iter()
-        .find(|step| one_host && run.steps.get(step).is_some_and(|state| leaves_out_whole(state, step, target)));
-    whole.map_or_else(|| nothing_matches(run, target, level), |step| not_by_host(run, &step))
+        .find(|step| one_host && run.steps.get(step).is_some_and(|state| skips_whole_step(state, step, target)));
+    whole.map_or_else(|| no_matching_task_error(run, target, level), |step| host_not_skippable_error(run, &step, level))
 }
 
-/// Whether this would leave out an approval, named or not. That needs the same right as giving it.
-pub fn leaves_out_an_approval(state: &State, id: &RunId, target: &Target) -> bool {
-    leaves_out(state, id, target, |work| matches!(work, Work::Approval { .. }))
+/// Whether this would skip an approval, explicitly or not. That requires the same permission as approving.
+pub fn skips_approval(state: &ReplicatedState, id: &RunId, target: &TaskSelector) -> bool {
+    skips_work(state, id, target, |work| matches!(work, StepOperation::Approval { .. }))
 }
 
-/// Whether this would leave out a question that a person is asked.
-pub fn leaves_out_a_question(state: &State, id: &RunId, target: &Target) -> bool {
-    leaves_out(state, id, target, |work| matches!(work, Work::Confirm { .. }))
+/// Whether this would skip a confirmation prompt.
+pub fn skips_confirmation(state: &ReplicatedState, id: &RunId, target: &TaskSelector) -> bool {
+    skips_work(state, id, target, |work| matches!(work, StepOperation::Confirm { .. }))
 }
 
-fn leaves_out(state: &State, id: &RunId, target: &Target, is_meant: fn(&Work) -> bool) -> bool {
+fn skips_work(
+    state: &ReplicatedState,
+    id: &RunId,
+    target: &TaskSelector,
+    matches_work: fn(&StepOperation) -> bool,
+) -> bool {
     let Some(run) = state.runs.get(id) else { return false };
-    let is_left_out = |step: &StepId| {
-        run.planned_step(step).is_some_and(|planned| is_meant(&planned.work))
+    let is_skipped = |step: &StepId| {
+        run.planned_step(step).is_some_and(|planned| matches_work(&planned.work))
             && (target.step.as_ref() == Some(step)
-                || run.steps.get(step).is_some_and(|state| leaves_out_whole(state, step, target)))
+                || run.steps.get(step).is_some_and(|state| skips_whole_step(state, step, target)))
     };
-    run.current_steps().iter().chain(&target.step).any(is_left_out)
+    run.current_steps().iter().chain(&target.step).any(is_skipped)
 }
 
-/// Whether a skip for one host would leave out all hosts, as it does below level 2. It must then be
-/// refused before it is in the log.
-pub fn leaves_out_all_hosts(state: &State, id: &RunId, target: &Target) -> bool {
-    let Some(run) = state.runs.get(id).filter(|_| target.host.is_some() && state.level < Level(2)) else {
+/// Returns whether skipping one host would skip the step on all hosts, which happens below feature level 2. Such a
+/// request must be rejected before it is proposed.
+pub fn skips_all_hosts(state: &ReplicatedState, id: &RunId, target: &TaskSelector) -> bool {
+    let Some(run) =
+        state.runs.get(id).filter(|_| target.host.is_some() && !state.level.has(GatedClusterFeature::SkipOneHost))
+    else {
         return false;
     };
     run.current_steps()
         .iter()
-        .any(|step| run.steps.get(step).is_some_and(|state| leaves_out_whole(state, step, target)))
+        .any(|step| run.steps.get(step).is_some_and(|state| skips_whole_step(state, step, target)))
 }
 
-/// Ends a step that had not begun when its last host is left out. It waits for no window, and its
-/// parameters need no value.
-fn end_where_nobody_is_left(run: &mut Run, step: &StepId, why: &str, context: &Context<'_>) {
+/// Finishes an unstarted step once its last host is skipped, so that the step does not wait for its maintenance window
+/// or evaluate its parameters.
+fn finish_if_all_skipped(run: &mut Run, step: &StepId, reason: &str, context: &LogApplyContext<'_>) {
     let Some(state) = run.steps.get_mut(step) else { return };
-    let left_out = |task: &TaskState| matches!(task.status, TaskStatus::Skipped { .. });
-    if state.began.is_none() && !state.tasks.is_empty() && state.tasks.iter().all(left_out) {
-        state.verdict = Verdict::Skipped { why: why.to_owned() };
+    let is_skipped = |task: &TaskState| matches!(task.status, TaskStatus::Skipped { .. });
+    if state.began.is_none() && !state.tasks.is_empty() && state.tasks.iter().all(is_skipped) {
+        state.verdict = StepVerdict::Skipped { why: reason.to_owned() };
         state.ended = Some(context.author.when);
     }
 }
 
-/// Whether the step itself is left out, and not single tasks of it.
-fn leaves_out_whole(state: &StepState, step: &StepId, target: &Target) -> bool {
+/// Whether the whole step is skipped, as opposed to individual tasks.
+fn skips_whole_step(state: &StepState, step: &StepId, target: &TaskSelector) -> bool {
     match state.verdict {
-        Verdict::Failed { .. } => target.step.as_ref().is_none_or(|wanted| wanted == step),
-        Verdict::Waiting | Verdict::AwaitsWindow | Verdict::Probing { .. } | Verdict::AwaitsLease { .. } => {
-            target.step.as_ref() == Some(step)
-        }
-        Verdict::Open | Verdict::Done { .. } | Verdict::Skipped { .. } => false,
+        StepVerdict::Failed { .. } => target.step.as_ref().is_none_or(|selected| selected == step),
+        StepVerdict::Waiting
+        | StepVerdict::AwaitsWindow
+        | StepVerdict::Probing { .. }
+        | StepVerdict::AwaitsLease { .. } => target.step.as_ref() == Some(step),
+        StepVerdict::Open | StepVerdict::Done { .. } | StepVerdict::Skipped { .. } => false,
     }
 }
 
-/// Refuses a host for a step that waits for a person, the coordinators or a lease, or that does not
-/// have this host.
-fn not_by_host(run: &Run, step: &StepId) -> Fault {
+/// The error for `--host` on a step that does not include that host, or that waits for an operator, the coordinators or
+/// a lease.
+fn host_not_skippable_error(run: &Run, step: &StepId, level: FeatureLevel) -> Fault {
     let hosts: Vec<&str> =
         run.steps.get(step).into_iter().flat_map(|state| &state.tasks).map(|task| task.host.as_str()).collect();
     let (message, remedy) = match hosts.as_slice() {
         [] => (
-            format!("step {step} of {} is not done host by host.", run.id),
-            format!("\"baton skip {} {step} --reason …\", without --host, is for the whole step.", run.id),
+            text!(
+                level,
+                step_has_no_hosts,
+                "cannot skip step {step} of {run} on one host: it does not run on hosts.",
+                step,
+                run = run.id
+            ),
+            text!(
+                level,
+                step_has_no_hosts_remedy,
+                "Omit --host to skip the whole step: \"baton skip {run} {step} --reason …\".",
+                step,
+                run = run.id
+            ),
         ),
         hosts => (
-            format!("step {step} of {} has nothing to leave out on that host; it is for {}.", run.id, hosts.join(", ")),
+            text!(
+                level,
+                nothing_to_skip_on_host,
+                "step {step} of {run} has nothing to skip on that host; it runs on {hosts}.",
+                step,
+                run = run.id,
+                hosts = hosts.join(", ")
+            ),
             format!("See \"baton show {}\".", run.id),
         ),
     };
     Fault::new("BTN-0119", message, remedy)
 }
 
-/// Refuses to leave out the transfer: the run would go on as if the role had moved.
-fn no_way_around(run: &Run) -> Fault {
+/// The error for skipping the role transfer, which would let the run continue as if the role had moved.
+fn transfer_not_skippable_error(run: &Run, level: FeatureLevel) -> Fault {
     Fault::new(
         "BTN-0128",
         format!("the transfer of the role cannot be skipped in {}.", run.id),
-        format!("\"baton retry {0}\", or \"baton abort {0} --reason …\".", run.id),
+        text!(
+            level,
+            transfer_not_skippable_remedy,
+            "Run \"baton retry {run}\" or \"baton abort {run} --reason …\".",
+            run = run.id
+        ),
     )
 }

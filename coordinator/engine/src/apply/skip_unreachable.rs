@@ -1,43 +1,43 @@
-//! Leaves out a host that a majority of coordinators does not reach, if the step says `unreachable: skip`.
+//! Skips a host that a majority of coordinators cannot reach, if the step has `unreachable: skip`.
 //!
-//! A task that may be at work is not left out: nobody would hear of it again, and later steps would
-//! run beside it.
+//! A task that may be running is not skipped: its outcome would never be seen, and later steps would run concurrently
+//! with it.
 
-use baton_model::{ids::TaskId, outcome::Fault, plan::Unreachable};
+use baton_model::{ids::TaskId, outcome::Fault, plan::UnreachableHostPolicy};
 
 use crate::{
-    command::Answer,
+    command::ProposalResult,
     progress,
-    state::{State, TaskStatus},
+    state::{ReplicatedState, TaskStatus},
 };
 
-use super::{Context, with_run};
+use super::{LogApplyContext, with_run};
 
 pub(super) fn skip(
-    state: &mut State,
-    context: &Context<'_>,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
     id: &TaskId,
     evidence: &str,
     at_rest: bool,
-) -> Result<Answer, Fault> {
+) -> Result<ProposalResult, Fault> {
     if !state.runs.contains_key(&id.run) {
-        return Ok(Answer::Already);
+        return Ok(ProposalResult::Already);
     }
     with_run(state, &id.run, |state, run| {
-        if run.ruling_step(&id.step).map(|step| step.unreachable) != Some(Unreachable::Skip) {
-            return Ok(Answer::Already);
+        if run.source_step(&id.step).map(|step| step.unreachable) != Some(UnreachableHostPolicy::Skip) {
+            return Ok(ProposalResult::Already);
         }
-        let Some(task) = run.task_mut(id) else { return Ok(Answer::Already) };
+        let Some(task) = run.task_mut(id) else { return Ok(ProposalResult::Already) };
         if task.attempt != id.attempt || !matches!(task.status, TaskStatus::Due { .. }) {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         }
-        // The task may be at work. Its outcome will be unknown, unless the host reports again.
+        // The task may be running. Its outcome becomes unknown unless the host reports again.
         if task.dispatched && !at_rest {
-            return Ok(Answer::Already);
+            return Ok(ProposalResult::Already);
         }
         task.set(TaskStatus::Skipped { why: format!("unreachable: {evidence}") });
-        run.note(context.author, format!("{id} skipped: {} is unreachable ({evidence})", id.host));
+        run.record_event(context.author, format!("{id} skipped: {} is unreachable ({evidence})", id.host));
         progress::advance(state, run, context.author, context.index);
-        Ok(Answer::Done)
+        Ok(ProposalResult::Done)
     })
 }

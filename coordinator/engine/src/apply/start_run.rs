@@ -1,5 +1,5 @@
-//! Starts a run of the plan that was shown. If its group, runbook or epoch has changed since, it is
-//! refused with the difference.
+//! Starts a run of the plan that the operator reviewed. If the group, runbook or epoch has changed since, the start is
+//! rejected with the difference.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -8,91 +8,113 @@ use std::{
 
 use baton_model::{
     action,
-    bill::Acceptance,
+    data_loss::DataLossAcceptance,
     digest::Digest,
     ids::RunId,
     outcome::Fault,
-    plan::{Kind, Plan, Step, Work},
+    plan::{ExecutionPlan, PlanStep, RunbookKind, StepOperation},
     runbook::{ADOPT, CATCH_UP},
 };
 
 use crate::{
-    command::Answer,
-    level::Level,
-    progress,
+    command::ProposalResult,
+    level::{FeatureLevel, GatedClusterFeature},
+    progress, released_text,
     state::{
-        Drill, MemberCondition, Phase, Run, State, StepState, TaskState, TaskStatus,
-        run::{Before, is_undo},
+        DrillRun, MemberUnavailability, ReplicatedState, Run, RunPhase, StepState, TaskState, TaskStatus,
+        run::{GroupBeforeRun, is_undo},
     },
 };
 
-use super::{Context, close, confirm_cause::within, confirm_primary, define_group::busy, no_group};
+use super::{
+    LogApplyContext, close_run, confirm_cause::truncate_text, confirm_primary, define_group::group_busy,
+    group_not_found,
+};
 
 mod automatic;
 
-/// What a start says beside its plan.
-pub(super) struct Said<'a> {
-    pub acceptance: Option<&'a Acceptance>,
-    /// Why the run starts automatically.
+/// The parameters of a run start other than the plan.
+pub(super) struct RunStartOptions<'a> {
+    pub acceptance: Option<&'a DataLossAcceptance>,
+    /// The cause of an automatic run.
     pub cause: Option<&'a str>,
-    pub drill: Option<&'a Drill>,
+    pub drill: Option<&'a DrillRun>,
 }
 
 pub(super) fn start(
-    state: &mut State,
-    context: &Context<'_>,
-    plan: &Plan,
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    plan: &ExecutionPlan,
     digest: &Digest,
-    said: &Said<'_>,
-) -> Result<Answer, Fault> {
-    let group = state.groups.get(&plan.group).ok_or_else(|| no_group(&plan.group))?;
+    options: &RunStartOptions<'_>,
+) -> Result<ProposalResult, Fault> {
+    let group = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
     if let Some(open) = &group.open_run {
-        return Err(busy(&plan.group, open));
+        return Err(group_busy(&plan.group, open, state.level));
     }
-    let again = format!("Run \"baton plan {} {}\" again and start what it shows.", plan.group, plan.runbook);
-    let moved = |what: String| Err(Fault::new("BTN-0102", format!("the plan is out of date: {what}."), again.clone()));
+    let remedy = format!("Run \"baton plan {} {}\" again and start what it shows.", plan.group, plan.runbook);
+    let stale =
+        |reason: String| Err(Fault::new("BTN-0102", format!("the plan is out of date: {reason}."), remedy.clone()));
     if plan.digest() != *digest {
-        return moved(format!("its digest is {}, the one shown was {}", plan.digest().short(), digest.short()));
+        return stale(format!("its digest is {}, the one shown was {}", plan.digest().short(), digest.short()));
     }
     if plan.epoch != group.epoch || plan.old != group.primary {
-        return moved(format!(
-            "made when {} was primary in epoch {}, now {} is, in epoch {}",
-            plan.old, plan.epoch, group.primary, group.epoch
+        return stale(text!(
+            context.level,
+            plan_epoch_changed,
+            "it was made for primary {old} in epoch {old_epoch}, but {primary} is primary in epoch {epoch}",
+            old = plan.old,
+            old_epoch = plan.epoch,
+            primary = group.primary,
+            epoch = group.epoch
         ));
     }
     if plan.group_revision != group.revision {
-        return moved(format!(
-            "made at revision {} of group {}, now {}",
-            plan.group_revision, plan.group, group.revision
+        return stale(text!(
+            context.level,
+            plan_revision_changed,
+            "it was made for revision {old} of group {group}, but the current revision is {current}",
+            old = plan.group_revision,
+            group = plan.group,
+            current = group.revision
         ));
     }
     match group.definition.runbooks.get(&plan.runbook).map(|source| source.digest()) {
         Some(now) if now == plan.runbook_digest => {}
         Some(now) => {
-            return moved(format!(
-                "made from runbook {} with digest {}, now {}",
-                plan.runbook,
-                plan.runbook_digest.short(),
-                now.short()
+            return stale(text!(
+                context.level,
+                plan_runbook_changed,
+                "runbook {runbook} has changed (digest {old}, now {current})",
+                runbook = plan.runbook,
+                old = plan.runbook_digest.short(),
+                current = now.short()
             ));
         }
-        // Every group has these runbooks, without a file.
-        None if state.level >= Level(4) && plan.runbook.as_str() == ADOPT => {}
-        None if state.level >= Level(7) && plan.runbook.as_str() == CATCH_UP => {}
-        None => return moved(format!("group {} no longer has a runbook {}", plan.group, plan.runbook)),
+        // Built-in runbooks have no file.
+        None if state.level.has(GatedClusterFeature::Adopt) && plan.runbook.as_str() == ADOPT => {}
+        None if state.level.has(GatedClusterFeature::RunFollowUp) && plan.runbook.as_str() == CATCH_UP => {}
+        None => return stale(format!("group {} no longer has a runbook {}", plan.group, plan.runbook)),
     }
-    well_formed(plan)?;
-    let accepted_loss = said.acceptance.filter(|_| plan.loses_data || state.level >= Level(7)).cloned();
+    check_well_formed(plan, context.level)?;
+    let accepted_loss = options
+        .acceptance
+        .filter(|_| plan.loses_data || state.level.has(GatedClusterFeature::AcceptedLossOnAnyRun))
+        .cloned();
     if plan.loses_data {
-        loss_is_accepted(plan, accepted_loss.as_ref().map(|acceptance| acceptance.typed.as_str()))?;
+        check_data_loss_accepted(
+            plan,
+            accepted_loss.as_ref().map(|acceptance| acceptance.typed.as_str()),
+            context.level,
+        )?;
     }
     if plan.transfer_stage().is_some() {
-        role_may_move(state, plan)?;
+        check_transfer_allowed(state, plan)?;
     }
-    if said.cause.is_some() {
-        automatic::may_start(state, context, plan)?;
+    if options.cause.is_some() {
+        automatic::check_automatic_start(state, context, plan)?;
     }
-    let group = state.groups.get_mut(&plan.group).ok_or_else(|| no_group(&plan.group))?;
+    let group = state.groups.get_mut(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
     group.last_run += 1;
     let id = RunId { group: plan.group.clone(), number: group.last_run };
     group.open_run = Some(id.clone());
@@ -100,63 +122,83 @@ pub(super) fn start(
         id: id.clone(),
         plan: Arc::new(plan.clone()),
         digest: digest.clone(),
-        phase: if said.cause.is_some() { Phase::Checking } else { Phase::Running },
+        phase: if options.cause.is_some() { RunPhase::Checking } else { RunPhase::Running },
         started: context.author.clone(),
         ended: None,
         stage: 0,
         stage_begun: false,
-        steps: plan.steps().map(|step| (step.id.clone(), open_step(step))).collect(),
+        steps: plan.steps().map(|step| (step.id.clone(), initial_step_state(step))).collect(),
         overrides: BTreeMap::new(),
         registered: BTreeMap::new(),
         transferred: false,
-        before: Before::default(),
+        before: GroupBeforeRun::default(),
         settled: false,
         outage: None,
-        drill: said.drill.cloned(),
-        cause: said.cause.map(within),
+        drill: options.drill.cloned(),
+        cause: options.cause.map(truncate_text),
         accepted_loss,
         rollback_cause: None,
         undo: None,
         mark: context.index,
         history: VecDeque::new(),
     };
-    run.note(context.author, format!("started {} of {} ({})", plan.runbook, plan.group, digest.short()));
+    run.record_event(context.author, format!("started {} of {} ({})", plan.runbook, plan.group, digest.short()));
     if let Some(cause) = run.cause.clone() {
-        run.note(context.author, format!("it started by itself: {cause}"));
+        run.record_event(
+            context.author,
+            text!(context.level, started_automatically, "started automatically: {cause}", cause),
+        );
     }
-    for (guard, why) in plan.overrides.iter().filter(|_| state.level >= Level(4)) {
-        run.note(context.author, format!("override of {guard}: {why}"));
+    for (guard, why) in plan.overrides.iter().filter(|_| state.level.has(GatedClusterFeature::DetailedHistory)) {
+        run.record_event(context.author, format!("override of {guard}: {why}"));
     }
-    if let Some(Acceptance { typed, bill }) = run.accepted_loss.clone() {
-        run.note(context.author, format!("accepted the loss of data by typing {typed:?}: {}", bill.verdict()));
+    if let Some(DataLossAcceptance { typed, bill: estimate }) = run.accepted_loss.clone() {
+        run.record_event(
+            context.author,
+            format!(
+                "accepted the loss of data by typing {typed:?}: {}",
+                released_text::data_loss_summary(&estimate, context.level)
+            ),
+        );
     }
     progress::advance(state, &mut run, context.author, context.index);
-    let over = run.phase.is_over();
+    let is_finished = run.phase.is_finished();
     state.runs.insert(id.clone(), run);
-    if over {
-        close(state, &id);
+    if is_finished {
+        close_run(state, &id);
     }
-    Ok(Answer::Started { run: id })
+    Ok(ProposalResult::Started { run: id })
 }
 
-/// Why the state would refuse this plan now, whoever starts it: nobody knows who is primary, a run
-/// is open, or a member has not rejoined. For callers that only look.
-pub fn hindrance(state: &State, plan: &Plan) -> Option<Fault> {
+/// Returns the error that would block this plan now for any operator: an unconfirmed primary, an open run, or a member
+/// that has not rejoined. Read-only.
+pub fn start_blocker(state: &ReplicatedState, plan: &ExecutionPlan) -> Option<Fault> {
     let group = state.groups.get(&plan.group)?;
-    let busy = group.open_run.as_ref().map(|open| busy(&plan.group, open));
-    confirm_primary::doubt(&plan.group, group)
-        .or_else(|| confirm_primary::unheard(state, plan))
+    let busy = group.open_run.as_ref().map(|open| group_busy(&plan.group, open, state.level));
+    confirm_primary::unconfirmed_primary_error(&plan.group, group, state.level)
+        .or_else(|| confirm_primary::blocked_by_other_group(state, plan))
         .or(busy)
-        .or_else(|| plan.transfer_stage().and_then(|_| role_may_move(state, plan).err()))
+        .or_else(|| plan.transfer_stage().and_then(|_| check_transfer_allowed(state, plan).err()))
 }
 
-/// A run that can lose data starts only if an operator accepts that and names the group.
-pub fn loss_is_accepted(plan: &Plan, typed: Option<&str>) -> Result<(), Fault> {
-    let remedy = format!("Give --accept-data-loss={} once you have read the bill.", plan.group);
+/// Checks that the operator accepted possible data loss by typing the group's name.
+pub fn check_data_loss_accepted(plan: &ExecutionPlan, typed: Option<&str>, level: FeatureLevel) -> Result<(), Fault> {
+    let remedy = text!(
+        level,
+        accept_data_loss_remedy,
+        "Review the data-loss estimate, then pass --accept-data-loss={group}.",
+        group = plan.group
+    );
     match typed {
         None => Err(Fault::new(
             "BTN-0170",
-            format!("runbook {} of {} can lose data, and nobody has accepted that.", plan.runbook, plan.group),
+            text!(
+                level,
+                data_loss_not_accepted,
+                "runbook {runbook} of {group} can lose data, and the loss has not been accepted.",
+                runbook = plan.runbook,
+                group = plan.group
+            ),
             remedy,
         )),
         Some(typed) if typed != plan.group.as_str() => Err(Fault::new(
@@ -168,57 +210,73 @@ pub fn loss_is_accepted(plan: &Plan, typed: Option<&str>) -> Result<(), Fault> {
     }
 }
 
-/// Refuses plans that the engine could not carry out, because steps would share a state or the run
-/// would never end. The planner makes none of them.
-fn well_formed(plan: &Plan) -> Result<(), Fault> {
-    let wrong = |what: String| {
-        Err(Fault::new("BTN-0126", format!("the plan cannot be carried out: {what}."), "This is a defect; report it."))
+/// Rejects plans that the engine cannot execute, because steps would share state or the run would never finish. The
+/// planner never produces them.
+fn check_well_formed(plan: &ExecutionPlan, level: FeatureLevel) -> Result<(), Fault> {
+    let reject = |reason: String| {
+        Err(Fault::new(
+            "BTN-0126",
+            format!("the plan cannot be carried out: {reason}."),
+            "This is a defect; report it.",
+        ))
     };
     let mut ids = BTreeSet::new();
     let mut transfers = 0;
     for stage in &plan.stages {
         for step in &stage.steps {
             if !ids.insert(&step.id) || is_undo(&step.id) {
-                return wrong(format!("two steps are called {}", step.id));
+                return reject(format!("two steps are called {}", step.id));
             }
             if step.parallel == Some(0) {
-                return wrong(format!("step {} works on no host at once", step.id));
+                return reject(text!(level, parallel_is_zero, "step {step} has \"parallel: 0\"", step = step.id));
             }
             match &step.work {
-                Work::Act { tasks } => {
+                StepOperation::Act { tasks } => {
                     let mut hosts = BTreeSet::new();
                     let losing = tasks.iter().chain(&step.undo).find(|task| action::loses_data(&task.action));
-                    if let Some(task) = losing.filter(|_| plan.kind != Kind::Forced) {
-                        return wrong(format!("step {} is {}, and the run is not forced", step.id, task.action));
+                    if let Some(task) = losing.filter(|_| plan.kind != RunbookKind::Forced) {
+                        return reject(text!(
+                            level,
+                            action_needs_forced_run,
+                            "step {step} uses {action}, which requires a forced run",
+                            step = step.id,
+                            action = task.action
+                        ));
                     }
-                    if let Some(twice) = tasks.iter().find(|task| !hosts.insert(&task.host)) {
-                        return wrong(format!("step {} names {} twice", step.id, twice.host));
+                    if let Some(duplicate) = tasks.iter().find(|task| !hosts.insert(&task.host)) {
+                        return reject(format!("step {} names {} twice", step.id, duplicate.host));
                     }
                 }
-                Work::Transfer { .. } => transfers += 1,
-                Work::Rejoin { .. }
-                | Work::Detach { .. }
-                | Work::Rearm
-                | Work::ProveUnreachable { .. }
-                | Work::Confirm { .. }
-                | Work::Approval { .. } => {}
+                StepOperation::Transfer { .. } => transfers += 1,
+                StepOperation::Rejoin { .. }
+                | StepOperation::Detach { .. }
+                | StepOperation::Rearm
+                | StepOperation::ProveUnreachable { .. }
+                | StepOperation::Confirm { .. }
+                | StepOperation::Approval { .. } => {}
             }
             if stage.precheck
-                && matches!(step.work, Work::Transfer { .. } | Work::Rejoin { .. } | Work::Detach { .. } | Work::Rearm)
+                && matches!(
+                    step.work,
+                    StepOperation::Transfer { .. }
+                        | StepOperation::Rejoin { .. }
+                        | StepOperation::Detach { .. }
+                        | StepOperation::Rearm
+                )
             {
-                return wrong(format!("precheck {} changes the group", step.id));
+                return reject(format!("precheck {} changes the group", step.id));
             }
         }
     }
     if transfers > 1 {
-        return wrong(format!("it moves the role {transfers} times"));
+        return reject(format!("it moves the role {transfers} times"));
     }
     Ok(())
 }
 
-fn open_step(step: &Step) -> StepState {
+fn initial_step_state(step: &PlanStep) -> StepState {
     let tasks = match &step.work {
-        Work::Act { tasks } => tasks
+        StepOperation::Act { tasks } => tasks
             .iter()
             .map(|task| TaskState {
                 host: task.host.clone(),
@@ -232,20 +290,20 @@ fn open_step(step: &Step) -> StepState {
                 report: None,
             })
             .collect(),
-        Work::Transfer { .. }
-        | Work::Rejoin { .. }
-        | Work::Detach { .. }
-        | Work::Rearm
-        | Work::ProveUnreachable { .. }
-        | Work::Confirm { .. }
-        | Work::Approval { .. } => Vec::new(),
+        StepOperation::Transfer { .. }
+        | StepOperation::Rejoin { .. }
+        | StepOperation::Detach { .. }
+        | StepOperation::Rearm
+        | StepOperation::ProveUnreachable { .. }
+        | StepOperation::Confirm { .. }
+        | StepOperation::Approval { .. } => Vec::new(),
     };
     StepState::new(tasks)
 }
 
-/// A second change of role is refused until the first one's old primary has rejoined or has been declared lost.
-fn role_may_move(state: &State, plan: &Plan) -> Result<(), Fault> {
-    let group = state.groups.get(&plan.group).ok_or_else(|| no_group(&plan.group))?;
+/// Rejects another role transfer until the previous primary has rejoined or been declared lost.
+fn check_transfer_allowed(state: &ReplicatedState, plan: &ExecutionPlan) -> Result<(), Fault> {
+    let group = state.groups.get(&plan.group).ok_or_else(|| group_not_found(&plan.group))?;
     let Some(new) = &plan.new else {
         return Err(Fault::new(
             "BTN-0114",
@@ -260,32 +318,49 @@ fn role_may_move(state: &State, plan: &Plan) -> Result<(), Fault> {
             "Choose another member with --to.",
         ));
     }
-    for (member, standing) in &group.standings {
+    for (member, status) in &group.standings {
         let overridden = plan.overrides.contains_key("detached");
-        match standing {
-            // The transfer itself refuses if that step was left out.
-            MemberCondition::Detached { .. } if plan.rejoins_before_transfer(member) => {}
-            MemberCondition::Detached { by, because, .. } if !overridden => {
+        match status {
+            // A detached member is allowed if the plan rejoins it before the role transfer. If that step is skipped,
+            // the transfer itself fails.
+            MemberUnavailability::Detached { .. } if plan.rejoins_before_transfer(member) => {}
+            MemberUnavailability::Detached { by, because, .. } if !overridden => {
                 return Err(Fault::new(
                     "BTN-0103",
                     match because.as_str() {
-                        "" => format!("{member} is detached since {by} took the role from it, and has not rejoined."),
-                        because => format!("{because}: {member} is detached since {by}, and has not rejoined."),
+                        "" => text!(
+                            state.level,
+                            member_detached,
+                            "{member} has been detached since {by} moved the role away from it, and has not rejoined.",
+                            member,
+                            by
+                        ),
+                        because => text!(
+                            state.level,
+                            member_detached_because,
+                            "{member} has been detached since {by} and has not rejoined: {because}.",
+                            because,
+                            member,
+                            by
+                        ),
                     },
-                    format!(
-                        "Run its rejoin runbook, or say that it is gone: \"baton lost {} {member} --reason …\".",
-                        plan.group
+                    text!(
+                        state.level,
+                        member_detached_remedy,
+                        "Run its rejoin runbook, or declare it lost with \"baton lost {group} {member} --reason …\".",
+                        member,
+                        group = plan.group
                     ),
                 ));
             }
-            MemberCondition::Lost { .. } if member == new => {
+            MemberUnavailability::Lost { .. } if member == new => {
                 return Err(Fault::new(
                     "BTN-0104",
                     format!("{member} was declared lost and cannot become primary."),
                     "Rebuild it and run its rejoin runbook first.",
                 ));
             }
-            MemberCondition::Detached { .. } | MemberCondition::Lost { .. } => {}
+            MemberUnavailability::Detached { .. } | MemberUnavailability::Lost { .. } => {}
         }
     }
     Ok(())

@@ -1,40 +1,40 @@
-//! Finds what a document says that was not understood.
+//! Detects unknown fields in a decoded document.
 //!
-//! Serde ignores unknown fields, and `deny_unknown_fields` would have to stand on every type that a
-//! plan, a report or a state contains, also in other crates. A missing field counts as known if the
-//! document gives it an empty value.
+//! Serde ignores unknown fields, and `deny_unknown_fields` would be needed on every type inside a plan, report or
+//! state, including those of other crates. A field with an empty value does not count as unknown.
 
 use serde_json::Value;
 
-/// The first key of `said`, as a path, that `understood` does not have.
-pub(super) fn unknown(said: &Value, understood: &Value) -> Option<String> {
-    match (said, understood) {
-        (Value::Object(said), Value::Object(understood)) => said.iter().find_map(|(key, value)| {
-            let below = match understood.get(key) {
-                Some(known) => unknown(value, known)?,
-                None if is_nothing(value) => return None,
+/// Returns the path of the first key that is in `raw` but missing from `decoded`.
+pub(super) fn first_unknown_field(raw: &Value, decoded: &Value) -> Option<String> {
+    match (raw, decoded) {
+        (Value::Object(raw), Value::Object(decoded)) => raw.iter().find_map(|(key, value)| {
+            let suffix = match decoded.get(key) {
+                Some(known) => first_unknown_field(value, known)?,
+                None if is_empty_value(value) => return None,
                 None => String::new(),
             };
-            Some(if below.is_empty() { key.clone() } else { format!("{key}.{below}") })
+            Some(if suffix.is_empty() { key.clone() } else { format!("{key}.{suffix}") })
         }),
-        (Value::Array(said), Value::Array(understood)) => {
-            said.iter().zip(understood).enumerate().find_map(|(index, (said, understood))| {
-                unknown(said, understood).map(|below| format!("{index}.{below}"))
+        (Value::Array(raw), Value::Array(decoded)) => {
+            raw.iter().zip(decoded).enumerate().find_map(|(index, (raw, decoded))| {
+                first_unknown_field(raw, decoded).map(|suffix| format!("{index}.{suffix}"))
             })
         }
         _ => None,
     }
 }
 
-/// Whether a value means the same as a missing field. A version that did not leave out such fields wrote it.
-fn is_nothing(value: &Value) -> bool {
+/// Returns whether a value is equivalent to a missing field. Older versions wrote such empty values instead of omitting
+/// the field.
+fn is_empty_value(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(flag) => !flag,
         Value::Number(number) => number.as_f64() == Some(0.0),
         Value::String(text) => text.is_empty(),
         Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.values().all(is_nothing),
+        Value::Object(fields) => fields.values().all(is_empty_value),
     }
 }
 
@@ -45,16 +45,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_known_is_named_and_what_says_nothing_is_not() {
-        let understood = json!({ "a": 1, "b": { "c": [ { "d": 2 }, 3 ] } });
-        for (said, expected) in [
+    fn unknown_field_is_reported_unless_empty() {
+        let decoded = json!({ "a": 1, "b": { "c": [ { "d": 2 }, 3 ] } });
+        for (raw, expected) in [
             (json!({ "a": 1, "b": { "c": [ { "d": 2 }, 3 ] } }), None),
             (json!({ "a": 1, "b": { "c": [ { "d": 2, "e": 1 }, 3 ] } }), Some("b.c.0.e")),
             (json!({ "a": 1, "b": {}, "new": "word" }), Some("new")),
             (json!({ "a": 1, "new": { "deep": [true] } }), Some("new")),
             (json!({ "a": 1, "old": null, "older": [], "oldest": { "paused": false, "times": 0 } }), None),
         ] {
-            assert_eq!(unknown(&said, &understood).as_deref(), expected, "{said}");
+            assert_eq!(first_unknown_field(&raw, &decoded).as_deref(), expected, "{raw}");
         }
     }
 }

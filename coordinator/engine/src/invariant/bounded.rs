@@ -1,68 +1,76 @@
-//! Replicated state stays small.
+//! Invariant: the replicated state stays within its size limits.
 
-use baton_model::group::{SAMPLE_BYTES_MAX, SAMPLED_MAX};
+use baton_model::group::{SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX};
 
 use crate::{
-    level::Level,
+    level::GatedClusterFeature,
     state::{
-        BECAUSE_BYTES_MAX, ENDED_RUNS_MAX, EVIDENCE_RUNS_MAX, FACTS_MAX, FOUND_BYTES_MAX, MemberCondition, RECORD_MAX,
-        REMEMBERED_RUNS_MAX, REMOVED_MAX, REQUESTS_MAX, REVOKED_MAX, State, notices::NOTED_MAX, run::HISTORY_MAX,
+        DETACH_REASON_BYTES_MAX, ENDED_RUNS_MAX, EVIDENCE_RUNS_MAX, FACTS_MAX, GROUP_HISTORY_MAX, MemberUnavailability,
+        REMOVED_MAX, REQUESTS_MAX, REVOKED_MAX, RUN_SUMMARIES_MAX, ReplicatedState, STEP_RESULT_BYTES_MAX,
+        notifications::OPEN_ALERTS_MAX, run::HISTORY_MAX,
     },
 };
 
-pub(super) fn check(state: &State) -> Vec<String> {
-    let mut wrong = Vec::new();
+pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
+    let mut violations = Vec::new();
     if state.requests.len() > REQUESTS_MAX {
-        wrong.push(format!("{} remembered requests", state.requests.len()));
+        violations.push(format!("too many stored responses: {}", state.requests.len()));
     }
     for name in state.groups.keys() {
-        let ended = state.runs.values().filter(|run| run.id.group == *name && run.phase.is_over()).count();
-        let evidence = if state.level >= Level(4) { EVIDENCE_RUNS_MAX } else { 0 };
+        let ended = state.runs.values().filter(|run| run.id.group == *name && run.phase.is_finished()).count();
+        let evidence = if state.level.has(GatedClusterFeature::EvidenceRuns) { EVIDENCE_RUNS_MAX } else { 0 };
         if ended > ENDED_RUNS_MAX + evidence {
-            wrong.push(format!("{name} keeps {ended} ended runs"));
+            violations.push(format!("{name}: too many finished runs: {ended}"));
         }
     }
     for run in state.runs.values().filter(|run| run.history.len() > HISTORY_MAX) {
-        wrong.push(format!("{} has a history of {}", run.id, run.history.len()));
+        violations.push(format!("{}: too many history lines: {}", run.id, run.history.len()));
     }
     for (name, group) in &state.groups {
-        if group.record.len() > RECORD_MAX {
-            wrong.push(format!("{name} has a record of {}", group.record.len()));
+        if group.record.len() > GROUP_HISTORY_MAX {
+            violations.push(format!("{name}: too many history lines: {}", group.record.len()));
         }
-        if group.ended.len() > REMEMBERED_RUNS_MAX {
-            wrong.push(format!("{name} remembers {} ended runs", group.ended.len()));
+        if group.ended.len() > RUN_SUMMARIES_MAX {
+            violations.push(format!("{name}: too many run summaries: {}", group.ended.len()));
         }
-        if group.facts.len() > FACTS_MAX || group.facts.values().any(|fact| fact.to_string().len() > FOUND_BYTES_MAX) {
-            wrong.push(format!("{name} keeps {} facts, or a large one", group.facts.len()));
+        if group.facts.len() > FACTS_MAX
+            || group.facts.values().any(|fact| fact.to_string().len() > STEP_RESULT_BYTES_MAX)
+        {
+            violations
+                .push(format!("{name}: too many facts ({}), or a fact exceeds the size limit", group.facts.len()));
         }
-        let long = |condition: &MemberCondition| match condition {
-            MemberCondition::Detached { because, .. } => because.len() > BECAUSE_BYTES_MAX,
-            MemberCondition::Lost { .. } => false,
+        let long = |condition: &MemberUnavailability| match condition {
+            MemberUnavailability::Detached { because, .. } => because.len() > DETACH_REASON_BYTES_MAX,
+            MemberUnavailability::Lost { .. } => false,
         };
         if group.standings.values().any(long) {
-            wrong.push(format!("{name} says at length why a member is detached"));
+            violations.push(format!("{name}: the reason for a detached member exceeds the size limit"));
         }
     }
     for run in state.runs.values() {
-        if run.registered.values().any(|value| value.to_string().len() > FOUND_BYTES_MAX) {
-            wrong.push(format!("{} registered something large", run.id));
+        if run.registered.values().any(|value| value.to_string().len() > STEP_RESULT_BYTES_MAX) {
+            violations.push(format!("{}: a registered value exceeds the size limit", run.id));
         }
     }
     for (name, group) in &state.groups {
-        let kept = group.samples.values().flat_map(|hosts| hosts.values());
-        let said = kept.clone().flat_map(|kept| kept.as_primary.iter().chain([&kept.latest]));
-        if kept.count() > SAMPLED_MAX || said.into_iter().any(|one| one.data.to_string().len() > SAMPLE_BYTES_MAX) {
-            wrong.push(format!("{name} keeps too many samples, or a large one"));
+        let stored = group.samples.values().flat_map(|hosts| hosts.values());
+        let samples = stored.clone().flat_map(|stored| stored.as_primary.iter().chain([&stored.latest]));
+        if stored.count() > SAMPLED_HOSTS_MAX
+            || samples.into_iter().any(|sample| sample.data.to_string().len() > SAMPLE_BYTES_MAX)
+        {
+            violations.push(format!("{name}: too many samples, or a sample exceeds the size limit"));
         }
     }
     if state.revoked.len() > REVOKED_MAX {
-        wrong.push(format!("{} revoked identities", state.revoked.len()));
+        violations.push(format!("too many revoked identities: {}", state.revoked.len()));
     }
-    if let Some(notices) = state.notices.as_ref().filter(|notices| notices.noted.len() > NOTED_MAX) {
-        wrong.push(format!("{} noted matters", notices.noted.len()));
+    if let Some(notifications) =
+        state.notices.as_ref().filter(|notifications| notifications.noted.len() > OPEN_ALERTS_MAX)
+    {
+        violations.push(format!("too many alerts: {}", notifications.noted.len()));
     }
     if state.removed.len() > REMOVED_MAX {
-        wrong.push(format!("{} removed groups", state.removed.len()));
+        violations.push(format!("too many removed groups: {}", state.removed.len()));
     }
-    wrong
+    violations
 }

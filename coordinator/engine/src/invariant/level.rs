@@ -1,21 +1,21 @@
-//! The state says nothing that a coordinator of its level does not know, and its level never falls.
+//! Invariant: the state uses no feature above its feature level, and the level never decreases.
 
 use crate::{
-    level::{self, Level},
-    state::State,
+    level::{self, FeatureLevel},
+    state::ReplicatedState,
 };
 
-pub(super) fn check(before: &State, after: &State) -> Vec<String> {
-    let mut wrong = Vec::new();
+pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<String> {
+    let mut violations = Vec::new();
     if after.level < before.level {
-        wrong.push(format!("it fell from {} to {}", before.level, after.level));
+        violations.push(format!("the feature level decreased from {} to {}", before.level, after.level));
     }
-    // This program writes nothing that is above its own level.
-    if after.level < Level::OURS {
-        let said = level::of_state(after);
-        if said > after.level {
-            wrong.push(format!("the state says what came with {said}, and is at {}", after.level));
+    // This binary cannot write anything above its own feature level.
+    if after.level < FeatureLevel::SUPPORTED {
+        let required = level::required_for_state(after);
+        if required > after.level {
+            violations.push(format!("the state requires feature level {required}, but is at level {}", after.level));
         }
     }
-    wrong
+    violations
 }

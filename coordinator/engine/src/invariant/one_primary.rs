@@ -1,18 +1,19 @@
-//! For each group and epoch at most one member is primary, and each change raises the epoch by one. It leaps where the cluster begins anew.
+//! Invariant: each group has at most one primary per epoch, and each role change raises the epoch by one. Disaster
+//! recovery makes the epoch jump.
 
-use crate::state::State;
+use crate::state::ReplicatedState;
 
-pub(super) fn check(before: &State, after: &State) -> Vec<String> {
-    let mut wrong = Vec::new();
+pub(super) fn check(before: &ReplicatedState, after: &ReplicatedState) -> Vec<String> {
+    let mut violations = Vec::new();
     for (name, group) in &after.groups {
         if !group.definition.members.contains(&group.primary) {
-            wrong.push(format!("{name}: primary {} is not a member", group.primary));
+            violations.push(format!("{name}: primary {} is not a member", group.primary));
         }
         let Some(earlier) = before.groups.get(name) else {
             let first = before.removed.get(name).map_or(1, |removed| removed.epoch.0 + 1);
-            // The epoch of a group that may be older than the cluster's new beginning leaps too.
+            // The epoch also jumps for a group that may predate a disaster recovery.
             if group.epoch.0 < first || (group.epoch.0 > first && group.unsettled.is_none()) {
-                wrong.push(format!("{name}: first epoch is {}", group.epoch));
+                violations.push(format!("{name}: first epoch is {}", group.epoch));
             }
             continue;
         };
@@ -20,17 +21,17 @@ pub(super) fn check(before: &State, after: &State) -> Vec<String> {
         let raised = group.epoch.0.checked_sub(earlier.epoch.0);
         match (moved, raised) {
             (false, Some(0)) | (true, Some(1)) => {}
-            // When the cluster begins anew, the epoch leaps beyond everything that anybody has seen.
+            // Disaster recovery makes the epoch jump past any value seen before.
             (false, Some(_)) if after.begun > before.begun => {}
-            _ => wrong.push(format!(
+            _ => violations.push(format!(
                 "{name}: {} in epoch {} became {} in epoch {}",
                 earlier.primary, earlier.epoch, group.primary, group.epoch
             )),
         }
-        // A person says where the role was when the cluster began anew.
+        // After disaster recovery, an operator may confirm a different primary.
         if moved && earlier.unsettled.is_none() {
-            // Otherwise only the transfer step of an open run moves the role, never a definition or
-            // an operator's command.
+            // Otherwise only the transfer step of an open run moves the role, never a definition or an operator
+            // command.
             let by_run = earlier.open_run.as_ref().or(group.open_run.as_ref()).or_else(|| {
                 after
                     .runs
@@ -41,9 +42,9 @@ pub(super) fn check(before: &State, after: &State) -> Vec<String> {
             });
             let transferred = by_run.and_then(|run| after.runs.get(run)).is_some_and(|run| run.transferred);
             if !transferred {
-                wrong.push(format!("{name}: the role moved without a transfer step"));
+                violations.push(format!("{name}: the role moved without a transfer step"));
             }
         }
     }
-    wrong
+    violations
 }

@@ -1,21 +1,21 @@
-//! One run at a time for each group.
+//! Invariant: each group has at most one open run.
 
-use crate::state::State;
+use crate::state::ReplicatedState;
 
-pub(super) fn check(state: &State) -> Vec<String> {
-    let mut wrong = Vec::new();
-    for run in state.runs.values().filter(|run| !run.phase.is_over()) {
+pub(super) fn check(state: &ReplicatedState) -> Vec<String> {
+    let mut violations = Vec::new();
+    for run in state.runs.values().filter(|run| !run.phase.is_finished()) {
         let open = state.groups.get(&run.id.group).and_then(|group| group.open_run.as_ref());
         if open != Some(&run.id) {
-            wrong.push(format!("{} is not over, but its group's open run is {open:?}", run.id));
+            violations.push(format!("{} has not finished, but its group's open run is {open:?}", run.id));
         }
     }
     for (name, group) in &state.groups {
         if let Some(open) = &group.open_run
-            && state.runs.get(open).is_none_or(|run| run.phase.is_over())
+            && state.runs.get(open).is_none_or(|run| run.phase.is_finished())
         {
-            wrong.push(format!("{name} is held by {open}, which is over or gone"));
+            violations.push(format!("the open run of {name} is {open}, which has finished or does not exist"));
         }
     }
-    wrong
+    violations
 }

@@ -1,62 +1,72 @@
-//! Attempts at tasks, and the authority of their orders.
+//! Manages task attempts and the fence index of their task orders.
 //!
-//! An order's authority never falls, because agents refuse a lower one. So whatever makes a task
-//! due or calls it off goes through here.
+//! A task order's fence index never decreases, because agents reject a lower one. All code that starts or cancels a
+//! task therefore goes through this module.
 
+use crate::level::FeatureLevel;
 use std::collections::BTreeSet;
 
 use baton_model::{
-    author::Author,
+    author::ChangeAuthor,
     ids::{HostName, StepId},
-    outcome::Outcome,
-    plan::Step,
+    outcome::TaskOutcome,
+    plan::PlanStep,
     time::Moment,
 };
 
 use crate::state::{
     Run, TaskState, TaskStatus,
-    run::{Intent, Verdict},
+    run::{ActionAfterFenceAck, StepVerdict},
 };
 
-/// Whether the step's own `retry` allows another attempt. Attempts before an operator's last retry
-/// do not count.
-pub(super) fn tries_again(step: &Step, task: &TaskState) -> bool {
-    task.status == TaskStatus::Ended { outcome: Outcome::Failed }
+/// Whether the step's `retry` setting allows another attempt. Attempts before an operator's last retry do not count.
+pub(super) fn can_retry(step: &PlanStep, task: &TaskState) -> bool {
+    task.status == TaskStatus::Ended { outcome: TaskOutcome::Failed }
         && task.attempt.saturating_sub(task.spent) < step.retry.attempts
 }
 
-/// Applies the step's own `retry`: a task that failed and is certainly over gets another attempt.
-pub(super) fn try_again(run: &mut Run, step: &Step, author: &Author, index: u64) {
-    let again: BTreeSet<HostName> = run.steps.get(&step.id).map_or(BTreeSet::new(), |state| {
-        state.tasks.iter().filter(|task| tries_again(step, task)).map(|task| task.host.clone()).collect()
+/// Applies the step's `retry` setting: a task that definitely failed gets another attempt.
+pub(super) fn retry_failed(run: &mut Run, step: &PlanStep, author: &ChangeAuthor, index: u64, level: FeatureLevel) {
+    let retry_hosts: BTreeSet<HostName> = run.steps.get(&step.id).map_or(BTreeSet::new(), |state| {
+        state.tasks.iter().filter(|task| can_retry(step, task)).map(|task| task.host.clone()).collect()
     });
-    new_attempts(run, &step.id, &again, author.when.plus(step.retry.delay), index);
-    for host in again {
-        run.note(author, format!("step {} tries again on {host} in {}", step.id, step.retry.delay));
+    new_attempts(run, &step.id, &retry_hosts, author.when.plus(step.retry.delay), index);
+    for host in retry_hosts {
+        run.record_event(
+            author,
+            text!(
+                level,
+                step_retry,
+                "retrying step {step} on {host} in {delay}",
+                host,
+                step = step.id,
+                delay = step.retry.delay
+            ),
+        );
     }
 }
 
-/// Makes pending tasks due, as many at once as the step allows.
-pub(super) fn fill(run: &mut Run, step: &StepId, parallel: Option<u32>, now: Moment, index: u64) {
+/// Makes pending tasks due, up to the step's `parallel` limit.
+pub(super) fn start_pending(run: &mut Run, step: &StepId, parallel: Option<u32>, now: Moment, index: u64) {
     let limit = parallel.map_or(usize::MAX, |limit| limit as usize);
     let Some(state) = run.steps.get(step) else { return };
-    if state.verdict != Verdict::Open || state.began.is_none() {
+    if state.verdict != StepVerdict::Open || state.began.is_none() {
         return;
     }
-    let at_work =
-        state.tasks.iter().filter(|task| !task.status.is_over() && task.status != TaskStatus::Pending).count();
+    let running =
+        state.tasks.iter().filter(|task| !task.status.is_finished() && task.status != TaskStatus::Pending).count();
     let next: BTreeSet<HostName> = state
         .tasks
         .iter()
         .filter(|task| task.status == TaskStatus::Pending)
-        .take(limit.saturating_sub(at_work))
+        .take(limit.saturating_sub(running))
         .map(|task| task.host.clone())
         .collect();
     new_attempts(run, step, &next, now, index);
 }
 
-/// Another attempt on each host, with `index` as its authority. Every order still open on these hosts is raised to it,
-/// because an agent refuses an index older than one that it has seen.
+/// Starts another attempt on each host with fence index `index`. The other unfinished tasks on these hosts get the same
+/// index, because an agent rejects an index lower than one it has seen.
 fn new_attempts(run: &mut Run, step: &StepId, hosts: &BTreeSet<HostName>, not_before: Moment, index: u64) {
     if hosts.is_empty() {
         return;
@@ -70,24 +80,24 @@ fn new_attempts(run: &mut Run, step: &StepId, hosts: &BTreeSet<HostName>, not_be
     }
 }
 
-/// Raises every open order on these hosts to the newest authority.
+/// Raises the fence index of every unfinished task on these hosts to `index`.
 fn raise_open_orders(run: &mut Run, hosts: &BTreeSet<HostName>, index: u64) {
     run.mark = index;
     for task in run.steps.values_mut().flat_map(|state| &mut state.tasks) {
-        if let TaskStatus::Due { index: authority, .. } = &mut task.status
+        if let TaskStatus::Due { index: fence_index, .. } = &mut task.status
             && hosts.contains(&task.host)
         {
-            *authority = index;
+            *fence_index = index;
         }
     }
 }
 
-/// Asks for a fence on each of the step's hosts before `intent` takes effect there.
+/// Requests a fence on each of the given hosts. `intent` takes effect once the host acknowledges it.
 pub(crate) fn fence(
     run: &mut Run,
     step: &StepId,
     hosts: &BTreeSet<HostName>,
-    intent: &Intent,
+    intent: &ActionAfterFenceAck,
     now: Moment,
     index: u64,
 ) {
@@ -99,11 +109,11 @@ pub(crate) fn fence(
             task.set(TaskStatus::Fencing { index, since: now, intent: intent.clone() });
         }
     }
-    // The hosts will refuse orders that are older than the fence, and those of other steps are still wanted.
+    // Raise the fence index of the other steps' tasks on these hosts, or the hosts would reject them as stale.
     raise_open_orders(run, hosts, index);
 }
 
-pub(crate) fn set(run: &mut Run, step: &StepId, host: &HostName, status: TaskStatus) {
+pub(crate) fn set_task_status(run: &mut Run, step: &StepId, host: &HostName, status: TaskStatus) {
     if let Some(task) = run.steps.get_mut(step).and_then(|state| state.task_mut(host)) {
         task.set(status);
     }

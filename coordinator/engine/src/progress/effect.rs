@@ -1,64 +1,67 @@
-//! Decides which tasks may have changed something on their hosts. What an abort undoes follows from
-//! it, and how much depends on a run that does not go on.
+//! Decides which tasks may have changed their hosts. This determines what an abort undoes, and how serious a halted run
+//! is.
 
 use std::collections::BTreeSet;
 
 use baton_model::{
     ids::HostName,
-    outcome::Outcome,
-    plan::{Step, Unreachable},
+    outcome::TaskOutcome,
+    plan::{PlanStep, UnreachableHostPolicy},
 };
 
-use super::doubt;
+use super::unknown_outcome;
 use crate::{
-    level::Level,
+    level::{FeatureLevel, GatedClusterFeature},
     state::{Run, TaskState, TaskStatus},
 };
 
-/// Actions whose effect is over when they are, so that nothing needs to be undone. They are named
-/// here because every coordinator must compute the same answer, whatever its version.
-const PASSING: [&str; 3] = ["mssql.kill_connections", "slony.caught_up", "slony.verify"];
+/// Actions with no lasting effect, which need no undo. Listed here because every coordinator version must reach the
+/// same decision.
+const TRANSIENT_ACTIONS: [&str; 3] = ["mssql.kill_connections", "slony.caught_up", "slony.verify"];
 
-/// Any attempt counts, not only the last one: it may find in place what an earlier attempt did
-/// before it failed.
-pub(super) fn may_have_had_an_effect(step: &Step, task: &TaskState, level: Level) -> bool {
-    // With `unreachable: skip`, the log says whether the task may have been ordered.
-    let left_out = step.unreachable == Unreachable::Skip
+/// Returns whether any attempt of the task may have changed its host. The last attempt alone is not enough: a retry may
+/// report no change because a failed earlier attempt already made it.
+pub(super) fn may_have_had_an_effect(step: &PlanStep, task: &TaskState, level: FeatureLevel) -> bool {
+    // With `unreachable: skip`, the log records whether the task may have been sent.
+    let never_sent = step.unreachable == UnreachableHostPolicy::Skip
         && !task.dispatched
         && matches!(task.status, TaskStatus::Skipped { .. })
-        && level >= Level(4);
+        && level.has(GatedClusterFeature::PreciseUndo);
     match task.attempt {
         0 => false,
         1 => {
-            let said = task.report.as_ref().map(|report| report.outcome);
+            let outcome = task.report.as_ref().map(|report| report.outcome);
             let was_without_effect =
-                task.status.is_over() && matches!(said, Some(Outcome::Unchanged | Outcome::Refused));
-            !(left_out || was_without_effect)
+                task.status.is_finished() && matches!(outcome, Some(TaskOutcome::Unchanged | TaskOutcome::Refused));
+            !(never_sent || was_without_effect)
         }
         _ => true,
     }
 }
 
-/// The role has moved, or something on a host may be other than it was before the run.
+/// Whether the role has moved or the run may have changed a host.
 pub fn may_have_changed(run: &Run) -> bool {
-    run.transferred || run.plan.steps().any(|step| of_step(run, step).next().is_some())
+    run.transferred || run.plan.steps().any(|step| tasks_with_effect(run, step).next().is_some())
 }
 
-/// Tasks that may have changed something on a host for which their step has no undo action.
-pub(super) fn without_undo(run: &Run) -> impl Iterator<Item = (&Step, &TaskState)> {
+/// Returns the tasks that may have changed a host for which their step has no undo action.
+pub(super) fn without_undo(run: &Run) -> impl Iterator<Item = (&PlanStep, &TaskState)> {
     run.plan.steps().flat_map(move |step| {
         let undo: BTreeSet<&HostName> = step.undo.iter().map(|task| &task.host).collect();
-        of_step(run, step).filter(move |task| !undo.contains(&task.host)).map(move |task| (step, task))
+        tasks_with_effect(run, step).filter(move |task| !undo.contains(&task.host)).map(move |task| (step, task))
     })
 }
 
-/// The tasks of one step that may have left something behind.
-fn of_step<'r>(run: &'r Run, step: &'r Step) -> impl Iterator<Item = &'r TaskState> {
+/// Returns the tasks of a step that may have had a lasting effect.
+fn tasks_with_effect<'r>(run: &'r Run, step: &'r PlanStep) -> impl Iterator<Item = &'r TaskState> {
     let tasks = run.steps.get(&step.id).into_iter().flat_map(|state| &state.tasks);
-    tasks.filter(move |task| changes_host(&task.action) && may_have_had_an_effect(step, task, Level(4)))
+    tasks.filter(move |task| {
+        changes_host(&task.action) && may_have_had_an_effect(step, task, GatedClusterFeature::PreciseUndo.level())
+    })
 }
 
-/// Whether the action can leave something behind.
+/// Whether the action can have a lasting effect on its host.
 pub(crate) fn changes_host(action: &str) -> bool {
-    !doubt::only_observes(action, Level(7)) && !PASSING.contains(&action)
+    !unknown_outcome::is_read_only(action, GatedClusterFeature::LogicalReplicationActions.level())
+        && !TRANSIENT_ACTIONS.contains(&action)
 }

@@ -1,68 +1,79 @@
-//! What steps do to the roles of a group: the transfer, and members that are detached or have rejoined.
+//! Steps that change member roles: role transfer, detach and rejoin.
 //!
-//! Within a run nothing else changes a primary or a member's condition. Everything that can fail is
-//! checked before anything changes.
+//! Nothing else in a run changes the primary or a member's status. All checks happen before any state changes.
 
 use baton_model::{
-    author::Author,
+    author::ChangeAuthor,
     ids::{Epoch, MemberName},
-    plan::{Sentence, Step},
+    plan::{PlanDisplayText, PlanStep},
 };
 
-use super::said;
+use super::messages;
 use crate::{
-    level::Level,
+    level::{FeatureLevel, GatedClusterFeature},
     state::{
-        Group, MemberCondition, Run, State,
-        run::{Before, Verdict},
+        Group, MemberUnavailability, ReplicatedState, Run,
+        run::{GroupBeforeRun, StepVerdict},
     },
 };
 
-/// The point of no return: the only place where a run changes the primary.
+/// Transfers the primary role. This is the only place where a run changes the primary, and it cannot be rolled back.
 pub(super) fn transfer(
-    state: &mut State,
+    state: &mut ReplicatedState,
     run: &mut Run,
-    step: &Step,
+    step: &PlanStep,
     detach_old: bool,
-    because: Option<&Sentence>,
-    author: &Author,
-) -> Verdict {
-    // The reason comes before anything changes, because it may have no value.
-    let because = match because.map(|sentence| said::because(run, step, sentence, state.level)).transpose() {
-        Ok(because) => because.unwrap_or_default(),
-        Err(why) => return Verdict::Failed { why },
-    };
+    because: Option<&PlanDisplayText>,
+    author: &ChangeAuthor,
+) -> StepVerdict {
+    // Render the reason before changing state, because rendering can fail.
+    let because =
+        match because.map(|sentence| messages::render_detach_reason(run, step, sentence, state.level)).transpose() {
+            Ok(because) => because.unwrap_or_default(),
+            Err(why) => return StepVerdict::Failed { why },
+        };
     let Some(new) = run.plan.new.clone() else {
-        return Verdict::Failed { why: "the plan names no target for the role".to_owned() };
+        return StepVerdict::Failed { why: "the plan names no target for the role".to_owned() };
     };
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
-        return Verdict::Failed { why: format!("group {} is gone", run.plan.group) };
+        return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
     };
-    // An open run has the group's last number, unless the cluster has begun anew since. The epoch
-    // has leapt then, and the role has not moved.
-    let is_of_now = group.epoch == run.plan.epoch || run.id.number < group.last_run;
-    if !is_of_now || group.primary != run.plan.old {
-        return Verdict::Failed {
-            why: format!(
-                "the role moved meanwhile: {} is primary in epoch {}, the plan said {} in {}",
-                group.primary, group.epoch, run.plan.old, run.plan.epoch
+    // Check that the epoch has not changed since planning. The exception is a disaster recovery during the run, which
+    // advances the epoch and run number without moving the role.
+    let is_current_epoch = group.epoch == run.plan.epoch || run.id.number < group.last_run;
+    if !is_current_epoch || group.primary != run.plan.old {
+        return StepVerdict::Failed {
+            why: text!(
+                state.level,
+                role_moved_since_plan,
+                "the role has moved since the plan was made: {primary} is primary in epoch {epoch}, but the \
+                 plan expects {old} in epoch {old_epoch}",
+                primary = group.primary,
+                epoch = group.epoch,
+                old = run.plan.old,
+                old_epoch = run.plan.epoch
             ),
         };
     }
-    for (member, standing) in &group.standings {
-        let MemberCondition::Detached { by, because, .. } = standing else { continue };
+    for (member, status) in &group.standings {
+        let MemberUnavailability::Detached { by, because, .. } = status else { continue };
         if *by == run.id {
             if *member == new {
-                return Verdict::Failed { why: format!("this run has detached {new}: {because}") };
+                return StepVerdict::Failed { why: format!("this run has detached {new}: {because}") };
             }
             continue;
         }
-        // This holds for every target. The start accepted the detached member only because a step
-        // was to rejoin it.
+        // Check for detached members whatever the transfer's target is. The run was allowed to start only because one
+        // of its steps would rejoin the detached member.
         if !run.plan.overrides.contains_key("detached") {
-            let why =
-                format!("{member} is detached since {by} and has not rejoined: the step that says so was left out");
-            return Verdict::Failed { why };
+            let why = text!(
+                state.level,
+                rejoin_skipped,
+                "{member} has been detached since {by} and has not rejoined: its rejoin step was skipped",
+                member,
+                by
+            );
+            return StepVerdict::Failed { why };
         }
     }
     let old = std::mem::replace(&mut group.primary, new.clone());
@@ -76,38 +87,40 @@ pub(super) fn transfer(
     if detach_old {
         group
             .standings
-            .insert(old.clone(), MemberCondition::Detached { by: run.id.clone(), since: author.when, because });
+            .insert(old.clone(), MemberUnavailability::Detached { by: run.id.clone(), since: author.when, because });
     }
     let note = format!("{new} is primary of {} in epoch {}, after {old}", run.plan.group, group.epoch);
     run.transferred = true;
-    // What the run has recorded stands from here on.
-    run.before = Before::default();
-    run.note(author, note.clone());
-    Verdict::Done { note, by: None }
+    // Discard the saved member statuses, because an abort no longer restores them once the role has moved.
+    run.before = GroupBeforeRun::default();
+    run.record_event(author, note.clone());
+    StepVerdict::Done { note, by: None }
 }
 
-/// Remembers the member's condition before this run changed it. It is restored unless the role moves.
-fn remember(run: &mut Run, group: &Group, member: &MemberName, level: Level) {
-    if level >= Level(4) && !run.transferred {
+/// Saves the member's status before this run changes it. It is restored on abort unless the role has moved.
+fn save_member_status(run: &mut Run, group: &Group, member: &MemberName, level: FeatureLevel) {
+    if level.has(GatedClusterFeature::PreciseUndo) && !run.transferred {
         run.before.standings.entry(member.clone()).or_insert_with(|| group.standings.get(member).cloned());
     }
 }
 
-/// The run ends without having moved the role. A member that it had rejoined is detached again. One that it
-/// had detached is a good standby again only if `undone`, because whatever detached it is then undone too.
-pub(super) fn take_back(state: &mut State, run: &mut Run, author: &Author, undone: bool) {
-    let Before { standings, limited } = std::mem::take(&mut run.before);
+/// Restores member statuses when a run ends without a role transfer.
+///
+/// A member that the run rejoined is detached again. A member that the run detached becomes a standby again only if the
+/// run was fully `undone`.
+pub(super) fn restore_statuses(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor, undone: bool) {
+    let GroupBeforeRun { standings: statuses, limited } = std::mem::take(&mut run.before);
     let Some(group) = state.groups.get_mut(&run.plan.group) else { return };
-    for (member, before) in standings {
+    for (member, before) in statuses {
         let now = group.standings.get(&member);
         if now == before.as_ref() || (before.is_none() && !undone) {
             continue;
         }
-        let stands = match before {
+        let restored = match before {
             Some(before) => {
-                let word = if matches!(before, MemberCondition::Lost { .. }) { "lost" } else { "detached" };
+                let label = if matches!(before, MemberUnavailability::Lost { .. }) { "lost" } else { "detached" };
                 group.standings.insert(member.clone(), before);
-                word
+                label
             }
             None => {
                 group.standings.remove(&member);
@@ -115,82 +128,104 @@ pub(super) fn take_back(state: &mut State, run: &mut Run, author: &Author, undon
             }
         };
         group.revision += 1;
-        run.note(author, format!("{member} is {stands} as before: the role has not moved"));
+        run.record_event(
+            author,
+            text!(
+                state.level,
+                member_restored,
+                "{member} is {restored} again because the role did not move",
+                member,
+                restored
+            ),
+        );
     }
     if let Some(limited) = limited
         && group.automatic.limited.is_none()
     {
-        run.note(author, format!("the group is limited by {} as before: the role has not moved", limited.by));
+        run.record_event(
+            author,
+            text!(
+                state.level,
+                disarmed_again,
+                "automatic failover is disarmed again (since {run}) because the role did not move",
+                run = limited.by
+            ),
+        );
         group.automatic.limited = Some(limited);
     }
 }
 
-pub(super) fn rejoin(state: &mut State, run: &mut Run, member: &MemberName) -> Verdict {
+pub(super) fn rejoin(state: &mut ReplicatedState, run: &mut Run, member: &MemberName) -> StepVerdict {
     let level = state.level;
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
-        return Verdict::Failed { why: format!("group {} is gone", run.plan.group) };
+        return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
     };
     if *member == group.primary {
-        return Verdict::Failed { why: format!("{member} is primary; only another member can rejoin") };
+        return StepVerdict::Failed { why: format!("{member} is primary; only another member can rejoin") };
     }
-    remember(run, group, member, level);
+    save_member_status(run, group, member, level);
     group.standings.remove(member);
     group.revision += 1;
-    Verdict::Done { note: format!("{member} is a standby again"), by: None }
+    StepVerdict::Done { note: format!("{member} is a standby again"), by: None }
 }
 
-/// Detaches the member. One that was declared lost stays so, because that says more.
+/// Detaches the member. A member that was declared lost keeps that stronger status.
 pub(super) fn detach(
-    state: &mut State,
+    state: &mut ReplicatedState,
     run: &mut Run,
-    step: &Step,
+    step: &PlanStep,
     member: &MemberName,
-    because: &Sentence,
-    author: &Author,
-) -> Verdict {
-    let because = match said::because(run, step, because, state.level) {
+    because: &PlanDisplayText,
+    author: &ChangeAuthor,
+) -> StepVerdict {
+    let because = match messages::render_detach_reason(run, step, because, state.level) {
         Ok(because) => because,
-        Err(why) => return Verdict::Failed { why },
+        Err(why) => return StepVerdict::Failed { why },
     };
     let level = state.level;
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
-        return Verdict::Failed { why: format!("group {} is gone", run.plan.group) };
+        return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
     };
     if *member == group.primary || !group.definition.members.contains(member) {
-        return Verdict::Failed {
-            why: format!("{member} is primary or no member; only another member can be detached"),
+        return StepVerdict::Failed {
+            why: text!(state.level, cannot_detach, "cannot detach {member}: it is the primary or not a member", member),
         };
     }
-    if let Some(MemberCondition::Lost { why, .. }) = group.standings.get(member) {
-        return Verdict::Done { note: format!("{member} was declared lost before: {why}"), by: None };
+    if let Some(MemberUnavailability::Lost { why, .. }) = group.standings.get(member) {
+        return StepVerdict::Done { note: format!("{member} was declared lost before: {why}"), by: None };
     }
-    remember(run, group, member, level);
+    save_member_status(run, group, member, level);
     let note = format!("{because}: {member} is detached until it has rejoined");
     group
         .standings
-        .insert(member.clone(), MemberCondition::Detached { by: run.id.clone(), since: author.when, because });
+        .insert(member.clone(), MemberUnavailability::Detached { by: run.id.clone(), since: author.when, because });
     group.revision += 1;
-    run.note(author, note.clone());
-    Verdict::Done { note, by: None }
+    run.record_event(author, note.clone());
+    StepVerdict::Done { note, by: None }
 }
 
 /// Allows the group to fail over automatically again.
-pub(super) fn rearm(state: &mut State, run: &mut Run, author: &Author) -> Verdict {
+pub(super) fn rearm(state: &mut ReplicatedState, run: &mut Run, author: &ChangeAuthor) -> StepVerdict {
     let level = state.level;
-    let remembers = level >= Level(4) && !run.transferred;
+    let remembers = level.has(GatedClusterFeature::PreciseUndo) && !run.transferred;
     let Some(group) = state.groups.get_mut(&run.plan.group) else {
-        return Verdict::Failed { why: format!("group {} is gone", run.plan.group) };
+        return StepVerdict::Failed { why: format!("group {} is gone", run.plan.group) };
     };
     let note = match group.automatic.limited.take() {
         Some(limited) => {
-            let note = format!("the group is no longer limited by {}", limited.by);
+            let note = text!(
+                state.level,
+                rearmed_by_step,
+                "automatic failover rearmed (disarmed since {run})",
+                run = limited.by
+            );
             run.before.limited = remembers.then_some(limited);
             note
         }
-        // A member that must rejoin also prevents automatic failover, but this step does not change that.
-        None if level >= Level(5) => "automatic failover was armed already".to_owned(),
-        None => "the group was not limited".to_owned(),
+        // A detached member also prevents automatic failover, but this step does not change that.
+        None if level.has(GatedClusterFeature::AlreadyArmedNote) => "automatic failover was armed already".to_owned(),
+        None => released!(already_armed_before_level_5).to_owned(),
     };
-    run.note(author, note.clone());
-    Verdict::Done { note, by: None }
+    run.record_event(author, note.clone());
+    StepVerdict::Done { note, by: None }
 }

@@ -1,21 +1,22 @@
-//! The values that deferred expressions see, and the parameters that are made from them.
+//! Evaluates the task parameters that depend on earlier steps, and builds the variable scope for their expressions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use baton_model::{
-    expression::{Renderer, Scope},
+    expression::{ExpressionScope, TemplateRenderer},
     ids::HostName,
-    plan::{Step, Work},
+    plan::{PlanStep, StepOperation},
 };
 
 use crate::{
-    level::Level,
+    level::{FeatureLevel, GatedClusterFeature},
+    released_text,
     state::{Run, TaskState, TaskStatus},
 };
 
-/// The values for a step, without those of a host.
-pub(super) fn of_step(run: &Run, step: &Step) -> Scope {
-    let mut scope: Scope = run.plan.scope.clone();
+/// Returns the variables available to a step's expressions, except `host`.
+pub(super) fn step_scope(run: &Run, step: &PlanStep) -> ExpressionScope {
+    let mut scope: ExpressionScope = run.plan.scope.clone();
     scope.extend(run.registered.iter().map(|(name, value)| (name.clone(), value.clone())));
     if let Some(item) = &step.item {
         scope.insert("item".to_owned(), item.clone());
@@ -23,36 +24,35 @@ pub(super) fn of_step(run: &Run, step: &Step) -> Scope {
     scope
 }
 
-/// The additional values for a task on `host`.
-pub(super) fn of_host(run: &Run, host: &HostName) -> Scope {
+/// Returns the additional variables for a task on `host`.
+pub(super) fn host_scope(run: &Run, host: &HostName) -> ExpressionScope {
     let known = run.plan.scope.get("hosts").and_then(|hosts| hosts.get(host.as_str()));
-    known.map(|value| Scope::from([("host".to_owned(), value.clone())])).unwrap_or_default()
+    known.map(|value| ExpressionScope::from([("host".to_owned(), value.clone())])).unwrap_or_default()
 }
 
-/// Fills in what earlier steps registered.
+/// Renders a step's deferred parameters with the values registered by earlier steps.
 ///
-/// A host that was left out needs no value. Before level 2 it did, and logs of that time must lead
-/// to the same state.
-pub(super) fn resolve(run: &mut Run, step: &Step, level: Level) -> Result<(), String> {
-    let Work::Act { tasks } = &step.work else { return Ok(()) };
+/// Skipped hosts are not rendered. Before feature level 2 they were, and old logs must replay to the same state.
+pub(super) fn resolve(run: &mut Run, step: &PlanStep, level: FeatureLevel) -> Result<(), String> {
+    let StepOperation::Act { tasks } = &step.work else { return Ok(()) };
     if tasks.iter().all(|task| !task.deferred) {
         return Ok(());
     }
-    let left_out: BTreeSet<HostName> = match run.steps.get(&step.id) {
-        Some(state) if level >= Level(2) => {
+    let skipped_hosts: BTreeSet<HostName> = match run.steps.get(&step.id) {
+        Some(state) if level.has(GatedClusterFeature::SkipOneHost) => {
             let skipped = state.tasks.iter().filter(|task| matches!(task.status, TaskStatus::Skipped { .. }));
             skipped.map(|task| task.host.clone()).collect()
         }
         _ => BTreeSet::new(),
     };
-    let mut scope = of_step(run, step);
+    let mut scope = step_scope(run, step);
     scope.remove("host");
-    let mut renderer = Renderer::new(&scope);
+    let mut renderer = TemplateRenderer::new(&scope);
     let mut rendered = Vec::new();
-    for planned in tasks.iter().filter(|task| task.deferred && !left_out.contains(&task.host)) {
+    for planned in tasks.iter().filter(|task| task.deferred && !skipped_hosts.contains(&task.host)) {
         let params = renderer
-            .render(&planned.params, &of_host(run, &planned.host))
-            .map_err(|error| format!("on {}: {error}", planned.host))?;
+            .render(&planned.params, &host_scope(run, &planned.host))
+            .map_err(|error| format!("on {}: {}", planned.host, released_text::expression_error(&error, level)))?;
         rendered.push((&planned.host, params));
     }
     let Some(state) = run.steps.get_mut(&step.id) else { return Ok(()) };

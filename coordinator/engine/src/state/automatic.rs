@@ -1,92 +1,92 @@
-//! What a group remembers of automatic failovers, and what agents did on its hosts without an order.
+//! A group's automatic failover state, and the actions that agents took on its hosts on their own initiative.
 //!
-//! This outlives runs: a group that is limited stays limited when everything restarts.
+//! This state outlives runs: once automatic failover is blocked, it stays blocked across restarts.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use baton_model::{
-    assignment::Intervention,
-    author::Author,
+    assignment::AgentIntervention,
+    author::ChangeAuthor,
     ids::{HostName, RunId},
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Judgements kept per group.
-pub const JUDGED_MAX: usize = 20;
-/// Alerts kept per group. The log has all of them.
+/// Maximum number of failover decisions kept per group.
+pub const DECISIONS_MAX: usize = 20;
+/// Maximum number of intervention alerts kept per group. The Raft log has all of them.
 pub const ALERTS_MAX: usize = 50;
-/// Bytes of a judgement or an alert.
-pub const WORDS_BYTES_MAX: usize = 1100;
+/// Maximum length of the text of a decision or alert.
+pub const TEXT_BYTES_MAX: usize = 1100;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct AutomaticState {
-    /// Who paused automatic failover, and why. No run starts automatically meanwhile.
+pub struct AutomaticFailoverState {
+    /// The operator who paused automatic failover, and the reason. No run starts automatically while this is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub paused: Option<Author>,
+    pub paused: Option<ChangeAuthor>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub limited: Option<Limited>,
-    /// When an automatic run last began to act.
+    pub limited: Option<AutomaticFailoverLockout>,
+    /// When an automatic run last started to act.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fired: Option<Moment>,
-    /// What a policy that only observes would have done, and automatic runs that were called off.
+    /// Decisions of a policy in observe mode, and automatic runs that were canceled.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
-    pub judged: VecDeque<Judged>,
+    pub judged: VecDeque<FailoverDecision>,
 }
 
-impl AutomaticState {
+impl AutomaticFailoverState {
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
-    /// The rest of the cooldown between two automatic runs. `None`: the next one may start.
-    pub fn cools(&self, cooldown: Span, now: Moment) -> Option<Span> {
+    /// Returns the remaining cooldown between automatic runs. `None` if the next run may start.
+    pub fn remaining_cooldown(&self, cooldown: TimeSpan, now: Moment) -> Option<TimeSpan> {
         let since = now.since(self.fired?);
-        (since < cooldown).then(|| Span(cooldown.0 - since.0))
+        (since < cooldown).then(|| TimeSpan(cooldown.0 - since.0))
     }
-    /// Adds a judgement. The oldest one makes room for it.
-    pub fn judge(&mut self, at: Moment, what: String) {
-        if self.judged.len() == JUDGED_MAX {
+    /// Records a decision, evicting the oldest if the list is full.
+    pub fn record_decision(&mut self, at: Moment, what: String) {
+        if self.judged.len() == DECISIONS_MAX {
             self.judged.pop_front();
         }
-        self.judged.push_back(Judged { at, what });
+        self.judged.push_back(FailoverDecision { at, what });
     }
 }
 
-/// An automatic run has begun to act. No further one starts, and synchronisation counts as off.
+/// Blocks further automatic runs once one has started to act. While it is set, synchronization is treated as off.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Limited {
+pub struct AutomaticFailoverLockout {
     pub by: RunId,
     pub since: Moment,
-    /// What had failed.
+    /// The failure that triggered the run.
     pub why: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Judged {
+pub struct FailoverDecision {
     pub at: Moment,
     pub what: String,
 }
 
-/// An agent did something on its host without an order.
+/// An alert about an action that an agent took on its host on its own initiative.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Alert {
+pub struct AgentInterventionAlert {
     pub host: HostName,
-    pub deed: Intervention,
+    pub deed: AgentIntervention,
     /// When the alert was recorded in the log.
     pub recorded: Moment,
 }
 
-/// What agents did without an order, and the number of the last one recorded for each host.
+/// Recent agent interventions, and the number of the last one recorded for each host.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Alerts {
+pub struct AgentInterventionAlerts {
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
-    pub latest: VecDeque<Alert>,
+    pub latest: VecDeque<AgentInterventionAlert>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub heard: BTreeMap<HostName, u64>,
 }
 
-impl Alerts {
+impl AgentInterventionAlerts {
     pub fn is_empty(&self) -> bool {
         self.latest.is_empty() && self.heard.is_empty()
     }

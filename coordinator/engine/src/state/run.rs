@@ -1,4 +1,4 @@
-//! One execution of a plan, and where each of its tasks stands.
+//! The state of a run: one execution of a plan, with the status of each task.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -6,86 +6,87 @@ use std::{
 };
 
 use baton_model::{
-    author::Author,
-    bill::Acceptance,
+    author::ChangeAuthor,
+    data_loss::DataLossAcceptance,
     digest::Digest,
     ids::{HostName, MemberName, RunId, StepId, TaskId},
     outage::Outage,
-    outcome::{Outcome, Report},
-    plan::{Plan, Step, StepWindow},
-    time::{Moment, Span},
+    outcome::{TaskOutcome, TaskReport},
+    plan::{ExecutionPlan, PlanStep, StepMaintenanceWindow},
+    time::{Moment, TimeSpan},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Drill, Limited, MemberCondition};
+use super::{AutomaticFailoverLockout, DrillRun, MemberUnavailability};
+use crate::level::FeatureLevel;
 
-/// Happenings kept per run.
+/// Maximum number of history events kept per run.
 pub const HISTORY_MAX: usize = 400;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Run {
     pub id: RunId,
-    /// Shared, because a plan for a thousand hosts is read with every report and never changes.
-    pub plan: Arc<Plan>,
+    /// Shared, because a plan can cover a thousand hosts, is read for every report and never changes.
+    pub plan: Arc<ExecutionPlan>,
     pub digest: Digest,
-    pub phase: Phase,
-    pub started: Author,
+    pub phase: RunPhase,
+    pub started: ChangeAuthor,
     pub ended: Option<Moment>,
-    /// The stage at work; all before it have ended, none after it has begun.
+    /// Index of the current stage. Earlier stages have finished and later ones have not started.
     pub stage: usize,
     /// Set when the current stage's tasks have been made due.
     pub stage_begun: bool,
     pub steps: BTreeMap<StepId, StepState>,
-    /// Guards that an operator overrode after the start, with the reason.
+    /// Safety checks that an operator overrode after the start, with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub overrides: BTreeMap<String, String>,
-    /// What steps with `register` found.
+    /// Results of steps with `register`, by name.
     pub registered: BTreeMap<String, Value>,
     /// The role has moved in this run. Only another switchover can move it back.
     pub transferred: bool,
-    /// What the run has changed in its group's records, as it was before. Restored if the run ends
-    /// without having moved the role. From level 4 on.
-    #[serde(default, skip_serializing_if = "Before::is_empty")]
-    pub before: Before,
-    /// The run was aborted, and what it left behind is dealt with: a person has said so, or a later
-    /// run did the same with success. From level 4 on.
+    /// The group state that this run changed, as it was before. Restored if the run ends without a role transfer. Since
+    /// feature level 4.
+    #[serde(default, skip_serializing_if = "GroupBeforeRun::is_empty")]
+    pub before: GroupBeforeRun,
+    /// Whether the changes left by this aborted run are resolved: an operator acknowledged them, or an equivalent later
+    /// run succeeded. Since feature level 4.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub settled: bool,
-    /// How long nobody was served while it moved the role, as far as that was measured. From level 5 on.
+    /// The client outage during the role transfer, as far as it was measured. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
-    /// Set if the run is part of a drill. From level 5 on.
+    /// Set if the run is part of a drill. Since feature level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drill: Option<Drill>,
-    /// Why the run started automatically. `None` if a person started it.
+    pub drill: Option<DrillRun>,
+    /// The cause of an automatic run. Unset if an operator started it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-    /// The loss of data that was accepted at the start, for this run only. `started` has by whom and when.
+    /// The data loss accepted at the start, for this run only. `started` records who accepted it and when.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub accepted_loss: Option<Acceptance>,
-    /// The failure for which the run undoes itself. From level 7 on.
+    pub accepted_loss: Option<DataLossAcceptance>,
+    /// The failure that triggered an automatic rollback. Since feature level 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_cause: Option<String>,
-    /// The undo steps that are left, the next one last. Set when an abort has all of its fences.
+    /// The remaining undo steps, with the next one last. Set once all fences of an abort are acknowledged.
     pub undo: Option<Vec<StepId>>,
-    /// The highest index at which this run gave or withdrew orders.
+    /// The highest Raft log index at which this run issued or cancelled tasks.
     pub mark: u64,
-    pub history: VecDeque<Happening>,
+    pub history: VecDeque<HistoryEvent>,
 }
 
-/// A group's records before a run changed them.
+/// The parts of a group's state that a run changed, as they were before.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Before {
-    /// The former condition of each member that a step has detached or rejoined. `None`: it was a good standby.
+pub struct GroupBeforeRun {
+    /// The previous status of each member that a step detached or rejoined. `None` means a healthy standby.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub standings: BTreeMap<MemberName, Option<MemberCondition>>,
+    pub standings: BTreeMap<MemberName, Option<MemberUnavailability>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub limited: Option<Limited>,
+    pub limited: Option<AutomaticFailoverLockout>,
 }
 
-impl Before {
+impl GroupBeforeRun {
     pub fn is_empty(&self) -> bool {
         self.standings.is_empty() && self.limited.is_none()
     }
@@ -93,67 +94,66 @@ impl Before {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "phase")]
-pub enum Phase {
-    /// An automatic run checks its cause again. Nothing has been ordered.
+pub enum RunPhase {
+    /// An automatic run is rechecking the failure that triggered it. No task has been sent.
     Checking,
     Running,
-    /// Nothing new is dispatched; an operator decides.
+    /// No new tasks are dispatched until an operator decides.
     Halted {
         why: String,
     },
-    /// Fences are raised and undo steps run.
+    /// Open tasks are being fenced, and undo steps are running.
     Aborting,
-    /// An undo step failed; an operator decides.
+    /// An undo step failed and an operator must decide.
     AbortHalted {
         why: String,
     },
     Succeeded,
-    /// Ended by an operator; nothing had to be undone, or the role had moved already.
+    /// Aborted without a full rollback: nothing needed undoing, some changes remain, or the role had already moved.
     Aborted {
         note: String,
     },
     RolledBack,
 }
 
-impl Phase {
-    pub fn is_over(&self) -> bool {
-        matches!(self, Phase::Succeeded | Phase::Aborted { .. } | Phase::RolledBack)
+impl RunPhase {
+    pub fn is_finished(&self) -> bool {
+        matches!(self, RunPhase::Succeeded | RunPhase::Aborted { .. } | RunPhase::RolledBack)
     }
     pub fn is_halted(&self) -> bool {
-        matches!(self, Phase::Halted { .. } | Phase::AbortHalted { .. })
+        matches!(self, RunPhase::Halted { .. } | RunPhase::AbortHalted { .. })
     }
     /// Whether the run is being aborted.
     pub fn is_abort(&self) -> bool {
-        matches!(self, Phase::Aborting | Phase::AbortHalted { .. })
+        matches!(self, RunPhase::Aborting | RunPhase::AbortHalted { .. })
     }
     pub fn as_str(&self) -> &'static str {
         match self {
-            Phase::Checking => "checking",
-            Phase::Running => "running",
-            Phase::Halted { .. } => "halted",
-            Phase::Aborting => "aborting",
-            Phase::AbortHalted { .. } => "abort halted",
-            Phase::Succeeded => "succeeded",
-            Phase::Aborted { .. } => "aborted",
-            Phase::RolledBack => "rolled back",
+            RunPhase::Checking => "checking",
+            RunPhase::Running => "running",
+            RunPhase::Halted { .. } => "halted",
+            RunPhase::Aborting => "aborting",
+            RunPhase::AbortHalted { .. } => "abort halted",
+            RunPhase::Succeeded => "succeeded",
+            RunPhase::Aborted { .. } => "aborted",
+            RunPhase::RolledBack => "rolled back",
         }
     }
 }
 
-/// Where a step stands.
+/// The progress of one step in a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct StepState {
-    /// The step's name with values that earlier steps registered, if the plan could not have them.
-    /// From level 4 on.
+    /// The step's name rendered with registered values, if they were unknown at planning time. Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// What a `confirm` or `approval` asks, with the same values. From level 4 on.
+    /// The prompt of a `confirm` or `approval` step, rendered the same way. Since feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub question: Option<String>,
     pub tasks: Vec<TaskState>,
-    /// The state of the step itself, where its tasks do not decide it.
-    pub verdict: Verdict,
-    /// When its window was found open. The step may begin since then.
+    /// The status of the step itself, when its tasks do not determine it.
+    pub verdict: StepVerdict,
+    /// When the step's maintenance window was confirmed open. The step may start from then on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window_opened: Option<Moment>,
     pub began: Option<Moment>,
@@ -162,19 +162,19 @@ pub struct StepState {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "verdict")]
-pub enum Verdict {
-    /// The tasks decide.
+pub enum StepVerdict {
+    /// The step's tasks determine its status.
     Open,
-    /// Waits for a person.
+    /// Waiting for an operator's confirmation or approval.
     Waiting,
-    /// Waits for its maintenance window. No other step of the stage begins before that.
+    /// Waiting for the maintenance window. No other step of the stage starts until then.
     AwaitsWindow,
-    /// Waits for the connection checks that the entry at `index` asked the coordinators for.
+    /// Waiting for the connection checks requested by the log entry at `index`.
     Probing {
         index: u64,
     },
-    /// The role moves once the lease of each of the old primary's hosts has ended. The entry at
-    /// `index` began this wait.
+    /// Waiting for the leases of the old primary's hosts to end before the role moves. The log entry at `index` started
+    /// the wait.
     AwaitsLease {
         index: u64,
         since: Moment,
@@ -183,12 +183,12 @@ pub enum Verdict {
     },
     Done {
         note: String,
-        by: Option<Author>,
+        by: Option<ChangeAuthor>,
     },
     Skipped {
         why: String,
     },
-    /// The coordinator's own part failed: a condition or parameter that could not be evaluated.
+    /// The step failed in the coordinator, for example because a condition or parameter could not be evaluated.
     Failed {
         why: String,
     },
@@ -200,84 +200,83 @@ pub struct TaskState {
     pub action: String,
     /// Fully resolved once the task is due.
     pub params: Value,
-    pub timeout: Span,
-    /// From 1; 0 while it was never due.
+    pub timeout: TimeSpan,
+    /// The attempt number, starting at 1. Zero if the task was never due.
     pub attempt: u32,
-    /// Attempts that were made before an operator last asked for a retry. The step's own `retry`
-    /// counts from there. From level 4 on.
+    /// Number of attempts before the operator's last retry. The step's `retry` limit counts from there. Since feature
+    /// level 4.
     #[serde(default, skip_serializing_if = "is_none_yet")]
     pub spent: u32,
     pub status: TaskStatus,
-    /// This attempt may have been ordered. Kept only for steps with `unreachable: skip`, since no
-    /// others need it.
+    /// Whether this attempt may have been sent. Only tracked for steps with `unreachable: skip`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dispatched: bool,
-    /// The report of the last attempt that has one.
-    pub report: Option<Report>,
+    /// The most recent report of any attempt.
+    pub report: Option<TaskReport>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "status")]
 pub enum TaskStatus {
-    /// Not ordered now: the task was never due, or it waits for another attempt.
+    /// Not due: the task has not started yet, or is waiting for another attempt.
     Pending,
-    /// The entry at `index` made it due.
+    /// The task became ready to send at Raft log index `index`.
     Due {
         index: u64,
         since: Moment,
         not_before: Moment,
     },
-    /// The host must acknowledge a fence of `index` before `intent` takes effect.
+    /// The host must acknowledge the fence at `index` before `intent` takes effect.
     Fencing {
         index: u64,
         since: Moment,
-        intent: Intent,
+        intent: ActionAfterFenceAck,
     },
     Ended {
-        outcome: Outcome,
+        outcome: TaskOutcome,
     },
     Skipped {
         why: String,
     },
 }
 
-/// What happens once nothing older can run on the host.
+/// The action to take once the host has acknowledged a fence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", tag = "intent")]
-pub enum Intent {
+pub enum ActionAfterFenceAck {
     Retry,
     Skip { why: String },
     Abort,
 }
 
 impl TaskStatus {
-    /// Whether nothing more is expected of the host for this task.
-    pub fn is_over(&self) -> bool {
+    /// Whether no further report is expected for this task.
+    pub fn is_finished(&self) -> bool {
         matches!(self, TaskStatus::Ended { .. } | TaskStatus::Skipped { .. })
     }
-    pub fn is_good(&self) -> bool {
+    pub fn is_successful(&self) -> bool {
         match self {
             TaskStatus::Ended { outcome } => outcome.is_success(),
             TaskStatus::Skipped { .. } => true,
             _ => false,
         }
     }
-    pub fn is_bad(&self) -> bool {
+    pub fn is_unsuccessful(&self) -> bool {
         matches!(self, TaskStatus::Ended { outcome } if !outcome.is_success())
     }
 
-    /// The one table of legal transitions; the live path and recovery both go through [`TaskState::set`].
-    pub fn may_become(&self, next: &TaskStatus) -> bool {
+    /// Whether the transition is legal. Both live operation and recovery enforce this table through [`TaskState::set`].
+    pub fn can_transition_to(&self, next: &TaskStatus) -> bool {
         use TaskStatus::*;
         match (self, next) {
             (Pending, Due { .. } | Skipped { .. }) => true,
             (Due { .. }, Ended { .. } | Skipped { .. } | Fencing { .. }) => true,
-            // Another attempt: at once by the step's own `retry`, or in its turn after an operator's retry.
-            (Ended { outcome }, Due { .. } | Pending) => !outcome.is_success() && *outcome != Outcome::Unknown,
-            // An attempt of unknown end must be fenced before another one.
-            (Ended { outcome }, Fencing { .. }) => *outcome == Outcome::Unknown,
-            // A late report can resolve an unknown outcome, and an operator can skip a task that ended badly.
-            (Ended { outcome: Outcome::Unknown }, Ended { .. }) => true,
+            // Another attempt: immediate with the step's `retry` setting, or queued after an operator's retry.
+            (Ended { outcome }, Due { .. } | Pending) => !outcome.is_success() && *outcome != TaskOutcome::Unknown,
+            // An attempt with an unknown outcome must be fenced before the next one.
+            (Ended { outcome }, Fencing { .. }) => *outcome == TaskOutcome::Unknown,
+            // A late report can resolve an unknown outcome, and an operator can skip a failed task.
+            (Ended { outcome: TaskOutcome::Unknown }, Ended { .. }) => true,
             (Ended { outcome }, Skipped { .. }) => !outcome.is_success(),
             (Fencing { .. }, Pending | Skipped { .. } | Ended { .. } | Fencing { .. }) => true,
             _ => false,
@@ -286,10 +285,10 @@ impl TaskStatus {
 }
 
 impl TaskState {
-    /// Moves along the table of legal transitions.
+    /// Changes the status. Panics if the transition is illegal.
     pub fn set(&mut self, next: TaskStatus) {
         assert!(
-            self.status.may_become(&next),
+            self.status.can_transition_to(&next),
             "illegal transition of a task on {}: {:?} to {next:?}",
             self.host,
             self.status
@@ -302,28 +301,32 @@ fn is_none_yet(attempts: &u32) -> bool {
     *attempts == 0
 }
 
-/// A line of a record.
+/// One event in the history of a run or group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Happening {
-    pub author: Author,
-    /// A sentence: what happened.
+pub struct HistoryEvent {
+    pub author: ChangeAuthor,
+    /// A description of the event.
     pub what: String,
 }
 
 impl Run {
-    pub fn note(&mut self, author: &Author, what: impl Into<String>) {
+    pub fn record_event(&mut self, author: &ChangeAuthor, message: impl Into<String>) {
         if self.history.len() == HISTORY_MAX {
-            // The first line says who started the run and why. It stays, and the oldest after it is dropped.
+            // Keep the first event, which records who started the run and why, and drop the next oldest.
             self.history.remove(1);
         }
-        self.history.push_back(Happening { author: author.clone(), what: what.into() });
+        self.history.push_back(HistoryEvent { author: author.clone(), what: message.into() });
     }
 
-    /// Forgets a drill's way back, because the run halts: whoever deals with the halt also decides
-    /// when the role goes back. Returns what to add to the run's record.
-    pub(crate) fn forget_way_back(&mut self) -> &'static str {
-        let had_one = self.drill.as_mut().is_some_and(|drill| drill.back.take().is_some());
-        if had_one { "; nothing goes back by itself any more" } else { "" }
+    /// Cancels a drill's failback because the run halts: the operator who resolves the halt decides when to fail back.
+    /// Returns a suffix for the history message.
+    pub(crate) fn cancel_failback(&mut self, level: FeatureLevel) -> String {
+        let had_failback = self.drill.as_mut().is_some_and(|drill| drill.back.take().is_some());
+        if had_failback {
+            text!(level, failback_cancelled, "; the automatic failback is cancelled")
+        } else {
+            String::new()
+        }
     }
 
     pub fn task(&self, id: &TaskId) -> Option<&TaskState> {
@@ -335,14 +338,14 @@ impl Run {
         self.task_at_mut(id).map(|(_, task)| task)
     }
 
-    /// A task and its position in its step.
+    /// Returns a task and its index within the step.
     pub fn task_at_mut(&mut self, id: &TaskId) -> Option<(usize, &mut TaskState)> {
         let tasks = &mut self.steps.get_mut(&id.step)?.tasks;
         let position = position_of(tasks, &id.host)?;
         tasks.get_mut(position).map(|task| (position, task))
     }
 
-    /// The steps at work: the current stage's, or the undo step.
+    /// Returns the active steps: those of the current stage, or the current undo step.
     pub fn current_steps(&self) -> Vec<StepId> {
         match &self.undo {
             Some(undo) => undo.last().cloned().into_iter().collect(),
@@ -355,43 +358,46 @@ impl Run {
         }
     }
 
-    /// Why a guard is overridden in this run, at the start or since.
+    /// Returns the reason if a safety check was overridden for this run, at the start or later.
     pub fn overridden(&self, guard: &str) -> Option<&str> {
         self.plan.overrides.get(guard).or_else(|| self.overrides.get(guard)).map(String::as_str)
     }
 
-    /// The current stage's steps that wait for their windows. `plan` is this run's own.
-    pub fn awaited_windows<'p>(&self, plan: &'p Plan) -> Vec<(&'p StepId, &'p StepWindow)> {
+    /// Returns the current stage's steps that are waiting for their maintenance windows. `plan` must be this run's
+    /// plan.
+    pub fn awaited_windows<'p>(&self, plan: &'p ExecutionPlan) -> Vec<(&'p StepId, &'p StepMaintenanceWindow)> {
         if self.undo.is_some() {
             return Vec::new();
         }
         let steps = plan.stages.get(self.stage).map_or(&[][..], |stage| &stage.steps).iter();
-        let waits = |step: &&Step| self.steps.get(&step.id).is_some_and(|state| state.verdict == Verdict::AwaitsWindow);
+        let waits =
+            |step: &&PlanStep| self.steps.get(&step.id).is_some_and(|state| state.verdict == StepVerdict::AwaitsWindow);
         steps.filter(waits).filter_map(|step| Some((&step.id, step.window.as_ref()?))).collect()
     }
 
-    /// No task of the plan's own steps can still run anywhere.
+    /// Whether no task of the plan's own steps can still be running.
     pub fn fences_settled(&self) -> bool {
         self.plan.steps().all(|step| {
             self.steps.get(&step.id).is_none_or(|state| {
-                state.tasks.iter().all(|task| task.status.is_over() || task.status == TaskStatus::Pending)
+                state.tasks.iter().all(|task| task.status.is_finished() || task.status == TaskStatus::Pending)
             })
         })
     }
 
-    /// The plan's step that `id` names or undoes. Its rules hold for both.
-    pub fn ruling_step(&self, id: &StepId) -> Option<&Step> {
+    /// Returns the plan step that `id` refers to. For an undo step, returns the step being undone, whose settings also
+    /// apply to the undo.
+    pub fn source_step(&self, id: &StepId) -> Option<&PlanStep> {
         let Some(undone) = id.0.strip_suffix("/undo") else { return self.planned_step(id) };
         let named = |name: &str| self.plan.steps().find(|step| step.id.0 == name);
         named(undone).or_else(|| named(undone.rsplit_once('.')?.0))
     }
 
-    pub fn planned_step(&self, id: &StepId) -> Option<&Step> {
+    pub fn planned_step(&self, id: &StepId) -> Option<&PlanStep> {
         self.plan.steps().find(|step| &step.id == id)
     }
 
-    /// A step's name for people.
-    pub fn name_of<'r>(&'r self, step: &'r Step) -> &'r str {
+    /// Returns a step's display name.
+    pub fn name_of<'r>(&'r self, step: &'r PlanStep) -> &'r str {
         self.steps.get(&step.id).and_then(|state| state.name.as_deref()).unwrap_or(&step.name)
     }
 
@@ -403,7 +409,7 @@ impl Run {
 impl StepState {
     pub fn new(tasks: Vec<TaskState>) -> Self {
         let (name, question) = (None, None);
-        Self { name, question, tasks, verdict: Verdict::Open, window_opened: None, began: None, ended: None }
+        Self { name, question, tasks, verdict: StepVerdict::Open, window_opened: None, began: None, ended: None }
     }
 
     pub fn task_mut(&mut self, host: &HostName) -> Option<&mut TaskState> {
@@ -411,36 +417,39 @@ impl StepState {
         self.tasks.get_mut(position)
     }
 
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         match self.verdict {
-            Verdict::Open => !self.tasks.is_empty() && self.tasks.iter().all(|task| task.status.is_over()),
-            Verdict::Waiting | Verdict::AwaitsWindow | Verdict::Probing { .. } | Verdict::AwaitsLease { .. } => false,
-            Verdict::Done { .. } | Verdict::Skipped { .. } | Verdict::Failed { .. } => true,
+            StepVerdict::Open => !self.tasks.is_empty() && self.tasks.iter().all(|task| task.status.is_finished()),
+            StepVerdict::Waiting
+            | StepVerdict::AwaitsWindow
+            | StepVerdict::Probing { .. }
+            | StepVerdict::AwaitsLease { .. } => false,
+            StepVerdict::Done { .. } | StepVerdict::Skipped { .. } | StepVerdict::Failed { .. } => true,
         }
     }
 
-    pub fn is_good(&self) -> bool {
+    pub fn is_successful(&self) -> bool {
         match self.verdict {
-            Verdict::Open => self.tasks.iter().all(|task| task.status.is_good()),
-            Verdict::Waiting
-            | Verdict::AwaitsWindow
-            | Verdict::Probing { .. }
-            | Verdict::AwaitsLease { .. }
-            | Verdict::Failed { .. } => false,
-            Verdict::Done { .. } | Verdict::Skipped { .. } => true,
+            StepVerdict::Open => self.tasks.iter().all(|task| task.status.is_successful()),
+            StepVerdict::Waiting
+            | StepVerdict::AwaitsWindow
+            | StepVerdict::Probing { .. }
+            | StepVerdict::AwaitsLease { .. }
+            | StepVerdict::Failed { .. } => false,
+            StepVerdict::Done { .. } | StepVerdict::Skipped { .. } => true,
         }
     }
 }
 
-/// Where the task of a host is. Most plans list their hosts in order; those that do not are searched from the front.
+/// Finds a host's task. Most plans list hosts in sorted order, so try a binary search before a linear one.
 fn position_of(tasks: &[TaskState], host: &HostName) -> Option<usize> {
     let guess = tasks.binary_search_by(|task| task.host.cmp(host)).ok();
     guess.or_else(|| tasks.iter().position(|task| task.host == *host))
 }
 
-/// Undo steps are named after what they undo: `4/undo`, and `4.1/undo` for a second undo action.
-pub fn undo_id(step: &StepId, turn: usize) -> StepId {
-    StepId(if turn == 0 { format!("{step}/undo") } else { format!("{step}.{turn}/undo") })
+/// Builds the id of an undo step: `4/undo`, or `4.1/undo` for a second undo action.
+pub fn undo_id(step: &StepId, round: usize) -> StepId {
+    StepId(if round == 0 { format!("{step}/undo") } else { format!("{step}.{round}/undo") })
 }
 
 pub fn is_undo(id: &StepId) -> bool {

@@ -1,111 +1,123 @@
-//! The line that an entry adds to the audit trail, which is the same on every coordinator.
+//! Tests the audit trail lines, which every coordinator must compute identically.
 
 use baton_engine::{
-    apply::{Position, recorded},
+    apply::{LogPosition, apply_with_audit},
     audit, codec,
-    command::{Answer, AutomaticWord, Command, Source},
-    state::{Back, State},
+    command::{AutomaticFailoverAction, DefinitionSource, LogCommand, ProposalResult},
+    level::FeatureLevel,
+    state::{DrillFailback, ReplicatedState},
 };
 use baton_model::{
-    audit::{Check, Line},
-    author::Actor,
-    outcome::Outcome,
-    time::Span,
+    audit::{AuditRecord, AuditTrailVerifier},
+    author::ChangeActor,
+    outcome::TaskOutcome,
+    time::TimeSpan,
 };
 
-use crate::golden::same;
-use crate::world::{World, act, code, definition, group, name, transfer};
+use crate::fixture::{EngineFixture, action_step, code, definition, group, name, transfer};
+use crate::golden::assert_golden;
 
-/// The lines that a coordinator computes when it applies the whole log anew.
-fn lines(world: &World) -> Vec<Line> {
-    let mut state = State::default();
-    let line = |(position, bytes): &(Position, Vec<u8>)| {
-        recorded(&mut state, *position, &codec::decode_proposal(bytes).expect("own bytes")).1
+/// Returns the audit lines that a coordinator computes by replaying the whole log.
+fn lines(world: &EngineFixture) -> Vec<AuditRecord> {
+    let mut state = ReplicatedState::default();
+    let line = |(position, bytes): &(LogPosition, Vec<u8>)| {
+        apply_with_audit(&mut state, *position, &codec::decode_proposal(bytes).expect("own bytes")).1
     };
     world.log.iter().filter_map(line).collect()
 }
 
 #[test]
-fn who_changed_what_and_where_the_role_went_stands_in_a_chain() {
-    let mut world = World::at(5);
-    let run = world.start(vec![vec![act("1", &["h1"])], vec![transfer("2", false)]]);
-    world.report(&run, "1@h1#1", Outcome::Changed);
-    assert_eq!(code(&world.tell(Command::RaiseGeneration { generation: 0 })), "BTN-0125");
+fn audit_trail_chains_operator_changes_and_role_transfers() {
+    let mut world = EngineFixture::at_level(5);
+    let run = world.start(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]);
+    world.report(&run, "1@h1#1", TaskOutcome::Changed);
+    assert_eq!(code(&world.propose(LogCommand::RaiseGeneration { generation: 0 })), "BTN-0125");
     let lines = lines(&world);
-    let said: Vec<(u64, &str, &str)> = lines.iter().map(|line| (line.entry, &*line.who, &*line.what)).collect();
+    let actual: Vec<(u64, &str, &str)> = lines.iter().map(|line| (line.entry, &*line.who, &*line.what)).collect();
     let started = format!("start run pom-1: move from db1 to db2, plan {}", world.run(&run).digest.short());
     let expected = [
         (4, "anna", "raise level: level 5"),
         (6, "anna", started.as_str()),
         (8, "agent h1", "the role of pom has moved to db2, epoch 2"),
     ];
-    assert_eq!(said, expected);
-    let mut check = Check::new(world.state.audit.trail.clone());
+    assert_eq!(actual, expected);
+    let mut check = AuditTrailVerifier::new(world.state.audit.trail.clone());
     lines.iter().for_each(|line| check.read(line.text().as_bytes()).expect("it follows"));
-    assert_eq!(check.end().expect("it is whole").0, 1);
+    assert_eq!(check.finish().expect("the trail is intact").0, 1);
 }
 
 #[test]
-fn a_drill_that_begins_by_itself_stands_there_too() {
-    let mut world = World::at(5);
-    let tell = |world: &mut World, command: Command| {
-        world.tell_as(Actor::Coordinator("c1".to_owned()), "", None, command);
+fn automatic_drill_is_recorded_in_audit_trail() {
+    let mut world = EngineFixture::at_level(5);
+    let propose = |world: &mut EngineFixture, command: LogCommand| {
+        world.propose_as(ChangeActor::Coordinator("c1".to_owned()), "", None, command);
         world.state.index
     };
-    let back = Back { runbook: name("move"), stay: Span::from_secs(60) };
-    let drill = Command::BookDrill { group: group(), at: world.now, there: name("move"), back };
-    let booking = tell(&mut world, drill);
-    let plan = Box::new(world.plan(vec![vec![act("1", &["h1"])], vec![transfer("2", false)]]));
-    tell(&mut world, Command::StartBooked { booking, digest: plan.digest(), plan });
+    let back = DrillFailback { runbook: name("move"), stay: TimeSpan::from_secs(60) };
+    let drill = LogCommand::BookDrill { group: group(), at: world.now, there: name("move"), back };
+    let booking = propose(&mut world, drill);
+    let plan = Box::new(world.plan(vec![vec![action_step("1", &["h1"])], vec![transfer("2", false)]]));
+    propose(&mut world, LogCommand::StartBooked { booking, digest: plan.digest(), plan });
     let lines = lines(&world);
-    let said = lines.iter().skip(1).map(|line| (&*line.who, line.what.split(':').next().unwrap_or_default()));
+    let actual = lines.iter().skip(1).map(|line| (&*line.who, line.what.split(':').next().unwrap_or_default()));
     let expected = [("coordinator c1", "book drill"), ("coordinator c1", "start run pom-1")];
-    assert_eq!(said.collect::<Vec<_>>(), expected);
+    assert_eq!(actual.collect::<Vec<_>>(), expected);
 }
 
 #[test]
-fn a_line_and_the_state_that_ends_with_it_keep_their_form() {
-    let world = World::at(5);
+fn audit_line_and_state_encoding_are_stable() {
+    let world = EngineFixture::at_level(5);
     let expected = r#"{"line":1,"at":"2023-11-14T22:13:20.000Z","who":"anna","why":"because","what":"raise level: level 5","entry":4,"log":"f773daf8ed282628d6b27eeab21feb67f97bf5f340b63863b9fd171ad7b3f969","before":"e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"}"#;
-    assert_eq!(lines(&world).iter().map(Line::text).collect::<Vec<_>>(), [expected]);
+    assert_eq!(lines(&world).iter().map(AuditRecord::text).collect::<Vec<_>>(), [expected]);
     let bytes = codec::encode_state(&world.state);
-    same("state_audit.json", &bytes);
+    assert_golden("state_audit.json", &bytes);
     assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
-    // Older coordinators would not keep the trail's head.
-    assert_eq!((World::at(4).state.audit.trail, lines(&World::at(4)).len()), (None, 0));
+    // At feature level 4 there is no audit trail, because older coordinators would not store its head.
+    assert_eq!((EngineFixture::at_level(4).state.audit.trail, lines(&EngineFixture::at_level(4)).len()), (None, 0));
 }
 
 #[test]
-fn every_command_has_words_of_its_own() {
-    let world = World::new();
+fn audit_text_describes_each_command() {
+    let world = EngineFixture::new();
     let run = || name("pom-1");
     let plan = world.plan(vec![vec![transfer("1", false)]]);
     let start = format!("start run pom-1: move from db1 to db2, plan {}", plan.digest().short());
     let definition = definition(&["db1", "db2"]);
     let long = "x".repeat(5_000);
-    let notices = Source { path: "notices.yaml".to_owned(), text: "webhook: https://a/hunter2".to_owned() };
-    let told = format!("define notices: notices.yaml {}", notices.digest().short());
-    let words = [
+    let notifications =
+        DefinitionSource { path: "notices.yaml".to_owned(), text: "webhook: https://a/hunter2".to_owned() };
+    let expected_text = format!("define notices: notices.yaml {}", notifications.digest().short());
+    let cases = [
         (
-            Command::DefineGroup { group: group(), definition, as_before: None },
+            LogCommand::DefineGroup { group: group(), definition, as_before: None },
             "define group pom: pom.yaml b43ebcd2803f, move.yaml 548bece39516",
         ),
         (
-            Command::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None },
+            LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None },
             start.as_str(),
         ),
         (
-            Command::RetryTasks { run: run(), target: World::target(Some("4"), Some("h1")) },
+            LogCommand::RetryTasks { run: run(), target: EngineFixture::target(Some("4"), Some("h1")) },
             "retry tasks: host h1, run pom-1, step 4",
         ),
-        (Command::ResumeRun { run: run() }, "resume run: run pom-1"),
-        (Command::DefineNotices { source: notices, events: true }, told.as_str()),
-        (Command::SetAutomatic { group: group(), word: AutomaticWord::Rearm }, "set automatic: group pom, word rearm"),
-        (Command::RaiseGeneration { generation: 2 }, "raise generation: generation 2"),
+        (LogCommand::ResumeRun { run: run() }, "resume run: run pom-1"),
+        (LogCommand::DefineNotices { source: notifications, events: true }, expected_text.as_str()),
+        (
+            LogCommand::SetAutomatic { group: group(), word: AutomaticFailoverAction::Rearm },
+            "set automatic: group pom, word rearm",
+        ),
+        (LogCommand::RaiseGeneration { generation: 2 }, "raise generation: generation 2"),
     ];
-    for (command, expected) in words {
-        assert_eq!(audit::what(&command, &Answer::Started { run: run() }), expected);
+    for (command, expected) in cases {
+        assert_eq!(
+            audit::describe_command(&command, &ProposalResult::Started { run: run() }, FeatureLevel(6)),
+            expected
+        );
     }
-    let cut = audit::what(&Command::OverrideGuard { run: run(), guard: long }, &Answer::Done);
+    let cut = audit::describe_command(
+        &LogCommand::OverrideGuard { run: run(), guard: long },
+        &ProposalResult::Done,
+        FeatureLevel(6),
+    );
     assert!(cut.starts_with("override guard: guard xxx") && cut.ends_with("x…") && cut.len() < 3_000, "{cut}");
 }

@@ -1,29 +1,29 @@
-//! The engine from outside: state is built by applying commands, never by poking fields.
+//! Black-box tests of the engine: state is built by applying commands, never by setting fields.
 
-mod anew;
+mod recovery;
 mod audit;
 mod automatic;
-mod bookings;
-mod decided;
-mod ended;
-mod found;
+mod scheduled_runs;
+mod operator_decisions;
+mod run_summaries;
+mod step_results;
 mod golden;
-mod kept;
+mod retention;
 mod leases;
 mod levels;
-mod limited;
+mod detached_members;
 mod many_hosts;
-mod probes;
+mod connection_checks;
 mod random;
 mod readiness;
 mod released_text;
 mod rollback;
 mod samples;
-mod silence;
-mod stories;
-mod telling;
+mod unreachable_hosts;
+mod scenarios;
+mod notifications;
 mod transitions;
-mod undone;
+mod abort;
 mod vocabulary;
 mod windows;
-mod world;
+mod fixture;

@@ -1,53 +1,54 @@
-//! A stage with a thousand hosts, reported one by one. `BATON_HOSTS=5000` and `--release --nocapture` to measure.
+//! Tests a stage with a thousand hosts that report one by one. To benchmark, use `BATON_HOSTS=5000` and `--release
+//! --nocapture`.
 
 use std::{sync::Arc, time::Instant};
 
 use baton_engine::{
-    apply::{Position, apply},
-    command::{Answer, Command, Proposal},
-    due::due_except,
+    apply::{LogPosition, apply},
+    command::{LogCommand, Proposal, ProposalResult},
+    due::pending_work_except,
 };
 use baton_model::{
-    author::{Actor, Author},
+    author::{ChangeActor, ChangeAuthor},
     ids::StepId,
-    outcome::Outcome,
-    plan::Work,
+    outcome::TaskOutcome,
+    plan::StepOperation,
 };
 use serde_json::{Map, Value, json};
 
-use crate::world::{World, act};
+use crate::fixture::{EngineFixture, action_step};
 
 #[test]
-fn a_thousand_hosts_report_one_by_one_over_one_copy_of_the_plan() {
+fn thousand_host_stage_completes_without_copying_plan() {
     let many: usize = std::env::var("BATON_HOSTS").ok().and_then(|text| text.parse().ok()).unwrap_or(1000);
-    let mut world = World::new();
+    let mut world = EngineFixture::new();
     let hosts: Vec<String> = (0..many).map(|n| format!("host{n:05}")).collect();
-    let mut step = act("1", &hosts.iter().map(String::as_str).collect::<Vec<_>>());
+    let mut step = action_step("1", &hosts.iter().map(String::as_str).collect::<Vec<_>>());
     step.register = Some("found".to_owned());
-    // Each host gets what it has found itself, from the map of what all hosts found.
+    // Each host reads its own result from the map of all hosts' results.
     let mut next = step.clone();
     next.id = StepId("2".to_owned());
-    let Work::Act { tasks } = &mut next.work else { panic!("an action") };
+    let StepOperation::Act { tasks } = &mut next.work else { panic!("an action") };
     for task in tasks {
         (task.params, task.deferred) = (json!({ "name": "${found[host.name]}" }), true);
     }
     let mut plan = world.plan(vec![vec![step], vec![next]]);
     let names: Map<String, Value> = hosts.iter().map(|host| (host.clone(), json!({ "name": host }))).collect();
     plan.scope.insert("hosts".to_owned(), names.into());
-    let command = Command::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    let Answer::Started { run } = world.tell(command) else { panic!("not started") };
+    let command = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
+    let ProposalResult::Started { run } = world.propose(command) else { panic!("not started") };
     let plan = Arc::clone(&world.run(&run).plan);
     let began = Instant::now();
     let mut sent = std::collections::HashMap::new();
     for host in &hosts {
-        for order in due_except(&world.state, world.now, |task| sent.get(task).copied()).orders {
+        for order in pending_work_except(&world.state, world.now, |task| sent.get(task).copied()).orders {
             sent.insert(order.task, order.index);
         }
         let task = world.task(&run, &format!("1@{host}#1"));
-        let report = Box::new(world.word(Outcome::Changed, Value::from(1)));
-        let author = Author { who: Actor::Agent(task.host.clone()), when: world.now, why: String::new() };
-        let proposal = Proposal { author, request: None, command: Command::ReportTask { task, report } };
-        let position = Position { index: world.state.index + 1, term: 3 };
+        let report = Box::new(world.build_report(TaskOutcome::Changed, Value::from(1)));
+        let author = ChangeAuthor { who: ChangeActor::Agent(task.host.clone()), when: world.now, why: String::new() };
+        let proposal = Proposal { author, request: None, command: LogCommand::ReportTask { task, report } };
+        let position = LogPosition { index: world.state.index + 1, term: 3 };
         apply(&mut world.state, position, &proposal);
     }
     println!("{many} hosts: {:?}", began.elapsed());

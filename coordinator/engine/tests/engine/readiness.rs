@@ -1,71 +1,73 @@
-//! Whether runbooks could run: what the group remembers of it, since when, and from which level on.
+//! Tests runbook readiness: what the group records, since when, and from which feature level.
 
 use baton_engine::{
     codec,
-    command::{Answer, Command},
+    command::{LogCommand, ProposalResult},
 };
 use baton_model::{
     outcome::Fault,
-    readiness::{Readiness, Verdict},
+    readiness::{LatestRunbookReadiness, RunbookReadiness},
     time::Moment,
 };
 
 use crate::{
-    golden::same,
-    world::{World, definition, group, name},
+    fixture::{EngineFixture, definition, group, name},
+    golden::assert_golden,
 };
 
-fn not_ready(message: &str) -> Readiness {
-    Readiness::NotReady { because: Fault::new("BTN-0260", message, "Make it.") }
+fn not_ready(message: &str) -> RunbookReadiness {
+    RunbookReadiness::NotReady { because: Fault::new("BTN-0260", message, "Make it.") }
 }
 
-fn found(world: &mut World, runbook: &str, found: &Readiness) -> Answer {
-    world.tell(Command::RecordReadiness { group: group(), found: [(name(runbook), found.clone())].into() })
+fn record_readiness(world: &mut EngineFixture, runbook: &str, found: &RunbookReadiness) -> ProposalResult {
+    world.propose(LogCommand::RecordReadiness { group: group(), found: [(name(runbook), found.clone())].into() })
 }
 
-fn known(world: &World) -> Vec<(String, Moment, Readiness)> {
+fn stored_readiness(world: &EngineFixture) -> Vec<(String, Moment, RunbookReadiness)> {
     let known = world.state.groups[&group()].readiness.iter();
-    known.map(|(name, Verdict { since, readiness })| (name.to_string(), *since, readiness.clone())).collect()
+    known
+        .map(|(name, LatestRunbookReadiness { since, readiness })| (name.to_string(), *since, readiness.clone()))
+        .collect()
 }
 
 #[test]
-fn a_runbook_is_not_ready_since_it_was_not_whatever_the_reason_is_by_now() {
-    let mut world = World::at(5);
+fn runbook_not_ready_timestamp_is_kept_when_reason_changes() {
+    let mut world = EngineFixture::at_level(5);
     let (revision, begun) = (world.state.groups[&group()].revision, world.now);
-    assert_eq!(found(&mut world, "move", &not_ready("no login.")), Answer::Done);
-    world.later(60);
-    assert_eq!(found(&mut world, "move", &not_ready("no login.")), Answer::Already);
-    assert_eq!(found(&mut world, "move", &not_ready("no room.")), Answer::Done);
-    assert_eq!(known(&world), [("move".to_owned(), begun, not_ready("no room."))]);
-    assert_eq!(found(&mut world, "move", &Readiness::Ready), Answer::Done);
-    assert_eq!(known(&world), [("move".to_owned(), world.now, Readiness::Ready)]);
-    assert_eq!(found(&mut world, "gone", &Readiness::Ready), Answer::Already);
-    assert_eq!(world.state.groups[&group()].revision, revision, "a plan made before is as good as ever");
+    assert_eq!(record_readiness(&mut world, "move", &not_ready("no login.")), ProposalResult::Done);
+    world.advance_clock(60);
+    assert_eq!(record_readiness(&mut world, "move", &not_ready("no login.")), ProposalResult::Already);
+    assert_eq!(record_readiness(&mut world, "move", &not_ready("no room.")), ProposalResult::Done);
+    assert_eq!(stored_readiness(&world), [("move".to_owned(), begun, not_ready("no room."))]);
+    assert_eq!(record_readiness(&mut world, "move", &RunbookReadiness::Ready), ProposalResult::Done);
+    assert_eq!(stored_readiness(&world), [("move".to_owned(), world.now, RunbookReadiness::Ready)]);
+    assert_eq!(record_readiness(&mut world, "gone", &RunbookReadiness::Ready), ProposalResult::Already);
+    assert_eq!(world.state.groups[&group()].revision, revision, "existing plans stay valid");
 }
 
 #[test]
-fn what_is_known_of_a_runbook_goes_with_it() {
-    let mut world = World::at(5);
-    found(&mut world, "move", &Readiness::Ready);
+fn runbook_readiness_is_dropped_when_runbook_is_removed() {
+    let mut world = EngineFixture::at_level(5);
+    record_readiness(&mut world, "move", &RunbookReadiness::Ready);
     let mut without = definition(&["db1", "db2"]);
     without.runbooks.clear();
-    world.tell(Command::DefineGroup { group: group(), definition: without, as_before: None });
-    assert!(known(&world).is_empty());
+    world.propose(LogCommand::DefineGroup { group: group(), definition: without, as_before: None });
+    assert!(stored_readiness(&world).is_empty());
 }
 
 #[test]
-fn below_the_level_that_brings_it_nothing_is_remembered() {
-    let mut world = World::at(4);
-    assert_eq!(found(&mut world, "move", &Readiness::Ready), Answer::Already);
-    assert!(known(&world).is_empty());
+fn runbook_readiness_is_not_recorded_below_feature_level_5() {
+    let mut world = EngineFixture::at_level(4);
+    assert_eq!(record_readiness(&mut world, "move", &RunbookReadiness::Ready), ProposalResult::Already);
+    assert!(stored_readiness(&world).is_empty());
 }
 
 #[test]
-fn what_is_known_of_runbooks_keeps_its_form() {
-    let mut world = World::at(5);
-    found(&mut world, "move", &not_ready("no login."));
-    same("record_readiness.json", &world.log.last().expect("an entry").1);
+fn runbook_readiness_encoding_matches_golden_files() {
+    let mut world = EngineFixture::at_level(5);
+    record_readiness(&mut world, "move", &not_ready("no login."));
+    assert_golden("record_readiness.json", &world.log.last().expect("an entry").1);
     let bytes = codec::encode_state(&world.state);
-    same("state_ready.json", &bytes);
+    assert_golden("state_ready.json", &bytes);
     assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
 }

@@ -4,13 +4,13 @@
 //! JSON, in their on-disk format, so that no change to a shared fixture or to a library can move the digests.
 
 use baton_engine::{
-    apply::{Position, recorded},
+    apply::{LogPosition, apply_with_audit},
     codec,
     command::Proposal,
-    due::due,
-    state::State,
+    due::pending_work,
+    state::ReplicatedState,
 };
-use baton_model::{digest::Digest, plan::Plan, time::Moment};
+use baton_model::{digest::Digest, plan::ExecutionPlan, time::Moment};
 use serde_json::{Value, json};
 
 /// The feature level, the number of command sequences, and the digest of everything that they store.
@@ -28,7 +28,7 @@ const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 const MEMBERS: [&str; 3] = ["db1", "db2", "db3"];
 const RUNBOOK: &str = "runbook: move";
 
-/// Conditions and parameters. All but the first two fail, each in a different way.
+/// Expressions used as step conditions and parameters. All but the first two fail to evaluate, each in a different way.
 #[rustfmt::skip]
 const EXPRESSIONS: [&str; 26] = [
     "true", "false", "", "7", "found.deep.missing", "nope", "hosts.h9", "hosts", "null", "1 +", "a and b", "var.x",
@@ -37,14 +37,14 @@ const EXPRESSIONS: [&str; 26] = [
     "1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1+1",
 ];
 
-struct Sequence {
+struct CommandSequenceGenerator {
     seed: u64,
     now: u64,
-    state: State,
+    state: ReplicatedState,
     stored: Vec<u8>,
 }
 
-impl Sequence {
+impl CommandSequenceGenerator {
     fn below(&mut self, limit: usize) -> usize {
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.seed >> 33) as usize % limit.max(1)
@@ -71,7 +71,7 @@ impl Sequence {
         let proposal = json!({ "author": author, "request": index.to_string(), "command": command });
         let parsed: Proposal =
             serde_json::from_value(proposal.clone()).unwrap_or_else(|error| panic!("{error}: {proposal}"));
-        let (_, line) = recorded(&mut self.state, Position { index, term: 1 }, &parsed);
+        let (_, line) = apply_with_audit(&mut self.state, LogPosition { index, term: 1 }, &parsed);
         self.stored.extend(line.iter().flat_map(|line| line.text().into_bytes()));
         if index.is_multiple_of(40) {
             self.stored.extend(codec::encode_state(&self.state));
@@ -148,7 +148,7 @@ impl Sequence {
         step
     }
 
-    /// A plan, which is sometimes out of date or malformed, and its digest.
+    /// Generates a plan and its digest. Some plans are deliberately out of date or malformed.
     fn plan(&mut self, group: &Value) -> (Value, Value) {
         let stages: Vec<Value> = (1..=1 + self.below(4))
             .map(|stage| {
@@ -175,7 +175,7 @@ impl Sequence {
             6..12 => plan["overrides"] = json!({ self.pick(&["detached", "lease"]): "checked" }),
             _ => {}
         }
-        let digest = serde_json::from_value::<Plan>(plan.clone()).expect("a valid plan").digest();
+        let digest = serde_json::from_value::<ExecutionPlan>(plan.clone()).expect("a valid plan").digest();
         (plan, json!(if self.one_in(40) { Digest::of_bytes(b"") } else { digest }))
     }
 
@@ -213,7 +213,7 @@ impl Sequence {
 
     /// A command that the open run is waiting for, if there is one.
     fn awaited(&mut self) -> Option<Value> {
-        let duties = due(&self.state, Moment(self.now));
+        let duties = pending_work(&self.state, Moment(self.now));
         if let Some(run) = self.pick_any(&duties.rechecks) {
             let call_off = json!({ "command": "call_off_run", "run": run, "why": "db1 is back" });
             let confirm = json!({ "command": "confirm_cause", "run": run, "evidence": "db1 failed" });
@@ -222,7 +222,7 @@ impl Sequence {
         if let Some(task) = self.pick_any(&duties.expired) {
             return Some(json!({ "command": "expire_task", "task": task }));
         }
-        if let Some(raise) = self.pick_any(&duties.raises) {
+        if let Some(raise) = self.pick_any(&duties.fences) {
             return Some(
                 json!({ "command": "acknowledge_fence", "run": raise.run, "host": raise.host, "index": raise.index }),
             );
@@ -346,8 +346,12 @@ impl Sequence {
 
 /// The audit lines and the snapshots of one command sequence. A snapshot includes the answer to every command.
 fn stored_bytes(level: u32, seed: u64) -> Vec<u8> {
-    let mut sequence =
-        Sequence { seed: seed * 7 + u64::from(level), now: START, state: State::default(), stored: Vec::new() };
+    let mut sequence = CommandSequenceGenerator {
+        seed: seed * 7 + u64::from(level),
+        now: START,
+        state: ReplicatedState::default(),
+        stored: Vec::new(),
+    };
     sequence.apply(json!({ "command": "raise_level", "level": level }));
     sequence.apply(json!({ "command": "define_notices", "source": { "path": "n.yaml", "text": "n" }, "events": true }));
     if seed.is_multiple_of(8) {
@@ -362,10 +366,20 @@ fn stored_bytes(level: u32, seed: u64) -> Vec<u8> {
 }
 
 #[test]
-fn released_levels_store_the_recorded_bytes() {
+fn stored_bytes_never_change_at_released_feature_levels() {
     let digest = |(level, sequences, _): (u32, u64, &str)| {
         let digests = (0..sequences).map(|seed| Digest::of_bytes(&stored_bytes(level, seed)).to_string());
         Digest::of_bytes(digests.collect::<String>().as_bytes()).to_string()
     };
     assert_eq!(RECORDED.map(digest), RECORDED.map(|(_, _, digest)| digest));
+}
+
+#[test]
+fn feature_level_7_stores_messages_in_current_wording() {
+    let stored = |level| (0..10).flat_map(|seed| stored_bytes(level, seed)).collect::<Vec<u8>>();
+    let [released, current] = [6, 7].map(|level| String::from_utf8(stored(level)).expect("JSON is UTF-8"));
+    for (old, new) in [("the run is over: ", "run finished: "), (" has begun, by ", " started, by ")] {
+        assert!(released.contains(old) && !released.contains(new), "{old}");
+        assert!(current.contains(new) && !current.contains(old), "{new}");
+    }
 }

@@ -1,165 +1,179 @@
-//! Samples from hosts, and the acceptance of a loss of data.
+//! Tests the stored results of periodic host queries (samples), and the acceptance of data loss.
 
 use baton_engine::{
     codec,
-    command::{Answer, Command},
+    command::{LogCommand, ProposalResult},
 };
 use baton_model::{
-    bill::{Acceptance, Bill, Parties, Sampled},
-    group::{SAMPLE_BYTES_MAX, SAMPLED_MAX},
-    plan::{Kind, Plan},
+    data_loss::{DataLossAcceptance, DataLossEstimate, FailoverHosts, TimestampedHostSample},
+    group::{SAMPLE_BYTES_MAX, SAMPLED_HOSTS_MAX},
+    plan::{ExecutionPlan, RunbookKind},
     time::Moment,
 };
 use serde_json::{Value, json};
 
 use crate::{
-    golden::same,
-    world::{World, act, code, definition, group, name, transfer},
+    fixture::{EngineFixture, action_step, code, definition, group, name, transfer},
+    golden::assert_golden,
 };
 
-fn sample(world: &mut World, sample: &str, host: &str, role: &str) -> Answer {
+fn sample(world: &mut EngineFixture, sample: &str, host: &str, role: &str) -> ProposalResult {
     let data = json!({ "role": role, "taken_ms": 1, "databases": [], "weight": 0.1 });
-    let sampled = Sampled::new(world.now, data);
-    world.tell(Command::RecordSample { group: group(), sample: name(sample), host: name(host), sampled })
+    let sampled = TimestampedHostSample::new(world.now, data);
+    world.propose(LogCommand::RecordSample { group: group(), sample: name(sample), host: name(host), sampled })
 }
 
-fn bill(world: &World) -> Bill {
-    let parties = Parties {
-        asked: [(name("ag"), vec![name("h1")])].into(),
+fn data_loss_estimate(world: &EngineFixture) -> DataLossEstimate {
+    let parties = FailoverHosts {
+        sampled_hosts: [(name("ag"), vec![name("h1")])].into(),
         old: [name("h1")].into(),
         target: [name("h2")].into(),
     };
-    Bill::of(&world.state.groups[&group()].samples, &parties, world.now)
+    DataLossEstimate::from_samples(&world.state.groups[&group()].samples, &parties, world.now)
 }
 
 #[test]
-fn the_newest_word_is_kept_and_the_last_one_as_primary_beside_it() {
-    let mut world = World::new();
+fn latest_replication_sample_and_last_one_as_primary_are_stored() {
+    let mut world = EngineFixture::new();
     let revision = world.state.groups[&group()].revision;
-    assert_eq!(sample(&mut world, "ag", "h1", "PRIMARY"), Answer::Done);
+    assert_eq!(sample(&mut world, "ag", "h1", "PRIMARY"), ProposalResult::Done);
     let first = world.now;
-    // The same moment comes again from a second leader, or when a leader repeats itself.
-    assert_eq!(sample(&mut world, "ag", "h1", "RESOLVING"), Answer::Already);
+    // The same timestamp can arrive twice, from a second leader or from a retry.
+    assert_eq!(sample(&mut world, "ag", "h1", "RESOLVING"), ProposalResult::Already);
     for role in ["RESOLVING", "RESOLVING"] {
-        world.later(10);
-        assert_eq!(sample(&mut world, "ag", "h1", role), Answer::Done);
+        world.advance_clock(10);
+        assert_eq!(sample(&mut world, "ag", "h1", role), ProposalResult::Done);
     }
-    assert_eq!(sample(&mut world, "ag", "h2", "SECONDARY"), Answer::Done);
-    let kept = &world.state.groups[&group()].samples[&name::<baton_model::ids::SampleName>("ag")];
-    let h1 = &kept[&name::<baton_model::ids::HostName>("h1")];
-    assert_eq!((h1.latest.seen, h1.as_primary.as_ref().map(|kept| kept.seen)), (world.now, Some(first)));
-    assert_eq!(world.state.groups[&group()].revision, revision, "a plan made before is as good as ever");
-    // A sample from a clock that is behind does not count.
+    assert_eq!(sample(&mut world, "ag", "h2", "SECONDARY"), ProposalResult::Done);
+    let stored = &world.state.groups[&group()].samples[&name::<baton_model::ids::SampleName>("ag")];
+    let h1 = &stored[&name::<baton_model::ids::HostName>("h1")];
+    assert_eq!((h1.latest.seen, h1.as_primary.as_ref().map(|stored| stored.seen)), (world.now, Some(first)));
+    assert_eq!(world.state.groups[&group()].revision, revision, "existing plans stay valid");
+    // A replication sample is ignored if its timestamp is older than the stored one.
     world.now = first;
-    assert_eq!(sample(&mut world, "ag", "h1", "PRIMARY"), Answer::Already);
+    assert_eq!(sample(&mut world, "ag", "h1", "PRIMARY"), ProposalResult::Already);
 }
 
 #[test]
-fn a_plan_stays_good_while_samples_come() {
-    let mut world = World::new();
-    let plan = world.plan(vec![vec![act("1", &["h1"])]]);
+fn new_replication_samples_do_not_invalidate_plans() {
+    let mut world = EngineFixture::new();
+    let plan = world.plan(vec![vec![action_step("1", &["h1"])]]);
     sample(&mut world, "ag", "h1", "PRIMARY");
-    let start = Command::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
-    assert_eq!(code(&world.tell(start)), "started");
+    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None };
+    assert_eq!(code(&world.propose(start)), "started");
 }
 
 #[test]
-fn what_cannot_be_kept_is_refused_and_what_is_kept_is_bounded() {
-    let mut world = World::new();
+fn invalid_replication_samples_are_rejected() {
+    let mut world = EngineFixture::new();
     assert_eq!(code(&sample(&mut world, "ag", "elsewhere", "PRIMARY")), "BTN-0173");
-    let big = Sampled::new(world.now, Value::String("x".repeat(SAMPLE_BYTES_MAX)));
-    let big = Command::RecordSample { group: group(), sample: name("ag"), host: name("h1"), sampled: big };
-    assert_eq!(code(&world.tell(big)), "BTN-0173");
-    let nowhere = Command::RecordSample {
+    let big = TimestampedHostSample::new(world.now, Value::String("x".repeat(SAMPLE_BYTES_MAX)));
+    let big = LogCommand::RecordSample { group: group(), sample: name("ag"), host: name("h1"), sampled: big };
+    assert_eq!(code(&world.propose(big)), "BTN-0173");
+    let nowhere = LogCommand::RecordSample {
         group: name("no"),
         sample: name("ag"),
         host: name("h1"),
-        sampled: Sampled::new(Moment(1), Value::Null),
+        sampled: TimestampedHostSample::new(Moment(1), Value::Null),
     };
-    assert_eq!(code(&world.tell(nowhere)), "BTN-0110");
-    for number in 0..SAMPLED_MAX + 3 {
-        world.later(1);
-        assert_eq!(sample(&mut world, &format!("ag{number}"), "h1", "PRIMARY"), Answer::Done);
+    assert_eq!(code(&world.propose(nowhere)), "BTN-0110");
+    for number in 0..SAMPLED_HOSTS_MAX + 3 {
+        world.advance_clock(1);
+        assert_eq!(sample(&mut world, &format!("ag{number}"), "h1", "PRIMARY"), ProposalResult::Done);
     }
-    let kept = &world.state.groups[&group()].samples;
-    assert_eq!(kept.len(), SAMPLED_MAX);
-    assert!(!kept.contains_key("ag2") && kept.contains_key("ag3"), "those seen longest ago made room");
+    let stored = &world.state.groups[&group()].samples;
+    assert_eq!(stored.len(), SAMPLED_HOSTS_MAX);
+    assert!(!stored.contains_key("ag2") && stored.contains_key("ag3"), "the oldest samples were evicted");
 }
 
 #[test]
-fn hosts_that_leave_the_group_take_their_samples_along() {
-    let mut world = World::new();
+fn replication_samples_are_dropped_when_host_leaves_group() {
+    let mut world = EngineFixture::new();
     sample(&mut world, "ag", "h1", "PRIMARY");
     sample(&mut world, "ag", "h3", "SECONDARY");
     let mut smaller = definition(&["db1", "db2"]);
     smaller.hosts.remove("h3");
-    world.tell(Command::DefineGroup { group: group(), definition: smaller, as_before: None });
+    world.propose(LogCommand::DefineGroup { group: group(), definition: smaller, as_before: None });
     assert_eq!(world.state.groups[&group()].samples["ag"].len(), 1);
-    world.tell(Command::RemoveGroup { group: group() });
-    world.tell(Command::DefineGroup { group: group(), definition: definition(&["db1", "db2"]), as_before: None });
+    world.propose(LogCommand::RemoveGroup { group: group() });
+    world.propose(LogCommand::DefineGroup { group: group(), definition: definition(&["db1", "db2"]), as_before: None });
     assert!(world.state.groups[&group()].samples.is_empty());
 }
 
-fn losing(world: &World) -> Plan {
-    let mut step = act("1", &["h2"]);
-    if let baton_model::plan::Work::Act { tasks } = &mut step.work {
+fn data_loss_plan(world: &EngineFixture) -> ExecutionPlan {
+    let mut step = action_step("1", &["h2"]);
+    if let baton_model::plan::StepOperation::Act { tasks } = &mut step.work {
         tasks[0].action = "mssql.ag.force_failover".to_owned();
     }
-    Plan { kind: Kind::Forced, loses_data: true, ..world.plan(vec![vec![step], vec![transfer("2", true)]]) }
+    ExecutionPlan {
+        kind: RunbookKind::Forced,
+        loses_data: true,
+        ..world.plan(vec![vec![step], vec![transfer("2", true)]])
+    }
 }
 
-fn start(world: &mut World, typed: Option<&str>) -> Answer {
-    let plan = losing(world);
-    let acceptance = typed.map(|typed| Box::new(Acceptance { typed: typed.to_owned(), bill: bill(world) }));
-    world.tell(Command::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None })
+fn start(world: &mut EngineFixture, typed: Option<&str>) -> ProposalResult {
+    let plan = data_loss_plan(world);
+    let acceptance =
+        typed.map(|typed| Box::new(DataLossAcceptance { typed: typed.to_owned(), bill: data_loss_estimate(world) }));
+    world.propose(LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None })
 }
 
 #[test]
-fn what_loses_data_starts_on_an_acceptance_of_its_own_and_keeps_it() {
-    let mut world = World::new();
+fn each_run_that_may_lose_data_requires_operator_acceptance() {
+    let mut world = EngineFixture::new();
     sample(&mut world, "ag", "h1", "PRIMARY");
     assert_eq!(code(&start(&mut world, None)), "BTN-0170");
     for wrong in ["", "POM", "pom ", "yes"] {
-        let Answer::Refused { fault } = start(&mut world, Some(wrong)) else { panic!("{wrong:?} was taken") };
+        let ProposalResult::Refused { fault } = start(&mut world, Some(wrong)) else { panic!("{wrong:?} was taken") };
         assert_eq!(fault.code, "BTN-0171");
         assert!(fault.message.contains(&format!("{wrong:?}")) && fault.message.contains("\"pom\""), "{fault}");
     }
-    let Answer::Started { run } = start(&mut world, Some("pom")) else { panic!("not started") };
-    let kept = world.run(&run).accepted_loss.clone().expect("kept");
-    assert_eq!((kept.typed.as_str(), kept.bill), ("pom", bill(&world)));
-    assert_eq!(world.run(&run).started.who, crate::world::operator("anna"));
-    let told = &world.run(&run).history[1];
-    assert_eq!(told.author, world.run(&run).started);
-    assert!(told.what.starts_with("accepted the loss of data by typing \"pom\": unknown: "), "{}", told.what);
+    let ProposalResult::Started { run } = start(&mut world, Some("pom")) else { panic!("not started") };
+    let stored = world.run(&run).accepted_loss.clone().expect("kept");
+    assert_eq!((stored.typed.as_str(), stored.bill), ("pom", data_loss_estimate(&world)));
+    assert_eq!(world.run(&run).started.who, crate::fixture::operator("anna"));
+    let event = &world.run(&run).history[1];
+    assert_eq!(event.author, world.run(&run).started);
+    assert!(event.what.starts_with("accepted the loss of data by typing \"pom\": unknown: "), "{}", event.what);
     // The acceptance was for this run only.
     world.abort(&run);
-    world.report(&run, "1@h2#1", baton_model::outcome::Outcome::Failed);
-    assert!(world.comes_to_an_end());
+    world.report(&run, "1@h2#1", baton_model::outcome::TaskOutcome::Failed);
+    assert!(world.run_to_completion());
     assert_eq!(code(&start(&mut world, None)), "BTN-0170");
 }
 
 #[test]
-fn an_acceptance_where_nothing_can_be_lost_is_not_kept() {
-    let mut world = World::new();
-    let plan = world.plan(vec![vec![act("1", &["h1"])]]);
-    let acceptance = Some(Box::new(Acceptance { typed: "pom".to_owned(), bill: bill(&world) }));
+fn data_loss_acceptance_is_not_stored_for_lossless_plan() {
+    let mut world = EngineFixture::new();
+    let plan = world.plan(vec![vec![action_step("1", &["h1"])]]);
+    let acceptance = Some(Box::new(DataLossAcceptance { typed: "pom".to_owned(), bill: data_loss_estimate(&world) }));
     let started =
-        world.tell(Command::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None });
-    let Answer::Started { run } = started else { panic!("{started:?}") };
+        world.propose(LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None });
+    let ProposalResult::Started { run } = started else { panic!("{started:?}") };
     assert_eq!(world.run(&run).accepted_loss, None);
 }
 
-/// These files were added beside the older ones, which stay as they were written.
+/// Query results and data-loss acceptance have their own golden files, so that the older golden files stay unchanged.
 #[test]
-fn samples_and_an_accepted_loss_keep_their_form() {
-    let mut world = World::new();
+fn replication_sample_and_loss_acceptance_encodings_match_golden_files() {
+    let mut world = EngineFixture::new();
     sample(&mut world, "ag", "h1", "PRIMARY");
-    same("record_sample.json", &world.log.last().expect("an entry").1);
-    world.later(10);
+    assert_golden("record_sample.json", &world.log.last().expect("an entry").1);
+    world.advance_clock(10);
     sample(&mut world, "ag", "h1", "RESOLVING");
-    assert_eq!(code(&start(&mut world, Some("pom"))), "started");
-    same("start_run_accepted.json", &world.log.last().expect("an entry").1);
+    // The leader words the cautions before it proposes the entry, so their text is data and not part of the format.
+    let mut bill = data_loss_estimate(&world);
+    bill.cautions = vec![
+        "sample ag asks no host that would take over".to_owned(),
+        "h1 was RESOLVING when it was last seen, 0 s ago; what it had as PRIMARY is older".to_owned(),
+    ];
+    let plan = data_loss_plan(&world);
+    let acceptance = Some(Box::new(DataLossAcceptance { typed: "pom".to_owned(), bill }));
+    let start = LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance, cause: None };
+    assert_eq!(code(&world.propose(start)), "started");
+    assert_golden("start_run_accepted.json", &world.log.last().expect("an entry").1);
     let bytes = codec::encode_state(&world.state);
-    same("state_samples.json", &bytes);
+    assert_golden("state_samples.json", &bytes);
     assert_eq!(codec::decode_state(&bytes).expect("own bytes"), world.state);
 }

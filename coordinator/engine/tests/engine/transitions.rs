@@ -1,25 +1,25 @@
-//! The whole table of a task's legal transitions.
+//! Tests the complete table of task status transitions.
 
-use baton_engine::state::{TaskStatus, run::Intent};
-use baton_model::{outcome::Outcome, time::Moment};
+use baton_engine::state::{TaskStatus, run::ActionAfterFenceAck};
+use baton_model::{outcome::TaskOutcome, time::Moment};
 
 fn all() -> Vec<(&'static str, TaskStatus)> {
     let ended = |outcome| TaskStatus::Ended { outcome };
     vec![
         ("pending", TaskStatus::Pending),
         ("due", TaskStatus::Due { index: 1, since: Moment(0), not_before: Moment(0) }),
-        ("fencing", TaskStatus::Fencing { index: 1, since: Moment(0), intent: Intent::Retry }),
-        ("unchanged", ended(Outcome::Unchanged)),
-        ("changed", ended(Outcome::Changed)),
-        ("failed", ended(Outcome::Failed)),
-        ("refused", ended(Outcome::Refused)),
-        ("unknown", ended(Outcome::Unknown)),
+        ("fencing", TaskStatus::Fencing { index: 1, since: Moment(0), intent: ActionAfterFenceAck::Retry }),
+        ("unchanged", ended(TaskOutcome::Unchanged)),
+        ("changed", ended(TaskOutcome::Changed)),
+        ("failed", ended(TaskOutcome::Failed)),
+        ("refused", ended(TaskOutcome::Refused)),
+        ("unknown", ended(TaskOutcome::Unknown)),
         ("skipped", TaskStatus::Skipped { why: String::new() }),
     ]
 }
 
 #[test]
-fn every_transition_is_legal_or_not_as_the_table_says() {
+fn task_status_transitions_match_table() {
     let every_end = "unchanged changed failed refused unknown";
     let table: Vec<(&str, String)> = vec![
         ("pending", "due skipped".to_owned()),
@@ -34,7 +34,8 @@ fn every_transition_is_legal_or_not_as_the_table_says() {
     ];
     for ((from, status), (row, expected)) in all().iter().zip(&table) {
         assert_eq!(from, row);
-        let legal: Vec<&str> = all().iter().filter(|(_, next)| status.may_become(next)).map(|(to, _)| *to).collect();
+        let legal: Vec<&str> =
+            all().iter().filter(|(_, next)| status.can_transition_to(next)).map(|(to, _)| *to).collect();
         assert_eq!(legal.join(" "), *expected, "from {from}");
     }
 }

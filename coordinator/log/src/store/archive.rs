@@ -1,8 +1,8 @@
-//! A log outside of Raft: reads one that no node uses, and writes one for a cluster that begins
-//! anew with what one node knows.
+//! Offline log access for disaster recovery: reads a stopped node's log, and writes a new single-node log from one
+//! node's state.
 //!
-//! No majority has agreed to such a log. It therefore gets a lineage of its own, and refuses every
-//! coordinator with another one or with none.
+//! No quorum has agreed to such a log. It therefore gets a new lineage, and refuses every coordinator with a different
+//! lineage or none.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,46 +11,48 @@ use bytes::Bytes;
 use openraft::storage::RaftLogStorage;
 use openraft::{LogIdOptionExt, Membership};
 
-use super::committer::Change;
-use super::{LogStore, RandomId, failed};
-use crate::error::Error;
-use crate::options::Storage;
-use crate::raft::{CommittedLeaderId, EntryPayload, LogId, Node, SnapshotMeta, StoredMembership, Tokio, Types, Vote};
+use super::committer::LogStoreChange;
+use super::{DiskOrLineageId, LogStore, storage_error};
+use crate::error::RaftLogError;
+use crate::options::StorageOptions;
+use crate::raft::{
+    CommittedLeaderId, EntryPayload, LogId, RaftNode, RaftRuntime, RaftTypes, SnapshotMeta, StoredMembership, Vote,
+};
 
-type T = Types<Tokio>;
+type DefaultRaftTypes = RaftTypes<RaftRuntime>;
 
 /// The contents of a node's log.
 #[derive(Debug, Clone)]
-pub struct Archive {
+pub struct LogArchive {
     /// The application's last snapshot.
     pub snapshot: Option<Bytes>,
-    /// Every proposal after the snapshot. For the last ones, it is not known here whether a majority had them.
+    /// Every proposal after the snapshot. The last ones may not have been committed.
     pub proposals: Vec<ArchivedProposal>,
-    /// The highest term that the node has heard of.
+    /// The highest term that the node has seen.
     term: u64,
-    /// The lineages of this cluster and its predecessors, by which its coordinators can be recognised.
-    ids: Vec<RandomId>,
+    /// The lineages of this cluster and its predecessors, used to recognise their coordinators.
+    ids: Vec<DiskOrLineageId>,
 }
 
-/// A proposal, with its place in the log.
+/// A proposal with its log position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchivedProposal {
-    /// Its place in the log.
+    /// Log index of the entry.
     pub index: u64,
-    /// The term it was written in.
+    /// Term in which the entry was written.
     pub term: u64,
-    /// What was proposed.
+    /// The proposed bytes.
     pub payload: Bytes,
 }
 
-/// Reads a log that no node uses. It changes nothing, and closes the file.
-pub fn read_archive(storage: Storage) -> Result<Archive, Error> {
+/// Reads the log of a stopped node without changing it, and closes the file.
+pub fn read_archive(storage: StorageOptions) -> Result<LogArchive, RaftLogError> {
     let store = LogStore::open(storage.inline_commit())?;
-    let snapshot = store.load_snapshot().map_err(failed)?;
+    let snapshot = store.load_snapshot().map_err(storage_error)?;
     let after = snapshot.as_ref().map_or(0, |(meta, _)| meta.last_log_id.next_index());
-    let entries = store.read(after..u64::MAX, usize::MAX).map_err(failed)?;
+    let entries = store.read(after..u64::MAX, usize::MAX).map_err(storage_error)?;
     let term_of = |log_id: &LogId| **log_id.committed_leader_id();
-    let memory = store.memory();
+    let memory = store.cache();
     let terms = [memory.vote.map(|vote| vote.leader_id.term), memory.last.as_ref().map(term_of)];
     let proposals = entries.into_iter().filter_map(|entry| match entry.payload {
         EntryPayload::Normal(payload) => {
@@ -58,7 +60,7 @@ pub fn read_archive(storage: Storage) -> Result<Archive, Error> {
         }
         EntryPayload::Blank | EntryPayload::Membership(_) => None,
     });
-    Ok(Archive {
+    Ok(LogArchive {
         snapshot: snapshot.map(|(_, snapshot)| snapshot),
         proposals: proposals.collect(),
         term: terms.into_iter().flatten().max().unwrap_or(0),
@@ -66,54 +68,57 @@ pub fn read_archive(storage: Storage) -> Result<Archive, Error> {
     })
 }
 
-/// The beginning of a cluster with one node.
+/// The initial state of a single-node cluster created by disaster recovery.
 #[derive(Debug, Clone)]
-pub struct Beginning {
+pub struct RecoverySeed {
     /// The cluster's name.
     pub cluster: String,
-    /// A new id for the node that begins it.
+    /// A new id for the cluster's only node.
     pub node_id: u64,
-    /// Its name and address.
-    pub node: Node,
-    /// Index of the last entry that the state shows.
+    /// The node's name and address.
+    pub node: RaftNode,
+    /// Index of the last entry applied to the state.
     pub index: u64,
     /// The application's snapshot.
     pub state: Vec<u8>,
-    /// The ids of disks and histories that are left behind, from [`crate::Log::ids`] of the former cluster.
-    pub left: Vec<String>,
+    /// Disk ids and lineages of the replaced clusters, from [`crate::RaftLog::ids`] of the former cluster.
+    pub replaced_ids: Vec<String>,
 }
 
-/// Writes a new log with this beginning. The log is complete when this returns, and useless before,
-/// so write it beside the place where a node looks for it. `before` is the node's former log, if it
-/// has one.
-pub async fn begin_anew(storage: Storage, beginning: Beginning, before: Option<&Archive>) -> Result<(), Error> {
-    let Beginning { cluster, node_id, node, index, state, left: said } = beginning;
+/// Writes a new log from a recovery seed. The log is unusable until this returns, so write it to a temporary path. The
+/// last argument is the node's former log, if any.
+pub async fn write_recovery_log(
+    storage: StorageOptions,
+    seed: RecoverySeed,
+    previous: Option<&LogArchive>,
+) -> Result<(), RaftLogError> {
+    let RecoverySeed { cluster, node_id, node, index, state, replaced_ids: given_ids } = seed;
     let mut store = LogStore::open(storage.inline_commit())?;
-    store.claim(&cluster, node_id, RandomId::new::<Tokio>())?;
+    store.claim(&cluster, node_id, DiskOrLineageId::new::<RaftRuntime>())?;
     let members =
-        Membership::new(vec![BTreeSet::from([node_id])], BTreeMap::from([(node_id, node)])).map_err(failed)?;
-    let last = LogId::new(CommittedLeaderId::new(before.map_or(0, |before| before.term) + 1), index);
-    let known = before.into_iter().flat_map(|before| before.ids.iter().copied());
-    let ids = said.iter().filter_map(|id| id.parse::<RandomId>().ok()).chain(known);
-    store.write(Change::Left(ids.collect())).await.map_err(failed)?;
+        Membership::new(vec![BTreeSet::from([node_id])], BTreeMap::from([(node_id, node)])).map_err(storage_error)?;
+    let last = LogId::new(CommittedLeaderId::new(previous.map_or(0, |previous| previous.term) + 1), index);
+    let known = previous.into_iter().flat_map(|previous| previous.ids.iter().copied());
+    let ids = given_ids.iter().filter_map(|id| id.parse::<DiskOrLineageId>().ok()).chain(known);
+    store.write(LogStoreChange::ReplacedIds(ids.collect())).await.map_err(storage_error)?;
     write(&mut store, Vote::new_committed(last.leader_id.term, node_id), last, members, Bytes::from(state))
         .await
-        .map_err(failed)
+        .map_err(storage_error)
 }
 
 async fn write(
     store: &mut LogStore,
     vote: Vote,
     last: LogId,
-    members: Membership<u64, Node>,
+    members: Membership<u64, RaftNode>,
     state: Bytes,
 ) -> io::Result<()> {
-    store.set_lineage(RandomId::anew::<Tokio>()).await?;
-    RaftLogStorage::<T>::save_vote(store, &vote).await?;
+    store.set_lineage(DiskOrLineageId::recovery_lineage::<RaftRuntime>()).await?;
+    RaftLogStorage::<DefaultRaftTypes>::save_vote(store, &vote).await?;
     let last_membership = StoredMembership::new(Some(last), members);
     store.save_snapshot(&SnapshotMeta { last_log_id: Some(last), last_membership }, &state).await?;
-    // This looks as if every entry up to there had been applied and purged.
-    RaftLogStorage::<T>::save_committed(store, Some(last)).await?;
-    RaftLogStorage::<T>::purge(store, last).await?;
+    // Mark every entry up to `last` as committed and purged.
+    RaftLogStorage::<DefaultRaftTypes>::save_committed(store, Some(last)).await?;
+    RaftLogStorage::<DefaultRaftTypes>::purge(store, last).await?;
     store.close().await
 }

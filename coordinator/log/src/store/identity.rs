@@ -11,17 +11,17 @@ use rand::Rng;
 use serde::{Deserialize, Serialize};
 
 use super::LogStore;
-use super::committer::Change;
+use super::committer::LogStoreChange;
 
-/// The first bytes of the lineage of a cluster that has begun anew. The other twelve are random enough.
-const ANEW: &[u8] = b"anew";
+/// The prefix of a lineage (cluster history id) created by disaster recovery. The remaining twelve bytes are random.
+const RECOVERY_PREFIX: &[u8] = b"anew";
 
-/// Sixteen random bytes, which nothing else has.
+/// A unique 16-byte random id for a disk or for a cluster's history (its lineage).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RandomId([u8; 16]);
+pub(crate) struct DiskOrLineageId([u8; 16]);
 
-impl RandomId {
-    /// Stands for the lineage of a cluster that predates lineages.
+impl DiskOrLineageId {
+    /// The placeholder lineage (cluster history id) of a cluster created before lineages existed.
     pub(crate) const NO_LINEAGE: Self = Self([0; 16]);
 
     pub(crate) fn new<R: AsyncRuntime>() -> Self {
@@ -30,18 +30,18 @@ impl RandomId {
         Self(bytes)
     }
 
-    /// The lineage of a cluster that has begun anew.
-    pub(crate) fn anew<R: AsyncRuntime>() -> Self {
+    /// Generates the lineage for a cluster created by disaster recovery.
+    pub(crate) fn recovery_lineage<R: AsyncRuntime>() -> Self {
         let Self(mut bytes) = Self::new::<R>();
-        bytes[..ANEW.len()].copy_from_slice(ANEW);
+        bytes[..RECOVERY_PREFIX.len()].copy_from_slice(RECOVERY_PREFIX);
         Self(bytes)
     }
 
-    pub(crate) fn is_anew(self) -> bool {
-        self.0.starts_with(ANEW)
+    pub(crate) fn is_recovery_lineage(self) -> bool {
+        self.0.starts_with(RECOVERY_PREFIX)
     }
 
-    /// `None` if an older version sent nothing.
+    /// Parses an id received from a peer. Returns `None` if an older version sent no id.
     pub(crate) fn from_wire(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
@@ -51,14 +51,14 @@ impl RandomId {
     }
 }
 
-/// For copies outside of the log, for example in a backup.
-impl fmt::Display for RandomId {
+/// Formats the id as text for storage outside the log, for example in a backup.
+impl fmt::Display for DiskOrLineageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.0))
     }
 }
 
-impl FromStr for RandomId {
+impl FromStr for DiskOrLineageId {
     type Err = ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, ParseIntError> {
@@ -66,76 +66,79 @@ impl FromStr for RandomId {
     }
 }
 
-/// The ids that the file contains.
+/// The ids stored in the log file.
 #[derive(Debug, Default)]
-pub(super) struct Identity {
-    pub(super) disk: Option<RandomId>,
-    pub(super) lineage: Option<RandomId>,
+pub(super) struct LogIdentity {
+    pub(super) disk: Option<DiskOrLineageId>,
+    pub(super) lineage: Option<DiskOrLineageId>,
     /// Lineages of the clusters that this one has replaced. Older versions also listed their disks.
-    pub(super) left: Vec<RandomId>,
+    pub(super) replaced_ids: Vec<DiskOrLineageId>,
     /// A leader has found that this log lacks entries that it acknowledged.
     pub(super) is_rolled_back: bool,
 }
 
-impl Identity {
-    /// The ids by which coordinators of this cluster, and of those before it, can be recognised.
-    pub(super) fn ids(&self) -> Vec<RandomId> {
-        [self.lineage.unwrap_or(RandomId::NO_LINEAGE)].into_iter().chain(self.left.iter().copied()).collect()
+impl LogIdentity {
+    /// The lineages that identify coordinators of this cluster and of its predecessors.
+    pub(super) fn ids(&self) -> Vec<DiskOrLineageId> {
+        [self.lineage.unwrap_or(DiskOrLineageId::NO_LINEAGE)]
+            .into_iter()
+            .chain(self.replaced_ids.iter().copied())
+            .collect()
     }
 }
 
 impl LogStore {
-    /// `None` before [`LogStore::claim`].
-    pub(crate) fn disk(&self) -> Option<RandomId> {
-        self.memory().identity.disk
+    /// Returns this disk's id, or `None` before [`LogStore::claim`] has been called.
+    pub(crate) fn disk_id(&self) -> Option<DiskOrLineageId> {
+        self.cache().identity.disk
     }
 
-    /// The lineage of the cluster whose log this is. `None` if the log is older than lineages.
-    pub(crate) fn lineage(&self) -> Option<RandomId> {
-        self.memory().identity.lineage
+    /// Returns the lineage (history id) of this log's cluster, or `None` if the log was created before lineages
+    /// existed.
+    pub(crate) fn lineage(&self) -> Option<DiskOrLineageId> {
+        self.cache().identity.lineage
     }
 
-    /// See [`Identity::ids`].
-    pub(crate) fn ids(&self) -> Vec<RandomId> {
-        self.memory().identity.ids()
+    /// See [`LogIdentity::ids`].
+    pub(crate) fn ids(&self) -> Vec<DiskOrLineageId> {
+        self.cache().identity.ids()
     }
 
-    /// Whether the cluster has begun anew without the coordinator that has this disk or this history.
-    pub(crate) fn was_left(&self, id: RandomId) -> bool {
-        self.memory().identity.left.contains(&id)
+    /// Whether this disk id or lineage belongs to a cluster replaced by disaster recovery.
+    pub(crate) fn was_replaced(&self, id: DiskOrLineageId) -> bool {
+        self.cache().identity.replaced_ids.contains(&id)
     }
 
     /// Term and index of the last entry.
-    pub(crate) fn end(&self) -> (u64, u64) {
-        self.memory().last.map_or((0, 0), |last| (**last.committed_leader_id(), last.index))
+    pub(crate) fn last_position(&self) -> (u64, u64) {
+        self.cache().last.map_or((0, 0), |last| (**last.committed_leader_id(), last.index))
     }
 
     /// Whether the log has never had an entry.
     pub(crate) fn is_empty(&self) -> bool {
-        self.memory().last.is_none()
+        self.cache().last.is_none()
     }
 
-    /// Whether the log has at most the entry that makes a cluster, so that nothing can be forgotten
-    /// or overwritten.
-    pub(crate) fn is_young(&self) -> bool {
-        self.memory().last.next_index() <= 1
+    /// Whether the log has at most the bootstrap entry, so that no data can be lost or overwritten.
+    pub(crate) fn is_at_most_bootstrapped(&self) -> bool {
+        self.cache().last.next_index() <= 1
     }
 
-    /// Durable on return.
-    pub(crate) async fn set_lineage(&self, lineage: RandomId) -> io::Result<()> {
-        self.write(Change::Lineage(lineage)).await?;
-        self.memory().identity.lineage = Some(lineage);
+    /// Stores the cluster's lineage (history id). The write is durable on return.
+    pub(crate) async fn set_lineage(&self, lineage: DiskOrLineageId) -> io::Result<()> {
+        self.write(LogStoreChange::Lineage(lineage)).await?;
+        self.cache().identity.lineage = Some(lineage);
         Ok(())
     }
 
     pub(crate) fn is_rolled_back(&self) -> bool {
-        self.memory().identity.is_rolled_back
+        self.cache().identity.is_rolled_back
     }
 
-    /// Durable on return.
+    /// Records that this log has lost entries that it had acknowledged. The write is durable on return.
     pub(crate) async fn mark_rolled_back(&self) -> io::Result<()> {
-        self.write(Change::RolledBack).await?;
-        self.memory().identity.is_rolled_back = true;
+        self.write(LogStoreChange::RolledBack).await?;
+        self.cache().identity.is_rolled_back = true;
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use redb::ReadableDatabase;
 use serde::{Deserialize, Serialize};
 
-use super::committer::Change;
+use super::committer::LogStoreChange;
 use super::{LogStore, SNAPSHOT_PARTS};
 use crate::encoding::decode;
 use crate::raft::SnapshotMeta;
@@ -20,7 +20,7 @@ const PART_BYTES: usize = 1024 * 1024;
 /// The current snapshot, without its bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotRecord {
-    /// The generation of its parts.
+    /// The generation number under which this snapshot's parts are stored.
     pub(crate) generation: u64,
     pub(crate) meta: SnapshotMeta,
     pub(crate) parts: u32,
@@ -28,10 +28,10 @@ pub(crate) struct SnapshotRecord {
 }
 
 impl LogStore {
-    /// Makes this the current snapshot, unless the present one covers as much. Durable on return.
+    /// Makes this the current snapshot, unless the existing one is at least as recent. Durable on return.
     pub(crate) async fn save_snapshot(&self, meta: &SnapshotMeta, snapshot: &Bytes) -> io::Result<()> {
         let generation = {
-            let mut memory = self.memory();
+            let mut memory = self.cache();
             if memory.snapshot.as_ref().is_some_and(|s| s.meta.last_log_id >= meta.last_log_id) {
                 return Ok(());
             }
@@ -43,19 +43,19 @@ impl LogStore {
         let mut rest = snapshot.clone();
         while !rest.is_empty() {
             let bytes = rest.split_to(rest.len().min(PART_BYTES));
-            self.write(Change::SnapshotPart { generation, part: parts, bytes }).await?;
+            self.write(LogStoreChange::SnapshotPart { generation, part: parts, bytes }).await?;
             parts += 1;
         }
         let record = SnapshotRecord { generation, meta: meta.clone(), parts, bytes: snapshot.len() as u64 };
-        self.write(Change::Snapshot(record)).await
+        self.write(LogStoreChange::Snapshot(record)).await
     }
 
     /// The current snapshot.
     pub(crate) fn load_snapshot(&self) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
-        let found = self.medium.with_database(|database| {
+        let found = self.shared.with_database(|database| {
             let transaction = database.begin_read()?;
             // Record and parts are read in one transaction, because a newer snapshot may be replacing them.
-            let facts = transaction.open_table(super::FACTS)?;
+            let facts = transaction.open_table(super::METADATA)?;
             let Some(value) = facts.get(super::SNAPSHOT)? else { return Ok(None) };
             let record: SnapshotRecord = decode(value.value()).map_err(redb::Error::Io)?;
             let parts = transaction.open_table(SNAPSHOT_PARTS)?;
@@ -67,7 +67,7 @@ impl LogStore {
         })?;
         let Some((record, bytes)) = found else { return Ok(None) };
         if bytes.len() as u64 != record.bytes {
-            let text = format!("a snapshot of {} bytes has {}", record.bytes, bytes.len());
+            let text = format!("the snapshot should have {} bytes, but has {}", record.bytes, bytes.len());
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         Ok(Some((record.meta, Bytes::from(bytes))))

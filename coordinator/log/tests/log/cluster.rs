@@ -1,17 +1,20 @@
-//! Three nodes in one process over real gRPC, to test what the log promises to its users.
+//! Tests of the log's guarantees, with three nodes in one process over real gRPC.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use baton_log::{Error, ProposeError, Role};
+use baton_log::{ProposeError, RaftLogError, RaftRole};
 
-use crate::members::{Cluster, LONG, Member, Place, block_on, propose, steady, wait_applied, wait_leadership};
+use crate::members::{
+    TIMEOUT, TestCluster, TestNode, TestNodeStorage, block_on, long_election_timeouts, propose, wait_applied,
+    wait_leadership,
+};
 
 #[test]
-fn proposals_reach_every_node_and_followers_name_the_leader() {
-    let cluster = Cluster::of(3, steady);
+fn proposals_replicate_and_followers_redirect_to_leader() {
+    let cluster = TestCluster::on_files(3, long_election_timeouts);
     let leader = cluster.leader();
     let first = propose(leader.log(), b"one").expect("the leader accepts");
     let second = propose(leader.log(), b"two").expect("the leader accepts");
@@ -30,16 +33,16 @@ fn proposals_reach_every_node_and_followers_name_the_leader() {
         assert_eq!(refusal, ProposeError::NotLeader { leader: Some(leader.node.clone()) });
     }
     let status = leader.log().status();
-    assert_eq!(status.role, Role::Leader);
+    assert_eq!(status.role, RaftRole::Leader);
     assert_eq!(status.members.len(), 3);
     assert!(status.members.values().all(|m| m.voter));
     let again = block_on(leader.log().initialize([(leader.id, leader.node.clone())].into()));
-    assert!(matches!(again, Err(Error::AlreadyInitialized)), "{again:?}");
+    assert!(matches!(again, Err(RaftLogError::AlreadyInitialized)), "{again:?}");
 }
 
 #[test]
-fn a_linearizable_read_shows_what_was_acknowledged_before_it() {
-    let cluster = Cluster::of(3, |_| {});
+fn linearizable_read_sees_all_acknowledged_writes() {
+    let cluster = TestCluster::on_files(3, |_| {});
     for i in 0..50u32 {
         let payload = i.to_be_bytes();
         cluster.propose(&payload);
@@ -49,8 +52,8 @@ fn a_linearizable_read_shows_what_was_acknowledged_before_it() {
 }
 
 #[test]
-fn a_payload_beyond_the_limit_is_refused_and_the_largest_one_is_replicated() {
-    let cluster = Cluster::of(3, |o| o.payload_bytes_max = 3 * 1024 * 1024);
+fn payload_is_refused_only_above_size_limit() {
+    let cluster = TestCluster::on_files(3, |o| o.payload_bytes_max = 3 * 1024 * 1024);
     let limit = 3 * 1024 * 1024;
     let refusal = propose(cluster.leader().log(), &vec![0; limit + 1]).expect_err("too large");
     assert_eq!(refusal, ProposeError::TooLarge { bytes: limit + 1, limit });
@@ -64,8 +67,8 @@ fn a_payload_beyond_the_limit_is_refused_and_the_largest_one_is_replicated() {
     }
 }
 
-/// Writers propose until they are stopped, wherever the leader is, and remember what was acknowledged.
-fn write_until(cluster: &Mutex<Cluster>, stop: &AtomicBool, writer: u8, acknowledged: &Mutex<BTreeSet<Vec<u8>>>) {
+/// Proposes to the current leader until stopped, and records the acknowledged payloads.
+fn write_until(cluster: &Mutex<TestCluster>, stop: &AtomicBool, writer: u8, acknowledged: &Mutex<BTreeSet<Vec<u8>>>) {
     let mut n = 0u32;
     while !stop.load(Ordering::SeqCst) {
         let logs: Vec<_> = {
@@ -83,7 +86,10 @@ fn write_until(cluster: &Mutex<Cluster>, stop: &AtomicBool, writer: u8, acknowle
     }
 }
 
-fn with_writers(cluster: Cluster, story: impl FnOnce(&Mutex<Cluster>, &dyn Fn(usize))) -> (Cluster, BTreeSet<Vec<u8>>) {
+fn with_writers(
+    cluster: TestCluster,
+    scenario: impl FnOnce(&Mutex<TestCluster>, &dyn Fn(usize)),
+) -> (TestCluster, BTreeSet<Vec<u8>>) {
     let cluster = Mutex::new(cluster);
     let acknowledged = Mutex::new(BTreeSet::new());
     let stop = AtomicBool::new(false);
@@ -96,25 +102,25 @@ fn with_writers(cluster: Cluster, story: impl FnOnce(&Mutex<Cluster>, &dyn Fn(us
         }
         let wait_for_more = |more: usize| {
             let target = acknowledged.lock().expect("no panic").len() + more;
-            let deadline = Instant::now() + LONG;
+            let deadline = Instant::now() + TIMEOUT;
             while acknowledged.lock().expect("no panic").len() < target {
                 if Instant::now() > deadline {
                     stop.store(true, Ordering::SeqCst);
-                    panic!("nothing is acknowledged any more");
+                    panic!("proposals are no longer acknowledged");
                 }
                 std::thread::yield_now();
             }
         };
-        story(&cluster, &wait_for_more);
+        scenario(&cluster, &wait_for_more);
         stop.store(true, Ordering::SeqCst);
     });
     (cluster.into_inner().expect("no panic"), acknowledged.into_inner().expect("no panic"))
 }
 
-fn assert_all_there(cluster: &Cluster, acknowledged: &BTreeSet<Vec<u8>>) {
+fn assert_no_writes_lost(cluster: &TestCluster, acknowledged: &BTreeSet<Vec<u8>>) {
     let leader = cluster.read();
-    let there: BTreeSet<Vec<u8>> = leader.log().with(|l| l.lines.iter().map(|(_, p)| p.clone()).collect());
-    let lost: Vec<_> = acknowledged.difference(&there).collect();
+    let stored: BTreeSet<Vec<u8>> = leader.log().with(|l| l.lines.iter().map(|(_, p)| p.clone()).collect());
+    let lost: Vec<_> = acknowledged.difference(&stored).collect();
     assert!(lost.is_empty(), "lost {} of {} acknowledged", lost.len(), acknowledged.len());
     let index = *leader.log().applied().borrow();
     let lines = leader.log().with(|l| l.lines.clone());
@@ -127,8 +133,8 @@ fn assert_all_there(cluster: &Cluster, acknowledged: &BTreeSet<Vec<u8>>) {
 }
 
 #[test]
-fn the_leaders_death_loses_nothing_that_was_acknowledged() {
-    let cluster = Cluster::on_disks(3, |_| {});
+fn leader_crash_loses_no_acknowledged_writes() {
+    let cluster = TestCluster::on_disks(3, |_| {});
     let (cluster, acknowledged) = with_writers(cluster, |cluster, wait_for_more| {
         for _ in 0..2 {
             wait_for_more(50);
@@ -144,12 +150,12 @@ fn the_leaders_death_loses_nothing_that_was_acknowledged() {
         wait_for_more(50);
     });
     assert!(acknowledged.len() >= 250);
-    assert_all_there(&cluster, &acknowledged);
+    assert_no_writes_lost(&cluster, &acknowledged);
 }
 
 #[test]
-fn a_power_cut_of_all_nodes_loses_nothing_that_was_acknowledged() {
-    let cluster = Cluster::on_disks(3, |o| {
+fn power_cut_of_all_nodes_loses_no_acknowledged_writes() {
+    let cluster = TestCluster::on_disks(3, |o| {
         o.snapshot_every = 60;
         o.keep_entries = 20;
     });
@@ -165,32 +171,32 @@ fn a_power_cut_of_all_nodes_loses_nothing_that_was_acknowledged() {
         wait_for_more(20);
     });
     assert!(acknowledged.len() >= 320);
-    assert_all_there(&cluster, &acknowledged);
+    assert_no_writes_lost(&cluster, &acknowledged);
     assert!(cluster.leader().log().status().snapshot_index > 0, "no snapshot was taken, so none was tested");
 }
 
 #[test]
-fn a_follower_whose_disk_takes_longer_than_a_heartbeat_still_acknowledges() {
-    let mut cluster = Cluster::on_disks(3, steady);
+fn follower_with_slow_disk_still_acknowledges_entries() {
+    let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     cluster.propose(b"something");
     let (slow, dead) = (cluster.followers()[0].id, cluster.followers()[1].id);
     cluster.member_mut(dead).kill();
-    let Place::Disk(disk) = &cluster.member(slow).place else { panic!("it is on a disk") };
+    let TestNodeStorage::Disk(disk) = &cluster.member(slow).location else { panic!("it is on a disk") };
     let leader = cluster.leader();
     disk.slow_down(3 * Duration::from_millis(leader.options.heartbeat_ms));
     let before = leader.log().leadership().borrow().term;
     for payload in [b"one", b"two"] {
         let proposed = propose(leader.log(), payload).expect("the slow one acknowledges it");
-        assert_eq!(proposed.term, before, "a slow disk is no dead peer");
+        assert_eq!(proposed.term, before, "a slow disk does not cause an election");
     }
 }
 
 #[test]
-fn a_follower_behind_a_purged_log_gets_a_snapshot() {
-    let mut cluster = Cluster::of(3, |o| {
+fn follower_behind_purged_log_receives_snapshot() {
+    let mut cluster = TestCluster::on_files(3, |o| {
         o.snapshot_every = 20;
         o.keep_entries = 5;
-        // Sending takes longer, as it does on a slow line. A large snapshot has the time for it.
+        // The transfer exceeds this timeout, as on a slow link. A large snapshot gets extra time for its size.
         o.snapshot_deadline_ms = 1;
     });
     let follower = cluster.followers()[0].id;
@@ -200,7 +206,7 @@ fn a_follower_behind_a_purged_log_gets_a_snapshot() {
     for i in 0..60u8 {
         cluster.propose(&[i; 100_000]);
     }
-    let deadline = Instant::now() + LONG;
+    let deadline = Instant::now() + TIMEOUT;
     while cluster.leader().log().status().purged_index < 30 {
         assert!(Instant::now() < deadline, "the log is never purged");
         std::thread::yield_now();
@@ -221,43 +227,48 @@ fn a_follower_behind_a_purged_log_gets_a_snapshot() {
     });
 }
 
-/// How long ago a node last knew of a majority, once that satisfies `condition`.
-fn wait_majority(member: &Member, what: &str, condition: impl Fn(Duration) -> bool) {
-    let deadline = Instant::now() + LONG;
-    while !member.log().majority_ago().is_some_and(&condition) {
-        assert!(Instant::now() < deadline, "{}: {what}: {:?}", member.node.name, member.log().majority_ago());
+/// Waits until the age of the node's quorum confirmation satisfies `condition`.
+fn wait_quorum_age(member: &TestNode, description: &str, condition: impl Fn(Duration) -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !member.log().quorum_confirmation_age().is_some_and(&condition) {
+        assert!(
+            Instant::now() < deadline,
+            "{}: {description}: {:?}",
+            member.node.name,
+            member.log().quorum_confirmation_age()
+        );
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
 #[test]
-fn a_follower_that_hears_its_leader_knows_when_no_majority_does() {
-    const WHILE: Duration = Duration::from_secs(2);
-    let mut cluster = Cluster::of(5, steady);
+fn follower_detects_quorum_loss_despite_reachable_leader() {
+    const THRESHOLD: Duration = Duration::from_secs(2);
+    let mut cluster = TestCluster::on_files(5, long_election_timeouts);
     cluster.propose(b"something");
     for member in cluster.running() {
-        wait_majority(member, "a majority is there", |ago| ago < WHILE);
+        wait_quorum_age(member, "the quorum is confirmed", |ago| ago < THRESHOLD);
     }
     let (leader, follower) = (cluster.leader().id, cluster.followers()[0].id);
     for member in cluster.members.iter_mut().filter(|member| ![leader, follower].contains(&member.id)) {
         member.kill();
     }
     for id in [leader, follower] {
-        wait_majority(cluster.member(id), "nobody else is there", |ago| ago > WHILE);
+        wait_quorum_age(cluster.member(id), "the quorum is lost", |ago| ago > THRESHOLD);
         assert_eq!(cluster.member(id).log().leadership().borrow().leader_id, Some(leader), "it is still led");
     }
 }
 
 #[test]
-fn a_graceful_stop_hands_the_leadership_over() {
-    let mut cluster = Cluster::of(3, steady);
+fn graceful_stop_transfers_leadership() {
+    let mut cluster = TestCluster::on_files(3, long_election_timeouts);
     for _ in 0..3 {
         cluster.propose(b"something");
         let leader = cluster.leader();
         let (id, before) = (leader.id, leader.log().leadership().borrow().clone());
         cluster.member_mut(id).stop();
-        // The leadership was handed over and not elected after a timeout: when the stop returns
-        // there is a new leader, one term later. The other follower may not know that yet.
+        // When the graceful stop returns, a new leader must already exist in the next term, without waiting for an
+        // election timeout. The other follower may not know of it yet.
         let successor =
             cluster.running().map(|m| m.log().leadership().borrow().clone()).max_by_key(|l| (l.term, l.leader_id));
         let successor = successor.expect("two nodes run");
@@ -270,8 +281,8 @@ fn a_graceful_stop_hands_the_leadership_over() {
 }
 
 #[test]
-fn a_graceful_restart_of_all_nodes_keeps_everything() {
-    let mut cluster = Cluster::of(3, |_| {});
+fn graceful_restart_of_all_nodes_preserves_entries() {
+    let mut cluster = TestCluster::on_files(3, |_| {});
     for i in 0..20u8 {
         cluster.propose(&[i]);
     }
@@ -280,63 +291,63 @@ fn a_graceful_restart_of_all_nodes_keeps_everything() {
     }
     cluster.start_all();
     let leader = cluster.read();
-    let there: Vec<Vec<u8>> = leader.log().with(|l| l.lines.iter().map(|(_, p)| p.clone()).collect());
-    assert_eq!(there, (0..20u8).map(|i| vec![i]).collect::<Vec<_>>());
+    let stored: Vec<Vec<u8>> = leader.log().with(|l| l.lines.iter().map(|(_, p)| p.clone()).collect());
+    assert_eq!(stored, (0..20u8).map(|i| vec![i]).collect::<Vec<_>>());
 }
 
 #[test]
-fn leadership_moves_to_the_node_that_is_asked_for() {
-    let cluster = Cluster::of(3, |_| {});
+fn leadership_transfers_to_requested_node() {
+    let cluster = TestCluster::on_files(3, |_| {});
     cluster.propose(b"something");
     for to in [1, 2, 3, 1] {
         let leader = cluster.leader();
         if leader.id == to {
             continue;
         }
-        // A follower that has not caught up refuses, and is asked again.
-        let deadline = Instant::now() + LONG;
+        // A lagging follower refuses, so retry.
+        let deadline = Instant::now() + TIMEOUT;
         while let Err(e) = block_on(cluster.leader().log().transfer_leadership(Some(to))) {
             assert!(Instant::now() < deadline, "never moved: {e}");
         }
         wait_leadership(cluster.member(to).log(), "it leads", |l| l.ready);
     }
     let follower = cluster.followers()[0];
-    wait_leadership(follower.log(), "it has heard who leads", |l| l.leader_id.is_some());
+    wait_leadership(follower.log(), "it knows the leader", |l| l.leader_id.is_some());
     let refusal = block_on(follower.log().transfer_leadership(None));
-    assert!(matches!(refusal, Err(Error::NotLeader { leader: Some(_) })), "{refusal:?}");
+    assert!(matches!(refusal, Err(RaftLogError::NotLeader { leader: Some(_) })), "{refusal:?}");
 }
 
 #[test]
-fn who_has_no_vote_is_not_made_the_leader() {
-    let mut cluster = Cluster::of(1, steady);
+fn leadership_transfer_to_learner_is_refused() {
+    let mut cluster = TestCluster::on_files(1, long_election_timeouts);
     let spare = cluster.add(2).node.clone();
-    block_on(cluster.leader().log().add_learner(2, spare, LONG)).expect("it joins");
+    block_on(cluster.leader().log().add_learner(2, spare, TIMEOUT)).expect("it joins");
     cluster.propose(b"something");
     wait_applied(cluster.member(2).log(), "it is as far as the leader", |l| l.has(b"something"));
     let refusal = block_on(cluster.leader().log().transfer_leadership(Some(2)));
-    assert!(matches!(refusal, Err(Error::Refused(_))), "{refusal:?}");
+    assert!(matches!(refusal, Err(RaftLogError::Refused(_))), "{refusal:?}");
     assert_eq!(cluster.leader().id, 1);
 }
 
-/// Nobody would lead until the next election.
+/// A transfer to a stopped node would leave the cluster without a leader until the next election.
 #[test]
-fn the_leadership_is_not_handed_to_a_node_that_is_down() {
-    let mut cluster = Cluster::of(3, steady);
+fn leadership_transfer_to_stopped_node_is_refused() {
+    let mut cluster = TestCluster::on_files(3, long_election_timeouts);
     cluster.propose(b"something");
     let down = cluster.followers()[0].id;
     cluster.member_mut(down).kill();
     let leader = cluster.leader();
     let before = leader.log().leadership().borrow().clone();
     let refusal = block_on(leader.log().transfer_leadership(Some(down)));
-    assert!(matches!(refusal, Err(Error::Unfit(_))), "{refusal:?}");
+    assert!(matches!(refusal, Err(RaftLogError::IneligibleLeader(_))), "{refusal:?}");
     assert_eq!(block_on(leader.log().transfer_leadership(Some(leader.id))).expect("it leads"), before);
     propose(leader.log(), b"at once").expect("it still leads");
     assert_eq!(*leader.log().leadership().borrow(), before);
 }
 
 #[test]
-fn a_restarted_leader_leads_in_a_new_term() {
-    let mut cluster = Cluster::on_disks(1, |_| {});
+fn restarted_leader_leads_in_new_term() {
+    let mut cluster = TestCluster::on_disks(1, |_| {});
     cluster.propose(b"something");
     let before = cluster.leader().log().leadership().borrow().term;
     cluster.member_mut(1).kill();
@@ -350,8 +361,8 @@ fn a_restarted_leader_leads_in_a_new_term() {
 }
 
 #[test]
-fn a_leader_without_a_majority_neither_reads_nor_commits() {
-    let mut cluster = Cluster::of(3, |o| o.read_deadline_ms = 800);
+fn leader_without_quorum_neither_reads_nor_commits() {
+    let mut cluster = TestCluster::on_files(3, |o| o.read_deadline_ms = 800);
     cluster.propose(b"something");
     let leader = cluster.leader().id;
     let followers: Vec<u64> = cluster.followers().iter().map(|m| m.id).collect();
@@ -359,80 +370,81 @@ fn a_leader_without_a_majority_neither_reads_nor_commits() {
         cluster.member_mut(*id).kill();
     }
     let log = cluster.member(leader).log();
-    let read = block_on(log.read_index()).expect_err("nobody confirms the leadership");
+    let read = block_on(log.read_index()).expect_err("no quorum confirms the leadership");
     assert!(matches!(read, ProposeError::NoQuorum | ProposeError::NotLeader { .. }), "{read:?}");
-    let write = block_on(log.propose(b"lonely".to_vec(), Duration::from_millis(800))).expect_err("nobody has it");
+    let write =
+        block_on(log.propose(b"lonely".to_vec(), Duration::from_millis(800))).expect_err("no quorum stores the entry");
     assert_ne!(write, ProposeError::Stopped(String::new()));
     assert!(!log.with(|l| l.has(b"lonely")), "applied without a majority");
 }
 
 #[test]
-fn a_node_joins_as_a_learner_and_replaces_a_voter() {
-    let mut cluster = Cluster::on_disks(3, steady);
+fn new_node_joins_as_learner_then_replaces_voter() {
+    let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     cluster.propose(b"before it came");
     let node = cluster.add(4).node.clone();
     let leader = cluster.leader();
-    block_on(leader.log().add_learner(4, node, LONG)).expect("it joins");
+    block_on(leader.log().add_learner(4, node, TIMEOUT)).expect("it joins");
     wait_applied(cluster.member(4).log(), "it has caught up", |l| l.has(b"before it came"));
     let leaves = cluster.followers().iter().find(|m| m.id != 4).expect("a follower").id;
     let voters: BTreeSet<u64> = [1, 2, 3, 4].into_iter().filter(|id| *id != leaves).collect();
-    block_on(cluster.leader().log().change_members(voters.clone(), LONG)).expect("it votes");
+    block_on(cluster.leader().log().change_members(voters.clone(), TIMEOUT)).expect("it votes");
     let members = cluster.leader().log().status().members;
     assert_eq!(members.keys().copied().collect::<BTreeSet<_>>(), voters);
     assert!(members.values().all(|m| m.voter));
 }
 
 #[test]
-fn a_node_that_is_down_does_not_make_the_leader_spin() {
-    let mut cluster = Cluster::of(3, |_| {});
+fn leader_backs_off_when_reconnecting_to_stopped_node() {
+    let mut cluster = TestCluster::on_files(3, |_| {});
     let down = cluster.followers()[0].id;
     cluster.member_mut(down).kill();
     cluster.propose(b"something");
     // From now on only the leader connects to this address.
     let address = cluster.member(down).node.address.clone();
-    let deadline = Instant::now() + LONG;
+    let deadline = Instant::now() + TIMEOUT;
     let listener = loop {
         match std::net::TcpListener::bind(&address) {
             Ok(listener) => break listener,
             Err(e) => assert!(Instant::now() < deadline, "bind {address}: {e}"),
         }
     };
-    let began = Instant::now();
+    let started = Instant::now();
     for _ in 0..30 {
         drop(listener.accept().expect("the leader keeps trying"));
     }
     // With heartbeats and retries there are about fifteen connections a second. A loop without a
     // pause would make thousands.
-    assert!(began.elapsed() > Duration::from_millis(600), "30 connections in {:?}", began.elapsed());
+    assert!(started.elapsed() > Duration::from_millis(600), "30 connections in {:?}", started.elapsed());
 }
 
 #[test]
-fn a_cluster_that_is_renumbered_at_once_goes_on_and_the_log_takes_the_addresses_over() {
-    let mut cluster = Cluster::of(3, |_| {});
+fn cluster_survives_address_change_of_all_nodes() {
+    let mut cluster = TestCluster::on_files(3, |_| {});
     cluster.propose(b"at the old addresses");
-    cluster.renumber(&[1, 2, 3]);
+    cluster.change_addresses(&[1, 2, 3]);
     cluster.propose(b"at the new ones");
     for id in [1, 2, 3] {
         let node = cluster.member(id).node.clone();
-        let deadline = Instant::now() + LONG;
-        while let Err(error) = block_on(cluster.leader().log().set_node(id, node.clone(), LONG)) {
-            assert!(Instant::now() < deadline, "never written down: {error}");
+        let deadline = Instant::now() + TIMEOUT;
+        while let Err(error) = block_on(cluster.leader().log().set_node(id, node.clone(), TIMEOUT)) {
+            assert!(Instant::now() < deadline, "the address was never recorded: {error}");
         }
     }
     for member in &mut cluster.members {
         member.stop();
-        member.book.write(BTreeMap::new());
+        member.address_book.write(BTreeMap::new());
     }
     cluster.start_all();
     cluster.propose(b"known from the log alone");
 }
 
 #[test]
-fn a_leader_that_goes_on_leading_finds_a_node_that_has_moved() {
-    let mut cluster = Cluster::of(3, steady);
+fn leader_reaches_follower_at_new_address() {
+    let mut cluster = TestCluster::on_files(3, long_election_timeouts);
     cluster.propose(b"before");
     let (leader, moved) = (cluster.leader().id, cluster.followers()[0].id);
-    cluster.renumber(&[moved]);
+    cluster.change_addresses(&[moved]);
     let last = cluster.propose(b"after");
     assert_eq!(cluster.leader().id, leader);
     wait_applied(cluster.member(moved).log(), "it is sent the log", |l| {

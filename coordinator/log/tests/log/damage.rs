@@ -1,51 +1,50 @@
-//! A file in which bits have changed since it was written. The node is either not opened, or has
-//! everything that was acknowledged.
+//! Log file corruption tests: the node either refuses to open, or has every acknowledged entry.
 
 use std::{fs, path::Path, time::Duration};
 
-use baton_log::{Error, Log, Node, Options, Storage};
+use baton_log::{RaftLog, RaftLogError, RaftNode, RaftOptions, StorageOptions};
 
-use crate::ledger::Ledger;
+use crate::ledger::RecordingApplication;
 
-const LONG: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const PAGE: usize = 4096;
 const ENTRIES: u32 = 40;
 
-async fn open(path: &Path) -> Result<Log<Ledger>, Error> {
-    let nobody = |_: u64, node: &Node| Err(format!("{node} is not there"));
-    Log::open(Options::new(1, "c1"), Storage::file(path), Ledger::default(), nobody).await
+async fn open(path: &Path) -> Result<RaftLog<RecordingApplication>, RaftLogError> {
+    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
+    RaftLog::open(RaftOptions::new(1, "c1"), StorageOptions::file(path), RecordingApplication::default(), no_peers)
+        .await
 }
 
-/// Writes a log with entries of a few hundred bytes each, and closes it in order. Returns what was
-/// acknowledged.
-async fn written(path: &Path) -> Vec<Vec<u8>> {
+/// Writes a log with entries of a few hundred bytes each, and closes it cleanly. Returns the acknowledged payloads.
+async fn write_log(path: &Path) -> Vec<Vec<u8>> {
     let log = open(path).await.expect("a new node opens");
-    let members = [(1, Node { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
+    let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
     log.initialize(members.into()).await.expect("a new cluster");
     log.leadership().wait_for(|l| l.ready).await.expect("it leads");
     let mut acknowledged = Vec::new();
     for number in 0..ENTRIES {
         let payload = format!("{number} {}", "x".repeat(300)).into_bytes();
-        log.propose(payload.clone(), LONG).await.expect("committed");
+        log.propose(payload.clone(), TIMEOUT).await.expect("committed");
         acknowledged.push(payload);
     }
     log.shutdown().await;
     acknowledged
 }
 
-/// Whether the file was opened. If so, it must have everything.
-async fn has_all_or_is_refused(path: &Path, acknowledged: &[Vec<u8>], what: &str) -> bool {
+/// Returns whether the file opened. If so, asserts that it has every entry.
+async fn has_all_or_is_refused(path: &Path, acknowledged: &[Vec<u8>], case: &str) -> bool {
     match open(path).await {
-        Err(Error::Damaged(_)) => false,
-        Err(other) => panic!("{what}: not told as damage: {other}"),
+        Err(RaftLogError::Corrupt(_)) => false,
+        Err(other) => panic!("{case}: not reported as corruption: {other}"),
         Ok(log) => {
-            // The only node leads at once, and its state shows what its log has.
+            // A single node becomes leader immediately, and applies its whole log.
             let led =
-                tokio::time::timeout(LONG, async { log.leadership().wait_for(|l| l.ready).await.map(drop) }).await;
+                tokio::time::timeout(TIMEOUT, async { log.leadership().wait_for(|l| l.ready).await.map(drop) }).await;
             led.expect("it leads").expect("it goes on");
             let lines = log.with(|ledger| ledger.lines.clone());
             let lines: Vec<Vec<u8>> = lines.into_iter().map(|(_, line)| line).collect();
-            assert!(lines == acknowledged, "{what}: {} of {} entries, or others", lines.len(), acknowledged.len());
+            assert!(lines == acknowledged, "{case}: {} of {} entries, or others", lines.len(), acknowledged.len());
             log.shutdown().await;
             true
         }
@@ -53,42 +52,42 @@ async fn has_all_or_is_refused(path: &Path, acknowledged: &[Vec<u8>], what: &str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bit_that_turned_on_any_page_is_found_or_was_of_no_use() {
+async fn bit_flip_in_log_file_is_detected_or_harmless() {
     let directory = tempfile::tempdir().expect("a directory");
     let (good, bad) = (directory.path().join("good.redb"), directory.path().join("log.redb"));
-    let acknowledged = written(&good).await;
+    let acknowledged = write_log(&good).await;
     let bytes = fs::read(&good).expect("a file");
     let used: Vec<usize> =
         (0..bytes.len() / PAGE).filter(|page| bytes[page * PAGE..][..PAGE].iter().any(|byte| *byte != 0)).collect();
-    let (mut refused, mut borne) = (0, 0);
+    let (mut refused, mut harmless) = (0, 0);
     for page in used {
         let at = (0..PAGE).rev().map(|at| page * PAGE + at).find(|at| bytes[*at] != 0).expect("a used page");
         for at in [at, page * PAGE + PAGE / 2] {
-            let mut turned = bytes.clone();
-            turned[at] ^= 4;
-            fs::write(&bad, turned).expect("written");
-            let what = format!("byte {at} of page {page}");
-            if has_all_or_is_refused(&bad, &acknowledged, &what).await {
-                borne += 1;
+            let mut flipped = bytes.clone();
+            flipped[at] ^= 4;
+            fs::write(&bad, flipped).expect("written");
+            let case = format!("byte {at} of page {page}");
+            if has_all_or_is_refused(&bad, &acknowledged, &case).await {
+                harmless += 1;
                 continue;
             }
             refused += 1;
             // The next start must refuse the file too.
             assert!(
-                !has_all_or_is_refused(&bad, &acknowledged, &format!("{what}, again")).await,
-                "{what}: taken the second time"
+                !has_all_or_is_refused(&bad, &acknowledged, &format!("{case}, again")).await,
+                "{case}: accepted on the second attempt"
             );
         }
     }
-    eprintln!("{refused} refused, {borne} of no use");
-    assert!(refused > 0 && borne > 0, "{refused} refused, {borne} borne");
+    eprintln!("{refused} refused, {harmless} harmless");
+    assert!(refused > 0 && harmless > 0, "{refused} refused, {harmless} harmless");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_that_is_cut_short_anywhere_is_refused() {
+async fn truncated_log_file_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");
     let (good, bad) = (directory.path().join("good.redb"), directory.path().join("log.redb"));
-    let acknowledged = written(&good).await;
+    let acknowledged = write_log(&good).await;
     let bytes = fs::read(&good).expect("a file");
     for part in 1..16 {
         let length = bytes.len() * part / 16;

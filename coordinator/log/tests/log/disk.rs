@@ -9,62 +9,65 @@ use std::time::Duration;
 
 use redb::StorageBackend;
 
-/// The disk. Clones are the same disk.
+/// A simulated disk. Clones share the same contents.
 #[derive(Debug, Clone, Default)]
-pub struct Disk(Arc<Mutex<Platter>>);
+pub struct SimulatedDisk(Arc<Mutex<SimulatedDiskState>>);
 
 #[derive(Debug, Default)]
-struct Platter {
+struct SimulatedDiskState {
     durable: Vec<u8>,
     live: Vec<u8>,
-    unsynced: Vec<Write>,
+    unsynced: Vec<UnsyncedWrite>,
     syncs: u64,
     cut_at_sync: Option<u64>,
     /// How long every sync takes.
-    sync_takes: Duration,
-    /// Grows with every cut and every opening. Files that were opened before can no longer be used.
+    sync_latency: Duration,
+    /// Incremented on every power cut and every open, to invalidate earlier file handles.
     openings: u64,
 }
 
 #[derive(Debug, Clone)]
-enum Write {
+enum UnsyncedWrite {
     Data(usize, Vec<u8>),
     Length(usize),
 }
 
-impl Disk {
-    /// Opens the file, as a new process does. A process that had it open before counts as killed and can no
-    /// longer write, although in a test its threads may still run. What it has written is there, synced or not.
-    pub fn open(&self) -> DiskFile {
-        let mut platter = self.lock();
-        platter.openings += 1;
-        DiskFile { opening: platter.openings, disk: self.clone() }
+impl SimulatedDisk {
+    /// Opens the file like a new process. Earlier handles count as killed and can no longer write, although in a test
+    /// their threads may still run. Their writes remain, synced or not.
+    pub fn open(&self) -> SimulatedDiskFile {
+        let mut state = self.lock();
+        state.openings += 1;
+        SimulatedDiskFile { opening: state.openings, disk: self.clone() }
     }
 
-    /// Cuts the power, which kills every process that has the file open. `chance` picks the
-    /// unsynced writes that survive.
-    pub fn cut(&self, chance: impl FnMut() -> bool) {
-        self.lock().cut(chance);
+    /// Cuts the power, which invalidates all open handles. The callback picks the unsynced writes that survive.
+    pub fn cut_power(&self, survives: impl FnMut() -> bool) {
+        self.lock().cut_power(survives);
     }
 
-    /// Cuts the power in the middle of the `n`th sync from now. That sync has not happened then.
+    /// Cuts the power during the `n`th sync from now, so that this sync does not complete.
     #[allow(dead_code, reason = "not every test that includes this file plans its cut")]
     pub fn cut_at_sync(&self, n: u64) {
-        let mut platter = self.lock();
-        platter.cut_at_sync = Some(platter.syncs + n);
+        let mut state = self.lock();
+        state.cut_at_sync = Some(state.syncs + n);
     }
 
-    /// What is on the disk after the last cut.
+    /// The durable contents after the last power cut.
     #[allow(dead_code, reason = "not every test that includes this file looks at it")]
     pub fn content(&self) -> Vec<u8> {
         self.lock().durable.clone()
     }
 
-    /// Another disk with the same content, as a snapshot of a virtual machine has it.
+    /// Copies the durable contents to a new disk, like a VM snapshot.
     #[allow(dead_code, reason = "not every test that includes this file puts a disk back")]
     pub fn copy(&self) -> Self {
         let durable = self.content();
-        Self(Arc::new(Mutex::new(Platter { live: durable.clone(), durable, ..Platter::default() })))
+        Self(Arc::new(Mutex::new(SimulatedDiskState {
+            live: durable.clone(),
+            durable,
+            ..SimulatedDiskState::default()
+        })))
     }
 
     #[allow(dead_code, reason = "not every test that includes this file counts")]
@@ -74,20 +77,20 @@ impl Disk {
 
     #[allow(dead_code, reason = "not every test that includes this file has a slow disk")]
     pub fn slow_down(&self, sync_takes: Duration) {
-        self.lock().sync_takes = sync_takes;
+        self.lock().sync_latency = sync_takes;
     }
 
-    fn lock(&self) -> MutexGuard<'_, Platter> {
+    fn lock(&self) -> MutexGuard<'_, SimulatedDiskState> {
         self.0.lock().expect("no test panics while it holds the disk")
     }
 }
 
-impl Platter {
-    fn cut(&mut self, mut chance: impl FnMut() -> bool) {
+impl SimulatedDiskState {
+    fn cut_power(&mut self, mut survives: impl FnMut() -> bool) {
         self.openings += 1;
         for write in std::mem::take(&mut self.unsynced) {
-            if chance() {
-                write.to(&mut self.durable);
+            if survives() {
+                write.apply_to(&mut self.durable);
             }
         }
         self.live = self.durable.clone();
@@ -95,11 +98,11 @@ impl Platter {
     }
 }
 
-impl Write {
-    fn to(&self, image: &mut Vec<u8>) {
+impl UnsyncedWrite {
+    fn apply_to(&self, image: &mut Vec<u8>) {
         match self {
-            Write::Length(length) => image.resize(*length, 0),
-            Write::Data(offset, data) => {
+            UnsyncedWrite::Length(length) => image.resize(*length, 0),
+            UnsyncedWrite::Data(offset, data) => {
                 if image.len() < offset + data.len() {
                     image.resize(offset + data.len(), 0);
                 }
@@ -109,63 +112,63 @@ impl Write {
     }
 }
 
-/// An open file.
+/// An open handle to the simulated disk.
 #[derive(Debug)]
-pub struct DiskFile {
-    disk: Disk,
+pub struct SimulatedDiskFile {
+    disk: SimulatedDisk,
     opening: u64,
 }
 
-impl DiskFile {
-    fn platter(&self) -> io::Result<MutexGuard<'_, Platter>> {
-        let platter = self.disk.lock();
-        match platter.openings == self.opening {
-            true => Ok(platter),
+impl SimulatedDiskFile {
+    fn lock_state(&self) -> io::Result<MutexGuard<'_, SimulatedDiskState>> {
+        let state = self.disk.lock();
+        match state.openings == self.opening {
+            true => Ok(state),
             false => Err(io::Error::other("the power is gone")),
         }
     }
 
-    fn write(&self, write: Write) -> io::Result<()> {
-        let mut platter = self.platter()?;
-        write.to(&mut platter.live);
-        platter.unsynced.push(write);
+    fn write(&self, write: UnsyncedWrite) -> io::Result<()> {
+        let mut state = self.lock_state()?;
+        write.apply_to(&mut state.live);
+        state.unsynced.push(write);
         Ok(())
     }
 }
 
-impl StorageBackend for DiskFile {
+impl StorageBackend for SimulatedDiskFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.platter()?.live.len() as u64)
+        Ok(self.lock_state()?.live.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let platter = self.platter()?;
+        let state = self.lock_state()?;
         let range = offset as usize..offset as usize + out.len();
-        out.copy_from_slice(platter.live.get(range).ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(state.live.get(range).ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.write(Write::Length(len as usize))
+        self.write(UnsyncedWrite::Length(len as usize))
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.write(Write::Data(offset as usize, data.to_vec()))
+        self.write(UnsyncedWrite::Data(offset as usize, data.to_vec()))
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let takes = self.platter()?.sync_takes;
+        let takes = self.lock_state()?.sync_latency;
         if !takes.is_zero() {
             std::thread::sleep(takes);
         }
-        let mut platter = self.platter()?;
-        platter.syncs += 1;
-        if platter.cut_at_sync == Some(platter.syncs) {
-            platter.cut(|| false);
+        let mut state = self.lock_state()?;
+        state.syncs += 1;
+        if state.cut_at_sync == Some(state.syncs) {
+            state.cut_power(|| false);
             return Err(io::Error::other("the power is gone"));
         }
-        for write in std::mem::take(&mut platter.unsynced) {
-            write.to(&mut platter.durable);
+        for write in std::mem::take(&mut state.unsynced) {
+            write.apply_to(&mut state.durable);
         }
         Ok(())
     }

@@ -3,23 +3,29 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use baton_log::{Application as _, Beginning, Estranged, Storage, begin_anew, node_id, read_archive};
+use baton_log::{
+    PeerQuarantineReason, RaftApplication as _, RecoverySeed, StorageOptions, node_id, read_archive, write_recovery_log,
+};
 
-use crate::disk::Disk;
-use crate::ledger::Ledger;
-use crate::members::{Cluster, LONG, Member, Place, block_on, propose, steady, wait_applied, wait_leadership};
+use crate::disk::SimulatedDisk;
+use crate::ledger::RecordingApplication;
+use crate::members::{
+    TIMEOUT, TestCluster, TestNode, TestNodeStorage, block_on, long_election_timeouts, propose, wait_applied,
+    wait_leadership,
+};
 
-/// Waits until the node refuses exactly these others.
-fn wait_estranged(member: &Member, expected: &[(u64, Estranged)]) {
-    let mut estranged = member.log().estranged();
-    let wait = estranged.wait_for(|known| known.iter().map(|(id, why)| (*id, *why)).eq(expected.iter().copied()));
-    let seen = block_on(async { tokio::time::timeout(LONG, wait).await.map(|seen| seen.is_ok()) });
-    assert_eq!(seen, Ok(true), "{}: never {expected:?}", member.node.name);
+/// Waits until the node has quarantined exactly these nodes.
+fn wait_quarantined(member: &TestNode, expected: &[(u64, PeerQuarantineReason)]) {
+    let mut quarantined = member.log().quarantined();
+    let wait =
+        quarantined.wait_for(|known| known.iter().map(|(id, reason)| (*id, *reason)).eq(expected.iter().copied()));
+    let outcome = block_on(async { tokio::time::timeout(TIMEOUT, wait).await.map(|outcome| outcome.is_ok()) });
+    assert_eq!(outcome, Ok(true), "{}: never {expected:?}", member.node.name);
 }
 
 /// Waits until the leader knows that the node has this entry.
-fn wait_matched(cluster: &Cluster, id: u64, index: u64) {
-    let deadline = Instant::now() + LONG;
+fn wait_matched(cluster: &TestCluster, id: u64, index: u64) {
+    let deadline = Instant::now() + TIMEOUT;
     while cluster.leader().log().status().members[&id].matched < Some(index) {
         assert!(Instant::now() < deadline, "node {id} never has entry {index}");
         std::thread::yield_now();
@@ -27,16 +33,16 @@ fn wait_matched(cluster: &Cluster, id: u64, index: u64) {
 }
 
 #[test]
-fn emptied_disk_is_reported_and_receives_no_entries() {
-    let mut cluster = Cluster::on_disks(3, steady);
+fn node_with_wiped_disk_receives_no_log_entries() {
+    let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     let (leader, old) = (cluster.leader().id, cluster.followers()[0].id);
     let index = cluster.propose(b"acknowledged by all").index;
     wait_matched(&cluster, old, index);
     let member = cluster.member_mut(old);
     member.lose_disk();
     let new = member.id;
-    wait_estranged(cluster.member(leader), &[(old, Estranged::Disk)]);
-    wait_estranged(cluster.member(new), &[(new, Estranged::Disk)]);
+    wait_quarantined(cluster.member(leader), &[(old, PeerQuarantineReason::DiskReplaced)]);
+    wait_quarantined(cluster.member(new), &[(new, PeerQuarantineReason::DiskReplaced)]);
     cluster.propose(b"the others go on");
     assert_eq!(cluster.leader().id, leader);
     assert_eq!(cluster.member(new).log().status().last_index, 0);
@@ -44,7 +50,7 @@ fn emptied_disk_is_reported_and_receives_no_entries() {
 
 #[test]
 fn log_keeps_its_node_id_across_restarts() {
-    let mut cluster = Cluster::on_disks(1, |_| {});
+    let mut cluster = TestCluster::on_disks(1, |_| {});
     cluster.propose(b"something");
     let member = cluster.member_mut(1);
     member.kill();
@@ -60,68 +66,68 @@ fn log_keeps_its_node_id_across_restarts() {
 }
 
 #[test]
-fn change_based_on_outdated_members_is_refused() {
-    let mut cluster = Cluster::on_disks(3, steady);
+fn membership_change_based_on_outdated_membership_is_refused() {
+    let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     let (leader, spare) = (cluster.leader().id, cluster.add(4).node.clone());
     let log = cluster.member(leader).log();
     let before = log.status().membership_version;
-    block_on(log.add_learner(4, spare, LONG)).expect("a fourth one joins");
-    block_on(log.change_members_if(before, [leader].into(), LONG)).expect_err("the members have changed");
+    block_on(log.add_learner(4, spare, TIMEOUT)).expect("a fourth one joins");
+    block_on(log.change_members_if(before, [leader].into(), TIMEOUT)).expect_err("the members have changed");
     assert_eq!(log.status().members.values().filter(|member| member.voter).count(), 3);
 }
 
 #[test]
 fn removed_voter_learns_of_its_removal() {
-    let mut cluster = Cluster::on_disks(3, |_| {});
+    let mut cluster = TestCluster::on_disks(3, |_| {});
     let removed = cluster.followers()[0].id;
     let index = cluster.propose(b"before").index;
     wait_matched(&cluster, removed, index);
     cluster.member_mut(removed).kill();
     let others = [1, 2, 3].into_iter().filter(|id| *id != removed).collect();
-    block_on(cluster.leader().log().change_members(others, LONG)).expect("it is removed");
+    block_on(cluster.leader().log().change_members(others, TIMEOUT)).expect("it is removed");
     cluster.member_mut(removed).start();
-    wait_estranged(cluster.member(removed), &[(removed, Estranged::Removed)]);
+    wait_quarantined(cluster.member(removed), &[(removed, PeerQuarantineReason::Removed)]);
 }
 
-/// The virtual machine of a coordinator was put back to a snapshot.
+/// Simulates restoring a coordinator's VM from a snapshot.
 #[test]
-fn rolled_back_disk_stays_excluded_under_the_next_leader() {
-    let mut cluster = Cluster::on_disks(3, steady);
-    let (leader, put_back) = (cluster.leader().id, cluster.followers()[0].id);
+fn node_with_rolled_back_disk_stays_excluded_after_leader_change() {
+    let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
+    let (leader, rolled_back) = (cluster.leader().id, cluster.followers()[0].id);
     let index = cluster.propose(b"before").index;
-    wait_matched(&cluster, put_back, index);
-    let member = cluster.member_mut(put_back);
+    wait_matched(&cluster, rolled_back, index);
+    let member = cluster.member_mut(rolled_back);
     member.kill();
-    let Place::Disk(disk) = &member.place else { panic!("it has a disk") };
+    let TestNodeStorage::Disk(disk) = &member.location else { panic!("it has a disk") };
     let snapshot = disk.copy();
     member.start();
     let index = cluster.propose(b"acknowledged by all").index;
-    wait_matched(&cluster, put_back, index);
+    wait_matched(&cluster, rolled_back, index);
 
-    let member = cluster.member_mut(put_back);
+    let member = cluster.member_mut(rolled_back);
     member.kill();
-    member.place = Place::Disk(snapshot);
+    member.location = TestNodeStorage::Disk(snapshot);
     member.start();
-    wait_estranged(cluster.member(leader), &[(put_back, Estranged::PutBack)]);
+    wait_quarantined(cluster.member(leader), &[(rolled_back, PeerQuarantineReason::RolledBack)]);
     let index = cluster.propose(b"the others go on").index;
-    assert_eq!(cluster.leader().id, leader, "nobody died of it");
+    assert_eq!(cluster.leader().id, leader, "the leader is unaffected");
 
-    wait_estranged(cluster.member(put_back), &[(put_back, Estranged::PutBack)]);
-    cluster.member_mut(put_back).kill();
-    cluster.member_mut(put_back).start();
-    let other = cluster.followers().iter().map(|m| m.id).find(|id| *id != put_back).expect("a third one");
+    wait_quarantined(cluster.member(rolled_back), &[(rolled_back, PeerQuarantineReason::RolledBack)]);
+    cluster.member_mut(rolled_back).kill();
+    cluster.member_mut(rolled_back).start();
+    let other = cluster.followers().iter().map(|m| m.id).find(|id| *id != rolled_back).expect("a third one");
     wait_matched(&cluster, other, index);
     block_on(cluster.member(leader).log().transfer_leadership(Some(other))).expect("it leads");
-    wait_estranged(cluster.member(other), &[(put_back, Estranged::PutBack)]);
-    assert!(!cluster.member(put_back).log().with(|ledger| ledger.has(b"the others go on")));
+    wait_quarantined(cluster.member(other), &[(rolled_back, PeerQuarantineReason::RolledBack)]);
+    assert!(!cluster.member(rolled_back).log().with(|ledger| ledger.has(b"the others go on")));
 }
 
 #[test]
-fn learner_that_missed_a_replacement_follows_the_new_node() {
-    let mut cluster = Cluster::on_disks(3, steady);
+fn learner_that_missed_node_replacement_follows_the_new_node() {
+    let mut cluster = TestCluster::on_disks(3, long_election_timeouts);
     let old = cluster.followers()[0].id;
     let spare = cluster.add(4).node.clone();
-    block_on(cluster.leader().log().add_learner(4, spare, LONG)).expect("a fourth one joins");
+    block_on(cluster.leader().log().add_learner(4, spare, TIMEOUT)).expect("a fourth one joins");
     let index = cluster.propose(b"before").index;
     wait_matched(&cluster, 4, index);
     cluster.member_mut(4).kill();
@@ -130,12 +136,12 @@ fn learner_that_missed_a_replacement_follows_the_new_node() {
     member.lose_disk();
     let (new, node) = (member.id, member.node.clone());
     let mut voters: BTreeSet<u64> = [1, 2, 3].into_iter().filter(|id| *id != old).collect();
-    block_on(cluster.leader().log().change_members(voters.clone(), LONG)).expect("the old node leaves");
-    block_on(cluster.leader().log().add_learner(new, node, LONG)).expect("the new one joins");
+    block_on(cluster.leader().log().change_members(voters.clone(), TIMEOUT)).expect("the old node leaves");
+    block_on(cluster.leader().log().add_learner(new, node, TIMEOUT)).expect("the new one joins");
     wait_applied(cluster.member(new).log(), "it has caught up", |l| l.has(b"before"));
-    wait_estranged(cluster.member(new), &[]);
+    wait_quarantined(cluster.member(new), &[]);
     voters.insert(new);
-    block_on(cluster.leader().log().change_members(voters, LONG)).expect("it votes");
+    block_on(cluster.leader().log().change_members(voters, TIMEOUT)).expect("it votes");
     let index = cluster.propose(b"meanwhile").index;
     wait_matched(&cluster, new, index);
     block_on(cluster.leader().log().transfer_leadership(Some(new))).expect("it leads");
@@ -146,77 +152,80 @@ fn learner_that_missed_a_replacement_follows_the_new_node() {
     assert_eq!(cluster.leader().id, new);
 }
 
-/// The state comes from a backup, for example. The other node still exists, and has the longer log.
+/// Scenario: a node is recovered from a backup while a node of the former cluster still runs and has a longer log.
 #[test]
-fn a_node_begins_anew_with_what_it_is_given_and_lets_in_nobody_of_the_time_before() {
-    let mut cluster = Cluster::on_disks(2, |_| {});
+fn recovered_node_starts_from_backup_and_refuses_old_peers() {
+    let mut cluster = TestCluster::on_disks(2, |_| {});
     let before = cluster.propose(b"before").index;
     cluster.propose(b"not in the backup");
     let member = cluster.member_mut(1);
     member.kill();
-    let disk = Disk::default();
-    let state = Ledger { lines: vec![(before, b"before".to_vec())] }.snapshot();
+    let disk = SimulatedDisk::default();
+    let state = RecordingApplication { lines: vec![(before, b"before".to_vec())] }.snapshot();
     let (cluster_name, node, left) = ("baton".to_owned(), member.node.clone(), Vec::new());
-    let beginning = Beginning { cluster: cluster_name, node_id: 1, node, index: 1 << 40, state, left };
-    block_on(begin_anew(Storage::backend(disk.open()), beginning, None)).expect("it is written");
-    member.place = Place::Disk(disk);
+    let seed = RecoverySeed { cluster: cluster_name, node_id: 1, node, index: 1 << 40, state, replaced_ids: left };
+    block_on(write_recovery_log(StorageOptions::backend(disk.open()), seed, None)).expect("it is written");
+    member.location = TestNodeStorage::Disk(disk);
     member.start();
     let log = cluster.member(1).log();
     wait_leadership(log, "it leads alone", |l| l.is_self && l.ready);
-    assert!(propose(log, b"after").expect("it needs nobody").index > 1 << 40);
+    assert!(propose(log, b"after").expect("a single node commits alone").index > 1 << 40);
     assert_eq!(log.with(|ledger| (ledger.has(b"before"), ledger.has(b"not in the backup"))), (true, false));
-    wait_estranged(cluster.member(1), &[(2, Estranged::Lineage)]);
+    wait_quarantined(cluster.member(1), &[(2, PeerQuarantineReason::ForeignLineage)]);
 
     let member = cluster.member_mut(2);
     member.lose_disk();
     let (new, node) = (member.id, member.node.clone());
     let log = cluster.member(1).log();
-    block_on(log.add_learner(new, node, LONG)).expect("an empty one joins");
-    block_on(log.change_members([1, new].into(), LONG)).expect("it votes");
+    block_on(log.add_learner(new, node, TIMEOUT)).expect("an empty one joins");
+    block_on(log.change_members([1, new].into(), TIMEOUT)).expect("it votes");
     wait_applied(cluster.member(new).log(), "it has caught up", |ledger| ledger.has(b"before") && ledger.has(b"after"));
 }
 
-/// Node 2, with the log that it had. Node 1 was left behind, and still exists.
-fn gone_on_alone() -> Cluster {
-    let mut cluster = Cluster::on_disks(2, |_| {});
+/// A cluster after force-quorum on node 2, using its old log. Node 1 was excluded, and still runs.
+fn cluster_after_force_quorum() -> TestCluster {
+    let mut cluster = TestCluster::on_disks(2, |_| {});
     cluster.propose(b"acknowledged by both");
-    cluster.members.iter_mut().for_each(Member::kill);
+    cluster.members.iter_mut().for_each(TestNode::kill);
     let member = cluster.member_mut(2);
-    let Place::Disk(old) = &member.place else { panic!("it has a disk") };
-    let archive = read_archive(Storage::backend(old.open())).expect("it is readable");
+    let TestNodeStorage::Disk(old) = &member.location else { panic!("it has a disk") };
+    let archive = read_archive(StorageOptions::backend(old.open())).expect("it is readable");
     let lines = archive.proposals.iter().map(|proposal| (proposal.index, proposal.payload.to_vec())).collect();
-    let state = Ledger { lines }.snapshot();
-    let (disk, node) = (Disk::default(), member.node.clone());
+    let state = RecordingApplication { lines }.snapshot();
+    let (disk, node) = (SimulatedDisk::default(), member.node.clone());
     let (cluster_name, left) = ("baton".to_owned(), Vec::new());
-    let beginning = Beginning { cluster: cluster_name, node_id: 2, node, index: 1 << 40, state, left };
-    block_on(begin_anew(Storage::backend(disk.open()), beginning, Some(&archive))).expect("it is written");
-    member.place = Place::Disk(disk);
+    let seed = RecoverySeed { cluster: cluster_name, node_id: 2, node, index: 1 << 40, state, replaced_ids: left };
+    block_on(write_recovery_log(StorageOptions::backend(disk.open()), seed, Some(&archive))).expect("it is written");
+    member.location = TestNodeStorage::Disk(disk);
     cluster.start_all();
     wait_leadership(cluster.member(2).log(), "it leads alone", |l| l.is_self && l.ready);
     cluster
 }
 
 #[test]
-fn a_node_that_goes_on_alone_has_everything_and_tells_the_other_that_it_is_left_behind() {
-    let cluster = gone_on_alone();
+fn force_quorum_recovery_notifies_the_excluded_node() {
+    let cluster = cluster_after_force_quorum();
     assert!(cluster.member(2).log().with(|ledger| ledger.has(b"acknowledged by both")));
-    wait_estranged(cluster.member(2), &[(1, Estranged::LeftBehind)]);
-    wait_estranged(cluster.member(1), &[(1, Estranged::LeftBehind)]);
+    wait_quarantined(cluster.member(2), &[(1, PeerQuarantineReason::LeftBehind)]);
+    wait_quarantined(cluster.member(1), &[(1, PeerQuarantineReason::LeftBehind)]);
 }
 
-/// The machine that was given up is repaired, but a new one has its number by now.
+/// The abandoned machine is repaired after a new one has taken its member number.
 #[test]
-fn who_was_left_behind_hears_so_although_another_disk_has_its_place() {
-    let mut cluster = gone_on_alone();
+fn node_excluded_by_recovery_is_notified_even_after_replacement() {
+    let mut cluster = cluster_after_force_quorum();
     let member = cluster.member_mut(1);
     let old = member.lose_disk();
     let (new, node) = (member.id, member.node.clone());
-    block_on(cluster.member(2).log().add_learner(new, node, LONG)).expect("an empty one joins");
+    block_on(cluster.member(2).log().add_learner(new, node, TIMEOUT)).expect("an empty one joins");
     wait_applied(cluster.member(new).log(), "it has caught up", |ledger| ledger.has(b"acknowledged by both"));
 
     let member = cluster.member_mut(new);
     member.kill();
-    (member.id, member.place) = (1, old);
+    (member.id, member.location) = (1, old);
     member.start();
-    wait_estranged(cluster.member(1), &[(1, Estranged::LeftBehind), (2, Estranged::Lineage)]);
+    wait_quarantined(
+        cluster.member(1),
+        &[(1, PeerQuarantineReason::LeftBehind), (2, PeerQuarantineReason::ForeignLineage)],
+    );
 }

@@ -1,20 +1,20 @@
-//! An application that only remembers every payload.
+//! A test application that records every payload.
 
-use baton_log::{Application, AppliedEntry};
+use baton_log::{AppliedEntry, RaftApplication};
 
-/// What was applied, in order.
+/// The applied entries, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Ledger {
+pub struct RecordingApplication {
     pub lines: Vec<(u64, Vec<u8>)>,
 }
 
-impl Ledger {
+impl RecordingApplication {
     pub fn has(&self, payload: &[u8]) -> bool {
         self.lines.iter().any(|(_, line)| line == payload)
     }
 }
 
-impl Application for Ledger {
+impl RaftApplication for RecordingApplication {
     fn apply(&mut self, entry: AppliedEntry<'_>) -> Result<Vec<u8>, String> {
         self.lines.push((entry.index, entry.payload.to_vec()));
         Ok((self.lines.len() as u64).to_be_bytes().to_vec())

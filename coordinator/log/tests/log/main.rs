@@ -1,6 +1,6 @@
-//! The log as its users have it: nodes over real gRPC, on disks that lose what was not synced.
+//! Integration tests of the log: nodes over real gRPC, on disks that lose unsynced writes.
 //!
-//! All tests are one program, because openraft, redb and tonic take most of the time to compile.
+//! All tests are in one binary, because openraft, redb and tonic dominate the compile time.
 
 mod disk;
 mod ledger;

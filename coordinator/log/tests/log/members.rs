@@ -1,5 +1,5 @@
-//! A cluster in one process. Each node has its own tokio runtime, its own disk, and a real gRPC server on
-//! loopback. If its runtime is dropped, every task of the node ends where it is, as when a process is killed.
+//! An in-process test cluster. Each node has its own tokio runtime, disk, and real gRPC server on loopback. Dropping
+//! the runtime aborts all of the node's tasks, like killing a process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener as Listener};
@@ -7,76 +7,78 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use baton_log::{Leadership, Log, Node, Options, PeerConnector, ProposeError, Proposed, Storage};
+use baton_log::{
+    CommittedProposal, LeadershipState, PeerConnector, ProposeError, RaftLog, RaftNode, RaftOptions, StorageOptions,
+};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Channel, Endpoint, Server};
 
-use crate::disk::Disk;
-use crate::ledger::Ledger;
+use crate::disk::SimulatedDisk;
+use crate::ledger::RecordingApplication;
 
-/// Keeps the leader even if a node gets no processor for a second, because no node starts an election so soon.
-pub fn steady(options: &mut Options) {
+/// Sets long election timeouts, so that the leader stays even if a node gets no CPU for a second.
+pub fn long_election_timeouts(options: &mut RaftOptions) {
     (options.election_min_ms, options.election_max_ms, options.read_deadline_ms) = (5_000, 10_000, 20_000);
 }
 
-/// Nothing here takes this long, unless it never happens.
-pub const LONG: Duration = Duration::from_secs(30);
+/// Timeout for all waits; reached only if a test fails.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub enum Place {
+pub enum TestNodeStorage {
     File(PathBuf),
-    Disk(Disk),
+    Disk(SimulatedDisk),
 }
 
-pub struct Member {
+pub struct TestNode {
     pub id: u64,
-    pub node: Node,
-    pub place: Place,
-    pub options: Options,
-    /// The addresses that the node gets for the others. Without one, the log's address is used.
-    pub book: Book,
+    pub node: RaftNode,
+    pub location: TestNodeStorage,
+    pub options: RaftOptions,
+    /// This node's addresses for its peers. Falls back to the address in the log.
+    pub address_book: AddressBook,
     runtime: Option<Runtime>,
-    log: Option<Log<Ledger>>,
+    log: Option<RaftLog<RecordingApplication>>,
 }
 
-pub struct Cluster {
-    pub members: Vec<Member>,
+pub struct TestCluster {
+    pub members: Vec<TestNode>,
     _directory: TempDir,
 }
 
-impl Member {
-    fn new(id: u64, place: Place, options: impl Fn(&mut Options)) -> Self {
+impl TestNode {
+    fn new(id: u64, location: TestNodeStorage, options: impl Fn(&mut RaftOptions)) -> Self {
         let address = free_address();
-        let mut chosen = Options::new(id, format!("c{id}"));
+        let mut chosen = RaftOptions::new(id, format!("c{id}"));
         options(&mut chosen);
         Self {
             id,
-            node: Node { name: format!("c{id}"), address },
-            place,
+            node: RaftNode { name: format!("c{id}"), address },
+            location,
             options: chosen,
-            book: Book::default(),
+            address_book: AddressBook::default(),
             runtime: None,
             log: None,
         }
     }
 
-    pub fn log(&self) -> &Log<Ledger> {
+    pub fn log(&self) -> &RaftLog<RecordingApplication> {
         self.log.as_ref().expect("the node runs")
     }
 
     /// Restarts the node with an empty disk, and so with a new id. Returns the old disk.
-    pub fn lose_disk(&mut self) -> Place {
+    pub fn lose_disk(&mut self) -> TestNodeStorage {
         self.kill();
         self.id = baton_log::node_id::generate(baton_log::node_id::member_number(self.id));
         self.options.node_id = self.id;
-        let old = std::mem::replace(&mut self.place, Place::Disk(Disk::default()));
+        let old = std::mem::replace(&mut self.location, TestNodeStorage::Disk(SimulatedDisk::default()));
         self.start();
         old
     }
 
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.log.is_some()
     }
 
@@ -87,17 +89,21 @@ impl Member {
             .thread_name(&self.node.name)
             .build()
             .expect("a runtime");
-        let deadline = Instant::now() + LONG;
+        let deadline = Instant::now() + TIMEOUT;
         let log = loop {
-            let storage = match &self.place {
-                Place::File(path) => Storage::file(path),
-                Place::Disk(disk) => Storage::backend(disk.open()),
+            let storage = match &self.location {
+                TestNodeStorage::File(path) => StorageOptions::file(path),
+                TestNodeStorage::Disk(disk) => StorageOptions::backend(disk.open()),
             };
-            let opened =
-                runtime.block_on(Log::open(self.options.clone(), storage, Ledger::default(), self.book.clone()));
+            let opened = runtime.block_on(RaftLog::open(
+                self.options.clone(),
+                storage,
+                RecordingApplication::default(),
+                self.address_book.clone(),
+            ));
             match opened {
                 Ok(log) => break log,
-                // A node that was just stopped hard may still be letting go of its file.
+                // A node that was just killed may not have released its file yet.
                 Err(e) if Instant::now() < deadline && e.to_string().contains("already open") => {
                     std::thread::yield_now();
                 }
@@ -120,10 +126,10 @@ impl Member {
         self.log = Some(log);
     }
 
-    /// Stops the node as a power cut does: nothing is handed over or finished, and unsynced writes are lost.
+    /// Simulates a power cut: no leadership transfer, no cleanup, and unsynced writes are lost.
     pub fn kill(&mut self) {
-        if let Place::Disk(disk) = &self.place {
-            disk.cut(|| false);
+        if let TestNodeStorage::Disk(disk) = &self.location {
+            disk.cut_power(|| false);
         }
         self.log = None;
         if let Some(runtime) = self.runtime.take() {
@@ -131,7 +137,7 @@ impl Member {
         }
     }
 
-    /// Stops the node as a service manager does.
+    /// Stops the node gracefully.
     pub fn stop(&mut self) {
         let log = self.log.take().expect("the node runs");
         let runtime = self.runtime.take().expect("the node runs");
@@ -140,7 +146,8 @@ impl Member {
     }
 }
 
-/// An address that the node keeps over its restarts. No other process looks for free ports on it.
+/// Returns an address that a node can keep across restarts, because no other process allocates ports on that IP
+/// address.
 fn free_address() -> String {
     let [.., high, low] = std::process::id().to_be_bytes();
     let listener = Listener::bind((Ipv4Addr::new(127, 230, high, low.clamp(1, 254)), 0)).expect("a free port");
@@ -149,14 +156,14 @@ fn free_address() -> String {
 
 /// The addresses of nodes. Clones share them.
 #[derive(Clone, Default)]
-pub struct Book {
-    nodes: Arc<Mutex<BTreeMap<u64, Node>>>,
+pub struct AddressBook {
+    nodes: Arc<Mutex<BTreeMap<u64, RaftNode>>>,
     /// The nodes that cannot be called.
     blocked: Arc<Mutex<BTreeSet<u64>>>,
 }
 
-impl Book {
-    pub fn write(&self, nodes: BTreeMap<u64, Node>) {
+impl AddressBook {
+    pub fn write(&self, nodes: BTreeMap<u64, RaftNode>) {
         *self.nodes.lock().expect("no panic") = nodes;
     }
 
@@ -166,66 +173,66 @@ impl Book {
     }
 }
 
-impl PeerConnector for Book {
-    fn channel(&self, _: u64, node: &Node) -> Result<Channel, String> {
+impl PeerConnector for AddressBook {
+    fn channel(&self, _: u64, node: &RaftNode) -> Result<Channel, String> {
         let endpoint = Endpoint::from_shared(format!("http://{}", node.address)).map_err(|e| e.to_string())?;
         Ok(endpoint.connect_timeout(Duration::from_millis(500)).tcp_nodelay(true).connect_lazy())
     }
 
-    fn places(&self, id: u64, node: &Node) -> Vec<Node> {
+    fn candidate_addresses(&self, id: u64, node: &RaftNode) -> Vec<RaftNode> {
         if self.blocked.lock().expect("no panic").contains(&id) {
-            return vec![Node { address: "not an address".to_owned(), ..node.clone() }];
+            return vec![RaftNode { address: "not an address".to_owned(), ..node.clone() }];
         }
         self.nodes.lock().expect("no panic").get(&id).into_iter().chain([node]).cloned().collect()
     }
 }
 
-impl Cluster {
-    /// Members on files, started and initialized.
-    pub fn of(n: u64, options: impl Fn(&mut Options)) -> Self {
+impl TestCluster {
+    /// Starts and initializes a cluster of `n` nodes that store their logs in files.
+    pub fn on_files(n: u64, options: impl Fn(&mut RaftOptions)) -> Self {
         let mut cluster = Self::prepare(n, false, options);
         cluster.start_all();
         cluster.initialize();
         cluster
     }
 
-    /// Members on disks that lose what was not synced, started and initialized.
-    pub fn on_disks(n: u64, options: impl Fn(&mut Options)) -> Self {
+    /// Starts and initializes a cluster of `n` nodes on simulated disks that lose unsynced writes.
+    pub fn on_disks(n: u64, options: impl Fn(&mut RaftOptions)) -> Self {
         let mut cluster = Self::prepare(n, true, options);
         cluster.start_all();
         cluster.initialize();
         cluster
     }
 
-    fn prepare(n: u64, disks: bool, options: impl Fn(&mut Options)) -> Self {
+    fn prepare(n: u64, disks: bool, options: impl Fn(&mut RaftOptions)) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let members = (1..=n).map(|id| {
-            let place = match disks {
-                true => Place::Disk(Disk::default()),
-                false => Place::File(directory.path().join(format!("{id}.redb"))),
+            let location = match disks {
+                true => TestNodeStorage::Disk(SimulatedDisk::default()),
+                false => TestNodeStorage::File(directory.path().join(format!("{id}.redb"))),
             };
-            Member::new(id, place, &options)
+            TestNode::new(id, location, &options)
         });
         Self { members: members.collect(), _directory: directory }
     }
 
     /// Starts one more node, which belongs to no cluster yet.
-    pub fn add(&mut self, id: u64) -> &mut Member {
-        let mut member = Member::new(id, Place::Disk(Disk::default()), |_| {});
+    pub fn add(&mut self, id: u64) -> &mut TestNode {
+        let mut member = TestNode::new(id, TestNodeStorage::Disk(SimulatedDisk::default()), |_| {});
         member.start();
         self.members.push(member);
         self.members.last_mut().expect("just added")
     }
 
     /// Stops these nodes, starts them at other addresses, and gives all nodes the new addresses.
-    pub fn renumber(&mut self, ids: &[u64]) {
+    pub fn change_addresses(&mut self, ids: &[u64]) {
         for id in ids {
             let member = self.member_mut(*id);
             member.stop();
             member.node.address = free_address();
         }
-        let nodes: BTreeMap<u64, Node> = self.members.iter().map(|m| (m.id, m.node.clone())).collect();
-        self.members.iter().for_each(|member| member.book.write(nodes.clone()));
+        let nodes: BTreeMap<u64, RaftNode> = self.members.iter().map(|m| (m.id, m.node.clone())).collect();
+        self.members.iter().for_each(|member| member.address_book.write(nodes.clone()));
         ids.iter().for_each(|id| self.member_mut(*id).start());
     }
 
@@ -236,33 +243,33 @@ impl Cluster {
     }
 
     fn initialize(&self) {
-        let members: BTreeMap<u64, Node> = self.members.iter().map(|m| (m.id, m.node.clone())).collect();
+        let members: BTreeMap<u64, RaftNode> = self.members.iter().map(|m| (m.id, m.node.clone())).collect();
         block_on(self.members[0].log().initialize(members)).expect("the cluster is initialized");
     }
 
-    pub fn member(&self, id: u64) -> &Member {
+    pub fn member(&self, id: u64) -> &TestNode {
         self.members.iter().find(|m| m.id == id).expect("a member")
     }
 
-    pub fn member_mut(&mut self, id: u64) -> &mut Member {
+    pub fn member_mut(&mut self, id: u64) -> &mut TestNode {
         self.members.iter_mut().find(|m| m.id == id).expect("a member")
     }
 
-    pub fn running(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|m| m.runs())
+    pub fn running(&self) -> impl Iterator<Item = &TestNode> {
+        self.members.iter().filter(|m| m.is_running())
     }
 
     /// Waits for a leader that is ready.
-    pub fn leader(&self) -> &Member {
-        let deadline = Instant::now() + LONG;
+    pub fn leader(&self) -> &TestNode {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let mut ready: Vec<(u64, &Member)> = self
+            let mut ready: Vec<(u64, &TestNode)> = self
                 .running()
                 .map(|m| (m.log().leadership().borrow().clone(), m))
                 .filter(|(l, _)| l.ready)
                 .map(|(l, m)| (l.term, m))
                 .collect();
-            // A deposed leader may not know yet that it was deposed.
+            // Sort by term to find the newest leader, because a deposed leader may still consider itself the leader.
             ready.sort_by_key(|(term, _)| *term);
             if let Some((_, member)) = ready.pop() {
                 return member;
@@ -272,14 +279,14 @@ impl Cluster {
         }
     }
 
-    pub fn followers(&self) -> Vec<&Member> {
+    pub fn followers(&self) -> Vec<&TestNode> {
         let leader = self.leader().id;
         self.running().filter(|m| m.id != leader).collect()
     }
 
-    /// The leader, once its state shows everything that was acknowledged until now.
-    pub fn read(&self) -> &Member {
-        let deadline = Instant::now() + LONG;
+    /// Returns the leader after a linearizable read barrier.
+    pub fn read(&self) -> &TestNode {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let leader = self.leader();
             match block_on(leader.log().read_index()) {
@@ -289,9 +296,9 @@ impl Cluster {
         }
     }
 
-    /// Proposes to the present leader until the proposal is acknowledged. It may be committed more than once.
-    pub fn propose(&self, payload: &[u8]) -> Proposed {
-        let deadline = Instant::now() + LONG;
+    /// Proposes to the current leader until the proposal is acknowledged. It may be committed more than once.
+    pub fn propose(&self, payload: &[u8]) -> CommittedProposal {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match propose(self.leader().log(), payload) {
                 Ok(proposed) => return proposed,
@@ -301,12 +308,16 @@ impl Cluster {
     }
 }
 
-pub fn propose(log: &Log<Ledger>, payload: &[u8]) -> Result<Proposed, ProposeError> {
+pub fn propose(log: &RaftLog<RecordingApplication>, payload: &[u8]) -> Result<CommittedProposal, ProposeError> {
     block_on(log.propose(payload.to_vec(), Duration::from_secs(5)))
 }
 
 /// Waits until the node's state satisfies `condition`.
-pub fn wait_applied(log: &Log<Ledger>, what: &str, condition: impl Fn(&Ledger) -> bool) {
+pub fn wait_applied(
+    log: &RaftLog<RecordingApplication>,
+    description: &str,
+    condition: impl Fn(&RecordingApplication) -> bool,
+) {
     let mut applied = log.applied();
     let wait = async {
         loop {
@@ -317,18 +328,22 @@ pub fn wait_applied(log: &Log<Ledger>, what: &str, condition: impl Fn(&Ledger) -
             applied.changed().await.expect("the node runs");
         }
     };
-    block_on(async { tokio::time::timeout(LONG, wait).await }).unwrap_or_else(|_| panic!("never: {what}"));
+    block_on(async { tokio::time::timeout(TIMEOUT, wait).await }).unwrap_or_else(|_| panic!("never: {description}"));
 }
 
 /// Waits until the node sees a leadership that satisfies `condition`.
-pub fn wait_leadership(log: &Log<Ledger>, what: &str, condition: impl Fn(&Leadership) -> bool) -> Leadership {
+pub fn wait_leadership(
+    log: &RaftLog<RecordingApplication>,
+    description: &str,
+    condition: impl Fn(&LeadershipState) -> bool,
+) -> LeadershipState {
     let mut leadership = log.leadership();
     let wait = async { leadership.wait_for(|l| condition(l)).await.map(|l| l.clone()) };
-    let seen = block_on(async { tokio::time::timeout(LONG, wait).await });
-    seen.unwrap_or_else(|_| panic!("never: {what}")).expect("the node runs")
+    let outcome = block_on(async { tokio::time::timeout(TIMEOUT, wait).await });
+    outcome.unwrap_or_else(|_| panic!("never: {description}")).expect("the node runs")
 }
 
-/// Runs a future of a test, outside of every node.
+/// Runs a test future on a runtime that belongs to no node.
 pub fn block_on<F: Future>(future: F) -> F::Output {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(future)

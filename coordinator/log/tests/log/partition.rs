@@ -2,34 +2,34 @@
 
 use std::time::{Duration, Instant};
 
-use crate::members::{Cluster, LONG, block_on, propose};
+use crate::members::{TIMEOUT, TestCluster, block_on, propose};
 
 /// One of five nodes is down, and the leader reaches only one of the other three, which all reach each other.
 #[test]
-fn connected_majority_replaces_leader_that_reaches_one_follower() {
-    let mut cluster = Cluster::on_disks(5, |_| {});
+fn majority_elects_new_leader_when_old_leader_reaches_one_follower() {
+    let mut cluster = TestCluster::on_disks(5, |_| {});
     cluster.propose(b"before the partition");
     let old = cluster.leader().id;
     let others: Vec<u64> = (1..=5).filter(|id| *id != old).collect();
     let (down, majority) = (others[0], &others[1..]);
     cluster.member_mut(down).kill();
     for id in &majority[1..] {
-        cluster.member(old).book.block(*id);
-        cluster.member(*id).book.block(old);
+        cluster.member(old).address_book.block(*id);
+        cluster.member(*id).address_book.block(old);
     }
-    let deadline = Instant::now() + LONG;
+    let deadline = Instant::now() + TIMEOUT;
     while !majority.iter().any(|id| propose(cluster.member(*id).log(), b"during the partition").is_ok()) {
         assert!(Instant::now() < deadline, "nodes {majority:?} reach each other, but elected no leader");
         // Reads and writes on the old leader must not keep its last follower from voting.
         let log = cluster.member(old).log();
-        let requests = async { tokio::join!(log.read_index(), log.propose(b"to the old leader".to_vec(), LONG)) };
+        let requests = async { tokio::join!(log.read_index(), log.propose(b"to the old leader".to_vec(), TIMEOUT)) };
         let _ = block_on(async { tokio::time::timeout(Duration::from_millis(50), requests).await });
     }
 }
 
 #[test]
 fn cluster_commits_again_when_lost_quorum_returns() {
-    let mut cluster = Cluster::on_disks(3, |_| {});
+    let mut cluster = TestCluster::on_disks(3, |_| {});
     cluster.propose(b"before");
     let leader = cluster.leader().id;
     let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();

@@ -3,22 +3,24 @@
 
 use std::time::Duration;
 
-use baton_log::{Log, Node, Options, Storage, Tokio};
+use baton_log::{RaftLog, RaftNode, RaftOptions, RaftRuntime, StorageOptions};
 use openraft_rt::deterministic_rng::DeterministicRng;
 
-use crate::disk::Disk;
-use crate::ledger::Ledger;
+use crate::disk::SimulatedDisk;
+use crate::ledger::RecordingApplication;
 
-type Deterministic = DeterministicRng<Tokio>;
+type Deterministic = DeterministicRng<RaftRuntime>;
 
 /// Starts the only node, uses it and stops it.
-async fn life(disk: &Disk) -> u64 {
-    let nobody = |_: u64, node: &Node| Err(format!("{node} is not there"));
-    let storage = Storage::backend(disk.open()).inline_commit();
-    let log: Log<Ledger, Deterministic> =
-        Log::open_on(Options::new(1, "c1"), storage, Ledger::default(), nobody).await.expect("the node opens");
+async fn run_node_once(disk: &SimulatedDisk) -> u64 {
+    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
+    let storage = StorageOptions::backend(disk.open()).inline_commit();
+    let log: RaftLog<RecordingApplication, Deterministic> =
+        RaftLog::open_on(RaftOptions::new(1, "c1"), storage, RecordingApplication::default(), no_peers)
+            .await
+            .expect("the node opens");
     if !log.is_initialized().await.expect("it runs") {
-        let members = [(1, Node { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
+        let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
         log.initialize(members.into()).await.expect("a new cluster");
     }
     assert!(log.status().last_index > 0, "the status is older than the node");
@@ -26,18 +28,19 @@ async fn life(disk: &Disk) -> u64 {
     let proposed = log.propose(b"line".to_vec(), Duration::from_secs(5)).await.expect("committed");
     log.read_index().await.expect("it leads");
     assert!(log.with(|l| l.has(b"line")));
-    disk.cut(|| false);
+    disk.cut_power(|| false);
     log.shutdown().await;
     u64::from_be_bytes(proposed.response.try_into().expect("a count"))
 }
 
 #[test]
-fn the_log_runs_on_an_injected_runtime_without_a_thread_of_its_own() {
+fn log_runs_single_threaded_on_injected_runtime() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    // Outside of this scope the runtime's randomness panics, which proves that the log uses it.
+    // The runtime's random generator panics outside this scope. The scope is needed only because the log takes its
+    // randomness from the injected runtime.
     let lines = runtime.block_on(Deterministic::scope(7, async {
-        let disk = Disk::default();
-        [life(&disk).await, life(&disk).await, life(&disk).await]
+        let disk = SimulatedDisk::default();
+        [run_node_once(&disk).await, run_node_once(&disk).await, run_node_once(&disk).await]
     }));
     assert_eq!(lines, [1, 2, 3]);
 }

@@ -5,20 +5,20 @@ use std::{
     time::Duration,
 };
 
-use baton_log::{Application, AppliedEntry, Frozen, Log, Node, Options, Storage};
+use baton_log::{AppliedEntry, DeferredSnapshot, RaftApplication, RaftLog, RaftNode, RaftOptions, StorageOptions};
 use tokio::sync::watch;
 
-use crate::disk::Disk;
+use crate::disk::SimulatedDisk;
 
-const LONG: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An application whose first snapshot is only finished once a later entry has been applied.
-struct Patient {
+struct SlowSnapshotApplication {
     entries: Arc<(Mutex<u64>, Condvar)>,
     written: Arc<watch::Sender<bool>>,
 }
 
-impl Application for Patient {
+impl RaftApplication for SlowSnapshotApplication {
     fn apply(&mut self, _: AppliedEntry<'_>) -> Result<Vec<u8>, String> {
         *self.entries.0.lock().expect("nobody panicked") += 1;
         self.entries.1.notify_all();
@@ -29,13 +29,13 @@ impl Application for Patient {
         unreachable!("it is frozen first")
     }
 
-    fn freeze(&self) -> Frozen {
+    fn freeze(&self) -> DeferredSnapshot {
         let (entries, written) = (self.entries.clone(), self.written.clone());
         let before = *entries.0.lock().expect("nobody panicked");
         Box::new(move || {
             let counted = entries.0.lock().expect("nobody panicked");
             let waits = |entries: &mut u64| *entries == before && !*written.borrow();
-            let waited = entries.1.wait_timeout_while(counted, LONG, waits);
+            let waited = entries.1.wait_timeout_while(counted, TIMEOUT, waits);
             assert!(!waited.expect("nobody panicked").1.timed_out(), "entries wait for the snapshot");
             written.send_replace(true);
             Vec::new()
@@ -48,17 +48,19 @@ impl Application for Patient {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn entries_are_applied_while_a_snapshot_is_written() {
-    let nobody = |_: u64, node: &Node| Err(format!("{node} is not there"));
+async fn snapshot_serialization_does_not_block_applying_entries() {
+    let no_peers = |_: u64, node: &RaftNode| Err(format!("{node} is not there"));
     let written = Arc::new(watch::Sender::new(false));
-    let patient = Patient { entries: Arc::default(), written: written.clone() };
-    let options = Options { snapshot_every: 20, ..Options::new(1, "c1") };
-    let log = Log::open(options, Storage::backend(Disk::default().open()), patient, nobody).await.expect("it opens");
-    let members = [(1, Node { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
+    let application = SlowSnapshotApplication { entries: Arc::default(), written: written.clone() };
+    let options = RaftOptions { snapshot_every: 20, ..RaftOptions::new(1, "c1") };
+    let log = RaftLog::open(options, StorageOptions::backend(SimulatedDisk::default().open()), application, no_peers)
+        .await
+        .expect("it opens");
+    let members = [(1, RaftNode { name: "c1".to_owned(), address: "nowhere:1".to_owned() })];
     log.initialize(members.into()).await.expect("a new cluster");
     log.leadership().wait_for(|leadership| leadership.ready).await.expect("it leads");
     while !*written.borrow() {
-        log.propose(b"one more".to_vec(), LONG).await.expect("it is applied");
+        log.propose(b"one more".to_vec(), TIMEOUT).await.expect("it is applied");
     }
     log.shutdown().await;
 }

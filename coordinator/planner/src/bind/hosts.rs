@@ -1,62 +1,64 @@
-//! Finds the hosts that a step names, and the member.
+//! Resolves a step's host selectors and member names.
 
 use std::collections::BTreeSet;
 
 use baton_model::{
     ids::{HostName, MemberName},
-    runbook::{Selector, StepDefinition},
+    runbook::{HostSelector, StepDefinition},
 };
 use serde_json::Value;
 
-use super::{Binding, Wrong, value::in_words};
+use super::{StepBinder, StepBindingError, value::value_to_string};
 
-/// In a trial, up to this many hosts of a step are all looked at, whatever their kinds.
-pub(crate) const HOSTS_TRIED: usize = 8;
+/// During validation, all hosts of a step are checked if there are at most this many.
+pub(crate) const VALIDATE_ALL_HOSTS_MAX: usize = 8;
 
-impl Binding<'_> {
-    pub(super) fn hosts(&mut self, step: &StepDefinition) -> Result<Vec<HostName>, Wrong> {
+impl StepBinder<'_> {
+    pub(super) fn resolve_hosts(&mut self, step: &StepDefinition) -> Result<Vec<HostName>, StepBindingError> {
         let mut hosts: Vec<HostName> = Vec::new();
         for selector in &step.on {
-            let wrong = |what: String| Wrong::of(step, what, &selector.to_string());
+            let bind_error = |message: String| StepBindingError::in_step(step, message, &selector.to_string());
             let found: Vec<HostName> = match selector {
-                Selector::Role(role) => self.group.hosts_with_role(role).into_iter().cloned().collect(),
-                Selector::Old(role) => self.group.hosts_of(&self.situation.primary, role).to_vec(),
-                Selector::New(role) => {
-                    let new = self
-                        .new
-                        .ok_or_else(|| wrong(format!("\"{selector}\" needs a target member; name one with --to")))?;
+                HostSelector::Role(role) => self.group.hosts_with_role(role).into_iter().cloned().collect(),
+                HostSelector::Old(role) => self.group.hosts_of(&self.situation.primary, role).to_vec(),
+                HostSelector::New(role) => {
+                    let new = self.new.ok_or_else(|| {
+                        bind_error(format!("\"{selector}\" needs a target member; name one with --to"))
+                    })?;
                     self.group.hosts_of(new, role).to_vec()
                 }
-                Selector::Others(role) => self
+                HostSelector::Others(role) => self
                     .group
                     .members
                     .keys()
                     .filter(|member| **member != self.situation.primary && Some(*member) != self.new)
                     .flat_map(|member| self.group.hosts_of(member, role).to_vec())
                     .collect(),
-                Selector::Host(name) => match self.known(step, &Value::String(name.clone()), "on")? {
-                    None => self.some_host(),
+                HostSelector::Host(name) => match self.evaluate_now(step, &Value::String(name.clone()), "on")? {
+                    None => self.placeholder_host(),
                     Some(name) => {
-                        let host = HostName::new(in_words(name)).map_err(|error| wrong(error.to_string()))?;
+                        let host =
+                            HostName::new(value_to_string(name)).map_err(|error| bind_error(error.to_string()))?;
                         if !self.group.hosts.contains_key(&host) {
-                            return Err(wrong(format!("host {host} is not one of the group's hosts")));
+                            return Err(bind_error(format!("host {host} is not one of the group's hosts")));
                         }
                         vec![host]
                     }
                 },
-                Selector::Input { name, role } => {
+                HostSelector::Input { name, role } => {
                     let member = Value::String(format!("${{input.{name}.name}}"));
-                    match self.known(step, &member, "on")? {
-                        None => self.some_host(),
+                    match self.evaluate_now(step, &member, "on")? {
+                        None => self.placeholder_host(),
                         Some(member) => {
-                            let member = MemberName::new(in_words(member)).map_err(|error| wrong(error.to_string()))?;
+                            let member = MemberName::new(value_to_string(member))
+                                .map_err(|error| bind_error(error.to_string()))?;
                             self.group.hosts_of(&member, role).to_vec()
                         }
                     }
                 }
             };
-            if found.is_empty() && !matches!(selector, Selector::Others(_)) {
-                return Err(wrong(format!("\"{selector}\" names no host of group {}", self.group.name)));
+            if found.is_empty() && !matches!(selector, HostSelector::Others(_)) {
+                return Err(bind_error(format!("\"{selector}\" matches no host in group {}", self.group.name)));
             }
             for host in found {
                 if !hosts.contains(&host) {
@@ -67,29 +69,34 @@ impl Binding<'_> {
         Ok(hosts)
     }
 
-    /// In a trial, stands for a host that cannot be named yet. Everything that depends on it stays open.
-    fn some_host(&mut self) -> Vec<HostName> {
+    /// Returns a placeholder for a host that is unknown during validation. Expressions that use it are deferred.
+    fn placeholder_host(&mut self) -> Vec<HostName> {
         self.deferred.insert("host".to_owned());
         self.group.hosts.keys().take(1).cloned().collect()
     }
 
-    /// In a trial, one host of each kind if there are many.
-    pub(super) fn few(&self, mut hosts: Vec<HostName>) -> Vec<HostName> {
-        if let Some(kinds) = self.kinds.filter(|_| hosts.len() > HOSTS_TRIED) {
+    /// During validation, reduces a long host list to one host per class.
+    pub(super) fn representative_hosts(&self, mut hosts: Vec<HostName>) -> Vec<HostName> {
+        if let Some(host_classes) = self.host_classes.filter(|_| hosts.len() > VALIDATE_ALL_HOSTS_MAX) {
             let mut seen = BTreeSet::new();
-            hosts.retain(|host| seen.insert(kinds.get(host)));
+            hosts.retain(|host| seen.insert(host_classes.get(host)));
         }
         hosts
     }
 
-    pub(super) fn member(&self, step: &StepDefinition, text: &str) -> Result<MemberName, Wrong> {
-        let named = match self.known(step, &Value::String(text.to_owned()), "member")? {
+    pub(super) fn resolve_member(&self, step: &StepDefinition, text: &str) -> Result<MemberName, StepBindingError> {
+        let named = match self.evaluate_now(step, &Value::String(text.to_owned()), "member")? {
             None => return Ok(self.situation.primary.clone()),
-            Some(named) => in_words(named),
+            Some(named) => value_to_string(named),
         };
-        let member = MemberName::new(named).map_err(|error| Wrong::of(step, error.to_string(), text))?;
+        let member =
+            MemberName::new(named).map_err(|error| StepBindingError::in_step(step, error.to_string(), text))?;
         if !self.group.members.contains_key(&member) {
-            return Err(Wrong::of(step, format!("group {} has no member {member}", self.group.name), text));
+            return Err(StepBindingError::in_step(
+                step,
+                format!("group {} has no member {member}", self.group.name),
+                text,
+            ));
         }
         Ok(member)
     }

@@ -1,96 +1,104 @@
-//! Evaluates the texts of a step: at once if all values are known, or else when the step begins.
+//! Evaluates a step's expressions at planning time if all values are known, and otherwise defers them until the step
+//! starts.
 
 use std::collections::BTreeSet;
 
 use baton_model::{
-    expression::{ExpressionError, Rendered, Scope, keep_quoted, render},
-    plan::Sentence,
-    runbook::{StepDefinition, expressions_of, strings},
+    expression::{ExpressionError, ExpressionScope, RenderedValue, escape_quoted_values, render},
+    plan::PlanDisplayText,
+    runbook::{StepDefinition, collect_strings, expressions_of},
 };
 use serde_json::Value;
 
-use super::{Binding, Wrong};
+use super::{StepBinder, StepBindingError};
 
-impl Binding<'_> {
-    pub(super) fn render(&self, step: &StepDefinition, value: &Value) -> Result<Rendered, Wrong> {
-        render(value, &self.scope, &self.deferred).map_err(|error| Wrong::unresolved(step, &error))
+impl StepBinder<'_> {
+    pub(super) fn render(&self, step: &StepDefinition, value: &Value) -> Result<RenderedValue, StepBindingError> {
+        render(value, &self.scope, &self.deferred).map_err(|error| StepBindingError::unresolved(step, &error))
     }
 
-    /// A value that the plan cannot do without. `None` only in a trial, if it depends on something
-    /// that nobody has given yet.
-    pub(super) fn known(&self, step: &StepDefinition, value: &Value, what: &str) -> Result<Option<Value>, Wrong> {
+    /// Evaluates a value that is required at planning time. Returns `None` only during validation, if the value depends
+    /// on an input that is not supplied yet.
+    pub(super) fn evaluate_now(
+        &self,
+        step: &StepDefinition,
+        value: &Value,
+        field: &str,
+    ) -> Result<Option<Value>, StepBindingError> {
         let rendered = self.render(step, value)?;
         if !rendered.deferred {
             return Ok(Some(rendered.value));
         }
-        match self.found_in(value) {
+        match self.registered_reference(value) {
             None => Ok(None),
             Some(name) => {
-                let what = format!("{what} reads {name}, which is known only once the run has come there");
-                Err(Wrong::of(step, what, name))
+                let field = format!("{field} uses {name}, which is only known at run time");
+                Err(StepBindingError::in_step(step, field, name))
             }
         }
     }
 
-    /// The name that the value reads of those that steps register, if any.
-    pub(super) fn found_in(&self, value: &Value) -> Option<&str> {
+    /// Returns the name of a registered variable that the value references, if any.
+    pub(super) fn registered_reference(&self, value: &Value) -> Option<&str> {
         let mut texts = Vec::new();
-        strings(value, &mut texts);
+        collect_strings(value, &mut texts);
         let expressions = texts.into_iter().flat_map(expressions_of);
         let roots: BTreeSet<String> = expressions.flat_map(|expression| expression.references()).collect();
-        self.found.keys().find(|name| roots.contains(*name)).map(String::as_str)
+        self.registered.keys().find(|name| roots.contains(*name)).map(String::as_str)
     }
 
-    /// Finds expressions that misread a registered value. If several hosts registered it, it is a
-    /// map by host, and no other field exists.
-    pub(crate) fn misread(&self, step: &StepDefinition) -> Option<Wrong> {
-        if self.found.values().all(|hosts| hosts.len() < 2) {
+    /// Finds expressions that access a missing field of a registered value. A value registered by several hosts is a
+    /// map keyed by host name, with no other fields.
+    pub(crate) fn check_registered_fields(&self, step: &StepDefinition) -> Option<StepBindingError> {
+        if self.registered.values().all(|hosts| hosts.len() < 2) {
             return None;
         }
         let paths = step.expressions().into_iter().flat_map(|expression| expression.required_paths());
         paths.filter(|path| path.len() > 1).find_map(|path| {
             let (name, field) = (&path[0], &path[1]);
-            let hosts = self.found.get(name).filter(|hosts| hosts.len() > 1)?;
+            let hosts = self.registered.get(name).filter(|hosts| hosts.len() > 1)?;
             if hosts.iter().any(|host| host.as_str() == field) {
                 return None;
             }
-            let what =
-                format!("{name} has an entry for each of the {} hosts that find it, and no {field}", hosts.len());
+            let message = format!(
+                "{name} is registered by {} hosts, so it is keyed by host name and has no field {field}",
+                hosts.len()
+            );
             let (line, about) = (step.line, path.join("."));
-            let remedy = Some("write NAME[host.name], or let one host register it");
-            Some(Wrong::Step { line, name: step.name.clone(), what, about, remedy })
+            let remedy = Some("use NAME[host.name], or register the value on a single host");
+            Some(StepBindingError::Step { line, name: step.name.clone(), message, subject: about, remedy })
         })
     }
 
-    /// A text that is completed when its step begins. Values that are known already are filled in.
-    pub(super) fn template(&self, step: &StepDefinition, text: &str) -> Result<String, Wrong> {
-        self.sentence(step, text).map(Sentence::into_template)
+    /// Evaluates the known values in a text, and returns a template that is completed when the step starts.
+    pub(super) fn template(&self, step: &StepDefinition, text: &str) -> Result<String, StepBindingError> {
+        self.render_text(step, text).map(PlanDisplayText::into_template)
     }
 
-    pub(super) fn sentence(&self, step: &StepDefinition, text: &str) -> Result<Sentence, Wrong> {
+    pub(super) fn render_text(&self, step: &StepDefinition, text: &str) -> Result<PlanDisplayText, StepBindingError> {
         let rendered = self.render(step, &Value::String(text.to_owned()))?;
-        Ok(Sentence { text: in_words(rendered.value), deferred: rendered.deferred })
+        Ok(PlanDisplayText { text: value_to_string(rendered.value), deferred: rendered.deferred })
     }
 }
 
-pub(super) fn in_words(value: Value) -> String {
+pub(super) fn value_to_string(value: Value) -> String {
     match value {
         Value::String(text) => text,
         other => other.to_string(),
     }
 }
 
-/// Fills in the parameters of an action or a probe. Their `expect` or `stopped` is an expression
-/// itself, so values between its quotes stay there.
-pub(crate) fn with_expectation(
+/// Substitutes values into the `expect` and `stopped` parameters of an action or probe. These parameters are
+/// expressions, so a value inserted into a string literal is escaped to stay inside that literal.
+pub(crate) fn render_expectations(
     params: &Value,
-    scope: &Scope,
+    scope: &ExpressionScope,
     deferred: &BTreeSet<String>,
 ) -> Result<Value, ExpressionError> {
     let mut params = params.clone();
-    for place in ["/expect", "/sql/expect", "/command/stopped"] {
-        if let Some(Value::String(text)) = params.pointer_mut(place) {
-            *text = keep_quoted(text, scope, deferred)?;
+    for pointer in ["/expect", "/sql/expect", "/command/stopped"] {
+        if let Some(Value::String(text)) = params.pointer_mut(pointer) {
+            *text = escape_quoted_values(text, scope, deferred)?;
         }
     }
     Ok(params)

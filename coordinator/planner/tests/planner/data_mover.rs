@@ -1,5 +1,5 @@
-//! The shipped runbooks of Teradata's Data Mover. What a site has named is checked, and a group
-//! that is older than a variable still works.
+//! Tests the shipped Teradata Data Mover runbooks: configured checks run, and group files without newer variables still
+//! work.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,15 +8,15 @@ use std::{
 };
 
 use baton_model::{
-    expression::{Expression, Scope},
+    expression::{Expression, ExpressionScope},
     group::Group,
     parse::{parse_group, parse_runbook},
-    plan::{Condition, OnFailure, Plan, Step, Unreachable, Work},
+    plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation, UnreachableHostPolicy},
 };
-use baton_planner::{Request, Situation, plan};
+use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::{Value, json};
 
-use crate::{request, situation};
+use crate::{group_state, request};
 
 fn shipped(file: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks/teradata-data-mover").join(file);
@@ -31,35 +31,35 @@ fn group(vars: &[(&str, Value)]) -> Group {
     group
 }
 
-fn planned(group: &Group, runbook: &str) -> Plan {
+fn plan_shipped(group: &Group, runbook: &str) -> ExecutionPlan {
     let file = format!("{runbook}.yaml");
     let runbook = parse_runbook(&file, &shipped(&file)).unwrap_or_else(|faults| panic!("{file}: {faults:#?}"));
     let primary = if file == "switchback.yaml" { "secondary" } else { "primary" };
-    let situation = Situation {
+    let situation = GroupPlanningState {
         primary: primary.parse().expect("a name"),
-        standings: BTreeMap::new(),
+        member_statuses: BTreeMap::new(),
         facts: BTreeMap::new(),
-        ..situation()
+        ..group_state()
     };
-    let request = Request { runbook: runbook.name.clone(), inputs: BTreeMap::new(), ..request() };
+    let request = PlanRequest { runbook: runbook.name.clone(), inputs: BTreeMap::new(), ..request() };
     plan(group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{file}: {fault}"))
 }
 
-/// The conditions for which steps are left out.
-fn left_out(plan: &Plan) -> BTreeSet<&str> {
+/// Returns the conditions of the skipped steps.
+fn skipped_conditions(plan: &ExecutionPlan) -> BTreeSet<&str> {
     let conditions = plan.steps().filter_map(|step| match &step.condition {
-        Condition::Never(why) => Some(why.as_str()),
-        Condition::Always | Condition::Deferred(_) => None,
+        StepCondition::Never(condition) => Some(condition.as_str()),
+        StepCondition::Always | StepCondition::Deferred(_) => None,
     });
     conditions.collect()
 }
 
 /// The parameters of a step's task on its first host.
-fn first<'a>(plan: &'a Plan, name: &str) -> &'a Value {
+fn first_task_params<'a>(plan: &'a ExecutionPlan, name: &str) -> &'a Value {
     let step = plan.steps().find(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"));
     match &step.work {
-        Work::Act { tasks } if !tasks.is_empty() => &tasks[0].params,
-        other => panic!("{name:?} asks nobody: {other:?}"),
+        StepOperation::Act { tasks } if !tasks.is_empty() => &tasks[0].params,
+        other => panic!("{name:?} has no tasks: {other:?}"),
     }
 }
 
@@ -72,7 +72,7 @@ const NO_ACCEPTED_LOSS: &str = "accepted_data_loss";
 const NO_LOCK_CHECK: &str = "vars.replication.subscription != '' && accepted_data_loss";
 
 #[test]
-fn a_group_that_names_nothing_new_does_what_it_did() {
+fn group_without_newer_variables_skips_optional_steps() {
     let mut before = group(&[("daemon_properties", json!("/etc/daemon.properties"))]);
     for new in ["shared_agents", "brokers", "settings", "monitors", "jobs", "replication"] {
         before.vars.remove(new).unwrap_or_else(|| panic!("the sample has no {new}"));
@@ -83,65 +83,65 @@ fn a_group_that_names_nothing_new_does_what_it_did() {
         ("failover", BTreeSet::from([NO_REPLICATION, NO_REPLICATION_CHECK, NO_ACCEPTED_LOSS, NO_LOCK_CHECK])),
         ("switchback", BTreeSet::from([NO_JOBS, NO_REPLICATION])),
     ] {
-        assert_eq!(left_out(&planned(&before, runbook)), expected, "{runbook}");
+        assert_eq!(skipped_conditions(&plan_shipped(&before, runbook)), expected, "{runbook}");
     }
 }
 
 #[test]
-fn what_a_site_has_named_is_looked_at_before_anything_stops() {
+fn configured_site_checks_are_included_in_plan() {
     let jobs = json!({ "argv": ["/usr/bin/list", "jobs"], "expect": "output == '[]'" });
     let site = group(&[("jobs", jobs.clone()), ("monitors", json!(["dma1"]))]);
-    let plan = planned(&site, "configure");
-    assert_eq!(left_out(&plan), BTreeSet::from(["!vars.shared_agents", "vars.daemon_properties != ''"]));
-    let asked = first(&plan, "No job runs");
+    let plan = plan_shipped(&site, "configure");
+    assert_eq!(skipped_conditions(&plan), BTreeSet::from(["!vars.shared_agents", "vars.daemon_properties != ''"]));
+    let asked = first_task_params(&plan, "Check that no job is running");
     assert_eq!((&asked["argv"], &asked["expect"]), (&jobs["argv"], &jobs["expect"]));
-    first(&plan, "dmcluster does not watch the servers from dma1");
-    first(&plan, "dmcluster does not watch the servers from one of them");
+    first_task_params(&plan, "Check that dmcluster's monitor is not running on dma1");
+    first_task_params(&plan, "Check that dmcluster's monitor is not running on the Data Mover servers");
 
-    let asked = first(&plan, "The settings of all agents name both brokers");
+    let asked = first_task_params(&plan, "Check that all agents are configured with both brokers");
     let expect = Expression::parse(asked["expect"].as_str().expect("text")).expect("an expression");
-    let holds = |said: &str| expect.holds(&Scope::from([("output".to_owned(), json!(said))]));
+    let holds = |text: &str| expect.holds(&ExpressionScope::from([("output".to_owned(), json!(text))]));
     assert_eq!(holds("broker.url=dm1,dm2"), Ok(true));
     assert_eq!(holds("broker.url=dm1"), Ok(false));
 }
 
-/// Nothing is sent without it, and that would be found when Data Mover was restarted.
+/// Nothing replicates without the replication slot. Without the precheck, a missing slot would only be noticed after
+/// Data Mover has restarted.
 #[test]
-fn a_primary_repository_that_keeps_nothing_for_the_other_one_is_found_before_anything_stops() {
-    let plan = planned(&group(&[]), "configure");
-    let name = "The primary repository keeps a slot for the secondary one";
+fn missing_replication_slot_is_detected_in_precheck() {
+    let plan = plan_shipped(&group(&[]), "configure");
+    let name = "Check that the primary repository has a replication slot for the secondary";
     let step = plan.steps().find(|step| step.name == name).expect("it is asked");
     assert!(step.id.is_precheck() && step.refusal.is_some());
-    assert_eq!(first(&plan, name)["params"], json!(["datamover_sub"]));
+    assert_eq!(first_task_params(&plan, name)["params"], json!(["datamover_sub"]));
 }
 
-/// Data Mover works with the agents that are there, and with many servers one is always under maintenance.
+/// Data Mover works with the agents that are available, and a large site always has a server under maintenance.
 #[test]
-fn one_agent_server_that_is_off_keeps_nothing_down() {
+fn unreachable_data_mover_agent_does_not_halt_run() {
     for runbook in RUNBOOKS {
-        let plan = planned(&group(&[("shared_agents", json!(false))]), runbook);
+        let plan = plan_shipped(&group(&[("shared_agents", json!(false))]), runbook);
         let mut asked = 0;
         for step in plan.steps() {
-            let Work::Act { tasks } = &step.work else { continue };
+            let StepOperation::Act { tasks } = &step.work else { continue };
             if !tasks.iter().any(|task| ["dma1", "dmb1"].contains(&task.host.as_str())) {
                 continue;
             }
-            assert_eq!(step.unreachable, Unreachable::Skip, "{runbook}: {}", step.name);
+            assert_eq!(step.unreachable, UnreachableHostPolicy::Skip, "{runbook}: {}", step.name);
             let starts = tasks.iter().any(|task| task.action == "service.start");
-            assert!(!starts || step.on_failure == OnFailure::Continue, "{runbook}: {}", step.name);
+            assert!(!starts || step.on_failure == StepFailurePolicy::Continue, "{runbook}: {}", step.name);
             asked += 1;
         }
         assert!(asked >= 3, "{runbook}: {asked}");
     }
 }
 
-/// Each service needs another one when it starts: daemon and agents need the broker, and the REST
-/// service needs the daemon.
+/// Start dependencies: the daemon and agents need the broker, and the REST service needs the daemon.
 #[test]
-fn an_abort_starts_what_was_stopped_on_the_primary_servers_in_the_right_order() {
+fn rollback_starts_data_mover_services_in_dependency_order() {
     for runbook in ["failover", "configure"] {
-        let plan = planned(&group(&[]), runbook);
-        let steps: Vec<&Step> = plan.steps().collect();
+        let plan = plan_shipped(&group(&[]), runbook);
+        let steps: Vec<&PlanStep> = plan.steps().collect();
         let undone = steps.iter().rev().flat_map(|step| &step.undo).filter(|task| task.action == "service.start");
         let mut started: Vec<&str> = undone.filter_map(|task| task.params["name"].as_str()).collect();
         started.retain(|service| *service != "dmsync");
@@ -150,19 +150,19 @@ fn an_abort_starts_what_was_stopped_on_the_primary_servers_in_the_right_order() 
     }
 }
 
-/// If replication is switched off while the daemon still writes, it leaves behind what the
-/// repository could still have sent.
+/// If replication were disabled while the Data Mover daemon still writes, the last changes would never reach the
+/// standby repository.
 #[test]
-fn the_subscription_is_switched_off_when_nobody_writes_any_more_and_before_the_role_moves() {
-    let plan = planned(&group(&[]), "failover");
+fn subscription_is_disabled_between_stopping_writes_and_role_transfer() {
+    let plan = plan_shipped(&group(&[]), "failover");
     let stage = |name: &str| {
-        let place = plan.stages.iter().position(|stage| stage.steps.iter().any(|step| step.name == name));
-        place.unwrap_or_else(|| panic!("no step {name:?}"))
+        let position = plan.stages.iter().position(|stage| stage.steps.iter().any(|step| step.name == name));
+        position.unwrap_or_else(|| panic!("no step {name:?}"))
     };
     let order = [
         stage("Stop the Data Mover daemon on the primary server"),
         stage("Wait for the secondary repository to apply the remaining changes"),
-        stage("The subscription of the secondary repository is disabled"),
+        stage("Disable the secondary repository's subscription"),
         stage("Wait for the apply worker to exit"),
         stage("Advance the sequences of the secondary repository past the existing keys"),
         plan.transfer_stage().expect("the role moves"),
@@ -170,32 +170,35 @@ fn the_subscription_is_switched_off_when_nobody_writes_any_more_and_before_the_r
     assert!(order.is_sorted_by(|one, next| one < next), "{order:?}");
 }
 
-/// An automatic failover asks nobody anything, so the group's status must say what is left to do.
+/// An automatic failover has no prompts, so the group's status must list the remaining manual work.
 #[test]
-fn a_failover_says_what_the_bundled_dsa_still_needs() {
+fn failover_lists_remaining_manual_steps_in_detach_reason() {
     let because = |dsa: bool| {
-        let plan = planned(&group(&[("dsa", json!(dsa))]), "failover");
+        let plan = plan_shipped(&group(&[("dsa", json!(dsa))]), "failover");
         let transfer = plan.steps().find_map(|step| match &step.work {
-            Work::Transfer { because, .. } => because.clone(),
+            StepOperation::Transfer { because, .. } => because.clone(),
             _ => None,
         });
         transfer.expect("it says why").text
     };
     let plain = "failed over from primary: repositories are no longer synchronized until switchback";
     assert_eq!(because(false), plain);
-    let told = because(true);
-    assert!(told.starts_with(plain) && told.ends_with("have the broker dm2"), "{told}");
+    let message = because(true);
+    assert!(message.starts_with(plain) && message.ends_with("have the broker dm2"), "{message}");
 }
 
-/// A repository that nobody has kept synchronized would start with the jobs of three weeks ago.
+/// A repository that was not kept in sync would start with outdated jobs.
 #[test]
-fn a_failover_asks_the_secondary_repository_whether_it_was_kept_up() {
-    let plan = planned(&group(&[]), "failover");
+fn failover_precheck_requires_enabled_and_synchronized_subscription() {
+    let plan = plan_shipped(&group(&[]), "failover");
     let name = "Check that the subscription is enabled and its initial copy is complete";
-    assert!(plan.steps().any(|step| step.name == name && step.id.is_precheck() && step.on_failure == OnFailure::Halt));
-    let expect = first(&plan, name)["expect"].as_str().expect("it expects something");
+    assert!(
+        plan.steps()
+            .any(|step| step.name == name && step.id.is_precheck() && step.on_failure == StepFailurePolicy::Halt)
+    );
+    let expect = first_task_params(&plan, name)["expect"].as_str().expect("it expects something");
     let expect = Expression::parse(expect).expect("an expression");
-    let holds = |rows: Value| expect.holds(&Scope::from([("rows".to_owned(), rows)]));
+    let holds = |rows: Value| expect.holds(&ExpressionScope::from([("rows".to_owned(), rows)]));
     let subscription = |enabled: bool, copying: u32| json!([{ "enabled": enabled, "copying": copying }]);
     assert_eq!(holds(subscription(true, 0)), Ok(true));
     assert_eq!(holds(subscription(false, 0)), Ok(false));
@@ -203,18 +206,19 @@ fn a_failover_asks_the_secondary_repository_whether_it_was_kept_up() {
     assert_eq!(holds(json!([])), Ok(false), "there is none");
 }
 
-/// Otherwise a full disk, a missing right or an older pg_dump would be found when everything is down.
+/// Without this test dump, a full disk, a missing permission or an outdated pg_dump would only be noticed during the
+/// outage.
 #[test]
-fn a_switchback_tries_its_copies_before_it_stops_anything_that_serves() {
-    let plan = planned(&group(&[]), "switchback");
+fn switchback_tests_dump_and_restore_before_stopping_services() {
+    let plan = plan_shipped(&group(&[]), "switchback");
     let at = |name: &str| plan.steps().position(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"));
     let order = [
-        "Save the repository of the original server as it was left",
-        "Keep it",
+        "Dump the original server's repository",
+        "Rename the dump to its final name",
         "Keep the dump of a repeated switchback under another name",
-        "Try the copy while Data Mover still works",
-        "Try to restore the copy while Data Mover still works",
-        "The contents of both repositories can be read for the comparison",
+        "Test the dump while Data Mover is still running",
+        "Test the restore while Data Mover is still running",
+        "Test the checksum query on both repositories",
         "Stop the REST service on the active server",
         "Copy the repository of the active server to the original server",
     ];

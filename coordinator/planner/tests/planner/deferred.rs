@@ -1,5 +1,4 @@
-//! Values that wait for the run. They are filled in when their step begins, and what was known
-//! before is not evaluated twice.
+//! Tests deferred values: they are evaluated when their step starts, and values known earlier are not evaluated twice.
 
 use super::*;
 
@@ -20,23 +19,23 @@ steps:
 ";
 
 #[test]
-fn a_value_is_not_read_again_because_something_beside_it_waits() {
+fn resolved_value_next_to_deferred_value_is_not_reevaluated() {
     let connections = "connections:\n  main: { host: db, database: pom, user: pom, password: '${input.pw}' }\n";
     let group =
         parse_group("pom.yaml", &format!("{GROUP}{connections}")).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let inputs = BTreeMap::from([("pw".to_owned(), "${secret('other')}".to_owned())]);
-    let planned = plan(&group, &the_runbook(STEPS), &situation(), &Request { inputs, ..request() });
+    let planned = plan(&group, &test_runbook(STEPS), &group_state(), &PlanRequest { inputs, ..request() });
     let planned = planned.unwrap_or_else(|fault| panic!("{fault}"));
     let steps: Vec<_> = planned.steps().collect();
     let password = |step: usize| {
-        let Work::Act { tasks } = &steps[step].work else { panic!("an action") };
+        let StepOperation::Act { tasks } = &steps[step].work else { panic!("an action") };
         (tasks[0].deferred, tasks[0].params["connection"]["password"].clone())
     };
     assert_eq!(password(0), (false, json!("${secret('other')}")));
-    // This text is rendered once more when the step begins.
+    // The `$` stays escaped, because this step's parameters are rendered again when the step starts.
     assert_eq!(password(1), (true, json!("$${secret('other')}")));
     let asked = |step: usize| match &steps[step].work {
-        Work::Confirm { text } => text.as_str(),
+        StepOperation::Confirm { text } => text.as_str(),
         other => panic!("{other:?}"),
     };
     assert_eq!((steps[2].name.as_str(), asked(2)), ("For $${secret('other')}", "Is $${secret('other')} right?"));

@@ -1,59 +1,61 @@
-//! Plans of the runbooks for Genesys Framework: the order of their steps, and what changes with the
-//! variables of a group.
+//! Tests the Genesys Framework runbooks: step order, and the effect of group variables.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
 use baton_model::{
-    expression::{Expression, Scope},
+    expression::{Expression, ExpressionScope},
     parse::{parse_group, parse_runbook},
-    plan::{Condition, OnFailure, Plan, Step, Work},
+    plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
 };
-use baton_planner::{Request, Situation, plan};
+use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::{Value, json};
 
-use crate::{request, situation};
+use crate::{group_state, request};
 
 fn shipped(file: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks/genesys-framework").join(file);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-fn plan_of(file: &str, primary: &str, group: &str, inputs: &[(&str, &str)]) -> Plan {
+fn plan_of(file: &str, primary: &str, group: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
     let group = parse_group("group.yaml", group).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let runbook = parse_runbook(file, &shipped(file)).unwrap_or_else(|faults| panic!("{file}: {faults:#?}"));
-    let situation = Situation { primary: primary.parse().expect("a name"), standings: BTreeMap::new(), ..situation() };
+    let situation = GroupPlanningState {
+        primary: primary.parse().expect("a name"),
+        member_statuses: BTreeMap::new(),
+        ..group_state()
+    };
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let request = Request { runbook: runbook.name.clone(), inputs, ..request() };
+    let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
     plan(&group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{file}: {fault}"))
 }
 
-/// The names of the steps that a run would carry out, in their order.
-fn planned(file: &str, primary: &str, group: &str, inputs: &[(&str, &str)]) -> Vec<String> {
+/// Returns the names of the steps that would run, in order.
+fn step_names(file: &str, primary: &str, group: &str, inputs: &[(&str, &str)]) -> Vec<String> {
     let steps = plan_of(file, primary, group, inputs).stages.into_iter().flat_map(|stage| stage.steps);
-    steps.filter(|step| !matches!(step.condition, Condition::Never(_))).map(|step| step.name).collect()
+    steps.filter(|step| !matches!(step.condition, StepCondition::Never(_))).map(|step| step.name).collect()
 }
 
-/// Whether a check of the availability group passes if `mssql.ag.role` reports `said`.
-fn holds(plan: &Plan, name: &str, said: Value) -> bool {
+/// Whether the named availability group check passes if `mssql.ag.role` returns `output`.
+fn check_passes(plan: &ExecutionPlan, name: &str, output: Value) -> bool {
     let step = plan.steps().find(|step| step.name == name).unwrap_or_else(|| panic!("no step {name:?}"));
-    let Work::Act { tasks } = &step.work else { panic!("{name:?} asks nobody") };
+    let StepOperation::Act { tasks } = &step.work else { panic!("{name:?} has no tasks") };
     let expect = tasks[0].params["expect"].as_str().expect("it expects something");
-    let scope: Scope = serde_json::from_value(said).expect("an object");
+    let scope: ExpressionScope = serde_json::from_value(output).expect("an object");
     Expression::parse(expect).expect("an expression").holds(&scope).expect("a value")
 }
 
-/// It may take hours until data movement has caught up, and a Configuration Server must be
-/// available all that time.
+/// Data movement may take hours to catch up, and a Configuration Server must be available throughout.
 #[test]
-fn a_switchback_stops_site_2_only_when_node_1_has_everything_and_waits_for_nothing_before_site_1_serves() {
-    let steps = planned("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
+fn switchback_stops_site_2_only_after_node_1_is_synchronized() {
+    let steps = step_names("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
     let at = |name: &str| {
         steps.iter().position(|step| step == name).unwrap_or_else(|| panic!("there is no {name:?} in {steps:#?}"))
     };
     let order = [
-        "Site 2 serves, confserv (config)",
-        "Wait until data moves, Synchronized at Node 2 and Synchronizing at Node 1",
-        "Wait until Node 1 has everything that Node 2 has, Synchronized",
+        "Check that confserv is running at Site 2 (config)",
+        "Wait until Node 2 is Synchronized and Node 1 is Synchronizing",
+        "Wait until Node 1 is Synchronized with Node 2",
         "Stop the secondary Message Server at Site 2",
         "Fail over to Node 1",
         "Launch the main live Master Configuration Server, primary",
@@ -63,7 +65,7 @@ fn a_switchback_stops_site_2_only_when_node_1_has_everything_and_waits_for_nothi
 }
 
 #[test]
-fn the_names_of_the_live_servers_are_pointed_by_the_groups_program_or_by_a_person_and_not_where_there_are_none() {
+fn configuration_selects_scripted_manual_or_no_dns_update() {
     let group = shipped("group.yaml");
     let with_program = group.replace("  # point_name: ", "  point_name: ");
     let without_names: String =
@@ -71,88 +73,91 @@ fn the_names_of_the_live_servers_are_pointed_by_the_groups_program_or_by_a_perso
     assert!(with_program != group && without_names.len() + 10 < group.len(), "the sample is another one");
     for (runbook, primary, site) in [("failover.yaml", "site1", "Site 2"), ("switchback.yaml", "site2", "Site 1")] {
         let of_names = |group: &str| -> Vec<String> {
-            let mut steps = planned(runbook, primary, group, &[]);
-            steps.retain(|step| step.contains("example.com") || step.contains("the names"));
+            let mut steps = step_names(runbook, primary, group, &[]);
+            steps.retain(|step| step.contains("example.com") || step.contains("the DNS names"));
             steps
         };
         let [config, backup] = ["config.example.com", "config-backup.example.com"];
-        let known = [config, backup].map(|name| format!("{name} is known to the proxies' hosts"));
-        let seen = [config, backup].map(|name| format!("{name} leads to {site}, as the proxies' hosts see it"));
-        let person = [format!("A person points the names to {site}")];
-        let program = [config, backup].map(|name| format!("Point {name} to {site}, by the group's program"));
+        let known = [config, backup].map(|name| format!("Check that {name} resolves on the proxy hosts"));
+        let seen = [config, backup].map(|name| format!("Wait until {name} resolves to {site} on the proxy hosts"));
+        let person = [format!("Ask the operator to point the DNS names to {site}")];
+        let program = [config, backup].map(|name| format!("Point {name} to {site} with the configured command"));
         assert_eq!(of_names(&group), [&known[..], &person, &seen].concat(), "{runbook}");
         assert_eq!(of_names(&with_program), [&known[..], &program, &seen].concat(), "{runbook}");
         assert_eq!(of_names(&without_names), [""; 0], "{runbook}");
     }
 }
 
-/// After a power cut, while the other site is still away, its node is no secondary that follows.
+/// After a power failure, the other site may still be down, so its node is not a connected secondary.
 #[test]
-fn the_site_that_is_left_starts_alone() {
+fn surviving_site_starts_without_other_site() {
     let group = shipped("group.yaml");
     let databases = |inputs: &[(&str, &str)]| -> Vec<String> {
-        let mut steps = planned("start.yaml", "site2", &group, inputs);
+        let mut steps = step_names("start.yaml", "site2", &group, inputs);
         steps.retain(|step| step.contains(" node"));
         steps
     };
     let alone = databases(&[("alone", "true")]);
-    assert_eq!(alone, ["The primary site's node is Primary with every database open, whatever the other node is"]);
+    assert_eq!(alone, ["Check that the primary site's node is Primary with every database online"]);
     assert_eq!(databases(&[]).len(), 2);
 }
 
-/// Once a site is lost, it is too late to find that the other one lacks a login or the cluster its witness. But
-/// neither keeps a site from starting.
+/// A missing login or cluster witness must be found before a site is lost, but neither should prevent a start.
 #[test]
-fn a_start_says_what_a_failover_would_lack_and_halts_for_none_of_it() {
+fn start_runbook_reports_failover_problems_without_halting() {
     let plan = plan_of("start.yaml", "site1", &shipped("group.yaml"), &[]);
-    let name = "The availability group is under a Windows cluster, and no replica fails over by itself";
-    for (cluster, mode, is_so) in [("WSFC", "MANUAL", true), ("WSFC", "AUTOMATIC", false), ("NONE", "MANUAL", false)] {
+    let name = "Check that the availability group uses a Windows cluster without automatic failover";
+    for (cluster, mode, passes) in [("WSFC", "MANUAL", true), ("WSFC", "AUTOMATIC", false), ("NONE", "MANUAL", false)] {
         let replicas = json!({ "NODE1": { "failover_mode": mode }, "NODE2": { "error": "it does not answer" } });
-        let said = json!({ "cluster_type": cluster, "replicas": replicas });
-        assert_eq!(holds(&plan, name, said), is_so, "{cluster}, {mode}");
+        let output = json!({ "cluster_type": cluster, "replicas": replicas });
+        assert_eq!(check_passes(&plan, name, output), passes, "{cluster}, {mode}");
     }
     let stage = plan.stages.iter().find(|stage| stage.steps.iter().any(|step| step.name == name));
     let stage = stage.expect("it is asked");
-    assert!(stage.precheck && stage.steps.iter().all(|step| step.on_failure == OnFailure::Continue));
-    let login = stage.steps.iter().find(|step| step.name == "The login genesys exists at both sites");
-    let Work::Act { tasks } = &login.expect("it is asked").work else { panic!("nobody is asked") };
+    assert!(stage.precheck && stage.steps.iter().all(|step| step.on_failure == StepFailurePolicy::Continue));
+    let login = stage.steps.iter().find(|step| step.name == "Check that the login genesys exists at both sites");
+    let StepOperation::Act { tasks } = &login.expect("it is asked").work else { panic!("nobody is asked") };
     let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
     assert_eq!(hosts, ["node1", "node2"]);
 }
 
-/// The server that resolves the names may have been in the lost site.
+/// The DNS server may have been in the lost site.
 #[test]
-fn a_name_that_nobody_can_look_up_keeps_no_master_down() {
+fn failed_dns_precheck_does_not_halt_failover() {
     for (runbook, primary) in [("failover.yaml", "site1"), ("start.yaml", "site2")] {
         let plan = plan_of(runbook, primary, &shipped("group.yaml"), &[]);
-        let looks = plan.steps().filter(|step| step.id.is_precheck() && step.name.contains(".example.com"));
-        let halts: Vec<OnFailure> = looks.map(|step| step.on_failure).collect();
-        assert_eq!(halts, [OnFailure::Continue; 2], "{runbook}");
+        let checks = plan.steps().filter(|step| step.id.is_precheck() && step.name.contains(".example.com"));
+        let halts: Vec<StepFailurePolicy> = checks.map(|step| step.on_failure).collect();
+        assert_eq!(halts, [StepFailurePolicy::Continue; 2], "{runbook}");
     }
 }
 
 /// Node 2 may go down right after the failover, when no master runs at either site.
 #[test]
-fn a_switchback_starts_site_1_whether_or_not_node_2_still_answers() {
+fn switchback_starts_site_1_even_if_node_2_is_unreachable() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
     let own = json!({ "role": "PRIMARY", "databases": { "config": { "state": "ONLINE" } } });
     let opening = json!({ "role": "PRIMARY", "databases": { "config": { "state": "RECOVERING" } } });
-    let silent = json!({ "error": "it does not answer" });
-    for (node1, node2, is_so) in [
+    let unreachable = json!({ "error": "it does not answer" });
+    for (node1, node2, passes) in [
         (&own, &json!({ "role": "SECONDARY", "databases": {} }), true),
-        (&own, &silent, true),
+        (&own, &unreachable, true),
         (&own, &json!({ "role": "RESOLVING", "databases": {} }), false),
-        (&opening, &silent, false),
+        (&opening, &unreachable, false),
     ] {
-        let said = json!({ "primary": "NODE1", "replicas": { "NODE1": node1, "NODE2": node2 } });
-        assert_eq!(holds(&plan, "Node 1 is Primary and Node 2 is Secondary", said), is_so, "{node1} {node2}");
+        let output = json!({ "primary": "NODE1", "replicas": { "NODE1": node1, "NODE2": node2 } });
+        assert_eq!(
+            check_passes(&plan, "Check that Node 1 is Primary and Node 2 is Secondary", output),
+            passes,
+            "{node1} {node2}"
+        );
     }
 }
 
-/// The program that points the names may fail, so that the run halts. Solution Control Server and
-/// Message Server run by then.
+/// The DNS update may fail and halt the run. Solution Control Server and Message Server must already be running when
+/// that happens.
 #[test]
-fn no_server_waits_for_the_names() {
+fn servers_start_in_parallel_with_dns_update() {
     let group = shipped("group.yaml").replace("  # point_name: ", "  point_name: ");
     for (runbook, primary) in [("failover.yaml", "site1"), ("switchback.yaml", "site2")] {
         let plan = plan_of(runbook, primary, &group, &[]);
@@ -165,96 +170,98 @@ fn no_server_waits_for_the_names() {
     }
 }
 
-/// A failover may leave data movement suspended, and SQL Server refuses to move back until the copy
-/// has caught up.
+/// A failover may leave data movement suspended, and SQL Server refuses to fail back until the secondary replica has
+/// caught up.
 #[test]
-fn an_abort_after_the_failover_resumes_and_waits_before_it_goes_back() {
+fn rollback_resumes_data_movement_before_failing_back() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
     let step = plan.steps().find(|step| step.name == "Fail over to Node 1").expect("it is a step");
     let of_node2 = step.undo.iter().filter(|task| task.host.as_str() == "node2");
     let undone: Vec<(&str, &Value)> =
         of_node2.map(|task| (task.action.as_str(), &task.params["connection"]["server_name"])).collect();
-    let there = json!("NODE2");
+    let server_name = json!("NODE2");
     let expected = ["mssql.ag.resume", "mssql.ag.synchronized", "mssql.ag.failover"];
-    assert_eq!(undone, expected.map(|action| (action, &there)));
+    assert_eq!(undone, expected.map(|action| (action, &server_name)));
 }
 
-/// Site 1 may be lost again in the middle. If an undo action waited for its agent, Site 2 would stay
-/// stopped although its databases are open.
+/// Site 1 may be lost again during the run. If the rollback waited for an agent at Site 1, Site 2 would stay stopped
+/// although its databases are online.
 #[test]
-fn an_abort_of_a_switchback_needs_nobody_at_site_1() {
+fn switchback_rollback_needs_no_agent_at_site_1() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
-    let undoable: Vec<&Step> = plan.steps().filter(|step| !step.undo.is_empty()).collect();
+    let undoable: Vec<&PlanStep> = plan.steps().filter(|step| !step.undo.is_empty()).collect();
     assert_eq!(undoable.len(), 7, "both modes, four servers and the failover");
     for step in undoable {
-        let Work::Act { tasks } = &step.work else { panic!("{} asks nobody", step.name) };
+        let StepOperation::Act { tasks } = &step.work else { panic!("{} has no tasks", step.name) };
         let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
         assert!(["node2", "conf2", "conf2b"].contains(&hosts[0]), "{}: {hosts:?}", step.name);
-        // A second host finds the work done, so that it has nothing to undo.
+        // A step on several hosts must run on one at a time, so that the second host finds the work done and has
+        // nothing to undo.
         assert!(hosts.len() == 1 || step.parallel == Some(1), "{}: {hosts:?}", step.name);
     }
 }
 
-/// The backup of a pair takes over from a primary that does not serve yet.
+/// A backup Configuration Server would take over from a primary that is not ready yet.
 #[test]
-fn an_abort_waits_for_the_configuration_server_before_it_starts_the_backup() {
+fn rollback_waits_for_primary_configuration_server_before_starting_backup() {
     let plan = plan_of("switchback.yaml", "site2", &shipped("group.yaml"), &[]);
     let name = "Stop the secondary live Master Configuration Server at Site 2, primary";
     let step = plan.steps().find(|step| step.name == name).expect("it is a step");
     assert_eq!(step.undo[0].params["ready"]["probe"]["tcp"]["port"], 8888);
 }
 
-/// An aborted failover may have made Node 2 primary already. The next one must not halt for that.
+/// An aborted failover may already have made Node 2 primary. That must not halt the next failover.
 #[test]
-fn a_failover_goes_on_where_an_aborted_one_has_forced_node_2() {
+fn failover_proceeds_when_aborted_run_already_promoted_node_2() {
     let plan = plan_of("failover.yaml", "site1", &shipped("group.yaml"), &[]);
-    let name =
-        "Availability Groups status, Node 1 has the question mark and the databases of Node 2 are Not Synchronizing";
+    let name = "Check that Node 1 is unreachable and the databases at Node 2 are Not Synchronizing";
     let copy = |role: &str, movement: &str| json!({ "role": role, "databases": { "config": { "synchronization_state": movement } } });
-    let silent = json!({ "error": "it does not answer" });
-    for (primary, node1, node2, is_so) in [
-        (Value::Null, &silent, copy("RESOLVING", "NOT SYNCHRONIZING"), true),
-        (Value::Null, &silent, copy("SECONDARY", "SYNCHRONIZED"), false),
-        // It is waited for.
-        (Value::Null, &silent, silent.clone(), false),
+    let unreachable = json!({ "error": "it does not answer" });
+    for (primary, node1, node2, passes) in [
+        (Value::Null, &unreachable, copy("RESOLVING", "NOT SYNCHRONIZING"), true),
+        (Value::Null, &unreachable, copy("SECONDARY", "SYNCHRONIZED"), false),
+        // Both nodes are unreachable, so the check does not pass yet and keeps waiting for Node 2.
+        (Value::Null, &unreachable, unreachable.clone(), false),
         (json!("NODE1"), &copy("PRIMARY", "SYNCHRONIZED"), copy("SECONDARY", "SYNCHRONIZED"), false),
-        (json!("NODE2"), &silent, copy("PRIMARY", "SYNCHRONIZED"), true),
+        (json!("NODE2"), &unreachable, copy("PRIMARY", "SYNCHRONIZED"), true),
         (json!("NODE2"), &copy("PRIMARY", "SYNCHRONIZED"), copy("PRIMARY", "SYNCHRONIZED"), false),
     ] {
-        let said = json!({ "primary": primary, "replicas": { "NODE1": node1, "NODE2": node2 } });
-        assert_eq!(holds(&plan, name, said.clone()), is_so, "{said}");
+        let output = json!({ "primary": primary, "replicas": { "NODE1": node1, "NODE2": node2 } });
+        assert_eq!(check_passes(&plan, name, output.clone()), passes, "{output}");
     }
 }
 
-/// Otherwise the forced failover would be refused when everything is stopped. The lost site is not asked.
+/// Without this precheck, SQL Server would reject the forced failover only after all services are stopped. The precheck
+/// does not query the lost site.
 #[test]
-fn a_group_of_pacemakers_is_found_before_a_forced_failover_stops_anything() {
+fn forced_failover_precheck_detects_pacemaker_cluster() {
     let plan = plan_of("failover.yaml", "site1", &shipped("group.yaml"), &[]);
-    let name = "SQL Server itself moves the role; under Pacemaker an administrator first promotes Node 2 there, by its own tools";
+    let name = "Check that SQL Server can move the role (under Pacemaker, promote Node 2 with Pacemaker first)";
     let step = plan.steps().find(|step| step.name == name).expect("it is asked");
     assert!(step.id.is_precheck());
-    for (cluster, primary, is_so) in [
+    for (cluster, primary, passes) in [
         (json!("WSFC"), Value::Null, true),
         (json!("NONE"), Value::Null, true),
         (json!("EXTERNAL"), Value::Null, false),
         (json!("EXTERNAL"), json!("NODE2"), true),
     ] {
-        let said = json!({ "cluster_type": cluster, "primary": primary });
-        assert_eq!(holds(&plan, name, said), is_so, "{cluster}, {primary} is primary");
+        let output = json!({ "cluster_type": cluster, "primary": primary });
+        assert_eq!(check_passes(&plan, name, output), passes, "{cluster}, {primary} is primary");
     }
 }
 
 /// A backup Configuration Server accepts no clients until it takes over, and one server of a pair
 /// is enough for the service.
 #[test]
-fn nothing_waits_for_the_port_of_a_backup_configuration_server() {
+fn backup_configuration_server_start_has_no_port_check() {
     for (runbook, primary) in [("start.yaml", "site1"), ("failover.yaml", "site1"), ("switchback.yaml", "site2")] {
         let plan = plan_of(runbook, primary, &shipped("group.yaml"), &[]);
         let launched = |which: &str| {
-            let is_it = |name: &str| name.starts_with("Launch ") && name.contains(which);
-            let step = plan.steps().find(|step| is_it(&step.name)).unwrap_or_else(|| panic!("{runbook}: no {which}"));
-            let Work::Act { tasks } = &step.work else { panic!("{} asks nobody", step.name) };
-            (tasks[0].params["ready"].is_null(), step.on_failure == OnFailure::Continue)
+            let is_match = |name: &str| name.starts_with("Launch ") && name.contains(which);
+            let step =
+                plan.steps().find(|step| is_match(&step.name)).unwrap_or_else(|| panic!("{runbook}: no {which}"));
+            let StepOperation::Act { tasks } = &step.work else { panic!("{} has no tasks", step.name) };
+            (tasks[0].params["ready"].is_null(), step.on_failure == StepFailurePolicy::Continue)
         };
         assert_eq!(launched("Configuration Server, primary"), (false, false), "{runbook}");
         assert_eq!(launched("Configuration Server, backup"), (true, true), "{runbook}");
@@ -264,26 +271,26 @@ fn nothing_waits_for_the_port_of_a_backup_configuration_server() {
 /// With automatic seeding the server copies the database itself, and a restore would conflict with
 /// that copy. SQL Server before 2016 does not seed.
 #[test]
-fn a_database_that_the_server_copies_is_not_restored_too() {
+fn add_database_runbook_skips_restore_with_automatic_seeding() {
     let plan = plan_of("add-database.yaml", "site1", &shipped("group.yaml"), &[("databases", "crm")]);
-    let waits = |step: &Step| match &step.condition {
-        Condition::Deferred(condition) => Some((step.name.clone(), condition.clone())),
-        Condition::Always | Condition::Never(_) => None,
+    let waits = |step: &PlanStep| match &step.condition {
+        StepCondition::Deferred(condition) => Some((step.name.clone(), condition.clone())),
+        StepCondition::Always | StepCondition::Never(_) => None,
     };
     let by_hand: Vec<(String, String)> = plan.steps().filter_map(waits).collect();
     assert_eq!(by_hand.len(), 3, "log backup, restore and join: {by_hand:?}");
     for (name, condition) in &by_hand {
         let condition = Expression::parse(condition).expect("an expression");
-        let holds = |seeding: Value| condition.holds(&Scope::from([("seeding".to_owned(), seeding)]));
+        let holds = |seeding: Value| condition.holds(&ExpressionScope::from([("seeding".to_owned(), seeding)]));
         assert_eq!(holds(json!({ "rows": [{ "automatic": 2 }] })), Ok(false), "{name}");
         assert_eq!(holds(json!({ "rows": [{ "automatic": 0 }] })), Ok(true), "{name}");
         assert_eq!(holds(Value::Null), Ok(true), "{name}");
     }
 }
 
-/// Otherwise whoever restores the database later would need a file that only this run knew.
+/// A regular log backup would break the backup chain: a later restore would need a file that only this run knows about.
 #[test]
-fn the_log_backup_of_a_new_database_leaves_no_hole_in_its_chain() {
+fn add_database_runbook_takes_copy_only_log_backup() {
     let plan = plan_of("add-database.yaml", "site1", &shipped("group.yaml"), &[("databases", "crm")]);
     let logs: Vec<&Value> = plan.tasks().map(|task| &task.params).filter(|params| params["kind"] == "log").collect();
     assert_eq!(logs.len(), 1);

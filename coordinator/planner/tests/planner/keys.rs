@@ -1,31 +1,31 @@
-//! Every key of a group or a runbook reaches the plan, or the agents that need it.
+//! Tests that every key in a group or runbook file reaches the plan or the agents that need it.
 
 use std::collections::BTreeMap;
 
 use baton_model::{
-    assignment::Part,
+    assignment::HostRole,
     group::{ComponentProbe, Group},
     parse::parse_group,
-    plan::{OnFailure, Plan, Retry, Unreachable},
-    time::Span,
+    plan::{ExecutionPlan, RetryPolicy, StepFailurePolicy, UnreachableHostPolicy},
+    time::TimeSpan,
 };
-use baton_planner::{Request, assign::assignments, plan};
+use baton_planner::{PlanRequest, assign::assignments, plan};
 use serde_json::{Value, json};
 
-use crate::{GROUP, refusal, request, situation, the_runbook};
+use crate::{GROUP, describe_result, group_state, request, test_runbook};
 
 fn group(more: &str) -> Group {
     parse_group("pom.yaml", &format!("{GROUP}{more}")).unwrap_or_else(|faults| panic!("{faults:#?}"))
 }
 
-fn planned(group: &Group, runbook: &str) -> Plan {
-    let request = Request { inputs: BTreeMap::new(), ..request() };
-    let planned = plan(group, &the_runbook(&format!("runbook: move\n{runbook}")), &situation(), &request);
+fn plan_runbook(group: &Group, runbook: &str) -> ExecutionPlan {
+    let request = PlanRequest { inputs: BTreeMap::new(), ..request() };
+    let planned = plan(group, &test_runbook(&format!("runbook: move\n{runbook}")), &group_state(), &request);
     planned.unwrap_or_else(|fault| panic!("{fault}"))
 }
 
 #[test]
-fn what_a_step_says_of_its_tasks_stands_in_the_plan() {
+fn step_options_are_copied_into_plan() {
     let step = "steps:
   - name: Look
     on: pom
@@ -39,18 +39,18 @@ fn what_a_step_says_of_its_tasks_stands_in_the_plan() {
     keep: kept
     undo: { service.start: { name: POM } }
 ";
-    let planned = planned(&group(""), step);
+    let planned = plan_runbook(&group(""), step);
     let step = planned.steps().next().expect("a step");
-    assert_eq!((step.name.as_str(), step.parallel, step.timeout), ("Look", Some(1), Span::from_secs(7)));
-    assert_eq!(step.retry, Retry { attempts: 3, delay: Span::from_secs(2) });
-    assert_eq!((step.on_failure, step.unreachable), (OnFailure::Continue, Unreachable::Skip));
+    assert_eq!((step.name.as_str(), step.parallel, step.timeout), ("Look", Some(1), TimeSpan::from_secs(7)));
+    assert_eq!(step.retry, RetryPolicy { attempts: 3, delay: TimeSpan::from_secs(2) });
+    assert_eq!((step.on_failure, step.unreachable), (StepFailurePolicy::Continue, UnreachableHostPolicy::Skip));
     assert_eq!((step.register.as_deref(), step.keep.as_deref()), (Some("found"), Some("kept")));
     let undo: Vec<String> = step.undo.iter().map(|task| format!("{} {}", task.host, task.action)).collect();
     assert_eq!(undo, ["app1 service.start", "app2 service.start"]);
 }
 
 #[test]
-fn what_a_component_says_is_told_to_the_agents_of_its_role() {
+fn component_settings_are_sent_to_agents_of_matching_hosts() {
     let components = "components:
   web:
     on: database
@@ -61,16 +61,16 @@ fn what_a_component_says_is_told_to_the_agents_of_its_role() {
     exclusive: true
     stop: { service.stop: { name: web } }
 ";
-    let assigned = assignments(&group(components), &situation(), |_| Part::Shared);
+    let assigned = assignments(&group(components), &group_state(), |_| HostRole::Shared);
     for (host, assignment) in &assigned {
         let Some(watched) = assignment.components.first() else {
-            assert!(host.as_str().starts_with("app"), "{host} is told nothing");
+            assert!(host.as_str().starts_with("app"), "{host} has no components");
             continue;
         };
         assert_eq!(watched.component.as_str(), "web");
         let Ok(ComponentProbe::Tcp(probe)) = &watched.probe else { panic!("{:?}", watched.probe) };
         assert_eq!((probe.host.starts_with("10.0.0."), probe.port), (true, 80), "{host}");
-        assert_eq!((watched.every, watched.timeout), (Span::from_secs(3), Span::from_secs(1)));
+        assert_eq!((watched.every, watched.timeout), (TimeSpan::from_secs(3), TimeSpan::from_secs(1)));
         assert_eq!((watched.checks, watched.exclusive), (4, true));
         let stop = watched.stop.as_ref().expect("a stop");
         assert_eq!((stop.action.as_str(), &stop.params["name"]), ("service.stop", &json!("web")));
@@ -79,26 +79,26 @@ fn what_a_component_says_is_told_to_the_agents_of_its_role() {
 }
 
 #[test]
-fn variables_are_those_of_the_group_before_the_runbooks_and_each_member_and_host_has_its_own() {
+fn variables_resolve_from_group_runbook_member_and_host() {
     let text = GROUP
         .replace("db1: { hosts", "db1: { vars: { own: one }, hosts")
         .replace("address: 10.0.0.1 ", "address: 10.0.0.1, site: east, vars: { weight: 5 } ");
     let group = parse_group("pom.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let name = "${vars.service} ${vars.other} ${old.vars.own} ${host.vars.weight} ${host.site} ${host.address}";
     let steps = format!("steps:\n  - {{ on: old.database, service.stop: {{ name: \"{name}\" }} }}\n");
-    let planned = planned(&group, &format!("vars: {{ service: none, other: more }}\n{steps}"));
+    let planned = plan_runbook(&group, &format!("vars: {{ service: none, other: more }}\n{steps}"));
     let params: Vec<&Value> = planned.tasks().map(|task| &task.params).collect();
     assert_eq!(params, [&json!({ "name": "POM more one 5 east 10.0.0.1" })]);
 }
 
 #[test]
-fn what_is_said_to_people_is_theirs_word_for_word() {
+fn texts_for_operators_are_copied_verbatim_into_plan() {
     let steps = "description: Move it\nsteps:
   - confirm: Is the fax off?
   - approval: May it go?
   - role.transfer: { detach_old: true, because: it was old }
 ";
-    let planned = planned(&group(""), steps);
+    let planned = plan_runbook(&group(""), steps);
     assert_eq!(planned.description, "Move it");
     let works: Vec<Value> = planned.steps().map(|step| json!(step.work)).collect();
     assert_eq!(works[0], json!({ "work": "confirm", "text": "Is the fax off?" }));
@@ -111,7 +111,7 @@ steps:
   - confirm: ready?
 ";
     let refused =
-        plan(&group(""), &the_runbook(runbook), &situation(), &Request { inputs: BTreeMap::new(), ..request() });
-    let refused = refusal(refused);
+        plan(&group(""), &test_runbook(runbook), &group_state(), &PlanRequest { inputs: BTreeMap::new(), ..request() });
+    let refused = describe_result(refused);
     assert!(refused.contains("input back (the member that comes back) is missing"), "{refused}");
 }

@@ -1,89 +1,92 @@
-//! Plans of the runbooks for Persistent Chat: what comes before the point of no return, and for how
-//! long users are without chat.
+//! Tests the Persistent Chat runbooks: the steps before the point of no return, and the length of the outage.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
 use baton_model::{
-    expression::{Expression, Renderer},
+    expression::{Expression, TemplateRenderer},
     parse::{parse_group, parse_runbook},
-    plan::{Condition, OnFailure, Plan, Step, Work},
+    plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
 };
-use baton_planner::{Request, Situation, plan};
+use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::{Value, json};
 
-use crate::{request, situation};
+use crate::{group_state, request};
 
 fn shipped(file: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks/persistent-chat").join(file);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The plan for the shipped group, after `change` of its text.
-fn planned(runbook: &str, change: impl Fn(String) -> String) -> Plan {
+/// Plans a runbook for the shipped group, after applying `change` to the group file.
+fn plan_shipped(runbook: &str, change: impl Fn(String) -> String) -> ExecutionPlan {
     let group =
         parse_group("group.yaml", &change(shipped("group.yaml"))).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let runbook = parse_runbook(runbook, &shipped(runbook)).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let primary = if runbook.name.as_str() == "failover" { "atlanta" } else { "dallas" };
     let primary = primary.parse().expect("a name");
-    let situation = Situation { primary, standings: BTreeMap::new(), facts: BTreeMap::new(), ..situation() };
-    let request = Request { runbook: runbook.name.clone(), inputs: BTreeMap::new(), ..request() };
+    let situation =
+        GroupPlanningState { primary, member_statuses: BTreeMap::new(), facts: BTreeMap::new(), ..group_state() };
+    let request = PlanRequest { runbook: runbook.name.clone(), inputs: BTreeMap::new(), ..request() };
     plan(&group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{fault}"))
 }
 
-fn parameters(step: &Step) -> &Value {
+fn parameters(step: &PlanStep) -> &Value {
     match &step.work {
-        Work::Act { tasks } if !tasks.is_empty() => &tasks[0].params,
+        StepOperation::Act { tasks } if !tasks.is_empty() => &tasks[0].params,
         _ => &Value::Null,
     }
 }
 
 /// The position of the step that runs this cmdlet or action.
-fn place(plan: &Plan, what: &str) -> usize {
-    let is_it = |step: &Step| match &step.work {
-        Work::Act { tasks } => tasks.iter().any(|task| task.action == what || task.params["run"]["cmdlet"] == what),
+fn step_position(plan: &ExecutionPlan, name: &str) -> usize {
+    let is_match = |step: &PlanStep| match &step.work {
+        StepOperation::Act { tasks } => {
+            tasks.iter().any(|task| task.action == name || task.params["run"]["cmdlet"] == name)
+        }
         _ => false,
     };
-    plan.steps().position(is_it).unwrap_or_else(|| panic!("no step does {what}"))
+    plan.steps().position(is_match).unwrap_or_else(|| panic!("no step does {name}"))
 }
 
-/// The store of the topology may have been in the lost site, and the shell may know other names.
-/// Both can be checked without risk.
+/// The topology store may have been in the lost site, and the management shell may use different names than the group
+/// file. Both are checked before anything is changed.
 #[test]
-fn the_shell_and_the_store_are_asked_before_anything_is_changed() {
+fn topology_check_and_confirmations_run_before_first_change() {
     for (runbook, first_change) in [("failover.yaml", "mssql.log_shipping.remove"), ("failback.yaml", "mssql.backup")] {
-        let plan = planned(runbook, |text| text);
-        assert!(place(&plan, "Get-CsPersistentChatState") < place(&plan, first_change), "{runbook}");
-        let questions = plan.steps().enumerate().filter(|(_, step)| matches!(step.work, Work::Confirm { .. }));
-        let last = questions.map(|(at, _)| at).max().expect("a person is asked something");
-        assert!(last < place(&plan, first_change), "{runbook}: nobody waits in the middle for a person who has left");
+        let plan = plan_shipped(runbook, |text| text);
+        assert!(step_position(&plan, "Get-CsPersistentChatState") < step_position(&plan, first_change), "{runbook}");
+        let confirmations =
+            plan.steps().enumerate().filter(|(_, step)| matches!(step.work, StepOperation::Confirm { .. }));
+        let last = confirmations.map(|(at, _)| at).max().expect("a person is asked something");
+        assert!(last < step_position(&plan, first_change), "{runbook}: no confirmation may follow the first change");
     }
 }
 
 /// The site that was cut off may still consider itself the active one.
 #[test]
-fn both_sites_must_know_that_the_pool_is_failed_over_before_it_goes_home() {
-    let plan = planned("failback.yaml", |text| text);
-    let step = plan.steps().nth(place(&plan, "Get-CsPersistentChatState")).expect("it was found");
-    let Work::Act { tasks } = &step.work else { panic!("{}", step.name) };
-    let asked: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
-    assert_eq!(asked, ["dal-tools.litwareinc.com", "atl-tools.litwareinc.com"]);
+fn failback_checks_pool_state_at_both_sites() {
+    let plan = plan_shipped("failback.yaml", |text| text);
+    let step = plan.steps().nth(step_position(&plan, "Get-CsPersistentChatState")).expect("it was found");
+    let StepOperation::Act { tasks } = &step.work else { panic!("{}", step.name) };
+    let queried: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
+    assert_eq!(queried, ["dal-tools.litwareinc.com", "atl-tools.litwareinc.com"]);
     assert!(tasks.iter().all(|task| task.params["run"] == task.params["get"]), "it changes nothing");
 }
 
 #[test]
-fn users_are_without_their_chat_for_no_longer_than_it_takes() {
-    let plan = planned("failover.yaml", |text| text);
-    let mirror = place(&plan, "Install-CsMirrorDatabase");
-    assert!(place(&plan, "Set-CsPersistentChatActiveServer") < mirror, "the mirror may take an hour, and fail");
-    assert_eq!(plan.steps().nth(mirror).map(|step| step.on_failure), Some(OnFailure::Continue));
+fn only_required_steps_run_during_chat_outage() {
+    let plan = plan_shipped("failover.yaml", |text| text);
+    let mirror = step_position(&plan, "Install-CsMirrorDatabase");
+    assert!(step_position(&plan, "Set-CsPersistentChatActiveServer") < mirror, "the mirror may take an hour, and fail");
+    assert_eq!(plan.steps().nth(mirror).map(|step| step.on_failure), Some(StepFailurePolicy::Continue));
 
-    let plan = planned("failback.yaml", |text| text);
-    let steps: Vec<&Step> = plan.steps().collect();
-    let sets = |step: &&Step| parameters(step)["run"]["cmdlet"] == "Set-CsPersistentChatActiveServer";
+    let plan = plan_shipped("failback.yaml", |text| text);
+    let steps: Vec<&PlanStep> = plan.steps().collect();
+    let sets = |step: &&PlanStep| parameters(step)["run"]["cmdlet"] == "Set-CsPersistentChatActiveServer";
     let outage = steps.iter().skip_while(|step| !sets(step)).skip(1).take_while(|step| !sets(step));
     let works: Vec<(&str, &Value)> = outage
         .filter_map(|step| match &step.work {
-            Work::Act { tasks } => Some((tasks[0].action.as_str(), &tasks[0].params["kind"])),
+            StepOperation::Act { tasks } => Some((tasks[0].action.as_str(), &tasks[0].params["kind"])),
             _ => None,
         })
         .collect();
@@ -93,45 +96,45 @@ fn users_are_without_their_chat_for_no_longer_than_it_takes() {
 
 /// Without an instance name the cmdlets use the default instance.
 #[test]
-fn a_named_instance_is_named_to_the_cmdlets_and_no_other_is() {
+fn sql_instance_name_is_passed_only_when_configured() {
     let named = |text: String| text.replace("\nvars:\n", "\nvars:\n  sql_instance: RTC\n");
     for (runbook, cmdlet) in [
         ("failover.yaml", "Install-CsMirrorDatabase"),
         ("failback.yaml", "Install-CsMirrorDatabase"),
         ("failback.yaml", "Uninstall-CsMirrorDatabase"),
     ] {
-        let instance = |plan: &Plan| {
-            let step = plan.steps().nth(place(plan, cmdlet)).expect("it was found");
+        let instance = |plan: &ExecutionPlan| {
+            let step = plan.steps().nth(step_position(plan, cmdlet)).expect("it was found");
             parameters(step)["run"]["parameters"].get("SqlInstanceName").cloned()
         };
-        assert_eq!(instance(&planned(runbook, |text| text)), None, "{runbook}");
-        assert_eq!(instance(&planned(runbook, named)), Some(json!("RTC")), "{runbook}");
+        assert_eq!(instance(&plan_shipped(runbook, |text| text)), None, "{runbook}");
+        assert_eq!(instance(&plan_shipped(runbook, named)), Some(json!("RTC")), "{runbook}");
     }
 }
 
 /// The types that `Get-CsDatabaseMirrorState` accepts differ between versions.
 #[test]
-fn mirrors_are_asked_for_in_words_that_every_version_knows() {
+fn mirror_state_query_omits_version_specific_database_type() {
     for runbook in ["failover.yaml", "failback.yaml"] {
-        let plan = planned(runbook, |text| text);
+        let plan = plan_shipped(runbook, |text| text);
         let gets = plan.steps().map(|step| &parameters(step)["get"]);
-        let asked: Vec<&Value> = gets.filter(|get| get["cmdlet"] == "Get-CsDatabaseMirrorState").collect();
-        assert!(!asked.is_empty(), "{runbook}");
-        assert!(asked.iter().all(|get| get["parameters"].get("DatabaseType").is_none()), "{runbook}: {asked:?}");
+        let queried: Vec<&Value> = gets.filter(|get| get["cmdlet"] == "Get-CsDatabaseMirrorState").collect();
+        assert!(!queried.is_empty(), "{runbook}");
+        assert!(queried.iter().all(|get| get["parameters"].get("DatabaseType").is_none()), "{runbook}: {queried:?}");
     }
 }
 
 #[test]
-fn a_site_without_mirrors_is_asked_for_none() {
+fn failover_without_mirrors_skips_mirror_steps() {
     let without = |text: String| {
         let others = text.lines().filter(|line| !line.trim_start().starts_with("mirror: "));
         others.map(|line| format!("{line}\n")).collect::<String>()
     };
-    let plan = planned("failover.yaml", without);
+    let plan = plan_shipped("failover.yaml", without);
     let tried: Vec<&Vec<String>> = plan
         .steps()
         .filter_map(|step| match &step.work {
-            Work::ProveUnreachable { endpoints, .. } => Some(endpoints),
+            StepOperation::ProveUnreachable { endpoints, .. } => Some(endpoints),
             _ => None,
         })
         .collect();
@@ -140,14 +143,14 @@ fn a_site_without_mirrors_is_asked_for_none() {
         [&vec!["10.1.0.21:5041".to_owned(), "10.1.0.22:5041".to_owned()], &vec!["10.1.0.11:1433".to_owned()]]
     );
     let mirror = plan.steps().find(|step| step.name.starts_with("Mirror the new primary")).expect("it is a step");
-    assert!(matches!(mirror.condition, Condition::Never(_)), "{:?}", mirror.condition);
+    assert!(matches!(mirror.condition, StepCondition::Never(_)), "{:?}", mirror.condition);
 }
 
-/// A mirrored database cannot be restored (3104). If log shipping writes elsewhere, it is refused
-/// after the role has moved.
+/// A mirrored database cannot be restored (error 3104). A wrong log shipping directory would only be rejected after the
+/// role has moved.
 #[test]
-fn what_a_lost_site_still_has_is_asked_before_a_failback_changes_anything() {
-    let plan = planned("failback.yaml", |text| text);
+fn failback_prechecks_detect_leftover_state_at_lost_site() {
+    let plan = plan_shipped("failback.yaml", |text| text);
     let prechecks = plan.steps().filter(|step| step.id.is_precheck());
     let remedies: Vec<&str> = prechecks.filter_map(|step| Some(step.refusal.as_ref()?.remedy.as_str())).collect();
     let [login, mirroring, unsaved, attempt, shipping, agent] = remedies[..] else { panic!("{remedies:?}") };
@@ -159,32 +162,34 @@ fn what_a_lost_site_still_has_is_asked_before_a_failback_changes_anything() {
     assert!(agent.contains("SQL Server Agent"), "{agent}");
 }
 
-/// The procedures of log shipping refuse every other login, and they come after a person was asked.
+/// The log shipping procedures require sysadmin, and they only run after the operator has confirmed.
 #[test]
-fn a_login_that_may_not_change_log_shipping_begins_no_run() {
+fn non_sysadmin_login_is_rejected_before_run_starts() {
     let (atlanta, dallas) = ("atl-sql-1.litwareinc.com", "dal-sql-1.litwareinc.com");
     for (runbook, hosts) in [("failover.yaml", vec![dallas]), ("failback.yaml", vec![dallas, atlanta])] {
-        let plan = planned(runbook, |text| text);
-        let asks = |step: &&Step| parameters(step)["sql"].as_str().is_some_and(|sql| sql.contains("IS_SRVROLEMEMBER"));
+        let plan = plan_shipped(runbook, |text| text);
+        let asks =
+            |step: &&PlanStep| parameters(step)["sql"].as_str().is_some_and(|sql| sql.contains("IS_SRVROLEMEMBER"));
         let step = plan.steps().find(asks).expect("it is asked");
-        let Work::Act { tasks } = &step.work else { panic!("{}", step.name) };
-        let asked: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
-        assert_eq!(asked, hosts, "{runbook}");
+        let StepOperation::Act { tasks } = &step.work else { panic!("{}", step.name) };
+        let queried: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
+        assert_eq!(queried, hosts, "{runbook}");
         assert!(step.refusal.is_some(), "{runbook}");
     }
 }
 
-/// A server that was installed anew has no mgc, and the failback would halt at its connections.
+/// A reinstalled server has no `mgc` database. Trying to terminate connections to the missing database would halt the
+/// failback.
 #[test]
-fn connections_to_an_old_mgc_are_ended_only_where_there_is_one() {
-    let plan = planned("failback.yaml", |text| text);
-    let step = plan.steps().find(|step| step.name == "End all connections to the old mgc").expect("it is a step");
-    let Condition::Deferred(when) = &step.condition else { panic!("{:?}", step.condition) };
+fn failback_terminates_connections_only_if_old_database_exists() {
+    let plan = plan_shipped("failback.yaml", |text| text);
+    let step = plan.steps().find(|step| step.name == "Close all connections to the old mgc").expect("it is a step");
+    let StepCondition::Deferred(when) = &step.condition else { panic!("{:?}", step.condition) };
     let when = Expression::parse(when).expect("an expression");
     for (found, is_done) in [
         (json!({ "rows": [{ "name": "master" }, { "name": "mgc" }] }), true),
         (json!({ "rows": [{ "name": "master" }] }), false),
-        // Somebody has skipped the question.
+        // A null result means that an operator skipped the query step.
         (Value::Null, true),
     ] {
         let mut scope = plan.scope.clone();
@@ -193,12 +198,12 @@ fn connections_to_an_old_mgc_are_ended_only_where_there_is_one() {
     }
 }
 
-/// The procedure's page and the cmdlets' own pages name the pool differently.
+/// The vendor's procedure and the cmdlet reference use different pool name formats.
 #[test]
-fn a_group_says_how_its_cmdlets_name_the_pool() {
+fn pool_prefix_is_applied_to_cmdlet_identity() {
     let named = |text: String| text.replace("\nvars:\n", "\nvars:\n  pool_prefix: 'PersistentChatServer:'\n");
     for runbook in ["failover.yaml", "failback.yaml"] {
-        let plan = planned(runbook, named);
+        let plan = plan_shipped(runbook, named);
         let gets = plan.steps().map(|step| &parameters(step)["get"]);
         let states = gets.filter(|get| get["cmdlet"] == "Get-CsPersistentChatState");
         let pools: Vec<&Value> = states.map(|get| &get["parameters"]["Identity"]).collect();
@@ -207,30 +212,31 @@ fn a_group_says_how_its_cmdlets_name_the_pool() {
     }
 }
 
-/// The site that takes over again may be lost once more. Users would stay without chat if its shell
-/// had to set the active servers.
+/// The target site may be lost again. Chat would stay down if the rollback needed that site's shell to set the active
+/// servers.
 #[test]
-fn an_abort_of_a_failback_needs_nobody_at_the_site_that_takes_over() {
-    let plan = planned("failback.yaml", |text| text);
+fn failback_rollback_needs_no_agent_at_target_site() {
+    let plan = plan_shipped("failback.yaml", |text| text);
     let undone: Vec<&str> = plan.steps().flat_map(|step| &step.undo).map(|task| task.host.as_str()).collect();
     assert_eq!(undone, ["dal-tools.litwareinc.com", "dal-sql-1.litwareinc.com"]);
 }
 
-/// The parameters of the undo action of this name, once a step has found `value` under `name`.
-fn undone(plan: &Plan, action: &str, name: &str, value: Value) -> Value {
+/// Renders the parameters of the named undo action, with `value` registered as `name`.
+fn undo_params(plan: &ExecutionPlan, action: &str, name: &str, value: Value) -> Value {
     let undo = plan.steps().flat_map(|step| &step.undo).find(|task| task.action == action).expect("it is undone");
     let mut scope = plan.scope.clone();
     scope.insert(name.to_owned(), value);
     let host = BTreeMap::from([("host".to_owned(), scope["hosts"][undo.host.as_str()].clone())]);
-    Renderer::new(&scope).render(&undo.params, &host).expect("a value")
+    TemplateRenderer::new(&scope).render(&undo.params, &host).expect("a value")
 }
 
-/// The group file may say otherwise, and then log shipping would be refused or come back changed.
+/// The group file may differ from the actual log shipping settings. A rollback that used the group file would fail or
+/// restore the wrong settings.
 #[test]
-fn an_aborted_failover_ships_logs_as_before() {
-    let plan = planned("failover.yaml", |text| text);
+fn failover_rollback_restores_previous_log_shipping_settings() {
+    let plan = plan_shipped("failover.yaml", |text| text);
     let again = |state: Value| {
-        let params = undone(&plan, "mssql.log_shipping.secondary", "state", state);
+        let params = undo_params(&plan, "mssql.log_shipping.secondary", "state", state);
         ["primary_server", "source", "destination", "retention"].map(|key| params[key].clone())
     };
     let found = json!({ "primary_server": "ATL", "primary_database": "mgc", "source": "/s", "destination": "/d", "retention_minutes": 1440 });
@@ -240,18 +246,19 @@ fn an_aborted_failover_ships_logs_as_before() {
     assert_eq!(again(Value::Null), by_file.map(|text| json!(text)));
 }
 
-/// An operator may have chosen some of the site's servers for the failover.
+/// An operator may have activated only some of the site's servers during the failover, so the rollback must restore
+/// that selection.
 #[test]
-fn an_aborted_failback_makes_the_same_servers_active_again() {
-    let plan = planned("failback.yaml", |text| text);
+fn failback_rollback_restores_previous_active_servers() {
+    let plan = plan_shipped("failback.yaml", |text| text);
     let again = |active: Value| {
-        let params = undone(&plan, "exec.powershell", "active", active);
+        let params = undo_params(&plan, "exec.powershell", "active", active);
         params["run"]["parameters"]["ActiveServers"].clone()
     };
     let all = json!(["dal-chat-1.litwareinc.com", "dal-chat-2.litwareinc.com"]);
     let chosen = json!(["dal-chat-2.litwareinc.com"]);
     assert_eq!(again(json!({ "ActiveServers": chosen })), chosen);
-    // Some versions do not show them.
+    // Some versions do not report the active servers.
     for unknown in [Value::Null, json!({}), json!({ "ActiveServers": null })] {
         assert_eq!(again(unknown), all);
     }

@@ -1,17 +1,17 @@
-//! Plans of the runbooks for PostgreSQL: what is proven before the role moves, and in which order.
+//! Tests the PostgreSQL runbooks: the checks before the role transfer, and their order.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
 use baton_model::{
-    expression::{Expression, Renderer, Scope},
+    expression::{Expression, ExpressionScope, TemplateRenderer},
     parse::{parse_group, parse_runbook},
-    plan::{Condition, Plan, Step, Task, Work},
-    time::Span,
+    plan::{ExecutionPlan, PlanStep, PlannedTask, StepCondition, StepOperation},
+    time::TimeSpan,
 };
-use baton_planner::{Request, Situation, plan};
+use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::{Value, json};
 
-use crate::{request, situation};
+use crate::{group_state, request};
 
 fn shipped(file: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks/postgresql").join(file);
@@ -19,107 +19,111 @@ fn shipped(file: &str) -> String {
 }
 
 /// The plan for the shipped group, whose primary is a1.
-fn planned(runbook: &str, inputs: &[(&str, &str)]) -> Plan {
-    planned_with(BTreeMap::new(), runbook, inputs)
+fn plan_shipped(runbook: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
+    plan_with_facts(BTreeMap::new(), runbook, inputs)
 }
 
-/// A plan with `facts`, which earlier runs have kept.
-fn planned_with(facts: BTreeMap<String, Value>, runbook: &str, inputs: &[(&str, &str)]) -> Plan {
+/// Plans a runbook with `facts` stored by earlier runs.
+fn plan_with_facts(facts: BTreeMap<String, Value>, runbook: &str, inputs: &[(&str, &str)]) -> ExecutionPlan {
     let group = parse_group("group.yaml", &shipped("group.yaml")).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let runbook = parse_runbook(runbook, &shipped(runbook)).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let primary = "a1".parse().expect("a name");
-    let situation = Situation { primary, standings: BTreeMap::new(), facts, ..situation() };
+    let situation = GroupPlanningState { primary, member_statuses: BTreeMap::new(), facts, ..group_state() };
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let request = Request { runbook: runbook.name.clone(), inputs, ..request() };
+    let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
     plan(&group, &runbook, &situation, &request).unwrap_or_else(|fault| panic!("{fault}"))
 }
 
-/// The action of a step, and its hosts.
-fn told(step: &Step) -> String {
+/// Formats a step as its action and hosts.
+fn describe_step(step: &PlanStep) -> String {
     match &step.work {
-        Work::Act { tasks } => {
+        StepOperation::Act { tasks } => {
             let hosts: Vec<&str> = tasks.iter().map(|task| task.host.as_str()).collect();
             format!("{} {}", tasks.first().map_or("nothing", |task| task.action.as_str()), hosts.join(" "))
         }
-        Work::Transfer { .. } => "transfer".to_owned(),
+        StepOperation::Transfer { .. } => "transfer".to_owned(),
         _ => "other".to_owned(),
     }
 }
 
-/// Both servers may have been stopped in order, one of them a week ago.
+/// Both servers may have shut down cleanly while one of them is a week behind, so a clean shutdown alone proves
+/// nothing.
 #[test]
-fn the_role_returns_only_to_a_server_from_which_nobody_has_gone_on() {
-    let plan = planned("return.yaml", &[]);
-    let steps: Vec<&Step> = plan.steps().collect();
-    let transfer = steps.iter().position(|step| told(step) == "transfer").expect("the role moves");
-    let compares = |step: &Step| match &step.work {
-        Work::Act { tasks } => tasks.iter().any(|task| task.params.to_string().contains("timeline ==")),
+fn return_runbook_compares_timelines_before_role_transfer() {
+    let plan = plan_shipped("return.yaml", &[]);
+    let steps: Vec<&PlanStep> = plan.steps().collect();
+    let transfer = steps.iter().position(|step| describe_step(step) == "transfer").expect("the role moves");
+    let compares = |step: &PlanStep| match &step.work {
+        StepOperation::Act { tasks } => tasks.iter().any(|task| task.params.to_string().contains("timeline ==")),
         _ => false,
     };
     let before = steps[..transfer].iter().filter(|step| compares(step));
-    let compared: Vec<String> = before.map(|step| told(step)).collect();
+    let compared: Vec<String> = before.map(|step| describe_step(step)).collect();
     assert_eq!(compared, ["pg.state pg1"]);
 }
 
-/// The steps that run in the present situation.
-fn done(plan: &Plan) -> Vec<&Step> {
-    plan.steps().filter(|step| !matches!(step.condition, Condition::Never(_))).collect()
+/// Returns the steps that are not skipped.
+fn active_steps(plan: &ExecutionPlan) -> Vec<&PlanStep> {
+    plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect()
 }
 
-/// If the primary were lost in between, a standby would be promoted because of an outdated proof.
+/// If the primary failed after synchronous replication was disabled but before the stored proof was cleared, a standby
+/// would be promoted on outdated proof.
 #[test]
-fn a_proof_that_commits_waited_goes_before_they_wait_no_more() {
+fn stored_proof_is_cleared_before_disabling_synchronous_replication() {
     let kept = |inputs: &[(&str, &str)]| {
-        let plan = planned("synchronous.yaml", inputs);
-        let steps = done(&plan).into_iter();
-        steps.map(|step| format!("{}: {}", told(step), step.keep.as_deref().unwrap_or_default())).collect::<Vec<_>>()
+        let plan = plan_shipped("synchronous.yaml", inputs);
+        let steps = active_steps(&plan).into_iter();
+        steps
+            .map(|step| format!("{}: {}", describe_step(step), step.keep.as_deref().unwrap_or_default()))
+            .collect::<Vec<_>>()
     };
     assert_eq!(kept(&[("on", "false")]), ["pg.state pg1: waited", "pg.synchronous pg1: synchronous"]);
-    // The wish comes first: without it, nothing lets commits wait again after a promotion.
+    // The `synchronous` fact is stored first, because it is needed to re-enable synchronous replication after a
+    // promotion.
     assert_eq!(kept(&[]), ["pg.state pg1 pg2: ", "pg.synchronous pg1: synchronous", "pg.synchronous pg1: waited"]);
 }
 
-/// After a promotion, commits wait for no standby. This once stayed so for good, and when the next
-/// primary was lost, there was no proof that nothing was lost with it.
+/// Regression test: promotion turns synchronous replication off, and it stayed off after the rejoin. The next failover
+/// then could not prove that no data was lost.
 #[test]
-fn commits_that_waited_before_a_failover_wait_again_once_the_old_primary_is_back() {
+fn rejoin_reenables_synchronous_replication_after_failover() {
     let waits = |standbys: Value| {
         let facts = BTreeMap::from([("synchronous".to_owned(), json!({ "timeline": 1, "standbys": standbys }))]);
-        let plan = planned_with(facts, "rejoin.yaml", &[("member", "a2")]);
-        done(&plan).into_iter().map(told).any(|step| step == "pg.synchronous pg1")
+        let plan = plan_with_facts(facts, "rejoin.yaml", &[("member", "a2")]);
+        active_steps(&plan).into_iter().map(describe_step).any(|step| step == "pg.synchronous pg1")
     };
     assert!(waits(json!(["pg1"])));
-    assert!(!waits(json!([])), "somebody has ended it");
+    assert!(!waits(json!([])), "an operator turned it off");
 }
 
-/// After a boot the server is a standby to which nobody writes, and a start alone does not make it
-/// a primary again.
+/// After a reboot the server comes up as a read-only standby, and starting it does not make it primary again.
 #[test]
-fn a_primary_that_came_back_as_a_standby_is_started_too() {
-    let plan = planned("start.yaml", &[]);
-    let steps: Vec<String> = plan.steps().map(told).collect();
+fn start_runbook_promotes_primary_that_rebooted_as_standby() {
+    let plan = plan_shipped("start.yaml", &[]);
+    let steps: Vec<String> = plan.steps().map(describe_step).collect();
     let last = |wanted: &str| steps.iter().rposition(|step| step == wanted);
     assert!(last("pg.promote pg1").is_some() && last("pg.promote pg1") < last("pg.start pg1"), "{steps:?}");
 }
 
-/// A large server replays its log for minutes, and only it can prove that nothing is lost.
+/// A large crashed primary needs minutes to replay its WAL. Only that server can prove that the failover loses no data.
 #[test]
-fn a_primary_that_has_died_has_the_time_to_replay_its_log_where_there_is_no_other_proof() {
-    let plan = planned("failover.yaml", &[]);
-    let starts = |step: &&&Step| told(step) == "pg.start pg1";
-    let steps = done(&plan);
+fn failover_allows_crashed_primary_time_for_wal_replay() {
+    let plan = plan_shipped("failover.yaml", &[]);
+    let starts = |step: &&&PlanStep| describe_step(step) == "pg.start pg1";
+    let steps = active_steps(&plan);
     let longest = steps.iter().filter(starts).map(|step| step.timeout).max();
-    assert!(longest >= Some(Span::from_secs(600)), "{longest:?}");
+    assert!(longest >= Some(TimeSpan::from_secs(600)), "{longest:?}");
 }
 
-/// The steps of the plan that run if earlier steps have registered `found`, and the values that their expressions see.
-fn steps_where<'a>(plan: &'a Plan, found: &Value) -> (Vec<&'a Step>, Scope) {
+/// Returns the steps that would run, and their scope, if earlier steps had registered the given values.
+fn steps_where<'a>(plan: &'a ExecutionPlan, registered: &Value) -> (Vec<&'a PlanStep>, ExpressionScope) {
     let mut scope = plan.scope.clone();
-    scope.extend(found.as_object().cloned().into_iter().flatten());
-    let is_done = |step: &&Step| match &step.condition {
-        Condition::Always => true,
-        Condition::Never(_) => false,
-        Condition::Deferred(text) => Expression::parse(text)
+    scope.extend(registered.as_object().cloned().into_iter().flatten());
+    let is_done = |step: &&PlanStep| match &step.condition {
+        StepCondition::Always => true,
+        StepCondition::Never(_) => false,
+        StepCondition::Deferred(text) => Expression::parse(text)
             .and_then(|when| when.holds(&scope))
             .unwrap_or_else(|error| panic!("{text}: {error}")),
     };
@@ -127,29 +131,33 @@ fn steps_where<'a>(plan: &'a Plan, found: &Value) -> (Vec<&'a Step>, Scope) {
     (steps, scope)
 }
 
-/// The proof that a task gets.
-fn proof_of(task: &Task, scope: &Scope) -> Value {
-    let params = Renderer::new(scope).render(&task.params, &Scope::new());
+/// Renders a task's `proof` parameter.
+fn proof_of(task: &PlannedTask, scope: &ExpressionScope) -> Value {
+    let params = TemplateRenderer::new(scope).render(&task.params, &ExpressionScope::new());
     params.unwrap_or_else(|error| panic!("{error}"))["proof"].clone()
 }
 
-/// What those steps do, and the proof for the promotion.
-fn done_where(plan: &Plan, found: &Value) -> (Vec<String>, Value) {
-    let (steps, scope) = steps_where(plan, found);
+/// Returns the actions that would run with the given registered values, and the promotion's proof.
+fn actions_and_proof(plan: &ExecutionPlan, registered: &Value) -> (Vec<String>, Value) {
+    let (steps, scope) = steps_where(plan, registered);
     let promotes = steps.iter().find_map(|step| match &step.work {
-        Work::Act { tasks } => tasks.iter().find(|task| task.action == "pg.promote"),
+        StepOperation::Act { tasks } => tasks.iter().find(|task| task.action == "pg.promote"),
         _ => None,
     });
     let proof = promotes.map_or(Value::Null, |task| proof_of(task, &scope));
     // Steps for further standbys do nothing here, since the shipped group has none.
-    let told = steps.iter().map(|step| told(step)).filter(|told| !told.starts_with("nothing")).collect();
-    (told, proof)
+    let descriptions = steps
+        .iter()
+        .map(|step| describe_step(step))
+        .filter(|descriptions| !descriptions.starts_with("nothing"))
+        .collect();
+    (descriptions, proof)
 }
 
-/// It used to be started each time, and replayed its log first, even if the standby had all of it.
+/// Regression: the old primary was always started and replayed its WAL, even if the standby already had all of it.
 #[test]
-fn a_primary_that_has_died_is_started_only_where_the_standby_lacks_something() {
-    let plan = planned("failover.yaml", &[]);
+fn crashed_primary_is_restarted_only_if_standby_lacks_wal() {
+    let plan = plan_shipped("failover.yaml", &[]);
     let (stop, start, ready) = ("pg.stop pg1", "pg.start pg1", "pg.ready pg2");
     let (dead, rest) = (json!({ "role": "dead", "wal": 100 }), json!({ "role": "standby", "wal": 100 }));
     let stopped = json!({ "role": "stopped", "wal": 100 });
@@ -160,25 +168,27 @@ fn a_primary_that_has_died_is_started_only_where_the_standby_lacks_something() {
         (json!({ "stopped": unread, "complete": null, "rest": rest }), vec![stop, start, ready], &rest),
         (json!({ "stopped": stopped, "complete": { "wal": 100 }, "rest": null }), vec![stop, ready], &stopped),
         (json!({ "stopped": stopped, "complete": null, "rest": rest }), vec![stop, ready, start, ready], &rest),
-        // Its host is lost, and there is no proof.
+        // The old primary's host is lost, so nothing can prove that the standby has all WAL.
         (json!({ "stopped": null, "complete": null, "rest": null }), vec![stop, start, ready], &Value::Null),
     ];
-    for (found, before, proof) in cases {
+    for (registered, before, proof) in cases {
         let expected = [before, vec!["transfer", "pg.promote pg2"]].concat();
-        let (steps, by) = done_where(&plan, &found);
-        assert_eq!((steps.iter().map(String::as_str).collect::<Vec<_>>(), &by), (expected, proof), "{found}");
+        let (steps, by) = actions_and_proof(&plan, &registered);
+        assert_eq!((steps.iter().map(String::as_str).collect::<Vec<_>>(), &by), (expected, proof), "{registered}");
     }
 }
 
-/// A plan of the failover, while the group keeps these facts.
-fn failover_with(facts: &Value) -> Plan {
-    planned_with(facts.as_object().cloned().into_iter().flatten().collect(), "failover.yaml", &[])
+/// Plans the failover with the given stored facts.
+fn failover_with(facts: &Value) -> ExecutionPlan {
+    plan_with_facts(facts.as_object().cloned().into_iter().flatten().collect(), "failover.yaml", &[])
 }
 
-/// Both hosts had lost power. The old primary came back alone, was promoted and took writes. When it was lost again, the
-/// standby took over without them, because commits had once waited for it.
+/// Regression test: both hosts lost power. The old primary came back alone, was promoted and accepted writes.
+///
+/// When it failed again, the standby took over without those writes, because the stored proof still said that
+/// replication was synchronous.
 #[test]
-fn commits_that_waited_before_a_promotion_prove_nothing_after_it() {
+fn sync_replication_proof_is_invalid_after_promotion() {
     let waited = |timeline: u32, standby: &str| json!({ "system": "7", "timeline": timeline, "standbys": [standby] });
     let (before, now) = (waited(1, "pg2"), waited(2, "pg2"));
     let promoted = json!({ "role": "primary", "system": "7", "timeline": 2, "wal": null });
@@ -191,37 +201,39 @@ fn commits_that_waited_before_a_promotion_prove_nothing_after_it() {
         (json!({ "synchronous": before, "waited": to_be_promoted }), &Value::Null),
         (json!({ "synchronous": before, "waited": null }), &Value::Null),
         (json!({ "waited": promoted }), &Value::Null),
-        // The role has moved since, and the run ended before it could keep anything.
+        // The primary changed after these facts were stored, and that run ended before it could update them.
         (json!({ "synchronous": before, "waited": waited(1, "pg1") }), &Value::Null),
         (json!({ "synchronous": own, "waited": own }), &own),
-        // The same, and the present primary is a member that was added after commits had begun to wait.
+        // The stored facts refer to another primary. The current primary was added after synchronous replication was
+        // enabled.
         (json!({ "synchronous": of_another, "waited": of_another }), &Value::Null),
-        // These groups have no other fact from the version before.
+        // Groups from the previous version have only the `synchronous` fact.
         (json!({ "synchronous": before }), &before),
         (json!({ "synchronous": waited(1, "pg1") }), &Value::Null),
     ] {
         let host_is_lost = json!({ "stopped": null, "complete": null, "rest": null });
-        assert_eq!(&done_where(&failover_with(&facts), &host_is_lost).1, proof, "{facts}");
+        assert_eq!(&actions_and_proof(&failover_with(&facts), &host_is_lost).1, proof, "{facts}");
     }
 }
 
 #[test]
-fn each_promotion_ends_the_proof_that_commits_waited() {
+fn every_promotion_invalidates_sync_replication_proof() {
     for file in ["switchover.yaml", "switch-site.yaml", "patch.yaml", "failover.yaml", "force.yaml", "start.yaml"] {
-        let plan = planned(file, &[]);
-        let steps: Vec<&Step> = plan.steps().collect();
-        let promotes = steps.iter().position(|step| told(step).contains("promote")).expect("a promotion");
-        // Once the role has moved, the proof names the new primary, and counts no more. If the role stays, only the fact
-        // can say that, and the server must not take a write before.
-        let moves = steps[..promotes].iter().any(|step| told(step) == "transfer");
+        let plan = plan_shipped(file, &[]);
+        let steps: Vec<&PlanStep> = plan.steps().collect();
+        let promotes = steps.iter().position(|step| describe_step(step).contains("promote")).expect("a promotion");
+        // A role transfer invalidates the proof of synchronous replication, because the primary changes. Without a
+        // transfer, a step must update the stored fact before the server accepts writes.
+        let moves = steps[..promotes].iter().any(|step| describe_step(step) == "transfer");
         let ends = if moves { &steps[promotes..=promotes] } else { &steps[..promotes] };
         assert!(ends.iter().any(|step| step.keep.as_deref() == Some("waited")), "{file}");
     }
 }
 
-/// The old primary was started as a standby to send its remaining WAL, so a start alone does not restore it.
+/// The failover restarted the old primary as a standby to send its remaining WAL. The rollback must therefore promote
+/// it, not just start it.
 #[test]
-fn failover_rollback_promotes_the_old_primary() {
+fn failover_rollback_promotes_old_primary() {
     let dead = json!({ "role": "dead", "wal": 100 });
     for facts in [json!({}), json!({ "synchronous": { "timeline": 1, "standbys": ["pg2"] } })] {
         let plan = failover_with(&facts);

@@ -1,43 +1,45 @@
-//! `refuse`: the plan contains what must hold before there is a run, with its values. What cannot
-//! be known by then is reported.
+//! Tests `refuse`: the plan contains the preflight checks with their values resolved. A check that depends on run-time
+//! values is an error.
 
 use std::collections::BTreeMap;
 
-use baton_model::plan::{Plan, Refusal};
-use baton_planner::{Request, plan};
+use baton_model::plan::{BlockingPrecheck, ExecutionPlan};
+use baton_planner::{PlanRequest, plan};
 
-use crate::{refusal, request, situation, the_group, the_runbook};
+use crate::{describe_result, group_state, request, test_group, test_runbook};
 
-fn planned(prechecks: &str) -> Result<Plan, baton_model::outcome::Fault> {
+fn plan_prechecks(prechecks: &str) -> Result<ExecutionPlan, baton_model::outcome::Fault> {
     let text = format!("runbook: move\nprechecks:\n{prechecks}\nsteps:\n  - confirm: Go on\n");
-    plan(&the_group(), &the_runbook(&text), &situation(), &Request { inputs: BTreeMap::new(), ..request() })
+    plan(&test_group(), &test_runbook(&text), &group_state(), &PlanRequest { inputs: BTreeMap::new(), ..request() })
 }
 
-fn refusals(plan: &Plan) -> Vec<Option<Refusal>> {
+fn refusals(plan: &ExecutionPlan) -> Vec<Option<BlockingPrecheck>> {
     plan.steps().map(|step| step.refusal.clone()).collect()
 }
 
 #[test]
-fn a_precheck_that_refuses_the_start_says_so_in_the_plan_with_its_values_filled_in() {
+fn blocking_precheck_message_is_evaluated_in_plan() {
     let step = "  - on: pom\n    service.stopped: { name: POM }\n";
-    let plain = planned(step).expect("a plan");
+    let plain = plan_prechecks(step).expect("a plan");
     assert_eq!(refusals(&plain), [None, None]);
-    let refusing = planned(&format!("{step}    refuse: Stop ${{vars.service}} of ${{group.name}}\n    guard: runs\n"));
+    let refusing =
+        plan_prechecks(&format!("{step}    refuse: Stop ${{vars.service}} of ${{group.name}}\n    guard: runs\n"));
     let refusing = refusing.expect("a plan");
-    let refusal = Refusal { remedy: "Stop POM of pom".to_owned(), guard: Some("runs".to_owned()) };
+    let refusal = BlockingPrecheck { remedy: "Stop POM of pom".to_owned(), guard: Some("runs".to_owned()) };
     assert_eq!(refusals(&refusing), [Some(refusal), None]);
     assert_ne!(plain.stages, refusing.stages);
-    let left_out = planned(&format!("{step}    refuse: Stop it\n    when: vars.service == 'other'\n")).expect("a plan");
-    assert_eq!(refusals(&left_out), [None, None]);
+    let skipped =
+        plan_prechecks(&format!("{step}    refuse: Stop it\n    when: vars.service == 'other'\n")).expect("a plan");
+    assert_eq!(refusals(&skipped), [None, None]);
 }
 
 #[test]
-fn the_guard_of_a_refusal_can_be_overridden_and_no_other() {
+fn blocking_precheck_is_overridden_only_by_its_guard_name() {
     let text = "runbook: move\nprechecks:\n  - on: pom\n    service.stopped: { name: POM }\n    refuse: Stop it\n    guard: runs\nsteps:\n  - confirm: Go on\n";
     let with = |guard: &str| {
         let overrides = BTreeMap::from([(guard.to_owned(), "tonight".to_owned())]);
-        let request = Request { inputs: BTreeMap::new(), overrides, ..request() };
-        refusal(plan(&the_group(), &the_runbook(text), &situation(), &request))
+        let request = PlanRequest { inputs: BTreeMap::new(), overrides, ..request() };
+        describe_result(plan(&test_group(), &test_runbook(text), &group_state(), &request))
     };
     assert!(with("runs").starts_with("planned: "), "{}", with("runs"));
     let other = with("run");
@@ -45,15 +47,18 @@ fn the_guard_of_a_refusal_can_be_overridden_and_no_other() {
 }
 
 #[test]
-fn what_is_looked_at_before_the_run_cannot_depend_on_what_the_run_finds() {
-    let look = "  - on: old.database\n    service.running: { name: POM }\n    register: found\n";
+fn blocking_precheck_cannot_use_results_of_earlier_steps() {
+    let register_step = "  - on: old.database\n    service.running: { name: POM }\n    register: found\n";
     let dependent = [
         "    service.stopped: { name: \"${found.name}\" }\n    refuse: Stop it\n",
         "    service.stopped: { name: POM }\n    refuse: Stop ${found.name}\n",
         "    service.stopped: { name: POM }\n    refuse: Stop it\n    when: found.up\n",
     ];
     for step in dependent {
-        let told = refusal(planned(&format!("{look}  - on: pom\n{step}")));
-        assert!(told.starts_with("BTN-0137") && told.contains("cannot depend on what earlier steps find"), "{told}");
+        let message = describe_result(plan_prechecks(&format!("{register_step}  - on: pom\n{step}")));
+        assert!(
+            message.starts_with("BTN-0137") && message.contains("cannot use results of earlier steps"),
+            "{message}"
+        );
     }
 }

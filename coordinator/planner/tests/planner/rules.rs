@@ -1,11 +1,11 @@
-//! `target` and `require`: a refusal has the runbook's own sentence, the values that were seen, and the remedy.
+//! Tests `target` and `require` rules: errors include the runbook's message, the observed values and the remedy.
 
 use std::collections::BTreeMap;
 
-use baton_model::{group::Group, parse::parse_group, plan::Kind};
-use baton_planner::{Request, Situation, plan};
+use baton_model::{group::Group, parse::parse_group, plan::RunbookKind};
+use baton_planner::{GroupPlanningState, PlanRequest, plan};
 
-use crate::{refusal, request, situation, the_group, the_runbook, with};
+use crate::{describe_result, group_state, plan_steps, request, test_group, test_runbook};
 
 const SITES: &str = "group: pom
 members:
@@ -45,85 +45,90 @@ fn sites() -> Group {
     parse_group("pom.yaml", SITES).unwrap_or_else(|faults| panic!("{faults:#?}"))
 }
 
-fn asked(text: &str, change: impl Fn(&mut Request, &mut Situation)) -> String {
-    let (mut request, mut situation) = (Request { inputs: BTreeMap::new(), ..request() }, situation());
-    situation.standings.clear();
+fn plan_outcome(text: &str, change: impl Fn(&mut PlanRequest, &mut GroupPlanningState)) -> String {
+    let (mut request, mut situation) = (PlanRequest { inputs: BTreeMap::new(), ..request() }, group_state());
+    situation.member_statuses.clear();
     change(&mut request, &mut situation);
-    refusal(plan(&sites(), &the_runbook(text), &situation, &request))
+    describe_result(plan(&sites(), &test_runbook(text), &situation, &request))
 }
 
-fn inside() -> String {
+fn same_site_runbook() -> String {
     INSIDE.replace("    GUARD\n", "")
 }
 
 #[test]
-fn a_target_in_another_site_is_refused_with_every_candidate_and_why_it_is_out() {
-    let told = asked(&inside(), |request, _| request.to = "db3".parse().ok());
-    let out = "db3 (out: the database moves inside one data centre; db3 is in west, db1 in east)";
-    // A member without a site is out too, and the refusal says what is missing.
+fn target_in_other_site_is_rejected_with_candidate_list() {
+    let message = plan_outcome(&same_site_runbook(), |request, _| request.to = "db3".parse().ok());
+    let ineligible = "db3 (ineligible: the database moves inside one data centre; db3 is in west, db1 in east)";
+    // A member without a site is also ineligible, and the error shows the missing value.
     let unsited =
-        "db4 (out: it does not hold that candidate.site == old.site; candidate.site is null, old.site is \"east\")";
+        "db4 (ineligible: condition not met: candidate.site == old.site; candidate.site is null, old.site is \"east\")";
     assert_eq!(
-        told,
+        message,
         format!(
-            "BTN-0133 db3 cannot become primary: the database moves inside one data centre; db3 is in west, db1 in east; candidates: db1 (out: it is primary already (epoch 4)), db2 (eligible), {out}, {unsited}. Choose another member with --to."
+            "BTN-0133 db3 cannot become primary: the database moves inside one data centre; db3 is in west, db1 in east; candidates: db1 (ineligible: it is already primary (epoch 4)), db2 (eligible), {ineligible}, {unsited}. Choose another member with --to."
         )
     );
     // Only one of the four members is left, so the operator need not name it.
-    assert!(asked(&inside(), |_, _| {}).contains("moves from db1 to db2 "));
-    let none = asked(&inside(), |_, situation| {
-        situation.standings.insert("db2".parse().expect("a name"), "detached since pom-3 (paused)".to_owned());
+    assert!(plan_outcome(&same_site_runbook(), |_, _| {}).contains("moves from db1 to db2 "));
+    let none = plan_outcome(&same_site_runbook(), |_, situation| {
+        situation
+            .member_statuses
+            .insert("db2".parse().expect("a name"), crate::unavailable("detached since pom-3 (paused)"));
     });
     assert_eq!(
         none,
         format!(
-            "BTN-0134 no member of pom can become primary: db1 (out: it is primary already (epoch 4)), db2 (out: it is detached since pom-3 (paused)), {out}, {unsited}. Bring one back with its rejoin runbook, or name one with --to."
+            "BTN-0134 no member of pom can become primary: db1 (ineligible: it is already primary (epoch \
+             4)), db2 (ineligible: it is detached since pom-3 (paused)), {ineligible}, {unsited}. Bring a member \
+             back with its rejoin runbook, or choose one with --to."
         )
     );
 }
 
 #[test]
-fn a_rule_is_overridden_by_its_name_with_a_reason_and_one_without_a_name_never() {
+fn rule_override_requires_guard_name_and_reason() {
     let guarded = INSIDE.replace("GUARD", "guard: other-site");
     let to = |over: &'static [(&str, &str)]| {
-        move |request: &mut Request, _: &mut Situation| {
+        move |request: &mut PlanRequest, _: &mut GroupPlanningState| {
             request.to = "db3".parse().ok();
-            for (guard, why) in over {
-                request.overrides.insert((*guard).to_owned(), (*why).to_owned());
+            for (guard, reason) in over {
+                request.overrides.insert((*guard).to_owned(), (*reason).to_owned());
             }
         }
     };
-    let refused = asked(&guarded, to(&[]));
+    let refused = plan_outcome(&guarded, to(&[]));
     assert!(
         refused.ends_with("Choose another member with --to, or override with --override other-site=REASON."),
         "{refused}"
     );
-    assert!(asked(&guarded, to(&[("other-site", "the east is flooded")])).contains("moves from db1 to db3 "));
+    assert!(plan_outcome(&guarded, to(&[("other-site", "the east is flooded")])).contains("moves from db1 to db3 "));
     assert_eq!(
-        asked(&guarded, to(&[("other-site", " ")])),
-        "BTN-0138 overriding other-site needs a reason. Override with --override GUARD=REASON."
+        plan_outcome(&guarded, to(&[("other-site", " ")])),
+        "BTN-0138 overriding other-site requires a reason. Override a safety check with --override GUARD=REASON."
     );
-    // The guard belongs to this runbook. A runbook that does not define it does not accept the override.
+    // An override name is defined per runbook, so another runbook rejects it.
     assert_eq!(
-        asked(&inside(), to(&[("other-site", "hurry")])),
-        "BTN-0138 there is no guard \"other-site\" to override (there are window, detached, lease, moved, standby, moves). Override with --override GUARD=REASON."
+        plan_outcome(&same_site_runbook(), to(&[("other-site", "hurry")])),
+        "BTN-0138 cannot override unknown safety check \"other-site\" (valid checks: window, detached, \
+         lease, moved, standby, moves). Override a safety check with --override GUARD=REASON."
     );
 }
 
 #[test]
-fn what_a_runbook_requires_is_refused_all_at_once_with_what_was_seen() {
+fn unmet_requirements_are_reported_together_with_values() {
     let with = |servers: &'static str| {
-        move |request: &mut Request, _: &mut Situation| {
+        move |request: &mut PlanRequest, _: &mut GroupPlanningState| {
             request.inputs.insert("active_servers".to_owned(), servers.to_owned());
         }
     };
-    assert!(asked(&inside(), with("chat1")).starts_with("planned: "));
+    assert!(plan_outcome(&same_site_runbook(), with("chat1")).starts_with("planned: "));
     assert_eq!(
-        asked(&inside(), with("chat1, chat2")),
-        "BTN-0139 runbook move cannot start; its requirements are not met: active servers must be in east, where db2 is (input.active_servers.all(s, s in hosts && hosts[s].site == new.site); input.active_servers is [\"chat1\",\"chat2\"], new.site is \"east\"). Ask for something else; this cannot be overridden."
+        plan_outcome(&same_site_runbook(), with("chat1, chat2")),
+        "BTN-0139 runbook move cannot start; its requirements are not met: active servers must be in east, where db2 is (input.active_servers.all(s, s in hosts && hosts[s].site == new.site); input.active_servers is [\"chat1\",\"chat2\"], new.site is \"east\"). Change the request; this cannot be overridden."
     );
-    let stopped = inside().replace("moves: true", "moves: false");
-    let both = asked(&stopped, with("chat9"));
+    let stopped = same_site_runbook().replace("moves: true", "moves: false");
+    let both = plan_outcome(&stopped, with("chat9"));
     assert!(
         both.contains("where db2 is (")
             && both.contains("; nothing moves now (")
@@ -131,24 +136,24 @@ fn what_a_runbook_requires_is_refused_all_at_once_with_what_was_seen() {
         "{both}"
     );
     assert!(
-        asked(&stopped, with(""))
-            .ends_with("vars.moves is false). Ask for something else, or override with --override moves=REASON.")
+        plan_outcome(&stopped, with(""))
+            .ends_with("vars.moves is false). Change the request, or override with --override moves=REASON.")
     );
-    let overridden = asked(&stopped, |request, _| {
+    let overridden = plan_outcome(&stopped, |request, _| {
         request.overrides.insert("moves".to_owned(), "the manager said so".to_owned());
     });
     assert!(overridden.starts_with("planned: "), "{overridden}");
-    let silly = asked(&inside().replace("vars.moves\n", "vars.moves.deeper\n"), |_, _| {});
+    let invalid = plan_outcome(&same_site_runbook().replace("vars.moves\n", "vars.moves.deeper\n"), |_, _| {});
     assert!(
-        silly.starts_with(
-            "BTN-0139 runbook move cannot start; its requirements are not met: the rule in line 9 has no answer: "
+        invalid.starts_with(
+            "BTN-0139 runbook move cannot start; its requirements are not met: cannot evaluate the rule on line 9: "
         ),
-        "{silly}"
+        "{invalid}"
     );
 }
 
 #[test]
-fn what_can_lose_data_is_planned_only_where_the_runbook_is_forced() {
+fn data_loss_action_requires_forced_runbook() {
     let text = "runbook: move
 kind: forced
 steps:
@@ -159,35 +164,37 @@ steps:
     mssql.ag.force_failover: { connection: { host: a, user: b, password: c }, group: ag, replicas: [], accepted: [] }
 ";
     let read = baton_model::parse::parse_runbook("move.yaml", text);
-    // The parameters do not matter here. If the catalogue demands others, the action is put in by hand.
+    // The parameters are irrelevant here. If the action catalog rejects them, the action name is patched in below.
     let mut runbook = read.unwrap_or_else(|_| {
-        the_runbook(&text.replace("mssql.ag.force_failover: { connection: { host: a, user: b, password: c }, group: ag, replicas: [], accepted: [] }", "service.stop: { name: POM }"))
+        test_runbook(&text.replace("mssql.ag.force_failover: { connection: { host: a, user: b, password: c }, group: ag, replicas: [], accepted: [] }", "service.stop: { name: POM }"))
     });
     for block in &mut runbook.steps {
-        let baton_model::runbook::Block::One(step) = block else { continue };
-        if let baton_model::runbook::WorkDefinition::Action(action) = &mut step.work {
+        let baton_model::runbook::RunbookStepGroup::One(step) = block else { continue };
+        if let baton_model::runbook::StepOperationDefinition::Action(action) = &mut step.work {
             action.name = "mssql.ag.force_failover".to_owned();
         }
     }
-    let request = Request { inputs: BTreeMap::new(), ..request() };
-    let forced = refusal(plan(&the_group(), &runbook, &situation(), &request));
+    let request = PlanRequest { inputs: BTreeMap::new(), ..request() };
+    let forced = describe_result(plan(&test_group(), &runbook, &group_state(), &request));
     assert!(forced.starts_with("planned: "), "{forced}");
-    for kind in [Kind::Planned, Kind::Maintenance] {
-        // The planner refuses it even if the parser has let it through, because of an older file or a defect.
+    for kind in [RunbookKind::Planned, RunbookKind::Maintenance] {
+        // The planner rejects it even if the parser accepted it, because of an older file or a bug.
         runbook.kind = kind;
         assert_eq!(
-            refusal(plan(&the_group(), &runbook, &situation(), &request)),
-            "BTN-0152 runbook move, line 5, step \"Force\": mssql.ag.force_failover can lose data, and the runbook is not forced. Write kind: forced into the runbook, apply it and start it with \"baton failover GROUP\"; or fail over without loss."
+            describe_result(plan(&test_group(), &runbook, &group_state(), &request)),
+            "BTN-0152 runbook move, line 5, step \"Force\": mssql.ag.force_failover can lose data and is \
+             only allowed in a forced runbook. Set kind: forced in the runbook, apply it and start it with \
+             \"baton failover GROUP\"; or use a failover without data loss."
         );
     }
 }
 
 #[test]
-fn a_detached_member_is_a_target_where_the_runbook_brings_it_back_first_and_a_lost_one_is_not() {
-    let returning = |standing: &'static str, steps: &str| {
-        let text = inside().replace("  - role.transfer", &format!("{steps}  - role.transfer"));
-        asked(&text, move |_, situation| {
-            situation.standings.insert("db2".parse().expect("a name"), standing.to_owned());
+fn detached_member_is_eligible_only_if_runbook_rejoins_it() {
+    let returning = |status: &'static str, steps: &str| {
+        let text = same_site_runbook().replace("  - role.transfer", &format!("{steps}  - role.transfer"));
+        plan_outcome(&text, move |_, situation| {
+            situation.member_statuses.insert("db2".parse().expect("a name"), crate::unavailable(status));
         })
     };
     let rejoined = "  - role.rejoined: { member: \"${new.name}\" }\n";
@@ -199,18 +206,19 @@ fn a_detached_member_is_a_target_where_the_runbook_brings_it_back_first_and_a_lo
 }
 
 #[test]
-fn a_runbook_that_makes_the_primary_a_standby_is_refused_before_it_touches_a_host() {
+fn rejoining_current_primary_is_rejected_at_planning() {
     let back = |member: &str| format!("  - role.rejoined: {{ member: {member} }}\n");
     let refused = |step: u8, member: &str| {
         format!(
-            "BTN-0139 runbook move cannot start: step {step} makes {member} a standby again, and {member} is primary then. Name another member."
+            "BTN-0139 runbook move cannot start: step {step} would rejoin {member} as a standby while \
+             {member} is primary. Choose another member."
         )
     };
-    let moved = |member: &str| with(&format!("  - role.transfer: {{}}\n{}", back(member)));
-    assert_eq!(with(&back("db1")), refused(1, "db1"));
-    assert!(with(&back("db2")).starts_with("planned: "));
+    let moved = |member: &str| plan_steps(&format!("  - role.transfer: {{}}\n{}", back(member)));
+    assert_eq!(plan_steps(&back("db1")), refused(1, "db1"));
+    assert!(plan_steps(&back("db2")).starts_with("planned: "));
     assert_eq!(moved("db2"), refused(2, "db2"));
     assert!(moved("db1").starts_with("planned: "));
     let never = "  - { when: \"false\", role.rejoined: { member: db1 } }\n";
-    assert!(with(never).starts_with("planned: "));
+    assert!(plan_steps(never).starts_with("planned: "));
 }

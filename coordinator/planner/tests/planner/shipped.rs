@@ -1,4 +1,4 @@
-//! Shipped runbooks, planned for groups for which they were not written.
+//! Plans the shipped Horizon DaaS runbooks, including for groups that they were not written for.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,20 +10,21 @@ use baton_model::{
     group::Group,
     outcome::Fault,
     parse::{parse_group, parse_runbook},
-    plan::{Condition, OnFailure, Plan, Step, Work},
-    time::Span,
+    plan::{ExecutionPlan, PlanStep, StepCondition, StepFailurePolicy, StepOperation},
+    time::TimeSpan,
 };
-use baton_planner::{Request, Situation, plan};
+use baton_planner::{GroupPlanningState, PlanRequest, plan};
 use serde_json::json;
 
-use crate::{refusal, request, situation};
+use crate::{describe_result, group_state, request};
 
 fn shipped(file: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks/horizon-daas").join(file);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// A shipped group of appliances after a failover to `b`. With `third` it has one more appliance.
+/// Returns a shipped appliance group as it is after a failover to member `b`. If `third` is true, the group has a third
+/// appliance.
 fn appliances(file: &str, third: bool) -> Group {
     let mut text = shipped(file);
     if third {
@@ -38,52 +39,56 @@ fn appliances(file: &str, third: bool) -> Group {
 
 type Inputs<'a> = &'a [(&'a str, &'a str)];
 
-fn planned(runbook: &str, group: &Group, inputs: Inputs<'_>) -> Result<Plan, Fault> {
+fn plan_shipped(runbook: &str, group: &Group, inputs: Inputs<'_>) -> Result<ExecutionPlan, Fault> {
     let runbook = parse_runbook(runbook, &shipped(runbook)).unwrap_or_else(|faults| panic!("{runbook}: {faults:#?}"));
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let request = Request { runbook: runbook.name.clone(), inputs, ..request() };
-    // The fact that the failover has kept.
+    let request = PlanRequest { runbook: runbook.name.clone(), inputs, ..request() };
+    // The `evidence` fact stands for the value that an earlier failover stored.
     let facts = BTreeMap::from([("evidence".to_owned(), json!({}))]);
-    let situation =
-        Situation { primary: "b".parse().expect("a name"), standings: BTreeMap::new(), facts, ..situation() };
+    let situation = GroupPlanningState {
+        primary: "b".parse().expect("a name"),
+        member_statuses: BTreeMap::new(),
+        facts,
+        ..group_state()
+    };
     plan(group, &runbook, &situation, &request)
 }
 
-/// The runbooks assume that the group's other member has failed. With two others, the first would
-/// lose its replication whether it has failed or not.
+/// These runbooks assume two appliances, one of which has failed. With three, a healthy appliance could lose its
+/// replication.
 #[test]
-fn a_third_appliance_is_never_taken_for_the_failed_one() {
+fn two_appliance_runbooks_reject_group_with_three_appliances() {
     let cases: [(&str, &str, Inputs<'_>); 3] = [
         ("promote-provider.yaml", "group-provider.yaml", &[]),
         ("promote-tenant.yaml", "group-tenant.yaml", &[("provider", "sp-a")]),
         ("rejoin.yaml", "group-provider.yaml", &[("member", "a")]),
     ];
     for (runbook, group, input) in cases {
-        let told = refusal(planned(runbook, &appliances(group, false), input));
-        assert!(told.starts_with("planned: "), "{runbook} with two appliances: {told}");
-        let told = refusal(planned(runbook, &appliances(group, true), input));
-        assert!(told.starts_with("BTN-0139 "), "{runbook} with three appliances: {told}");
-        assert!(told.contains(r#"has 3 members, ["a","b","c"]"#), "{runbook}: {told}");
-        assert!(told.contains("Leave b and the "), "what to do, {runbook}: {told}");
+        let message = describe_result(plan_shipped(runbook, &appliances(group, false), input));
+        assert!(message.starts_with("planned: "), "{runbook} with two appliances: {message}");
+        let message = describe_result(plan_shipped(runbook, &appliances(group, true), input));
+        assert!(message.starts_with("BTN-0139 "), "{runbook} with three appliances: {message}");
+        assert!(message.contains(r#"has 3 members, ["a","b","c"]"#), "{runbook}: {message}");
+        assert!(message.contains("Keep only b and the "), "what to do, {runbook}: {message}");
     }
 }
 
-/// Its replication schema or its data would be lost.
+/// Overwriting a healthy appliance would destroy its replication schema or its data.
 #[test]
-fn no_appliance_that_is_well_is_promoted_from_or_replaced() {
+fn promote_and_rejoin_runbooks_refuse_to_overwrite_healthy_appliance() {
     let provider = appliances("group-provider.yaml", false);
-    let told = refusal(planned("rejoin.yaml", &provider, &[("member", "b")]));
+    let message = describe_result(plan_shipped("rejoin.yaml", &provider, &[("member", "b")]));
     assert!(
-        told.starts_with("BTN-0139 ") && told.contains("b is the primary, and its data would be replaced"),
-        "{told}"
+        message.starts_with("BTN-0139 ") && message.contains("b is the primary, and its data would be replaced"),
+        "{message}"
     );
     let tenant = appliances("group-tenant.yaml", false);
     let cases: [(&str, &Group, Inputs<'_>, &str); 2] = [
-        ("promote-provider.yaml", &provider, &[], "as table appliance does"),
-        ("promote-tenant.yaml", &tenant, &[("provider", "sp-a")], "the provider's present primary"),
+        ("promote-provider.yaml", &provider, &[], "Use the host names from table appliance"),
+        ("promote-tenant.yaml", &tenant, &[("provider", "sp-a")], "the provider's current primary"),
     ];
     for (runbook, group, inputs, wrong_names) in cases {
-        let plan = planned(runbook, group, inputs).expect("a plan");
+        let plan = plan_shipped(runbook, group, inputs).expect("a plan");
         let remedies: Vec<&str> =
             plan.steps().filter_map(|step| Some(step.refusal.as_ref()?.remedy.as_str())).collect();
         let [healthy, names] = remedies[..] else { panic!("{runbook}: {remedies:?}") };
@@ -91,28 +96,29 @@ fn no_appliance_that_is_well_is_promoted_from_or_replaced() {
     }
 }
 
-/// A provider has no av-manager unless its group says so.
+/// A service provider appliance has the av-manager service only if its group file lists it.
 #[test]
-fn av_setup_runs_only_where_av_manager_is() {
+fn av_setup_step_is_skipped_without_av_manager_service() {
     let of_services = |services: &str| {
         let text = shipped("group-provider.yaml").replace("[dtService, av-manager, diagnose]", services);
         let group = parse_group("group.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
-        let plan = planned("enable-writes.yaml", &group, &[]).expect("a plan");
+        let plan = plan_shipped("enable-writes.yaml", &group, &[]).expect("a plan");
         let step = plan.steps().find(|step| step.name.starts_with("Run av-setup")).expect("it is a step");
-        !matches!(step.condition, Condition::Never(_))
+        !matches!(step.condition, StepCondition::Never(_))
     };
     assert_eq!(["[dtService]", "[dtService, av-manager]"].map(of_services), [false, true]);
 }
 
-/// Otherwise a wrong port would be found when everything is down and the role cannot move back.
+/// Without this precheck, a wrong port would only be noticed during the outage, when rollback is no longer possible.
 #[test]
-fn a_switchover_of_appliances_asks_first_for_what_it_waits_for_at_its_end() {
+fn appliance_switchover_prechecks_services_it_later_waits_for() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
-        let plan = planned("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
+        let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         let services = |precheck: bool| -> BTreeSet<String> {
             let stages = plan.stages.iter().filter(|stage| stage.precheck == precheck);
             let steps = stages.flat_map(|stage| &stage.steps).filter(|step| step.refusal.is_some() == precheck);
-            let tasks = steps.flat_map(|step| if let Work::Act { tasks } = &step.work { &tasks[..] } else { &[] });
+            let tasks =
+                steps.flat_map(|step| if let StepOperation::Act { tasks } = &step.work { &tasks[..] } else { &[] });
             let asked = tasks.filter(|task| task.action == "service.running");
             asked.map(|task| format!("{} {}", task.host, task.params)).collect()
         };
@@ -121,10 +127,10 @@ fn a_switchover_of_appliances_asks_first_for_what_it_waits_for_at_its_end() {
     }
 }
 
-/// The agent ends a start that takes too long, and the half-started service with it. The next
-/// attempt would end the same way.
+/// On timeout the agent kills the start command and the half-started service. The timeout must be long, because a retry
+/// would time out too.
 #[test]
-fn a_slow_appliance_has_the_time_to_start_its_services() {
+fn appliance_service_start_has_ten_minute_timeout() {
     let cases: [(&str, Inputs<'_>); 5] = [
         ("enable-writes.yaml", &[]),
         ("promote-provider.yaml", &[]),
@@ -133,43 +139,43 @@ fn a_slow_appliance_has_the_time_to_start_its_services() {
         ("switchover.yaml", &[]),
     ];
     for (runbook, inputs) in cases {
-        let plan = planned(runbook, &appliances("group-tenant.yaml", false), inputs).expect("a plan");
-        let starts = |step: &&Step| match &step.work {
-            Work::Act { tasks } => tasks.iter().any(|task| task.action == "service.start"),
+        let plan = plan_shipped(runbook, &appliances("group-tenant.yaml", false), inputs).expect("a plan");
+        let starts = |step: &&PlanStep| match &step.work {
+            StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == "service.start"),
             _ => false,
         };
-        let times: BTreeSet<Span> = plan.steps().filter(starts).map(|step| step.timeout).collect();
-        assert_eq!(times, BTreeSet::from([Span::from_secs(600)]), "{runbook}");
+        let times: BTreeSet<TimeSpan> = plan.steps().filter(starts).map(|step| step.timeout).collect();
+        assert_eq!(times, BTreeSet::from([TimeSpan::from_secs(600)]), "{runbook}");
     }
 }
 
-/// Nobody is served from the first stop until the services run again.
+/// Parallel edits shorten the outage, which lasts from the first service stop until the services are running again.
 #[test]
-fn a_switchover_of_appliances_writes_all_files_at_once() {
+fn appliance_switchover_edits_files_in_parallel() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
-        let plan = planned("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
+        let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         let steps = plan.stages.iter().filter(|stage| !stage.precheck).map(|stage| stage.steps.len());
         let files = if group == "group-tenant.yaml" { 4 } else { 2 };
-        // Services stop in their order; files; the origin and the role move; services start; their pages; the proof.
+        // Stages: ordered service stops, file edits, origin move, role transfer, service starts, HTTP checks, final
+        // verification.
         assert_eq!(steps.collect::<Vec<_>>(), [1, 1, 1, files, 1, 1, 1, 1, 1, 3, 1], "{group}");
     }
 }
 
-/// Otherwise a file that cannot be written would be found when everything is down and the role
-/// cannot move back.
+/// If the Slony origin moved first, an unwritable file would only be noticed when rollback is no longer possible.
 #[test]
-fn a_switchover_of_appliances_edits_their_files_while_it_can_still_go_back() {
+fn appliance_switchover_edits_files_before_moving_slony_origin() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
-        let plan = planned("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
+        let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         // For each edit, the number of hosts that get their old file back.
-        let edits = |steps: &[&Step]| -> Vec<usize> {
-            let is_edit = |work: &Work| match work {
-                Work::Act { tasks } => tasks.iter().any(|task| task.action == "file.properties"),
+        let edits = |steps: &[&PlanStep]| -> Vec<usize> {
+            let is_edit = |work: &StepOperation| match work {
+                StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == "file.properties"),
                 _ => false,
             };
             steps.iter().filter(|step| is_edit(&step.work)).map(|step| step.undo.len()).collect()
         };
-        let steps: Vec<&Step> = plan.steps().collect();
+        let steps: Vec<&PlanStep> = plan.steps().collect();
         let moves = steps.iter().position(|step| step.undo.iter().any(|task| task.action == "slony.move_set"));
         let (before, after) = steps.split_at(moves.expect("the origin moves"));
         let restored = edits(before);
@@ -178,31 +184,32 @@ fn a_switchover_of_appliances_edits_their_files_while_it_can_still_go_back() {
     }
 }
 
-/// The target may be lost after the databases were locked. Nobody could write then until a person had unlocked them.
+/// The target may be lost after the databases were locked. If the rollback needed the target's agent, writes would stay
+/// blocked until an operator unlocked the databases.
 #[test]
-fn an_aborted_switchover_takes_the_databases_back_by_the_old_primarys_own_agent() {
+fn switchover_rollback_moves_slony_set_using_old_primary_agent() {
     for group in ["group-provider.yaml", "group-tenant.yaml"] {
-        let plan = planned("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
+        let plan = plan_shipped("switchover.yaml", &appliances(group, false), &[]).expect("a plan");
         let back = plan.steps().flat_map(|step| &step.undo).find(|task| task.action == "slony.move_set");
         let back = back.expect("the origin moves back");
         assert_eq!(back.params["new_origin"]["name"].as_str(), Some(back.host.as_str()), "{group}");
     }
 }
 
-/// The failed appliance may be back, with databases that take writes. An abort must not let clients in there.
+/// The failed appliance may be back with writable databases. A rollback must not let clients connect to it.
 #[test]
-fn an_aborted_promotion_starts_dt_service_on_the_primary_alone() {
+fn promotion_rollback_starts_dt_service_only_on_primary() {
     let cases: [(&str, &str, Inputs<'_>); 2] = [
         ("promote-provider.yaml", "group-provider.yaml", &[]),
         ("promote-tenant.yaml", "group-tenant.yaml", &[("provider", "sp-a")]),
     ];
     for (runbook, group, inputs) in cases {
         let group = appliances(group, false);
-        let plan = planned(runbook, &group, inputs).expect("a plan");
+        let plan = plan_shipped(runbook, &group, inputs).expect("a plan");
         let hosts = |action: &str, undone: bool| -> BTreeSet<String> {
             let tasks = plan.steps().flat_map(|step| match &step.work {
                 _ if undone => &step.undo[..],
-                Work::Act { tasks } => &tasks[..],
+                StepOperation::Act { tasks } => &tasks[..],
                 _ => &[],
             });
             tasks.filter(|task| task.action == action).map(|task| task.host.to_string()).collect()
@@ -212,45 +219,46 @@ fn an_aborted_promotion_starts_dt_service_on_the_primary_alone() {
     }
 }
 
-/// The agent of the lost appliance may be silent while its services are alive.
+/// The lost appliance's agent may be unreachable while its services are still running.
 #[test]
-fn no_appliance_takes_over_while_the_lost_one_answers() {
-    let plan = planned("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");
-    let works: Vec<&Work> = plan.steps().map(|step| &step.work).collect();
+fn failover_verifies_old_appliance_is_unreachable_before_transfer() {
+    let plan = plan_shipped("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");
+    let works: Vec<&StepOperation> = plan.steps().map(|step| &step.work).collect();
     let proof = works.iter().position(|work| match work {
-        Work::ProveUnreachable { endpoints, .. } => {
+        StepOperation::ProveUnreachable { endpoints, .. } => {
             *endpoints == ["10.0.1.12:8080", "10.0.1.12:8081", "10.0.1.12:8082"]
         }
         _ => false,
     });
-    let transfer = works.iter().position(|work| matches!(work, Work::Transfer { .. }));
+    let transfer = works.iter().position(|work| matches!(work, StepOperation::Transfer { .. }));
     assert!(proof.is_some() && proof < transfer, "{proof:?} {transfer:?}");
 }
 
-/// The lost host may answer while its databases are down. Its slons do not start again then, and
-/// the abort halts there.
+/// The lost appliance may be reachable while its databases are down. The rollback then halts because its slon daemons
+/// cannot start, so the secondary must be started first.
 #[test]
-fn an_aborted_failover_brings_the_secondary_up_before_it_tries_the_lost_appliance() {
-    let plan = planned("enable-writes.yaml", &appliances("group-provider.yaml", false), &[]).expect("a plan");
-    let steps: Vec<&Step> = plan.steps().filter(|step| !matches!(step.condition, Condition::Never(_))).collect();
+fn failover_rollback_starts_secondary_before_lost_appliance() {
+    let plan = plan_shipped("enable-writes.yaml", &appliances("group-provider.yaml", false), &[]).expect("a plan");
+    let steps: Vec<&PlanStep> =
+        plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect();
     let undone = steps.iter().rev().flat_map(|step| &step.undo).filter(|task| task.action.ends_with(".start"));
     let hosts: Vec<&str> = undone.map(|task| task.host.as_str()).collect();
-    // Slons and three services on each. `b` is the lost appliance.
+    // Each appliance starts its slon daemons and three services. `sp-b` is the lost appliance.
     assert_eq!(hosts, [["sp-a"; 4], ["sp-b"; 4]].concat());
 }
 
 #[test]
-fn a_failover_for_good_changes_the_capabilities_where_they_are_kept() {
+fn permanent_failover_updates_capabilities_on_provider() {
     let (provider, tenant) = (appliances("group-provider.yaml", false), appliances("group-tenant.yaml", false));
-    let told = refusal(planned("enable-writes.yaml", &tenant, &[("permanent", "true")]));
-    assert!(told.starts_with("BTN-0139 ") && told.contains("-i provider=HOST"), "{told}");
+    let message = describe_result(plan_shipped("enable-writes.yaml", &tenant, &[("permanent", "true")]));
+    assert!(message.starts_with("BTN-0139 ") && message.contains("-i provider=HOST"), "{message}");
     let cases: [(&Group, Inputs<'_>, &[&str]); 3] = [
         (&provider, &[("permanent", "true")], &["sp-a"]),
         (&tenant, &[("permanent", "true"), ("provider", "sp-b")], &["sp-b"]),
         (&tenant, &[], &[]),
     ];
     for (group, inputs, expected) in cases {
-        let plan = planned("enable-writes.yaml", group, inputs).expect("a plan");
+        let plan = plan_shipped("enable-writes.yaml", group, inputs).expect("a plan");
         let hosts: Vec<&str> =
             plan.tasks().filter(|task| task.action == "sql.exec").map(|task| task.host.as_str()).collect();
         assert_eq!(hosts, expected, "{inputs:?}");
@@ -259,77 +267,79 @@ fn a_failover_for_good_changes_the_capabilities_where_they_are_kept() {
 
 /// The two runbooks change the same rows, so they must accept the same provider.
 #[test]
-fn promotion_and_permanent_failover_check_the_provider_alike() {
+fn promotion_and_permanent_failover_use_same_provider_checks() {
     let tenant = appliances("group-tenant.yaml", false);
     let checks = |runbook: &str, inputs: Inputs<'_>| -> Vec<String> {
-        let plan = planned(runbook, &tenant, inputs).expect("a plan");
+        let plan = plan_shipped(runbook, &tenant, inputs).expect("a plan");
         let queries = plan.tasks().filter(|task| task.params["sql"].to_string().contains("'promoted'"));
         queries.map(|task| format!("{} {}", task.params["sql"], task.params["expect"])).collect()
     };
-    // The third query asks the named provider again, and always holds.
+    // Only the first two queries are compared, because the third just re-reads the provider and always passes.
     let promotion = checks("promote-tenant.yaml", &[("provider", "sp-b")]);
     assert_eq!(checks("enable-writes.yaml", &[("permanent", "true"), ("provider", "sp-b")]), promotion[..2]);
 }
 
-/// The vendor's program leaves no mark. A check for one would fail when the role has moved and
-/// everything is down.
+/// The vendor's tool writes no marker file. Checking for one would fail after the role transfer, during the outage.
 #[test]
-fn a_mark_of_av_setup_is_looked_for_only_where_the_group_names_one() {
-    let looked_for = |vars: &str| {
+fn av_setup_marker_is_checked_only_when_configured() {
+    let marker_path = |vars: &str| {
         let text = shipped("group-tenant.yaml").replace("\nvars:\n", &format!("\nvars:\n{vars}"));
         let group = parse_group("group.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
-        let plan = planned("enable-writes.yaml", &group, &[]).expect("a plan");
+        let plan = plan_shipped("enable-writes.yaml", &group, &[]).expect("a plan");
         let step = plan.steps().find(|step| step.name.starts_with("Run av-setup")).expect("it is a step");
-        let Work::Act { tasks } = &step.work else { panic!("it asks nobody") };
+        let StepOperation::Act { tasks } = &step.work else { panic!("the step has no tasks") };
         tasks[0].params["unless"]["argv"].as_array().and_then(|argv| argv.last().cloned())
     };
-    assert_eq!(looked_for(""), None);
-    assert_eq!(looked_for("  av_setup_done: /var/av-setup.done\n"), Some(json!("/var/av-setup.done")));
+    assert_eq!(marker_path(""), None);
+    assert_eq!(marker_path("  av_setup_done: /var/av-setup.done\n"), Some(json!("/var/av-setup.done")));
 }
 
-/// Baton writes no password into Slony's paths. Slons that have it from nowhere else would not replicate afterwards.
+/// Baton writes no password into Slony's connection paths. A slon daemon that relies on a password in those paths would
+/// stop replicating.
 #[test]
-fn a_failover_says_whether_the_slons_take_their_password_from_the_paths() {
-    let plan = planned("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");
-    let name = "The slons log in without a password in Slony's paths";
+fn failover_precheck_warns_about_passwords_in_slony_paths() {
+    let plan = plan_shipped("enable-writes.yaml", &appliances("group-tenant.yaml", false), &[]).expect("a plan");
+    let name = "Check that Slony's paths contain no passwords";
     let step = plan.steps().find(|step| step.name == name).expect("it is asked");
-    assert!(step.id.is_precheck() && step.on_failure == OnFailure::Continue);
-    let Work::Act { tasks } = &step.work else { panic!("nobody is asked") };
+    assert!(step.id.is_precheck() && step.on_failure == StepFailurePolicy::Continue);
+    let StepOperation::Act { tasks } = &step.work else { panic!("the step has no tasks") };
     assert!(tasks[0].params["sql"].as_str().is_some_and(|sql| sql.contains(" _slony.sl_path ")));
 }
 
-/// The dump is made after the schema was dropped, and everything is down then.
+/// Disk space must be checked in advance, because the dump is taken during the outage, after the schema has been
+/// dropped.
 #[test]
-fn room_for_a_dump_is_looked_for_only_where_one_is_made_and_before_anything_stops() {
+fn dump_disk_space_is_prechecked_only_when_copying_database() {
     let group = appliances("group-tenant.yaml", false);
     let asked = |copy: &str| {
-        let plan = planned("enable-writes.yaml", &group, &[("copy_database", copy)]).expect("a plan");
-        let asks = |step: &&Step| match &step.work {
-            Work::Act { tasks } => tasks.iter().any(|task| task.action == "host.room"),
+        let plan = plan_shipped("enable-writes.yaml", &group, &[("copy_database", copy)]).expect("a plan");
+        let asks = |step: &&PlanStep| match &step.work {
+            StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == "host.room"),
             _ => false,
         };
-        let takes_place = |step: &&Step| !matches!(step.condition, Condition::Never(_));
+        let takes_place = |step: &&PlanStep| !matches!(step.condition, StepCondition::Never(_));
         plan.steps().filter(takes_place).find(asks).map(|step| step.id.is_precheck())
     };
     assert_eq!(["true", "false"].map(asked), [Some(true), None]);
 }
 
-/// Otherwise it would be found after the schema was dropped that the databases cannot be read.
+/// Without this check, unreadable databases would only be noticed after the schema was dropped.
 #[test]
-fn the_lost_appliances_databases_are_read_before_the_way_back_is_closed() {
+fn failover_verifies_databases_are_readable_before_dropping_schema() {
     let group = appliances("group-tenant.yaml", false);
-    let plan = planned("enable-writes.yaml", &group, &[("copy_database", "true")]).expect("a plan");
-    let steps: Vec<&Step> = plan.steps().filter(|step| !matches!(step.condition, Condition::Never(_))).collect();
-    let at = |is_it: &dyn Fn(&Step) -> bool| steps.iter().position(|step| is_it(step)).expect("it is a step");
-    let does = |step: &Step, action: &str| match &step.work {
-        Work::Act { tasks } => tasks.iter().any(|task| task.action == action),
+    let plan = plan_shipped("enable-writes.yaml", &group, &[("copy_database", "true")]).expect("a plan");
+    let steps: Vec<&PlanStep> =
+        plan.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_))).collect();
+    let at = |is_match: &dyn Fn(&PlanStep) -> bool| steps.iter().position(|step| is_match(step)).expect("it is a step");
+    let does = |step: &PlanStep, action: &str| match &step.work {
+        StepOperation::Act { tasks } => tasks.iter().any(|task| task.action == action),
         _ => false,
     };
     let order = [
-        at(&|step| step.id.is_precheck() && step.name == "The primary's databases can be read"),
+        at(&|step| step.id.is_precheck() && step.name == "Check that the primary's databases are readable"),
         at(&|step| does(step, "service.stop")),
         at(&|step| does(step, "slony.caught_up")),
-        at(&|step| matches!(step.work, Work::Transfer { .. })),
+        at(&|step| matches!(step.work, StepOperation::Transfer { .. })),
         at(&|step| does(step, "slony.drop")),
         at(&|step| does(step, "slony.copy")),
     ];

@@ -1,10 +1,10 @@
-//! An agent must be able to stop every exclusive component without help. A group for which that is
-//! impossible is refused when it is defined.
+//! An agent must be able to stop every exclusive component on its own. A group that makes this impossible is rejected
+//! when it is applied.
 
 use baton_model::{group::Group, parse::parse_group};
-use baton_planner::assign::{unproven, unstoppable};
+use baton_planner::assign::{unstoppable_components, unverifiable_stops};
 
-use crate::{GROUP, situation};
+use crate::{GROUP, group_state};
 
 const LEASE: &str = "lease: 10s\n";
 const PORT: &str = "{ tcp: { host: 127.0.0.1, port: 80 } }";
@@ -15,59 +15,72 @@ fn group(lease: &str, probe: &str, stop: &str) -> Group {
     group.unwrap_or_else(|faults| panic!("{faults:#?}"))
 }
 
-/// The faults of a group whose component has this `stop`.
-fn told(lease: &str, stop: &str) -> Vec<String> {
+/// Returns the errors for a group whose component has this `stop`.
+fn stop_errors(lease: &str, stop: &str) -> Vec<String> {
     let group = group(lease, PORT, stop);
-    unstoppable(&group, &situation()).into_iter().map(|(message, remedy)| format!("{message}; {remedy}")).collect()
+    unstoppable_components(&group, &group_state())
+        .into_iter()
+        .map(|(message, remedy)| format!("{message}; {remedy}"))
+        .collect()
 }
 
 #[test]
-fn a_stop_that_nobody_could_tell_of_is_refused_where_a_lease_waits_for_it() {
-    let blind = "{ exec.run: { argv: [/opt/web/stop] } }";
-    let refused = told(LEASE, blind);
+fn leased_group_rejects_stop_action_that_cannot_be_verified() {
+    let unchecked = "{ exec.run: { argv: [/opt/web/stop] } }";
+    let refused = stop_errors(LEASE, unchecked);
     assert_eq!(refused.len(), 3, "one for each host: {refused:?}");
     assert_eq!(
         refused[0],
-        "nobody could tell that web is stopped on pomdb1, and the role would never leave it; \
-         add unless or creates to the exec.run: a condition that holds once its processes have ended"
+        "Baton could not verify that component web is stopped on pomdb1, so the primary role could never \
+         move off that host; add unless or creates to the exec.run, with a condition that is true once the \
+         component's processes have exited"
     );
-    let taken = [
+    let accepted = [
         "{ exec.run: { argv: [/opt/web/stop], repeatable: true } }",
         "{ exec.run: { argv: [/opt/web/stop], unless: { argv: [/opt/web/is-stopped] } } }",
         "{ exec.run: { argv: [/opt/web/stop], creates: /run/web.stopped } }",
         "{ service.stop: { name: web } }",
     ];
-    for stop in taken {
-        assert_eq!(told(LEASE, stop), [""; 0], "{stop}");
+    for stop in accepted {
+        assert_eq!(stop_errors(LEASE, stop), [""; 0], "{stop}");
     }
-    assert_eq!(told("", blind), [""; 0], "without a lease nothing waits");
-    let proven = group(LEASE, "{ command: { argv: [/opt/web/ask], stopped: exit_code == 3 } }", blind);
-    assert!(unstoppable(&proven, &situation()).is_empty(), "its probe can tell");
+    assert_eq!(stop_errors("", unchecked), [""; 0], "without a lease nothing waits");
+    let proven = group(LEASE, "{ command: { argv: [/opt/web/ask], stopped: exit_code == 3 } }", unchecked);
+    assert!(unstoppable_components(&proven, &group_state()).is_empty(), "its probe can tell");
 }
 
 #[test]
-fn a_stop_without_a_value_on_a_host_is_refused() {
-    let refused = told("", "{ service.stop: { name: \"${host.vars.web}\" } }");
+fn stop_action_with_undefined_host_variable_is_rejected() {
+    let refused = stop_errors("", "{ service.stop: { name: \"${host.vars.web}\" } }");
     assert!(
-        refused[0].starts_with("what stops web on pomdb1 has no value there; give the host the variable"),
+        refused[0]
+            .starts_with("the stop action of component web cannot be resolved on host pomdb1; define the variable"),
         "{refused:?}"
     );
 }
 
-/// A vendor's script sends a request and ends. The server closes its port, and only then finishes its jobs.
+/// A closed port does not prove that a server has stopped: it may close the port first and finish its jobs afterwards.
 #[test]
-fn a_stop_whose_end_is_seen_by_a_port_alone_is_refused_unless_the_group_has_it_already() {
+fn new_stop_action_verified_only_by_port_is_rejected() {
     const STOP: &str = "{ exec.run: { argv: [/opt/web/stop], repeatable: true } }";
     for probe in [PORT, "{ http: { url: \"http://127.0.0.1/\" } }"] {
         let refused = group(LEASE, probe, STOP);
-        assert_eq!(unproven(&refused, None).len(), 1, "{probe}");
-        assert!(unproven(&refused, None)[0].0.starts_with("web would count as stopped once its port is closed"));
-        assert_eq!(unproven(&refused, Some(&refused)), [], "stored so, it goes on");
+        assert_eq!(unverifiable_stops(&refused, None).len(), 1, "{probe}");
+        assert!(
+            unverifiable_stops(&refused, None)[0]
+                .0
+                .starts_with("component web would count as stopped once its port is closed")
+        );
+        assert_eq!(unverifiable_stops(&refused, Some(&refused)), [], "an unchanged stored component is accepted");
         let mut edited = refused.clone();
         edited.components.values_mut().for_each(|component| component.checks += 1);
-        assert_eq!(unproven(&edited, Some(&refused)), [], "it is about something else");
+        assert_eq!(unverifiable_stops(&edited, Some(&refused)), [], "an unrelated setting changed");
         let bare = group("", probe, STOP);
-        assert_eq!((unproven(&bare, None).len(), unproven(&refused, Some(&bare)).len()), (0, 1), "the lease is new");
+        assert_eq!(
+            (unverifiable_stops(&bare, None).len(), unverifiable_stops(&refused, Some(&bare)).len()),
+            (0, 1),
+            "the lease is new"
+        );
     }
     let proven = [
         (PORT, "{ exec.run: { argv: [/opt/web/stop], repeatable: true, unless: { argv: [/opt/web/is-stopped] } } }"),
@@ -75,6 +88,6 @@ fn a_stop_whose_end_is_seen_by_a_port_alone_is_refused_unless_the_group_has_it_a
         ("{ process: { program: web } }", STOP),
     ];
     for (probe, stop) in proven {
-        assert_eq!(unproven(&group(LEASE, probe, stop), None), [], "{probe} {stop}");
+        assert_eq!(unverifiable_stops(&group(LEASE, probe, stop), None), [], "{probe} {stop}");
     }
 }

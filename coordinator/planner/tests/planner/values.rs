@@ -1,46 +1,51 @@
-//! Values in a plan: their types, members that inputs name, names that no step registers, and
-//! windows that meet.
+//! Tests values in plans: type coercion, member inputs, unregistered variables, and overlapping maintenance windows.
 
 use baton_model::{
     group::Group,
     outcome::Fault,
     parse::parse_group,
-    plan::{Condition, Plan, Step, Work},
+    plan::{ExecutionPlan, PlanStep, StepCondition, StepOperation},
 };
-use baton_planner::{Request, meeting::never_meet, plan};
+use baton_planner::{PlanRequest, plan, window_overlap::check_window_overlap};
 use serde_json::{Value, json};
 
-use crate::{GROUP, refusal, request, situation, the_runbook};
+use crate::{GROUP, describe_result, group_state, request, test_runbook};
 
-/// The usual group, with more variables and more lines.
+/// Returns the default test group with extra variables and lines.
 fn group(vars: &str, more: &str) -> Group {
     let text = GROUP.replace("vars: { service: POM,", &format!("vars: {{ {vars} service: POM,"));
     parse_group("pom.yaml", &format!("{text}{more}")).unwrap_or_else(|faults| panic!("{faults:#?}"))
 }
 
-fn planned(group: &Group, runbook: &str, inputs: &[(&str, &str)]) -> Result<Plan, Fault> {
+fn plan_runbook(group: &Group, runbook: &str, inputs: &[(&str, &str)]) -> Result<ExecutionPlan, Fault> {
     let inputs = inputs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    plan(group, &the_runbook(&format!("runbook: move\n{runbook}")), &situation(), &Request { inputs, ..request() })
+    plan(
+        group,
+        &test_runbook(&format!("runbook: move\n{runbook}")),
+        &group_state(),
+        &PlanRequest { inputs, ..request() },
+    )
 }
 
-fn steps(plan: &Plan) -> Vec<&Step> {
+fn steps(plan: &ExecutionPlan) -> Vec<&PlanStep> {
     plan.steps().collect()
 }
 
-fn first_params(step: &Step) -> &Value {
+fn first_params(step: &PlanStep) -> &Value {
     match &step.work {
-        Work::Act { tasks } => &tasks[0].params,
+        StepOperation::Act { tasks } => &tasks[0].params,
         other => panic!("no task: {other:?}"),
     }
 }
 
 #[test]
-fn a_number_becomes_text_where_text_is_taken_and_stays_one_elsewhere() {
+fn numbers_are_coerced_to_strings_only_for_string_parameters() {
     let runbook = "steps:
   - { on: pom, exec.run: { argv: [/bin/x, \"${vars.port}\", \"${vars.open}\"], environment: { PORT: \"${vars.port}\" } } }
   - { on: pom, wait.tcp: { host: h, port: \"${vars.port}\" } }
 ";
-    let plan = planned(&group("port: 5432, open: true,", ""), runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
+    let plan =
+        plan_runbook(&group("port: 5432, open: true,", ""), runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
     let steps = steps(&plan);
     let expected = json!({ "argv": ["/bin/x", "5432", "true"], "environment": { "PORT": "5432" } });
     assert_eq!(first_params(steps[0]), &expected);
@@ -48,7 +53,7 @@ fn a_number_becomes_text_where_text_is_taken_and_stays_one_elsewhere() {
 }
 
 #[test]
-fn an_input_names_a_member_and_has_its_hosts() {
+fn input_of_type_member_exposes_its_hosts() {
     let runbook = "inputs: { back: { type: member, required: true } }
 steps:
   - { on: input.back.database, service.stop: { name: \"${input.back.database.address}\" } }
@@ -56,52 +61,56 @@ steps:
   - role.rejoined: { member: \"${input.back.name}\" }
 ";
     let group = group("", "");
-    let plan = planned(&group, runbook, &[("back", "db2")]).unwrap_or_else(|fault| panic!("{fault}"));
+    let plan = plan_runbook(&group, runbook, &[("back", "db2")]).unwrap_or_else(|fault| panic!("{fault}"));
     let steps = steps(&plan);
     assert_eq!((&plan.inputs["back"], first_params(steps[0])), (&json!("db2"), &json!({ "name": "10.0.0.2" })));
-    let rejoined = Work::Rejoin { member: "db2".parse().expect("a name") };
+    let rejoined = StepOperation::Rejoin { member: "db2".parse().expect("a name") };
     assert!(steps[1].work == rejoined && steps[2].work == rejoined, "{:?}", steps[1].work);
     assert_eq!(
-        refusal(planned(&group, runbook, &[("back", "db9")])),
-        "BTN-0130 runbook move cannot start: input back: \"db9\" is no member of pom, whose members are db1, db2, db3. Give inputs as -i name=value."
+        describe_result(plan_runbook(&group, runbook, &[("back", "db9")])),
+        "BTN-0130 runbook move cannot start: input back: \"db9\" is not a member of pom (members: db1, db2, db3). Pass inputs as -i name=value."
     );
 }
 
 #[test]
-fn inputs_have_a_bound_and_a_list_that_is_too_long_makes_no_turn() {
+fn oversized_list_input_is_rejected() {
     let runbook =
         "inputs: { all: { type: list } }\nsteps:\n  - { on: pom, for: \"${input.all}\", service.stop: { name: x } }\n";
     let group = group("", "");
     let with = |items: usize| {
         let all = vec!["a"; items].join(",");
-        refusal(planned(&group, runbook, &[("all", all.as_str())]))
+        describe_result(plan_runbook(&group, runbook, &[("all", all.as_str())]))
     };
     assert!(with(10_000).starts_with("BTN-0137") && with(10_000).contains("larger than 64 KiB"), "{}", with(10_000));
-    assert!(with(40_000).starts_with("BTN-0190 the inputs of runbook move are 79 KiB together."), "{}", with(40_000));
+    assert!(
+        with(40_000).starts_with("BTN-0190 the inputs of runbook move are too large: 79 KiB in total."),
+        "{}",
+        with(40_000)
+    );
     assert!(with(2).starts_with("planned: "), "{}", with(2));
 }
 
 #[test]
-fn what_no_turn_registers_is_null_and_can_be_asked_for() {
+fn loop_without_iterations_sets_registered_variable_to_null() {
     let runbook = "vars: { none: [] }
 steps:
   - { on: pom, for: \"${vars.none}\", service.running: { name: x }, register: done }
   - { on: pom, when: done != null, service.stop: { name: x } }
 ";
-    let plan = planned(&group("", ""), runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
+    let plan = plan_runbook(&group("", ""), runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
     assert_eq!(plan.scope.get("done"), Some(&Value::Null));
     let steps = steps(&plan);
     let [only] = steps.as_slice() else { panic!("one step: {steps:?}") };
-    assert_eq!(only.condition, Condition::Deferred("done != null".to_owned()));
+    assert_eq!(only.condition, StepCondition::Deferred("done != null".to_owned()));
 }
 
 #[test]
-fn a_value_between_quotes_of_an_expression_stays_there() {
+fn value_substituted_in_quoted_expression_is_escaped() {
     let connection = "connections: { c: { host: h, database: d, user: u } }\n";
     let expected = |vars: &str, expect: &str| {
         let query = format!("sql.query: {{ connection: c, sql: select 1 as n, expect: {expect:?} }}");
         let runbook = format!("steps:\n  - {{ on: pom, {query} }}\n");
-        let plan = planned(&group(vars, connection), &runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
+        let plan = plan_runbook(&group(vars, connection), &runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
         first_params(plan.steps().next().expect("a step"))["expect"].clone()
     };
     let city = "rows[0].n == '${vars.city}'";
@@ -113,33 +122,35 @@ fn a_value_between_quotes_of_an_expression_stays_there() {
 }
 
 #[test]
-fn a_host_is_at_its_members_site_and_a_turn_that_is_left_out_has_its_name() {
+fn host_without_site_inherits_site_of_its_member() {
     let text = GROUP.replace("db1: { hosts", "db1: { site: east, hosts");
     let group = parse_group("pom.yaml", &text).unwrap_or_else(|faults| panic!("{faults:#?}"));
     let runbook = "steps:
   - { on: old.database, service.stop: { name: \"${host.site}\" } }
   - { name: \"Stop ${item}\", on: pom, for: [a], when: item == 'b', service.stop: { name: x } }
 ";
-    let plan = planned(&group, runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
+    let plan = plan_runbook(&group, runbook, &[]).unwrap_or_else(|fault| panic!("{fault}"));
     let steps = steps(&plan);
     assert_eq!(first_params(steps[0]), &json!({ "name": "east" }));
     assert_eq!((steps[0].name.as_str(), steps[1].name.as_str()), ("service.stop", "Stop a"));
 }
 
 #[test]
-fn windows_of_steps_that_run_together_and_never_meet_are_told_and_refuse_nothing() {
+fn parallel_steps_with_non_overlapping_maintenance_windows_only_warn() {
     let windows = "  saturday: { days: [sat], from: '20:00', to: '22:00', time_zone: UTC }\n  late: { days: [sat], from: '21:00', to: '23:00', time_zone: UTC }\n";
     let group = group("", windows);
-    let told = |other: &str| {
+    let warning_for = |other: &str| {
         let steps = format!("{{ confirm: a, window: saturday }}, {{ confirm: b, window: {other} }}");
-        let plan = planned(&group, &format!("steps:\n  - together: [{steps}]\n"), &[]);
+        let plan = plan_runbook(&group, &format!("steps:\n  - together: [{steps}]\n"), &[]);
         let plan = plan.unwrap_or_else(|fault| panic!("{fault}"));
-        never_meet(&plan.stages[0].steps).map(|fault| fault.to_string())
+        check_window_overlap(&plan.stages[0].steps).map(|fault| fault.to_string())
     };
-    assert_eq!(told("late"), None);
-    let never = told("night").expect("one is on Saturday, the other on Sunday");
+    assert_eq!(warning_for("late"), None);
+    let never = warning_for("night").expect("one is on Saturday, the other on Sunday");
     assert!(
-        never.starts_with("BTN-0191 steps 1.1, 1.2 run together, and their windows (night, saturday) are never open"),
+        never.starts_with(
+            "BTN-0191 steps 1.1, 1.2 run in parallel, but their maintenance windows (night, saturday) never overlap"
+        ),
         "{never}"
     );
 }

@@ -10,17 +10,20 @@ steps:
   - role.transfer: {}
   - { on: new.database, pg.promote: { server: 15/main, proof: {} } }
 ";
-const SCHEDULED: Trigger = Trigger::Scheduled { must_complete: true };
+const SCHEDULED: RunTrigger = RunTrigger::Scheduled { must_complete: true };
 
-fn evidence(primary_role: &str, target_role: &str, problem: Value) -> Evidence<'static> {
+fn evidence(primary_role: &str, target_role: &str, problem: Value) -> AdmissionEvidence<'static> {
     let replication = json!({
         "a": { "sample": "replication", "host": "db1", "role": primary_role },
         "b": { "sample": "replication", "host": "db2", "role": target_role, "problem": problem, "reason": "why" },
     });
-    Evidence { replication: serde_json::from_value(replication).expect("members"), ..Evidence::default() }
+    AdmissionEvidence {
+        replication: serde_json::from_value(replication).expect("members"),
+        ..AdmissionEvidence::default()
+    }
 }
 
-fn outcome(decision: &Decision) -> &str {
+fn outcome(decision: &AdmissionDecision) -> &str {
     match (decision.blockers.first(), decision.data_at_risk.is_empty()) {
         (Some(blocker), _) => &blocker.code,
         (None, false) => "acceptance",
@@ -29,8 +32,8 @@ fn outcome(decision: &Decision) -> &str {
 }
 
 #[test]
-fn unready_target_blocks_by_trigger_and_kind() {
-    use Trigger::{Automatic, Operator};
+fn unready_target_blocks_run_depending_on_trigger_and_runbook_kind() {
+    use RunTrigger::{Automatic, Operator};
     for (steps, trigger, primary, target, problem, expected) in [
         (PLANNED, Operator, "primary", "standby", Value::Null, "starts"),
         (PLANNED, Operator, "primary", "standby", json!("paused"), "BTN-0262"),
@@ -50,46 +53,51 @@ fn unready_target_blocks_by_trigger_and_kind() {
         let (_, mut plan) = planned(&group_file(), steps);
         let evidence = evidence(primary, target, problem.clone());
         assert_eq!(outcome(&decide(&plan, trigger, &evidence)), expected, "{steps} {trigger:?} {primary} {problem}");
-        plan.overrides.insert(STANDBY.to_owned(), "checked by hand".to_owned());
+        plan.overrides.insert(STANDBY_GUARD.to_owned(), "checked by hand".to_owned());
         assert_eq!(outcome(&decide(&plan, trigger, &evidence)), "starts");
     }
 }
 
 #[test]
-fn switchover_is_refused_if_target_misses_fresh_position() {
+fn switchover_is_refused_if_target_does_not_catch_up() {
     let (_, plan) = planned(&group_file(), PLANNED);
-    let evidence =
-        Evidence { missed_catch_up: Some(Duration::from_secs(10)), ..evidence("primary", "standby", Value::Null) };
-    let blocker = decide(&plan, Trigger::Operator, &evidence).first_blocker().expect("refused");
+    let evidence = AdmissionEvidence {
+        missed_catch_up: Some(Duration::from_secs(10)),
+        ..evidence("primary", "standby", Value::Null)
+    };
+    let blocker = decide(&plan, RunTrigger::Operator, &evidence).first_blocker().expect("refused");
     assert!(blocker.message.contains("within 10s") && blocker.remedy.contains("--override standby="), "{blocker}");
 }
 
 #[test]
-fn automatic_failover_waits_for_an_unreachable_target() {
+fn automatic_failover_waits_for_unreachable_target() {
     let (_, plan) = planned(&group_file(), FORCED);
-    let evidence = Evidence { unreachable_target_host: "db2".parse().ok(), ..Evidence::default() };
-    assert_eq!(outcome(&decide(&plan, Trigger::Automatic, &evidence)), "BTN-0262");
-    assert_eq!(outcome(&decide(&plan, Trigger::Operator, &evidence)), "starts");
+    let evidence = AdmissionEvidence { unreachable_target_host: "db2".parse().ok(), ..AdmissionEvidence::default() };
+    assert_eq!(outcome(&decide(&plan, RunTrigger::Automatic, &evidence)), "BTN-0262");
+    assert_eq!(outcome(&decide(&plan, RunTrigger::Operator, &evidence)), "starts");
 }
 
 #[test]
 fn failover_without_replication_sample_only_warns() {
     let (_, plan) = planned(&group_file(), FORCED);
-    let decision = decide(&plan, Trigger::Operator, &Evidence::default());
+    let decision = decide(&plan, RunTrigger::Operator, &AdmissionEvidence::default());
     assert_eq!((outcome(&decision), decision.warnings.len()), ("starts", 1));
 }
 
 #[test]
-fn overwriting_the_only_copy_needs_consent_unless_saved() {
-    let at_risk = Evidence { with_unreplicated_writes: ["b".parse().expect("a name")].into(), ..Evidence::default() };
+fn overwriting_the_last_data_copy_without_backup_requires_consent() {
+    let at_risk = AdmissionEvidence {
+        with_unreplicated_writes: ["b".parse().expect("a name")].into(),
+        ..AdmissionEvidence::default()
+    };
     for (keys, trigger, evidence, expected) in [
-        ("overwrites_data: true", Trigger::Operator, &at_risk, "acceptance"),
+        ("overwrites_data: true", RunTrigger::Operator, &at_risk, "acceptance"),
         ("overwrites_data: true", SCHEDULED, &at_risk, "BTN-0170"),
-        ("overwrites_data: true", Trigger::Operator, &Evidence::default(), "starts"),
-        ("overwrites_data: 1 == 2", Trigger::Operator, &at_risk, "starts"),
-        ("overwrites_data: true, saved_to: /backup", Trigger::Operator, &at_risk, "starts"),
-        ("overwrites_data: true, saved_to: false", Trigger::Automatic, &at_risk, "BTN-0170"),
-        ("overwrites_data: true, saved_to: ''", Trigger::Automatic, &at_risk, "BTN-0170"),
+        ("overwrites_data: true", RunTrigger::Operator, &AdmissionEvidence::default(), "starts"),
+        ("overwrites_data: 1 == 2", RunTrigger::Operator, &at_risk, "starts"),
+        ("overwrites_data: true, saved_to: /backup", RunTrigger::Operator, &at_risk, "starts"),
+        ("overwrites_data: true, saved_to: false", RunTrigger::Automatic, &at_risk, "BTN-0170"),
+        ("overwrites_data: true, saved_to: ''", RunTrigger::Automatic, &at_risk, "BTN-0170"),
     ] {
         let steps = format!("steps:\n  - {{ on: 'host:db2', exec.run: {{ argv: [/bin/restore] }}, {keys} }}\n");
         let (_, plan) = planned(&group_file(), &steps);

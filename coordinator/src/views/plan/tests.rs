@@ -1,14 +1,19 @@
-//! What a plan reports beforehand, according to hosts' answers.
+//! Tests for the predictions that a plan makes from the hosts' dry runs.
 
 use baton_planner::prediction::failures_after_transfer;
 
 use super::*;
 use crate::views::tests::{group_file, planned};
 
-fn said(step: &str, host: &str, observation: Option<Observation>, code: Option<&str>) -> ObservedTask {
+fn observed_task(
+    step: &str,
+    host: &str,
+    observation: Option<DryRunObservation>,
+    code: Option<&str>,
+) -> TaskDryRunResult {
     let fault = code.map(|code| Fault::new(code, "it would not do", ""));
     let step = baton_model::ids::StepId(step.to_owned());
-    ObservedTask { step, host: host.parse().expect("a name"), observation, fault }
+    TaskDryRunResult { step, host: host.parse().expect("a name"), observation, fault }
 }
 
 const STEPS: &str = "prechecks:
@@ -22,23 +27,24 @@ steps:
 ";
 
 #[test]
-fn only_what_would_certainly_halt_the_run_after_the_move_is_told_as_that() {
+fn only_certain_failures_after_role_transfer_are_predicted() {
     let (_, plan) = planned(&group_file(), STEPS);
-    let told =
-        |step: &str, code: &str| failures_after_transfer(&plan, &[said(step, "db2", None, Some(code))]).join("; ");
-    assert_eq!(told("3", "BTN-0140"), "step 3 \"Start\" on db2: BTN-0140 it would not do.");
-    // The host is out of reach, the action is not allowed, a secret is missing, or a server is too old.
+    let messages = |step: &str, code: &str| {
+        failures_after_transfer(&plan, &[observed_task(step, "db2", None, Some(code))]).join("; ")
+    };
+    assert_eq!(messages("3", "BTN-0140"), "step 3 \"Start\" on db2: BTN-0140 it would not do.");
+    // The host is unreachable, the action is not allowed, a secret is missing, or a server is too old.
     for code in ["BTN-0140", "BTN-0403", "BTN-0420", "BTN-0479", "BTN-0844"] {
-        assert!(!told("3", code).is_empty(), "{code}");
+        assert!(!messages("3", code).is_empty(), "{code}");
     }
     // A slow or busy agent says nothing about the step.
-    assert_eq!(["BTN-0141", "BTN-0438"].map(|code| told("3", code)), ["", ""]);
-    assert_eq!([told("1", "BTN-0140"), told("4", "BTN-0140"), told("5", "BTN-0403")], ["", "", ""]);
-    assert!(!told("4", "BTN-0403").is_empty(), "who is out of reach is left out, who refuses is not");
+    assert_eq!(["BTN-0141", "BTN-0438"].map(|code| messages("3", code)), ["", ""]);
+    assert_eq!([messages("1", "BTN-0140"), messages("4", "BTN-0140"), messages("5", "BTN-0403")], ["", "", ""]);
+    assert!(!messages("4", "BTN-0403").is_empty(), "an unreachable host is skipped, but a rejection is not");
 }
 
 #[test]
-fn failed_dry_run_counts_unless_an_earlier_step_provides_the_resource() {
+fn dry_run_failure_is_ignored_if_earlier_step_creates_resource() {
     let edit = "file.replace: { path: /etc/app/db.conf, find: a, with: b }";
     let query = "sql.query: { connection: { host: h, database: d, user: u }, sql: select 1 }";
     for (earlier, later, is_predicted) in [
@@ -55,13 +61,13 @@ fn failed_dry_run_counts_unless_an_earlier_step_provides_the_resource() {
             "steps:\n  - role.transfer: {{}}\n  - {{ on: new.database, {earlier} }}\n  - {{ on: new.database, {later} }}\n"
         );
         let (_, plan) = planned(&group_file(), &steps);
-        let failures = failures_after_transfer(&plan, &[said("3", "db2", None, Some("BTN-0528"))]);
+        let failures = failures_after_transfer(&plan, &[observed_task("3", "db2", None, Some("BTN-0528"))]);
         assert_eq!(!failures.is_empty(), is_predicted, "{earlier}, then {later}");
     }
 }
 
 #[test]
-fn missing_program_counts_unless_an_earlier_step_creates_it() {
+fn missing_program_is_ignored_if_earlier_step_creates_it() {
     for action in ["exec.run", "exec.check", "wait.until"] {
         for (earlier, is_predicted) in [
             ("service.start: { name: db }", true),
@@ -74,37 +80,39 @@ fn missing_program_counts_unless_an_earlier_step_creates_it() {
                 "steps:\n  - role.transfer: {{}}\n  - {{ on: new.database, {earlier} }}\n  - {{ on: new.database, {later} }}\n"
             );
             let (_, plan) = planned(&group_file(), &steps);
-            let failures = failures_after_transfer(&plan, &[said("3", "db2", None, Some("BTN-0441"))]);
+            let failures = failures_after_transfer(&plan, &[observed_task("3", "db2", None, Some("BTN-0441"))]);
             assert_eq!(!failures.is_empty(), is_predicted, "{earlier}, then {later}");
         }
     }
 }
 
 #[test]
-fn windows_that_never_meet_refuse_nothing_and_are_told() {
+fn parallel_steps_with_non_overlapping_maintenance_windows_produce_warning() {
     let windows = "windows:
   saturday: { days: [sat], from: '20:00', to: '22:00', time_zone: UTC }
   sunday: { days: [sun], from: '20:00', to: '22:00', time_zone: UTC }
 ";
     let steps = "steps:\n  - together: [{ confirm: a, window: saturday }, { confirm: b, window: sunday }]\n";
     let (_, mut plan) = planned(&group_file().replace("windows:\n", windows), steps);
-    let told = |plan: &Plan| ahead(plan, Moment(1_790_000_000_000), 3).iter().any(|line| line.contains("BTN-0191"));
-    assert!(told(&plan));
+    let messages = |plan: &ExecutionPlan| {
+        step_warnings(plan, Moment(1_790_000_000_000), 3).iter().any(|line| line.contains("BTN-0191"))
+    };
+    assert!(messages(&plan));
     plan.overrides.insert("window".to_owned(), "tonight".to_owned());
-    assert!(!told(&plan));
+    assert!(!messages(&plan));
 }
 
 #[test]
-fn what_would_refuse_the_start_or_halt_at_once_is_told() {
+fn plan_reports_start_blockers_and_failing_prechecks() {
     let (_, plan) = planned(&group_file(), STEPS);
-    let differs = Observation::Differs { change: "worker runs".to_owned() };
+    let differs = DryRunObservation::Differs { change: "worker runs".to_owned() };
     let found = [
-        said("p1", "db1", Some(differs.clone()), None),
-        said("1", "db1", Some(differs), None),
-        said("p1", "db2", Some(Observation::InPlace { note: String::new() }), None),
+        observed_task("p1", "db1", Some(differs.clone()), None),
+        observed_task("1", "db1", Some(differs), None),
+        observed_task("p1", "db2", Some(DryRunObservation::InPlace { note: String::new() }), None),
     ];
     let busy = Fault::new("BTN-0101", "group shop is busy", "Watch it.");
-    let told = in_the_way(&plan, &found, &[busy]);
-    let precheck = "precheck p1 \"It is quiet\" does not hold now on db1";
-    assert_eq!(told, ["now it would be refused: BTN-0101 group shop is busy. Watch it.", precheck]);
+    let messages = start_problems(&plan, &found, &[busy]);
+    let precheck = "precheck p1 \"It is quiet\" currently fails on db1";
+    assert_eq!(messages, ["the start would be rejected: BTN-0101 group shop is busy. Watch it.", precheck]);
 }

@@ -1,4 +1,4 @@
-//! Programs: an argument vector, never a shell string.
+//! Actions that run commands. A command is an argument vector, never a shell string.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +6,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::text::Text;
+use crate::text::TextWithSecrets;
 
-/// Exit codes that say little. A client also uses them when its password is refused, and a shell when there is no such program.
-pub const VAGUE: [i32; 5] = [1, 2, 126, 127, 255];
+/// Ambiguous exit codes: clients also return them when authentication fails, and shells when the command is not found.
+pub const AMBIGUOUS_EXIT_CODES: [i32; 5] = [1, 2, 126, 127, 255];
 
 /// A program and its arguments.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Command {
+#[schemars(rename = "Command")]
+pub struct CommandSpec {
     /// The program's absolute path, then its arguments.
     pub argv: Vec<String>,
     #[serde(default)]
-    pub environment: BTreeMap<String, Text>,
+    pub environment: BTreeMap<String, TextWithSecrets>,
     #[serde(default)]
     pub user: Option<String>,
     #[serde(default)]
@@ -27,38 +28,38 @@ pub struct Command {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Run {
+pub struct ExecRunParams {
     /// The program's absolute path, then its arguments.
     pub argv: Vec<String>,
     #[serde(default)]
-    pub environment: BTreeMap<String, Text>,
+    pub environment: BTreeMap<String, TextWithSecrets>,
     #[serde(default)]
     pub user: Option<String>,
     #[serde(default)]
     pub directory: Option<String>,
-    /// Text for its standard input.
+    /// Text to write to standard input.
     #[serde(default)]
-    pub stdin: Option<Text>,
-    /// Exit codes that mean success. Without it: 0, or any where `expect` reads `exit_code`.
+    pub stdin: Option<TextWithSecrets>,
+    /// Exit codes that mean success. Default: 0, or any code if `expect` uses `exit_code`.
     #[serde(default)]
     pub exit_codes: Vec<i32>,
     /// A CEL expression over `output` (text), `lines` (a list), `stderr` (text) and `exit_code` that must be true as well.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
-    /// A path: where it exists, the effect has happened.
+    /// Skip the command if this path exists.
     #[serde(default)]
     pub creates: Option<String>,
-    /// A program: where it exits 0, the effect has happened.
+    /// Skip the command if this check exits with 0.
     #[serde(default)]
-    pub unless: Option<Command>,
-    /// The author of the runbook says that running it twice does no harm.
+    pub unless: Option<CommandSpec>,
+    /// Set to true if the command is safe to run twice.
     #[serde(default)]
     pub repeatable: bool,
 }
 
-impl Run {
-    pub fn command(&self) -> Command {
-        Command {
+impl ExecRunParams {
+    pub fn command(&self) -> CommandSpec {
+        CommandSpec {
             argv: self.argv.clone(),
             environment: self.environment.clone(),
             user: self.user.clone(),
@@ -67,30 +68,30 @@ impl Run {
     }
 }
 
-/// A program that only looks, and what it must say.
+/// A read-only command and its expected result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Check {
-    /// The program's absolute path, then its arguments. It must change nothing: a dry run runs it too.
+pub struct ExecCheckParams {
+    /// The program's absolute path, then its arguments. It must be read-only, because dry runs execute it too.
     pub argv: Vec<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub environment: BTreeMap<String, Text>,
+    pub environment: BTreeMap<String, TextWithSecrets>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
-    /// Text for its standard input.
+    /// Text to write to standard input.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stdin: Option<Text>,
-    /// A CEL expression over `output` (text), `lines` (a list), `stderr` (text) and `exit_code` that must be true. Where it
-    /// does not read `exit_code`, the program must exit 0 as well.
+    pub stdin: Option<TextWithSecrets>,
+    /// A CEL expression over `output` (text), `lines` (a list), `stderr` (text) and `exit_code` that must be true.
+    /// Unless it uses `exit_code`, the command must also exit with 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
 }
 
-impl Check {
-    pub fn command(&self) -> Command {
-        Command {
+impl ExecCheckParams {
+    pub fn command(&self) -> CommandSpec {
+        CommandSpec {
             argv: self.argv.clone(),
             environment: self.environment.clone(),
             user: self.user.clone(),
@@ -99,11 +100,12 @@ impl Check {
     }
 }
 
-/// A cmdlet with its parameters as data; no text of a caller becomes part of a script.
+/// A PowerShell cmdlet. Its parameters are passed as data and never interpolated into a script.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Cmdlet {
-    /// `Set-CsPersistentChatState`.
+#[schemars(rename = "Cmdlet")]
+pub struct PowershellCmdlet {
+    /// The cmdlet name, e.g. `Set-CsPersistentChatState`.
     pub cmdlet: String,
     /// Text, numbers, booleans (switches), null, lists and maps (hashtables).
     #[serde(default)]
@@ -112,20 +114,21 @@ pub struct Cmdlet {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Powershell {
-    /// The shell's absolute path: `powershell.exe` of Windows, or `pwsh`.
+pub struct ExecPowershellParams {
+    /// The absolute path of `powershell.exe` or `pwsh`.
     pub shell: String,
     /// Modules to import first.
     #[serde(default)]
     pub modules: Vec<String>,
-    pub run: Cmdlet,
-    /// Asks for the state that `run` brings about. Without it the task cannot be observed.
+    pub run: PowershellCmdlet,
+    /// Reads the state that `run` changes. Without it, Baton cannot check whether the task took effect.
     #[serde(default)]
-    pub get: Option<Cmdlet>,
-    /// A CEL expression over `result` (what `get` gave: an object, a list or null) that is true where the desired state holds.
+    pub get: Option<PowershellCmdlet>,
+    /// A CEL expression over `result` (the output of `get`: an object, a list or null) that is true in the desired
+    /// state.
     #[serde(default)]
     pub expect: Option<String>,
-    /// The author of the runbook says that running it twice does no harm.
+    /// Set to true if the cmdlet is safe to run twice.
     #[serde(default)]
     pub repeatable: bool,
 }

@@ -1,103 +1,104 @@
-//! Files: edited atomically (write beside, fsync, rename), owner and mode kept, a backup kept for `undo`.
+//! File actions. Edits are atomic (temporary file, fsync, rename), preserve owner and mode, and keep a backup for
+//! `undo`.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::Text;
+use crate::text::TextWithSecrets;
 
-/// Edits to a `.properties` file, as Java reads it. At least one of `set`, `unset`, `remove_from_list`, `add_to_list`.
+/// Edits a Java `.properties` file. Requires at least one of `set`, `unset`, `remove_from_list` and `add_to_list`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Properties {
+pub struct FilePropertiesParams {
     pub path: String,
-    /// Keys and their new values, wherever a key stands; one that is missing is added at the end.
+    /// Keys and their new values. Existing keys are updated in place; missing keys are appended.
     #[serde(default)]
-    pub set: BTreeMap<String, Text>,
-    /// Keys to take out.
+    pub set: BTreeMap<String, TextWithSecrets>,
+    /// Keys to remove.
     #[serde(default)]
     pub unset: Vec<String>,
-    /// Key → entries to take out of its comma-separated value. The rest keeps its order and spacing.
-    /// The key `*` means every key whose value lists the entry.
+    /// Entries to remove from each key's comma-separated value, preserving order and spacing. The key `*` matches every
+    /// key whose value contains the entry.
     #[serde(default)]
     pub remove_from_list: BTreeMap<String, Vec<String>>,
-    /// Key → entries to append to its comma-separated value where they are missing.
+    /// Entries to append to each key's comma-separated value, if missing.
     #[serde(default)]
     pub add_to_list: BTreeMap<String, Vec<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Line {
+pub struct FileLineParams {
     pub path: String,
-    /// The whole line, without its end.
+    /// The complete line, without the line ending.
     pub line: String,
-    /// A regular expression: the one line that it matches is replaced by `line`.
+    /// A regular expression. The single line that matches is replaced by `line`.
     #[serde(default)]
     pub matching: Option<String>,
-    /// `line` is taken out, and whatever `matching` matches.
+    /// Remove `line` and any line that matches `matching`.
     #[serde(default)]
     pub absent: bool,
-    /// How the file's letters are saved, as in `windows-1252`, where the file itself does not tell.
+    /// The file's encoding, e.g. `windows-1252`, if it cannot be detected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Replace {
+pub struct FileReplaceParams {
     pub path: String,
-    /// The text as it stands in the file.
+    /// The literal text to find.
     pub find: String,
     pub with: String,
-    /// How many times `find` must occur before anything is changed; without it, at least once.
+    /// How many times `find` must occur; otherwise nothing is changed. Default: at least once.
     #[serde(default)]
     pub count: Option<u32>,
-    /// How the file's letters are saved, as in `windows-1252`, where the file itself does not tell.
+    /// The file's encoding, e.g. `windows-1252`, if it cannot be detected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encoding: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Template {
+pub struct FileTemplateParams {
     pub path: String,
-    pub content: Text,
-    /// Octal, as in `0640`, for a file that does not exist yet. Without it 0644, and 0600 where a secret is in it.
+    pub content: TextWithSecrets,
+    /// Octal mode for a new file, e.g. `0640`. Default: 0644, or 0600 if the content includes a secret.
     #[serde(default)]
     pub mode: Option<String>,
-    /// The user whose file it becomes, with that user's group, where it does not exist yet.
+    /// Owner of a new file. The file also gets this user's group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Copy {
+pub struct FileCopyParams {
     pub from: String,
     pub to: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Backup {
+pub struct FileBackupParams {
     pub path: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Restore {
+pub struct FileRestoreParams {
     pub path: String,
 }
 
-/// A digest of each file: equal for equal bytes.
+/// Computes a checksum of each file's content.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Digest {
-    /// Files; `*` and `?` stand for a part of a name, `**` for any folders.
+pub struct FileDigestParams {
+    /// File paths. `*` and `?` match within a name, and `**` matches any number of directories.
     pub paths: Vec<String>,
-    /// A CEL expression over `files` (path → digest, for each that is there) that must be true.
+    /// A CEL expression over `files` (path → digest of each existing file) that must be true.
     #[serde(default)]
     pub expect: Option<String>,
 }

@@ -1,24 +1,24 @@
-//! The free resources of a host: room on a disk, memory, processor time.
+//! Checks a host's free resources: disk space, memory and CPU load.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::size::Size;
+use crate::size::ByteSize;
 
-/// Without a bound it only tells what there is.
+/// Checks free disk space, memory and load. Without limits, it only reports the values.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Room {
-    /// A folder or a file that is there: the file system that it is on is meant.
+pub struct HostResourcesParams {
+    /// An existing file or directory on the file system to check.
     #[serde(default)]
     pub path: Option<String>,
-    /// The room that must be free there for users other than root.
+    /// Minimum disk space available to non-root users.
     #[serde(default)]
-    pub free: Option<Size>,
-    /// The memory that must still be available to programs.
+    pub free: Option<ByteSize>,
+    /// Minimum available memory.
     #[serde(default)]
-    pub memory: Option<Size>,
-    /// The highest load average of the last minute, for each processor.
+    pub memory: Option<ByteSize>,
+    /// Maximum one-minute load average per processor.
     #[serde(default)]
     pub load: Option<f64>,
 }

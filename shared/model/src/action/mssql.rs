@@ -1,15 +1,16 @@
-//! SQL Server: availability groups, backup and restore, log shipping (what each statement does, and does not, is in docs/actions).
+//! SQL Server actions: availability groups, backup and restore, and log shipping. See docs/actions for details.
 //!
-//! A statement that returns proves nothing. So every action reads the state afterwards, on every instance that it knows.
+//! A statement that returns successfully may not have taken effect, so every action then verifies the state on all
+//! known instances.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::sql::Connection;
-use crate::time::Span;
+use crate::time::TimeSpan;
 
-/// Parameters of an availability group action: the group, the instance that it is about, and every instance
-/// that is asked for the result.
+/// Declares the parameters of an availability group action: the group, the target instance, and the instances queried
+/// to verify the result.
 macro_rules! of_group {
     ($(#[$doc:meta])* $name:ident { $($fields:tt)* }) => {
         $(#[$doc])*
@@ -18,9 +19,9 @@ macro_rules! of_group {
         pub struct $name {
             /// The availability group.
             pub group: String,
-            /// The instance that the action is about.
+            /// The target instance.
             pub connection: Connection,
-            /// Every replica's instance, this one too: names of the group's connections.
+            /// The instances of all replicas, including this one, as connection names from the group file.
             #[serde(default)]
             pub replicas: Vec<Connection>,
             $($fields)*
@@ -43,86 +44,89 @@ macro_rules! of_database {
 }
 
 of_group!(
-    /// The instance becomes primary, without loss.
-    AgFailover {});
+    /// Fails over to the instance without data loss.
+    AgFailoverParams {});
 of_group!(
-/// The instance becomes primary, even if data is lost.
-AgForceFailover {
+/// Fails over to the instance even if data is lost.
+AgForceFailoverParams {
     /// True only if an operator has accepted the loss for this run: `${accepted_data_loss}`.
     pub accept_data_loss: bool,
 });
 of_group!(
-/// Data movement of the instance's copies goes on. Changes that the new primary never got are thrown away.
-AgResume {
-    /// Without it: all databases of the group.
+/// Resumes data movement for the instance's databases. Changes that never reached the new primary are discarded.
+AgResumeParams {
+    /// Default: all databases of the availability group.
     #[serde(default)]
     pub databases: Vec<String>,
 });
-of_group!(AgSuspend {
+of_group!(AgSuspendParams {
     #[serde(default)]
     pub databases: Vec<String>,
 });
-of_group!(AgSetMode {
-    /// The replica whose mode is set, by its instance's name. Without it: the connection's own.
+of_group!(AgSetModeParams {
+    /// The instance name of the replica to change. Default: the connected instance.
     #[serde(default)]
     pub replica: Option<String>,
-    pub availability: Availability,
+    pub availability: AgAvailabilityMode,
     #[serde(default)]
-    pub failover: Option<FailoverMode>,
+    pub failover: Option<AgFailoverMode>,
 });
 of_group!(
-/// Every database of the instance's replica has all that the primary acknowledged.
-AgSynchronized {
-    /// Wait for it, with progress, until the step's timeout.
+/// Checks that every database of the replica has all commits that the primary acknowledged.
+AgSynchronizedParams {
+    /// Wait until the step's timeout, reporting progress.
     #[serde(default)]
     pub wait: bool,
-    /// What is enough: `synchronized`, or `synchronizing` for a replica in asynchronous mode.
+    /// The required state: `synchronized`, or `synchronizing` for an asynchronous replica.
     #[serde(default)]
-    pub state: Synchronization,
+    pub state: AgSynchronizationState,
 });
 of_group!(
 /// The role, health and databases that every replica reports. If two report PRIMARY, the action fails.
-AgRole {
+AgRoleParams {
     /// The role that the instance must have.
     #[serde(default)]
-    pub is: Option<Role>,
+    pub is: Option<AgReplicaRole>,
     /// A CEL expression over `primary`, `replicas` and `paused` that must be true.
     #[serde(default)]
     pub expect: Option<String>,
-    /// Repeat until it holds or the step's timeout ends.
+    /// Retry until the check passes or the step times out.
     #[serde(default)]
     pub wait: bool,
 });
 of_group!(
-    /// The figures for a later data-loss bill.
-    AgSample {});
+    /// Collects figures for a later data-loss estimate.
+    AgSampleParams {});
 of_group!(
-    /// The database belongs to the group. The connection is to the primary.
-    AgAdd { pub database: String, });
+    /// Adds the database to the availability group. The connection must be to the primary.
+    AgAddParams { pub database: String, });
 of_group!(
-    /// The instance's copy, restored without recovery, follows the primary.
-    AgJoin { pub database: String, });
+    /// Joins a database restored WITH NORECOVERY to the availability group.
+    AgJoinParams { pub database: String, });
 of_group!(
-    /// The instance's copy no longer follows; it is left restoring.
-    AgLeave { pub database: String, });
+    /// Removes the secondary database from the availability group, leaving it in the restoring state.
+    AgLeaveParams { pub database: String, });
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Availability {
+#[schemars(rename = "Availability")]
+pub enum AgAvailabilityMode {
     Synchronous,
     Asynchronous,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum FailoverMode {
+#[schemars(rename = "FailoverMode")]
+pub enum AgFailoverMode {
     Automatic,
     Manual,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Synchronization {
+#[schemars(rename = "Synchronization")]
+pub enum AgSynchronizationState {
     #[default]
     Synchronized,
     /// Synchronizing or synchronized.
@@ -131,68 +135,70 @@ pub enum Synchronization {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Role {
+#[schemars(rename = "Role")]
+pub enum AgReplicaRole {
     Primary,
     Secondary,
 }
 
 of_database!(
-/// A backup file that the server can read back.
-Backup {
-    /// As the server sees it. A file that is there already must be a good backup of the same database, not older than the run.
+/// Backs up a database to a file that the server can read back.
+MssqlBackupParams {
+    /// The path on the server. An existing file must be a valid backup of the same database, no older than the run.
     pub path: String,
     #[serde(default)]
-    pub kind: BackupKind,
-    /// Outside the chain of backups that others rely on.
+    pub kind: MssqlBackupKind,
+    /// Take a COPY_ONLY backup, which does not affect the backup chain.
     #[serde(default)]
     pub copy_only: bool,
-    /// RESTORE VERIFYONLY afterwards.
-    #[serde(default = "yes")]
+    /// Run RESTORE VERIFYONLY afterwards.
+    #[serde(default = "default_true")]
     pub verify: bool,
 });
 of_database!(
-/// The database out of backup files: a full one, then log backups, whose chain is proven before the first restore.
-Restore {
-    /// As the server sees them, in any order.
+/// Restores a database from a full backup and log backups. The log chain is verified before the first restore.
+MssqlRestoreParams {
+    /// Paths of the backup files on the server, in any order.
     pub paths: Vec<String>,
     #[serde(default)]
-    pub then: AfterRestore,
-    /// Replace a database of another backup set.
+    pub then: RestoreRecoveryMode,
+    /// Overwrite a database that comes from a different backup set.
     #[serde(default)]
     pub replace: bool,
-    /// Leave out a log that is not proven to follow the one before, because it neither begins nor ends in the same
-    /// recovery fork. Otherwise such a log stops the restore. Only if the database is left restoring, to join an
-    /// availability group: there the server judges whether the copy has all that it needs.
+    /// Skip a log backup that cannot be verified to follow the previous one, because it neither begins nor ends in the
+    /// same recovery fork. By default such a backup stops the restore. Only allowed if the database is left restoring
+    /// to join an availability group, where the server checks that it is complete.
     #[serde(default)]
     pub leave_out_unproven: bool,
 });
 of_database!(
-    /// Nobody is connected to the database.
-    KillConnections {});
+    /// Kills all sessions connected to the database.
+    KillConnectionsParams {});
 of_database!(
-    /// What the secondary knows of its log shipping: directories, last files, the last applied LSN.
-    LogShippingState {});
+    /// Reads the secondary's log shipping state: directories, last files and last applied LSN.
+    LogShippingStateParams {});
 of_database!(
-    /// The secondary's log shipping is removed, after what it knew has been kept on the host and given to `register`.
-    LogShippingRemove {});
+    /// Removes the secondary's log shipping configuration, after saving its state on the host and passing it to
+    /// `register`.
+    LogShippingRemoveParams {});
 of_database!(
-/// Copies the backup files of the share that the secondary's directory lacks. They are compared by header and LSN.
-LogShippingCopy {
-    /// As this host sees it.
+/// Copies missing backup files from the share to the secondary's directory. Files are compared by header and LSN.
+LogShippingCopyParams {
+    /// The source directory, as a path on this host.
     pub source: String,
-    /// As this host sees it.
+    /// The destination directory, as a path on this host.
     pub destination: String,
-    /// The destination as the server sees it, where that differs.
+    /// The destination as a path on the server, if different.
     #[serde(default)]
     pub destination_at_server: Option<String>,
-    /// A share that cannot be read is no failure: what is missing is listed.
+    /// If the share is unreadable, list the missing files instead of failing.
     #[serde(default)]
     pub source_may_be_down: bool,
 });
 of_database!(
-/// Log backups are applied in LSN order; nothing is restored unless the chain is complete.
-LogShippingApply {
-    /// As this host sees it.
+/// Applies log backups in LSN order. Nothing is restored unless the chain is complete.
+LogShippingApplyParams {
+    /// The directory of the log backups, as a path on this host.
     pub directory: String,
     #[serde(default)]
     pub directory_at_server: Option<String>,
@@ -201,66 +207,68 @@ LogShippingApply {
     pub until_lsn: Option<String>,
 });
 of_database!(
-    /// The database is brought online with recovery: no further log can be applied.
-    LogShippingRecover {});
+    /// Brings the database online WITH RECOVERY. No further log backups can be applied.
+    LogShippingRecoverParams {});
 of_database!(
-/// The database's log is backed up for shipping.
-LogShippingPrimary {
+/// Configures the database as a log shipping primary.
+LogShippingPrimaryParams {
     pub backup_directory: String,
     pub backup_share: String,
-    /// How often its log is backed up.
-    #[serde(default = "every")]
-    pub every: Span,
+    /// Interval between transaction log backups.
+    #[serde(default = "default_interval")]
+    pub every: TimeSpan,
     #[serde(default = "retention")]
-    pub retention: Span,
-    /// The secondary's instance, which the primary lists for its monitoring.
+    pub retention: TimeSpan,
+    /// The secondary instance, which the primary records for monitoring.
     #[serde(default)]
     pub secondary_server: Option<String>,
-    /// The secondary's database. Without it: the same name.
+    /// The secondary database. Default: the same name as on the primary.
     #[serde(default)]
     pub secondary_database: Option<String>,
 });
 of_database!(
-/// The database, restored without recovery, receives the primary's log backups.
-LogShippingSecondary {
+/// Configures a database restored WITH NORECOVERY as a log shipping secondary.
+LogShippingSecondaryParams {
     pub primary_server: String,
     pub primary_database: String,
     pub source: String,
     pub destination: String,
     /// How often files are copied and restored.
-    #[serde(default = "every")]
-    pub every: Span,
+    #[serde(default = "default_interval")]
+    pub every: TimeSpan,
     #[serde(default = "retention")]
-    pub retention: Span,
+    pub retention: TimeSpan,
 });
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum BackupKind {
+#[schemars(rename = "BackupKind")]
+pub enum MssqlBackupKind {
     #[default]
     Full,
     Log,
-    /// The last log of a database that is left restoring.
+    /// A tail-log backup, which leaves the database in the restoring state.
     Tail,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum AfterRestore {
-    /// Left restoring: more logs can be applied, and it can join a group.
+#[schemars(rename = "AfterRestore")]
+pub enum RestoreRecoveryMode {
+    /// Leave the database restoring, so that it can apply more log backups or join an availability group.
     #[default]
     Norecovery,
     Recovery,
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
-fn every() -> Span {
-    Span::from_secs(15 * 60)
+fn default_interval() -> TimeSpan {
+    TimeSpan::from_secs(15 * 60)
 }
 
-fn retention() -> Span {
-    Span::from_secs(3 * 24 * 3600)
+fn retention() -> TimeSpan {
+    TimeSpan::from_secs(3 * 24 * 3600)
 }

@@ -1,38 +1,39 @@
-//! PostgreSQL's own streaming replication (what each action does, and does not, is in docs/actions).
+//! PostgreSQL streaming replication actions. See docs/actions for details.
 //!
-//! A standby runs all the time, so only writing is exclusive. A server is promoted only with a proof that no
-//! acknowledged commit is missing. The action that needs no proof has a name of its own.
+//! A standby is always running, so only accepting writes is exclusive. Promotion requires proof that no acknowledged
+//! commit is missing; promotion without proof is a separate action.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use super::sql::Connection;
-use crate::{size::Size, text::Text};
+use crate::{size::ByteSize, text::TextWithSecrets};
 
-/// A PostgreSQL server of this host.
+/// A PostgreSQL server on this host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
-pub enum Place {
-    /// As Debian names its clusters: `15/main`.
+#[schemars(rename = "Place")]
+pub enum PgServer {
+    /// A Debian cluster name, e.g. `15/main`.
     Cluster(String),
-    Installation(Installation),
+    Installation(PgInstallation),
 }
 
-impl Place {
-    /// The name by which the host's policy knows it.
+impl PgServer {
+    /// The server's name in the host's policy.
     pub fn name(&self) -> &str {
         match self {
-            Place::Cluster(name) => name,
-            Place::Installation(installation) => &installation.data,
+            PgServer::Cluster(name) => name,
+            PgServer::Installation(installation) => &installation.data,
         }
     }
 
-    /// The service that starts it.
+    /// The service that starts the server.
     pub fn service(&self) -> String {
         match self {
-            Place::Cluster(name) => format!("postgresql@{}", name.replace('/', "-")),
-            Place::Installation(installation) => installation.service.clone(),
+            PgServer::Cluster(name) => format!("postgresql@{}", name.replace('/', "-")),
+            PgServer::Installation(installation) => installation.service.clone(),
         }
     }
 }
@@ -40,25 +41,27 @@ impl Place {
 /// A server that Debian's tools do not manage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Installation {
-    /// Its data directory.
+#[schemars(rename = "Installation")]
+pub struct PgInstallation {
+    /// The data directory.
     pub data: String,
-    /// The service that starts it: a unit of systemd, or a SysV script.
+    /// The systemd unit or SysV script that starts the server.
     pub service: String,
 }
 
-/// The server that a standby follows, as the standby reaches it.
+/// How a standby connects to its upstream server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Upstream {
+#[schemars(rename = "Upstream")]
+pub struct PgUpstream {
     pub host: String,
     #[serde(default = "port")]
     pub port: u16,
-    /// A role with the right REPLICATION.
+    /// A role with the REPLICATION attribute.
     pub user: String,
-    /// Without it, the server's own user logs in, by a `.pgpass` or a certificate.
+    /// If omitted, the server's operating system user authenticates with `.pgpass` or a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub password: Option<Text>,
+    pub password: Option<TextWithSecrets>,
 }
 
 fn port() -> u16 {
@@ -71,94 +74,98 @@ macro_rules! params {
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
         #[serde(deny_unknown_fields)]
         pub struct $name {
-            /// `15/main`, as Debian names it; or `{ data, service }`.
-            pub server: Place,
+            /// A Debian cluster name such as `15/main`, or `{ data, service }`.
+            pub server: PgServer,
             $($fields)*
         }
     };
 }
 
-params!(State {
-    /// A CEL expression over what is registered that must be true.
+params!(PgStateParams {
+    /// A CEL expression over the action's result that must be true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
 });
-params!(Ready {
-    /// How much WAL it may still have to receive or to replay.
+params!(PgReadyParams {
+    /// Maximum amount of WAL left to receive or replay.
     #[serde(default = "lag")]
-    pub lag: Size,
-    /// The proof that an earlier step has registered. The action waits until this server has all that it names.
-    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub lag: ByteSize,
+    /// The proof of no data loss registered by an earlier step. The action waits until this server has all WAL that it
+    /// covers.
+    #[serde(default, deserialize_with = "deserialize_present", skip_serializing_if = "Option::is_none")]
     pub proof: Option<Value>,
 });
-params!(Stop {
-    /// Write everything to disk first, while clients still work: the stop itself is short then.
-    #[serde(default = "yes")]
+params!(PgStopParams {
+    /// Run a checkpoint first, while clients are still connected, to shorten the shutdown.
+    #[serde(default = "default_true")]
     pub checkpoint: bool,
-    /// If the server has died, read where its log ends. It then starts as a standby.
+    /// If the server has crashed, find the end of its WAL. It will then start as a standby.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_log: bool,
 });
-params!(Start { pub role: Role, });
-params!(Promote {
-    /// The proof that no acknowledged commit is missing here, as `pg.stop`, `pg.start` or `pg.synchronous` has registered it.
+params!(PgStartParams { pub role: PgRole, });
+params!(PgPromoteParams {
+    /// Proof that this server has all acknowledged commits, as registered by `pg.stop`, `pg.start` or `pg.synchronous`.
     pub proof: Value,
 });
-params!(ForcePromote {
+params!(PgForcePromoteParams {
     /// True only if an operator has accepted the loss for this run: `${accepted_data_loss}`.
     pub accept_data_loss: bool,
 });
-params!(Follow {
-    pub upstream: Upstream,
-    /// What its upstream calls it: `${host.name}`. Commits can be made to wait for it by this name.
+params!(PgFollowParams {
+    pub upstream: PgUpstream,
+    /// The standby's name on its upstream, e.g. `${host.name}`. Synchronous replication refers to it by this name.
     pub name: String,
-    /// What may be done to this server's data where it cannot simply follow.
+    /// The most destructive method allowed if the server cannot follow the upstream as it is.
     #[serde(default)]
-    pub at_worst: AtWorst,
+    pub at_worst: PgRejoinMethod,
 });
-params!(Synchronous {
-    /// The standbys' names. Each commit waits for all of them; with an empty list it waits for none.
+params!(PgSynchronousParams {
+    /// The synchronous standbys. Each commit waits for all of them. An empty list disables synchronous replication.
     pub standbys: Vec<String>,
 });
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Role {
-    /// It takes writes.
+#[schemars(rename = "Role")]
+pub enum PgRole {
+    /// Accepts writes.
     Primary,
-    /// It only answers questions.
+    /// Read-only hot standby.
     Standby,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum AtWorst {
-    /// Nothing: where it has something that the upstream never got, the step fails.
+#[schemars(rename = "AtWorst")]
+pub enum PgRejoinMethod {
+    /// Discard nothing: fail if the server has WAL that the upstream never received.
     #[default]
     Follow,
-    /// What only this server has is thrown away.
+    /// Rewind the server, discarding changes that the upstream never received.
     Rewind,
-    /// All of its data is replaced by a copy of the upstream's.
+    /// Replace all data with a new base backup of the upstream.
     Copy,
 }
 
-/// Null is a proof that is missing, as a step that was left out registers it. That differs from a step without a proof.
-fn given<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Value>, D::Error> {
+/// Deserializes a present key as `Some`, even if its value is null. A skipped step registers null as its proof, which
+/// must not be confused with an absent `proof` key.
+fn deserialize_present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(value).map(Some)
 }
 
-fn lag() -> Size {
-    Size(16 << 20)
+fn lag() -> ByteSize {
+    ByteSize(16 << 20)
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
 /// The parameters of `pg.logical.state`, which are the same on publisher and subscriber.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct LogicalState {
+pub struct PgLogicalStateParams {
     pub connection: Connection,
     pub publication: String,
     /// A database that has this subscription is a standby.
@@ -170,9 +177,9 @@ pub struct LogicalState {
     pub ignore_tables: Vec<String>,
 }
 
-/// The fields of `pg.state` that its `expect` can read. It registers three more for the bill, which older coordinators
-/// would refuse in a group's file.
-pub const REGISTERED: [&str; 11] = [
+/// The `pg.state` result fields that `expect` may use. Three further fields are omitted, because older coordinators
+/// would reject a group file that uses them.
+pub const EXPECT_FIELDS: [&str; 11] = [
     "role",
     "system",
     "version",
@@ -192,10 +199,11 @@ mod tests {
 
     use super::*;
 
-    /// The role moved to a standby that still streamed from a primary out of reach, and only the promotion was refused.
+    /// Regression test: a null proof was treated as omitted. The role then moved to a standby that was still streaming
+    /// from an unreachable primary, and only the promotion was refused.
     #[test]
-    fn a_proof_that_is_missing_is_told_from_none_that_was_asked_for() {
-        let proof = |params: Value| serde_json::from_value::<Ready>(params).expect("parameters").proof;
+    fn null_promotion_proof_differs_from_omitted_proof() {
+        let proof = |params: Value| serde_json::from_value::<PgReadyParams>(params).expect("parameters").proof;
         assert_eq!(proof(json!({ "server": "15/main" })), None);
         assert_eq!(proof(json!({ "server": "15/main", "proof": null })), Some(Value::Null));
     }

@@ -1,14 +1,16 @@
-//! Processes, found by executable, arguments and user; never by a pid that may have been given to another.
+//! Process actions. Processes are selected by executable, arguments and user, never by a PID, which may have been
+//! reused.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::time::Span;
+use crate::time::TimeSpan;
 
-/// Which processes are meant. All given conditions must hold; at least one must be given.
+/// Selects processes. At least one condition is required, and all given conditions must match.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Selector {
+#[schemars(rename = "Selector")]
+pub struct ProcessSelector {
     /// The executable's path, or its file name alone (`slon`).
     #[serde(default)]
     pub program: Option<String>,
@@ -21,7 +23,7 @@ pub struct Selector {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Stop {
+pub struct ProcessStopParams {
     /// The executable's path, or its file name alone (`slon`).
     #[serde(default)]
     pub program: Option<String>,
@@ -30,28 +32,28 @@ pub struct Stop {
     pub arguments_contain: Option<String>,
     #[serde(default)]
     pub user: Option<String>,
-    /// Watchdogs that restart the processes: found and ended first.
+    /// Watchdogs that restart the processes. They are stopped first.
     #[serde(default)]
-    pub watchdogs: Vec<Selector>,
-    /// The time from TERM to KILL.
+    pub watchdogs: Vec<ProcessSelector>,
+    /// Time between SIGTERM and SIGKILL.
     #[serde(default = "grace")]
-    pub grace: Span,
-    /// How long the processes must stay away before the task believes that nothing brings them back.
+    pub grace: TimeSpan,
+    /// How long the processes must stay stopped, to confirm that nothing restarts them.
     #[serde(default = "settle")]
-    pub settle: Span,
+    pub settle: TimeSpan,
 }
 
-fn grace() -> Span {
-    Span::from_secs(10)
+fn grace() -> TimeSpan {
+    TimeSpan::from_secs(10)
 }
 
-fn settle() -> Span {
-    Span::from_secs(1)
+fn settle() -> TimeSpan {
+    TimeSpan::from_secs(1)
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Running {
+pub struct ProcessRunningParams {
     /// The executable's path, or its file name alone (`slon`).
     #[serde(default)]
     pub program: Option<String>,
@@ -60,18 +62,18 @@ pub struct Running {
     pub arguments_contain: Option<String>,
     #[serde(default)]
     pub user: Option<String>,
-    /// `false`: fails unless none runs.
-    #[serde(default = "yes")]
+    /// Set to `false` to require that no matching process is running.
+    #[serde(default = "default_true")]
     pub running: bool,
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
-impl Stop {
-    pub fn selector(&self) -> Selector {
-        Selector {
+impl ProcessStopParams {
+    pub fn selector(&self) -> ProcessSelector {
+        ProcessSelector {
             program: self.program.clone(),
             arguments_contain: self.arguments_contain.clone(),
             user: self.user.clone(),
@@ -79,9 +81,9 @@ impl Stop {
     }
 }
 
-impl Running {
-    pub fn selector(&self) -> Selector {
-        Selector {
+impl ProcessRunningParams {
+    pub fn selector(&self) -> ProcessSelector {
+        ProcessSelector {
             program: self.program.clone(),
             arguments_contain: self.arguments_contain.clone(),
             user: self.user.clone(),

@@ -3,106 +3,111 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::time::Span;
+use crate::time::TimeSpan;
 
-use super::{exec::Command, wait::Probe};
+use super::{exec::CommandSpec, wait::ReadinessProbe};
 
-/// Which service manager the name means. Without it: systemd where the host runs it, else SysV.
+/// The service manager. Default: systemd if the host runs it, otherwise SysV.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[expect(clippy::large_enum_variant, reason = "a step has one of them")]
-pub enum Manager {
+#[schemars(rename = "Manager")]
+pub enum ServiceManagerSpec {
     #[default]
     Auto,
     Systemd,
     Sysv,
-    /// The product's own commands. `status` exits 0 while it runs and 3 when stopped, as the Linux Standard Base says.
+    /// Custom commands. `status` must exit with 0 when running and 3 when stopped, as the Linux Standard Base
+    /// specifies.
     Commands {
-        start: Command,
-        stop: Command,
-        status: Command,
+        start: CommandSpec,
+        stop: CommandSpec,
+        status: CommandSpec,
     },
 }
 
 /// When a started service counts as ready. All conditions that are given must hold.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Ready {
+#[schemars(rename = "Ready")]
+pub struct ServiceReadiness {
     #[serde(default)]
-    pub probe: Option<Probe>,
-    /// Services of the same manager that must run too: those that a product's one service brings up.
+    pub probe: Option<ReadinessProbe>,
+    /// Other services of the same manager that must be running, such as those that this service starts.
     #[serde(default)]
     pub services: Vec<String>,
-    /// How long it may take to become ready: 5m without it. A check waits only where it is given.
+    /// How long to wait for readiness. Default: 5m. A check waits only if this is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub within: Option<Span>,
+    pub within: Option<TimeSpan>,
 }
 
-impl Ready {
-    /// How long a service may take that was just started.
-    pub fn within(&self) -> Span {
-        self.within.unwrap_or(Span::from_secs(300))
+impl ServiceReadiness {
+    /// The readiness timeout after starting the service.
+    pub fn within(&self) -> TimeSpan {
+        self.within.unwrap_or(TimeSpan::from_secs(300))
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Start {
+pub struct ServiceStartParams {
     pub name: String,
     #[serde(default)]
-    pub manager: Manager,
+    pub manager: ServiceManagerSpec,
     #[serde(default)]
-    pub ready: Option<Ready>,
+    pub ready: Option<ServiceReadiness>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Stop {
+pub struct ServiceStopParams {
     pub name: String,
     #[serde(default)]
-    pub manager: Manager,
+    pub manager: ServiceManagerSpec,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Restart {
+pub struct ServiceRestartParams {
     pub name: String,
     #[serde(default)]
-    pub manager: Manager,
+    pub manager: ServiceManagerSpec,
     #[serde(default)]
-    pub ready: Option<Ready>,
+    pub ready: Option<ServiceReadiness>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Running {
+pub struct ServiceRunningParams {
     pub name: String,
     #[serde(default)]
-    pub manager: Manager,
+    pub manager: ServiceManagerSpec,
     #[serde(default)]
-    pub ready: Option<Ready>,
+    pub ready: Option<ServiceReadiness>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Stopped {
+pub struct ServiceStoppedParams {
     pub name: String,
     #[serde(default)]
-    pub manager: Manager,
+    pub manager: ServiceManagerSpec,
 }
 
-/// Whether both name the same unit: `postgresql` is `postgresql.service`.
+/// Whether both names refer to the same systemd unit, such as `postgresql` and `postgresql.service`.
 pub fn is_same_unit(one: &str, other: &str) -> bool {
-    bare(one) == bare(other)
+    strip_service_suffix(one) == strip_service_suffix(other)
 }
 
-fn bare(unit: &str) -> &str {
+fn strip_service_suffix(unit: &str) -> &str {
     unit.strip_suffix(".service").unwrap_or(unit)
 }
 
-/// Whether stopping one of them stops the other too: `postgresql` stops `postgresql@15-main`.
+/// Whether the two systemd units are the same, or one is an instance of the other. For example, stopping `postgresql`
+/// also stops `postgresql@15-main`.
 pub fn is_same_or_instance(one: &str, other: &str) -> bool {
-    let is_instance =
-        |unit: &str, of: &str| bare(unit).strip_prefix(bare(of)).is_some_and(|rest| rest.starts_with('@'));
+    let is_instance = |unit: &str, of: &str| {
+        strip_service_suffix(unit).strip_prefix(strip_service_suffix(of)).is_some_and(|rest| rest.starts_with('@'))
+    };
     is_same_unit(one, other) || is_instance(one, other) || is_instance(other, one)
 }

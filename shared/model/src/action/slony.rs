@@ -1,53 +1,54 @@
-//! Slony-I on PostgreSQL (the product's facts: what each statement does, and does not, is in docs/actions).
+//! Slony-I actions for PostgreSQL. See docs/actions for details.
 //!
-//! Every action works on a list of databases and reports per database. Directions are always proven from the servers' own
-//! state and from the replicated role before anything is destroyed.
+//! Every action takes a list of databases and reports per database. Before any destructive change, the replication
+//! direction is verified against the servers' state and the group's recorded primary.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{text::Text, time::Span};
+use crate::{text::TextWithSecrets, time::TimeSpan};
 
-/// How to reach one appliance's PostgreSQL. `database` is filled in for each database of the list.
+/// How to connect to an appliance's PostgreSQL server. The database name comes from the action's list.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Server {
+#[schemars(rename = "Server")]
+pub struct SlonyServer {
     /// The appliance's name, for messages and node comments.
     pub name: String,
     pub address: String,
     #[serde(default = "port")]
     pub port: u16,
-    /// A superuser: Slony's scripts need one.
+    /// A superuser, as Slony's scripts require.
     pub user: String,
     #[serde(default)]
-    pub password: Option<Text>,
+    pub password: Option<TextWithSecrets>,
 }
 
-/// A value that may be null. A skipped step registers null, and a key with null must not pass for a key that is missing.
+/// Distinguishes an explicit null, which a skipped step registers, from an absent key.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Asked(pub Option<serde_json::Value>);
+pub struct NullableParam(pub Option<serde_json::Value>);
 
-impl Asked {
-    fn is_not(&self) -> bool {
+impl NullableParam {
+    fn is_absent(&self) -> bool {
         self.0.is_none()
     }
 }
 
-impl Serialize for Asked {
+impl Serialize for NullableParam {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Asked {
+impl<'de> Deserialize<'de> for NullableParam {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         serde_json::Value::deserialize(deserializer).map(|value| Self(Some(value)))
     }
 }
 
-impl JsonSchema for Asked {
+impl JsonSchema for NullableParam {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "Asked".into()
     }
@@ -64,8 +65,8 @@ fn cluster() -> String {
     "slony".to_owned()
 }
 
-fn lock_timeout() -> Span {
-    Span::from_secs(10)
+fn lock_timeout() -> TimeSpan {
+    TimeSpan::from_secs(10)
 }
 
 fn set_comment() -> String {
@@ -87,119 +88,121 @@ macro_rules! params {
     };
 }
 
-params!(State { pub server: Server, });
-params!(Copy {
-    /// The old origin, whose databases can still be read; nothing may write there any more.
-    pub from: Server,
-    /// The new one; its contents are replaced, whole databases at once.
-    pub to: Server,
+params!(SlonyStateParams { pub server: SlonyServer, });
+params!(SlonyCopyParams {
+    /// The old origin. Its databases must be readable and must no longer receive writes.
+    pub from: SlonyServer,
+    /// The new origin. Its databases are replaced entirely.
+    pub to: SlonyServer,
 });
 params!(
-    /// Data: per database the applied SYNC (`ssy_seqno`, `ssy_snapshot`, its time), node ids, sequence positions.
-    Evidence { pub server: Server, });
-params!(AdvanceSequences {
-    pub server: Server,
-    /// Each sequence moves to its last value plus this many.
-    #[serde(default = "ahead")]
+    /// Returns, per database, the last applied SYNC (`ssy_seqno`, `ssy_snapshot` and time), node ids and sequence
+    /// positions.
+    SlonyEvidenceParams { pub server: SlonyServer, });
+params!(SlonyAdvanceSequencesParams {
+    pub server: SlonyServer,
+    /// How far to advance each sequence past its last value.
+    #[serde(default = "default_increment")]
     pub by: u64,
 });
-params!(Drop {
-    pub server: Server,
+params!(SlonyDropParams {
+    pub server: SlonyServer,
     #[serde(default = "lock_timeout")]
-    pub lock_timeout: Span,
-    /// End the sessions that hold the locks. An operator's choice, never the default.
+    pub lock_timeout: TimeSpan,
+    /// Terminate sessions that hold blocking locks. Off by default.
     #[serde(default)]
     pub end_blockers: bool,
-    /// Data of the `slony.evidence` step: refused where it lacks a database that still has the schema.
-    #[serde(default, skip_serializing_if = "Asked::is_not")]
-    pub evidence: Asked,
+    /// The result of the `slony.evidence` step. The drop is refused if it omits a database that still has the schema.
+    #[serde(default, skip_serializing_if = "NullableParam::is_absent")]
+    pub evidence: NullableParam,
 });
-params!(Start {
-    pub server: Server,
-    /// Database → the script that starts its slon; without it slon is started directly.
+params!(SlonyStartParams {
+    pub server: SlonyServer,
+    /// The script that starts slon, per database. By default slon is started directly.
     #[serde(default)]
     pub scripts: BTreeMap<String, String>,
     #[serde(default)]
     pub user: Option<String>,
-    /// Watchdogs that restart slons, which are started last: the program's name → the script that starts it.
+    /// Watchdogs that restart slon, as program name → start script. They are started last.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub watchdogs: BTreeMap<String, String>,
     /// Only watchdogs whose arguments or directory mention this text count as running here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arguments_contain: Option<String>,
 });
-params!(Stop {
-    pub server: Server,
-    /// Executables of watchdogs that restart slon (`slon_watchdog`), ended first.
+params!(SlonyStopParams {
+    pub server: SlonyServer,
+    /// Executables of watchdogs that restart slon (`slon_watchdog`). They are stopped first.
     #[serde(default)]
     pub watchdogs: Vec<String>,
-    /// Only slons whose conninfo or directory mentions this text; all of the host without it (the vendor's `killall slon`).
+    /// Stop only slon processes whose conninfo or directory contains this text. Default: all on the host, like the
+    /// vendor's `killall slon`.
     #[serde(default)]
     pub arguments_contain: Option<String>,
     #[serde(default = "grace")]
-    pub grace: Span,
+    pub grace: TimeSpan,
 });
-params!(Init {
+params!(SlonyInitParams {
     /// The new origin; it becomes node 1, so that a stale slon of the old origin is refused.
-    pub origin: Server,
-    /// The other node, if it is reachable now; without it the cluster starts with one node and [`Join`] adds it later.
+    pub origin: SlonyServer,
+    /// The other node, if it is reachable now; without it the cluster starts with one node and [`SlonyJoinParams`] adds it later.
     #[serde(default)]
-    pub subscriber: Option<Server>,
+    pub subscriber: Option<SlonyServer>,
     #[serde(default = "set_comment")]
     pub set_comment: String,
-    /// The appliance that holds the replicated primary role; must be `origin.name`.
+    /// The group's recorded primary. Must equal `origin.name`.
     pub primary: String,
 });
-params!(Join {
-    pub origin: Server,
-    pub subscriber: Server,
+params!(SlonyJoinParams {
+    pub origin: SlonyServer,
+    pub subscriber: SlonyServer,
     pub primary: String,
 });
-params!(Subscribe {
-    pub origin: Server,
-    pub subscriber: Server,
-    /// The appliance that holds the replicated primary role; must be `origin.name`, and the origin's own set must agree.
+params!(SlonySubscribeParams {
+    pub origin: SlonyServer,
+    pub subscriber: SlonyServer,
+    /// The group's recorded primary. Must equal `origin.name` and match the origin of the replication set.
     pub primary: String,
 });
-params!(CaughtUp { pub origin: Server, pub subscriber: Server, });
-params!(MoveSet {
-    pub old_origin: Server,
-    pub new_origin: Server,
+params!(SlonyCaughtUpParams { pub origin: SlonyServer, pub subscriber: SlonyServer, });
+params!(SlonyMoveSetParams {
+    pub old_origin: SlonyServer,
+    pub new_origin: SlonyServer,
 });
-params!(Failover {
-    pub failed: Server,
-    pub backup: Server,
+params!(SlonyFailoverParams {
+    pub failed: SlonyServer,
+    pub backup: SlonyServer,
 });
-params!(Origin {
-    pub server: Server,
-    /// `false`: must not be origin.
-    #[serde(default = "yes")]
+params!(SlonyOriginParams {
+    pub server: SlonyServer,
+    /// Set to `false` to require that the node is not the origin.
+    #[serde(default = "default_true")]
     pub is: bool,
     /// The local node id that the vendor's row must show.
     #[serde(default)]
     pub local_id: Option<i64>,
 });
-params!(Verify {
-    pub origin: Server,
-    /// Without it only the origin's side is proven.
+params!(SlonyVerifyParams {
+    pub origin: SlonyServer,
+    /// If omitted, only the origin is verified.
     #[serde(default)]
-    pub subscriber: Option<Server>,
+    pub subscriber: Option<SlonyServer>,
 });
-params!(LostRows {
+params!(SlonyLostRowsParams {
     /// The old origin, whose slon must not run.
-    pub server: Server,
-    /// Data of the failover's `slony.evidence` step.
+    pub server: SlonyServer,
+    /// The result of the failover's `slony.evidence` step.
     pub evidence: serde_json::Value,
 });
 
-fn ahead() -> u64 {
+fn default_increment() -> u64 {
     10_000
 }
 
-fn grace() -> Span {
-    Span::from_secs(10)
+fn grace() -> TimeSpan {
+    TimeSpan::from_secs(10)
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }

@@ -4,126 +4,132 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{text::Text, time::Span};
+use crate::{text::TextWithSecrets, time::TimeSpan};
 
 mod impact;
 
-pub use impact::{Impact, doubt};
+pub use impact::{SqlQuerySideEffect, dry_run_skip_reason};
 
-/// Where a database is and who asks. In a runbook a connection is named; the planner puts the definition here.
+/// A database connection. Runbooks refer to it by name, and the planner substitutes the definition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Connection {
     #[serde(default)]
-    pub kind: Kind,
+    pub kind: DatabaseKind,
     pub host: String,
     /// 5432 for PostgreSQL, 1433 for SQL Server.
     #[serde(default)]
     pub port: Option<u16>,
-    /// For SQL Server's own affairs (availability groups, restores): `master`.
+    /// The database name. Use `master` for SQL Server instance-level operations (availability groups, restores).
     pub database: String,
     pub user: String,
     #[serde(default)]
-    pub password: Option<Text>,
-    /// Without it the connection is not encrypted, except for SQL Server's login. Beside a `ca_file` it is encrypted if
-    /// the server's certificate is good.
+    pub password: Option<TextWithSecrets>,
+    /// By default only the SQL Server login is encrypted. If `ca_file` is set, the connection is encrypted, provided
+    /// that the server's certificate is valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tls: Option<Tls>,
-    /// The certificate authority for `verify` and `strict`: a file on the host.
+    pub tls: Option<SqlTlsMode>,
+    /// Path on the host of the CA certificate for `verify` and `strict`.
     #[serde(default)]
     pub ca_file: Option<String>,
-    /// SQL Server: the name in its certificate, where that is not `host`.
+    /// SQL Server only: the name in the server's certificate, if different from `host`.
     #[serde(default)]
     pub certificate_name: Option<String>,
-    /// SQL Server: the instance's own name (`@@SERVERNAME`), which availability groups know it by. Another instance that
-    /// answers is refused.
+    /// SQL Server only: the instance name (`@@SERVERNAME`) used in availability groups. The connection is refused if
+    /// another instance responds.
     #[serde(default)]
     pub server_name: Option<String>,
     #[serde(default = "connect_timeout")]
-    pub connect_timeout: Span,
+    pub connect_timeout: TimeSpan,
 }
 
 impl Connection {
-    /// The port, or the product's usual one.
+    /// The configured port, or the database's default port.
     pub fn port(&self) -> u16 {
         self.port.unwrap_or(match self.kind {
-            Kind::Postgres => 5432,
-            Kind::Sqlserver => 1433,
+            DatabaseKind::Postgres => 5432,
+            DatabaseKind::Sqlserver => 1433,
         })
     }
 
-    /// The name that availability groups have for the instance; the host if no other name is given.
+    /// The instance name used in availability groups. Defaults to the host.
     pub fn instance(&self) -> &str {
         self.server_name.as_deref().unwrap_or(&self.host)
     }
 }
 
-fn connect_timeout() -> Span {
-    Span::from_secs(5)
+fn connect_timeout() -> TimeSpan {
+    TimeSpan::from_secs(5)
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+#[schemars(rename = "Kind")]
+pub enum DatabaseKind {
     #[default]
     Postgres,
     /// Microsoft SQL Server.
     Sqlserver,
 }
 
-impl Kind {
-    /// The kind by its name in files; PostgreSQL if there is none, or an unknown one.
-    pub fn named(name: &str) -> Self {
-        if name == "sqlserver" { Kind::Sqlserver } else { Kind::Postgres }
+impl DatabaseKind {
+    /// Parses the name used in files. An empty or unknown name means PostgreSQL.
+    pub fn from_name(name: &str) -> Self {
+        if name == "sqlserver" { DatabaseKind::Sqlserver } else { DatabaseKind::Postgres }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Tls {
+#[schemars(rename = "Tls")]
+pub enum SqlTlsMode {
     Off,
-    /// TLS, and the server's certificate must be good for its host name.
+    /// TLS with a server certificate that is valid for the host name.
     Verify,
-    /// SQL Server: TLS around everything (TDS 8), and the certificate must be good.
+    /// SQL Server only: strict encryption (TDS 8) with certificate validation.
     Strict,
-    /// SQL Server: TLS with whatever certificate the server shows. It keeps listeners out, not somebody in between.
+    /// SQL Server only: TLS without certificate validation. Protects against eavesdropping, but not man-in-the-middle
+    /// attacks.
     Trust,
 }
 
 /// A statement and its parameters: `$1` and so on in PostgreSQL, `@P1` and so on in SQL Server.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Statement {
+#[schemars(rename = "Statement")]
+pub struct SqlStatement {
     pub sql: String,
     #[serde(default)]
     pub params: Vec<Value>,
-    /// How many rows it must affect; anything else rolls the transaction back and fails.
+    /// The number of rows that the statement must affect. Otherwise the transaction is rolled back and the step fails.
     #[serde(default)]
     pub rows: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Exec {
+pub struct SqlExecParams {
     pub connection: Connection,
-    pub statements: Vec<Statement>,
-    /// A query that returns one boolean: true where the desired state holds already. Without it the task cannot be observed.
+    pub statements: Vec<SqlStatement>,
+    /// A query that returns true if the desired state is already in place. Without it, Baton cannot check whether the
+    /// task took effect.
     #[serde(default)]
-    pub unless: Option<Statement>,
-    /// The author of the runbook says that executing it twice does no harm.
+    pub unless: Option<SqlStatement>,
+    /// Set to true if the statements are safe to execute twice.
     #[serde(default)]
     pub repeatable: bool,
     #[serde(default = "lock_timeout")]
-    pub lock_timeout: Span,
+    pub lock_timeout: TimeSpan,
 }
 
-fn lock_timeout() -> Span {
-    Span::from_secs(10)
+fn lock_timeout() -> TimeSpan {
+    TimeSpan::from_secs(10)
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Query {
+#[schemars(rename = "Query")]
+pub struct SqlQueryParams {
     pub connection: Connection,
     pub sql: String,
     #[serde(default)]
@@ -131,10 +137,10 @@ pub struct Query {
     /// A CEL expression over `rows` (a list of maps) that must be true.
     #[serde(default)]
     pub expect: Option<String>,
-    /// Repeat until `expect` holds or the step's timeout ends.
+    /// Retry until `expect` is true or the step times out.
     #[serde(default)]
     pub wait: bool,
-    /// Rows given to `register`; more are left out.
+    /// Maximum number of rows passed to `register`. Further rows are dropped.
     #[serde(default = "rows_max")]
     pub rows_max: u32,
 }

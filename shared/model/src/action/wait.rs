@@ -1,21 +1,22 @@
-//! Probes with a deadline. They change nothing.
+//! Read-only actions that wait for a condition until a deadline.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{text::Text, time::Span};
+use crate::{text::TextWithSecrets, time::TimeSpan};
 
-use super::exec::{Check, Command};
+use super::exec::{CommandSpec, ExecCheckParams};
 
-/// A question about the state of something, asked by an agent.
+/// A check that the agent runs: a TCP connection, an HTTP request or a command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Probe {
+#[schemars(rename = "Probe")]
+pub enum ReadinessProbe {
     Tcp(TcpProbe),
     Http(HttpProbe),
-    Command(Command),
+    Command(CommandSpec),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -30,24 +31,24 @@ pub struct TcpProbe {
 pub struct HttpProbe {
     /// `http://host:port/path`, or `https`.
     pub url: String,
-    #[serde(default = "ok")]
+    #[serde(default = "default_status")]
     pub status: u16,
     /// Text that the body must contain.
     #[serde(default)]
     pub body_contains: Option<String>,
-    /// With https: the authority's certificates, a PEM file on the host; the system's without it.
+    /// For HTTPS: path on the host of a PEM file with CA certificates. Default: the system trust store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<String>,
-    /// With https: `false` takes whatever certificate the server shows.
-    #[serde(default = "yes", skip_serializing_if = "is_true")]
+    /// For HTTPS: set to `false` to skip certificate verification.
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub verify: bool,
 }
 
-fn ok() -> u16 {
+fn default_status() -> u16 {
     200
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
@@ -56,42 +57,42 @@ fn is_true(value: &bool) -> bool {
     *value
 }
 
-fn every() -> Span {
-    Span(500)
+fn default_interval() -> TimeSpan {
+    TimeSpan(500)
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Tcp {
+pub struct WaitTcpParams {
     pub host: String,
     pub port: u16,
-    /// Wait until the port refuses instead.
+    /// Wait until the port refuses connections instead.
     #[serde(default)]
     pub closed: bool,
-    #[serde(default = "every")]
-    pub every: Span,
+    #[serde(default = "default_interval")]
+    pub every: TimeSpan,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Http {
+pub struct WaitHttpParams {
     /// `http://host:port/path`, or `https`.
     pub url: String,
-    #[serde(default = "ok")]
+    #[serde(default = "default_status")]
     pub status: u16,
     #[serde(default)]
     pub body_contains: Option<String>,
-    /// With https: the authority's certificates, a PEM file on the host; the system's without it.
+    /// For HTTPS: path on the host of a PEM file with CA certificates. Default: the system trust store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_file: Option<String>,
-    /// With https: `false` takes whatever certificate the server shows.
-    #[serde(default = "yes", skip_serializing_if = "is_true")]
+    /// For HTTPS: set to `false` to skip certificate verification.
+    #[serde(default = "default_true", skip_serializing_if = "is_true")]
     pub verify: bool,
-    #[serde(default = "every")]
-    pub every: Span,
+    #[serde(default = "default_interval")]
+    pub every: TimeSpan,
 }
 
-impl Http {
+impl WaitHttpParams {
     /// The probe that is repeated.
     pub fn probe(&self) -> HttpProbe {
         HttpProbe {
@@ -104,33 +105,33 @@ impl Http {
     }
 }
 
-/// The program of `exec.check`, again and again.
+/// Repeats a read-only command, as in `exec.check`, until its result is as expected.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Until {
-    /// The program's absolute path, then its arguments. It must change nothing: a dry run runs it too.
+pub struct WaitUntilParams {
+    /// The program's absolute path, then its arguments. It must be read-only, because dry runs execute it too.
     pub argv: Vec<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub environment: BTreeMap<String, Text>,
+    pub environment: BTreeMap<String, TextWithSecrets>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<String>,
-    /// Text for its standard input.
+    /// Text to write to standard input.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stdin: Option<Text>,
-    /// A CEL expression over `output` (text), `lines` (a list), `stderr` (text) and `exit_code` that must be true. Where it
-    /// does not read `exit_code`, the program must exit 0 as well.
+    pub stdin: Option<TextWithSecrets>,
+    /// A CEL expression over `output` (text), `lines` (a list), `stderr` (text) and `exit_code` that must be true.
+    /// Unless it uses `exit_code`, the command must also exit with 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<String>,
-    #[serde(default = "every")]
-    pub every: Span,
+    #[serde(default = "default_interval")]
+    pub every: TimeSpan,
 }
 
-impl Until {
+impl WaitUntilParams {
     /// The check that is repeated.
-    pub fn check(&self) -> Check {
-        Check {
+    pub fn check(&self) -> ExecCheckParams {
+        ExecCheckParams {
             argv: self.argv.clone(),
             environment: self.environment.clone(),
             user: self.user.clone(),
@@ -143,7 +144,7 @@ impl Until {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Pause {
-    /// How long.
-    pub lasts: Span,
+pub struct WaitPauseParams {
+    /// How long to wait.
+    pub lasts: TimeSpan,
 }

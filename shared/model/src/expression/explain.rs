@@ -1,13 +1,14 @@
-//! Why an expression failed, in an operator's words: the path that is missing and what is there instead.
+//! Builds user-facing expression errors that name the missing path and the available alternatives.
 
 use std::collections::BTreeSet;
 
+use baton_encoding::join_truncated;
 use cel::{ExecutionError, ParseErrors};
 use serde_json::Value;
 
-use super::{ExpressionError, Scope, shortened};
+use super::{ExpressionError, ExpressionErrorReason, ExpressionScope, truncate_source};
 
-/// Words that CEL keeps for itself.
+/// CEL's reserved words.
 pub(crate) const RESERVED: &[&str] = &[
     "as",
     "break",
@@ -28,11 +29,13 @@ pub(crate) const RESERVED: &[&str] = &[
     "while",
 ];
 
-/// The first fault of the text, with where it is and what stands there.
-pub(super) fn syntax(source: &str, errors: &ParseErrors) -> String {
-    let Some(first) = errors.errors.iter().min_by_key(|error| error.pos) else { return "it cannot be read".to_owned() };
+/// Describes the first syntax error and the text at its position.
+pub(super) fn describe_syntax_error(source: &str, errors: &ParseErrors) -> ExpressionErrorReason {
+    let Some(first) = errors.errors.iter().min_by_key(|error| error.pos) else {
+        return ExpressionErrorReason::Other("it cannot be read".to_owned());
+    };
     let column = usize::try_from(first.pos.1).unwrap_or(0);
-    // columns from CEL's parser count from 0 or 1 depending on the fault; both name the same place to a reader
+    // The CEL parser's columns are 0-based or 1-based depending on the error; either is close enough for a message.
     let rest: String = source.chars().skip(column.saturating_sub(1)).take(20).collect();
     if let Some(wrong) = source.split_whitespace().find(|word| matches!(*word, "and" | "or" | "not" | "=")) {
         let right = match wrong {
@@ -41,22 +44,22 @@ pub(super) fn syntax(source: &str, errors: &ParseErrors) -> String {
             "not" => "!",
             _ => "==",
         };
-        return format!("{wrong:?} is written {right:?} here");
+        return ExpressionErrorReason::WrongOperator { found: wrong.to_owned(), expected: right };
     }
     let words = || source.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
     if words().any(|word| word == "var") {
-        return "a variable is written vars.name".to_owned();
+        return ExpressionErrorReason::Other("a variable is written vars.name".to_owned());
     }
     if let Some(word) = words().find(|word| RESERVED.contains(word)) {
-        return format!("{word:?} is a word of the language and cannot be a name");
+        return ExpressionErrorReason::ReservedWord(word.to_owned());
     }
     if first.msg.contains("<EOF>") || rest.trim().is_empty() {
-        return "it ends too early: something is missing at its end".to_owned();
+        return ExpressionErrorReason::UnexpectedEnd;
     }
-    format!("it cannot be read from {rest:?} on")
+    ExpressionErrorReason::UnexpectedText(rest)
 }
 
-pub(super) fn kind(value: &Value) -> &'static str {
+pub(super) fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "true or false",
@@ -68,26 +71,26 @@ pub(super) fn kind(value: &Value) -> &'static str {
     }
 }
 
-pub(super) fn missing_root(source: &str, name: &str, scope: &Scope) -> ExpressionError {
+pub(super) fn missing_root(source: &str, name: &str, scope: &ExpressionScope) -> ExpressionError {
     let names: Vec<&str> = scope.keys().map(String::as_str).collect();
     ExpressionError::Missing {
-        expression: shortened(source),
+        expression: truncate_source(source),
         missing: format!("variable {name}"),
-        there: format!("there are {}", listed(&names)),
+        there: format!("there are {}", format_names(&names)),
     }
 }
 
-/// Names the path that is missing, if one is; otherwise repeats CEL's own error.
-pub(super) fn evaluation(
+/// Names the missing path, if any; otherwise passes on CEL's error.
+pub(super) fn evaluation_error(
     source: &str,
     paths: &BTreeSet<Vec<String>>,
-    scope: &Scope,
+    scope: &ExpressionScope,
     error: &ExecutionError,
 ) -> ExpressionError {
     if matches!(error, ExecutionError::NoSuchKey(_) | ExecutionError::NoSuchOverload(_))
-        && let Some((missing, there)) = paths.iter().find_map(|path| broken(path, scope))
+        && let Some((missing, there)) = paths.iter().find_map(|path| find_missing_field(path, scope))
     {
-        return ExpressionError::Missing { expression: shortened(source), missing, there };
+        return ExpressionError::Missing { expression: truncate_source(source), missing, there };
     }
     let reason = match error {
         ExecutionError::NoSuchKey(key) => format!("there is no field {key}"),
@@ -103,14 +106,19 @@ pub(super) fn evaluation(
             format!("{} cannot be compared with {}", left.type_of(), right.type_of())
         }
         ExecutionError::DivisionByZero(_) | ExecutionError::RemainderByZero(_) => "division by zero".to_owned(),
-        ExecutionError::IndexOutOfBounds(_) => "the list is shorter than that".to_owned(),
+        ExecutionError::IndexOutOfBounds(_) => {
+            return ExpressionError::Evaluation {
+                expression: truncate_source(source),
+                reason: ExpressionErrorReason::IndexOutOfRange,
+            };
+        }
         ExecutionError::Overflow(..) => "the number is too large".to_owned(),
-        other => shortened(&other.to_string()),
+        other => truncate_source(&other.to_string()),
     };
-    ExpressionError::Evaluation { expression: shortened(source), reason }
+    ExpressionError::Evaluation { expression: truncate_source(source), reason: ExpressionErrorReason::Other(reason) }
 }
 
-/// `_+_` is CEL's name of `+`.
+/// Converts a CEL operator name such as `_+_` to its symbol.
 fn operator(function: &str) -> String {
     match function {
         "_[_]" => "[ ]".to_owned(),
@@ -130,7 +138,7 @@ fn sign(operator: &str) -> &str {
     }
 }
 
-fn broken(path: &[String], scope: &Scope) -> Option<(String, String)> {
+fn find_missing_field(path: &[String], scope: &ExpressionScope) -> Option<(String, String)> {
     let mut at = scope.get(&path[0])?;
     for (depth, field) in path.iter().enumerate().skip(1) {
         let so_far = path[..depth].join(".");
@@ -139,22 +147,21 @@ fn broken(path: &[String], scope: &Scope) -> Option<(String, String)> {
                 Some(found) => at = found,
                 None => {
                     let names: Vec<&str> = fields.keys().map(String::as_str).collect();
-                    let there =
-                        if names.is_empty() { "it is empty".to_owned() } else { format!("it has {}", listed(&names)) };
+                    let there = if names.is_empty() {
+                        "it is empty".to_owned()
+                    } else {
+                        format!("it has {}", format_names(&names))
+                    };
                     return Some((format!("field {field} in {so_far}"), there));
                 }
             },
-            other => return Some((format!("field {field} in {so_far}"), format!("{so_far} is {}", kind(other)))),
+            other => return Some((format!("field {field} in {so_far}"), format!("{so_far} is {}", type_name(other)))),
         }
     }
     None
 }
 
-/// At most twelve names.
-pub(super) fn listed(names: &[&str]) -> String {
-    match names.len() {
-        0 => "none".to_owned(),
-        1..=12 => names.join(", "),
-        more => format!("{} and {} more", names[..12].join(", "), more - 12),
-    }
+/// Joins up to twelve names for a message.
+pub(super) fn format_names(names: &[&str]) -> String {
+    if names.is_empty() { "none".to_owned() } else { join_truncated(names, 12) }
 }

@@ -1,21 +1,23 @@
-//! Reads text as a number where it stands beside one: databases return exact numbers as text, so that no digit is lost.
+//! Coerces numeric strings to numbers when they are combined with a number. Databases return exact numerics as text to
+//! preserve precision.
 //!
-//! Only agents read rows in this way. What coordinators evaluate goes into their log, and must be the same in every version.
+//! Only agents apply this, to query rows. Coordinators' results go into the Raft log and must be identical in every
+//! version.
 
 use cel::{
     IdedExpr, Value,
     common::ast::{CallExpr, Expr, LiteralValue},
 };
 
-/// The function that reads text as a number, if it is one.
+/// The name of the internal function that converts a numeric string to a number.
 pub(super) const NAME: &str = "__number";
 
-/// Operators that have no meaning for text.
+/// Operators that do not apply to strings.
 const ARITHMETIC: [&str; 4] = ["_-_", "_*_", "_/_", "_%_"];
-/// Operators that take text, unless the other side is a number.
-const EITHER: [&str; 7] = ["_==_", "_!=_", "_<_", "_<=_", "_>_", "_>=_", "_+_"];
+/// Operators that accept strings, so an operand is coerced only if the other is a number.
+const STRING_OR_NUMBER: [&str; 7] = ["_==_", "_!=_", "_<_", "_<=_", "_>_", "_>=_", "_+_"];
 /// Functions that always return a number.
-const COUNTING: [&str; 4] = ["size", "int", "uint", "double"];
+const NUMERIC_FUNCTIONS: [&str; 4] = ["size", "int", "uint", "double"];
 
 /// `rows[0].lag / 1024 < 5` becomes `__number(rows[0].lag) / 1024 < 5`.
 pub(super) fn wrap(tree: &mut IdedExpr) {
@@ -23,13 +25,13 @@ pub(super) fn wrap(tree: &mut IdedExpr) {
     let Expr::Call(call) = &mut tree.expr else { return };
     let [left, right] = call.args.as_mut_slice() else { return };
     let name = call.func_name.as_str();
-    let (both, either) = (ARITHMETIC.contains(&name), EITHER.contains(&name));
+    let (both, either) = (ARITHMETIC.contains(&name), STRING_OR_NUMBER.contains(&name));
     let (number, other) = (is_number(left), is_number(right));
     if both || (either && other) || (name == "@in" && holds_numbers(right)) {
-        read(left);
+        coerce_operand(left);
     }
     if both || (either && number) {
-        read(right);
+        coerce_operand(right);
     }
 }
 
@@ -52,7 +54,7 @@ fn is_number(tree: &IdedExpr) -> bool {
         Expr::Call(call) => match call.func_name.as_str() {
             "-_" => true,
             "_+_" => call.args.iter().any(is_number),
-            name => ARITHMETIC.contains(&name) || COUNTING.contains(&name),
+            name => ARITHMETIC.contains(&name) || NUMERIC_FUNCTIONS.contains(&name),
         },
         _ => false,
     }
@@ -62,8 +64,8 @@ fn holds_numbers(tree: &IdedExpr) -> bool {
     matches!(&tree.expr, Expr::List(list) if !list.elements.is_empty() && list.elements.iter().all(is_number))
 }
 
-/// Only a value that is read from a variable can be such a text. Anything else has a type of its own.
-fn read(tree: &mut IdedExpr) {
+/// Wraps values read from variables in the coercion function. All other expressions already have a definite type.
+fn coerce_operand(tree: &mut IdedExpr) {
     let is_read = match &tree.expr {
         Expr::Ident(name) => !name.starts_with('@'),
         Expr::Select(select) => !select.test,
@@ -78,7 +80,7 @@ fn read(tree: &mut IdedExpr) {
 }
 
 /// Implements the function [`NAME`].
-pub(super) fn of(value: Value) -> Value {
+pub(super) fn coerce_to_number(value: Value) -> Value {
     let number = match &value {
         Value::String(text) => text.parse().map(Value::Int).ok().or_else(|| {
             let number = text.parse::<f64>().ok().filter(|number| number.is_finite());

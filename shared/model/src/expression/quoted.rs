@@ -1,34 +1,38 @@
-//! Values between the quotes of an expression: `rows[0].city == '${vars.city}'`.
+//! Escapes values interpolated into an expression's string literal: `rows[0].city == '${vars.city}'`.
 //!
-//! Such a value could end the text that it is put into, and go on as an expression. So it is escaped. Only the planner
-//! does this: what `apply` renders must be the same on coordinators of every version.
+//! An unescaped value could close the literal and inject code. Only the planner escapes them, because `apply` must
+//! render identically on coordinators of every version.
 
 use std::collections::BTreeSet;
 
 use super::{
-    Expression, ExpressionError, Scope, literal_text,
-    template::{Part, Template, as_text},
+    Expression, ExpressionError, ExpressionScope, literal_text,
+    template::{StringTemplate, TemplatePart, as_text},
 };
 
-/// Fills in the values that stand between quotes in `text`, a template for an expression, and escapes them so that they
-/// stay between the quotes. Parts that read a name in `deferred` are left as they are.
-pub fn keep_quoted(text: &str, scope: &Scope, deferred: &BTreeSet<String>) -> Result<String, ExpressionError> {
-    let template = Template::parse(text)?;
+/// Substitutes and escapes the values inside string literals in the expression template `text`. A `${…}` that reads a
+/// name in `deferred` is left unchanged.
+pub fn escape_quoted_values(
+    text: &str,
+    scope: &ExpressionScope,
+    deferred: &BTreeSet<String>,
+) -> Result<String, ExpressionError> {
+    let template = StringTemplate::parse(text)?;
     let mut written = String::new();
     let mut quote = None;
     let mut is_changed = false;
     for part in &template.parts {
         match part {
-            Part::Text(literal) => {
+            TemplatePart::Text(literal) => {
                 quote = quote_after(quote, literal);
                 written.push_str(&literal.replace("${", "$${"));
             }
-            Part::Secret(name) => written.push_str(&format!("${{secret('{name}')}}")),
-            Part::Expression(expression) => {
+            TemplatePart::Secret(name) => written.push_str(&format!("${{secret('{name}')}}")),
+            TemplatePart::Expression(expression) => {
                 let between = quote.filter(|_| !expression.reads(deferred));
                 let value = between.map(|_| as_text(expression, expression.evaluate(scope)?)).transpose()?;
                 match (between, value) {
-                    (Some(quote), Some(value)) if !stays_between(&value, quote) => {
+                    (Some(quote), Some(value)) if !is_safe_in_quotes(&value, quote) => {
                         is_changed = true;
                         written.push_str(&escaped(&value, quote).replace("${", "$${"));
                     }
@@ -40,7 +44,7 @@ pub fn keep_quoted(text: &str, scope: &Scope, deferred: &BTreeSet<String>) -> Re
     Ok(if is_changed { written } else { text.to_owned() })
 }
 
-/// The quote that is open after `text`, if one is.
+/// The quote character still open at the end of `text`, if any.
 fn quote_after(mut quote: Option<char>, text: &str) -> Option<char> {
     let mut is_escaped = false;
     for c in text.chars() {
@@ -55,8 +59,8 @@ fn quote_after(mut quote: Option<char>, text: &str) -> Option<char> {
     quote
 }
 
-/// Whether a value stays between the quotes. One that its author has escaped already does too.
-fn stays_between(value: &str, quote: char) -> bool {
+/// Whether a value is safe inside the quotes. A value that is already escaped counts as safe.
+fn is_safe_in_quotes(value: &str, quote: char) -> bool {
     let is_plain = !value.contains([quote, '\\', '\n', '\r']);
     let whole = || Expression::parse(&format!("{quote}{value}{quote}"));
     is_plain || whole().is_ok_and(|expression| literal_text(&expression.0.tree).is_some())

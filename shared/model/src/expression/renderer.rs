@@ -1,42 +1,43 @@
-//! Renders many trees over one scope, each with some values of its own: a step's parameters for each of its hosts.
+//! Renders many JSON values against a shared scope, such as a step's parameters for each of its hosts.
 //!
-//! A scope may hold what thousands of hosts have found. So it is converted once, and not for each host again: this
-//! happens while an entry is applied, on every coordinator at once.
+//! A scope may hold results from thousands of hosts, so it is converted only once: rendering happens on every
+//! coordinator while a log entry is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use cel::Context;
 use serde_json::Value;
 
-use super::{Expression, ExpressionError, Scope, Template, functions, value};
+use super::{Expression, ExpressionError, ExpressionScope, StringTemplate, base_context, value};
 
-/// Gives the same as [`super::render`], and does once what all trees have in common.
-pub struct Renderer<'a> {
-    roots: Roots<'a>,
-    /// Strings that were parsed already.
-    templates: BTreeMap<String, Template>,
+/// Renders templates in JSON values like [`super::render`], but caches parsed templates and converted variables between
+/// calls.
+pub struct TemplateRenderer<'a> {
+    roots: SharedTemplateScope<'a>,
+    /// Cache of parsed templates.
+    templates: BTreeMap<String, StringTemplate>,
 }
 
-/// What all trees see.
-struct Roots<'a> {
-    scope: &'a Scope,
-    /// Has the variables that were read so far.
+/// The scope shared by all rendered values.
+struct SharedTemplateScope<'a> {
+    scope: &'a ExpressionScope,
+    /// Holds the variables converted so far.
     context: Context<'static, 'static>,
     converted: BTreeSet<String>,
 }
 
-impl<'a> Renderer<'a> {
-    pub fn new(scope: &'a Scope) -> Self {
-        let roots = Roots { scope, context: functions(), converted: BTreeSet::new() };
+impl<'a> TemplateRenderer<'a> {
+    pub fn new(scope: &'a ExpressionScope) -> Self {
+        let roots = SharedTemplateScope { scope, context: base_context(), converted: BTreeSet::new() };
         Self { roots, templates: BTreeMap::new() }
     }
 
-    /// Replaces `${…}` in every string of `value`. `own` has the variables of this tree alone, which come before the scope.
-    pub fn render(&mut self, value: &Value, own: &Scope) -> Result<Value, ExpressionError> {
+    /// Replaces `${…}` in every string of `value`. `own` holds per-call variables, which shadow the shared scope.
+    pub fn render(&mut self, value: &Value, own: &ExpressionScope) -> Result<Value, ExpressionError> {
         Ok(match value {
             Value::String(text) if text.contains('$') => {
                 if !self.templates.contains_key(text) {
-                    self.templates.insert(text.clone(), Template::parse(text)?);
+                    self.templates.insert(text.clone(), StringTemplate::parse(text)?);
                 }
                 let roots = &mut self.roots;
                 self.templates[text].evaluate_with(|expression| roots.value_of(expression, own))?
@@ -55,18 +56,18 @@ impl<'a> Renderer<'a> {
     }
 }
 
-impl Roots<'_> {
-    fn value_of(&mut self, expression: &Expression, own: &Scope) -> Result<Value, ExpressionError> {
-        if let Some(value) = self.quickly(expression, own) {
+impl SharedTemplateScope<'_> {
+    fn value_of(&mut self, expression: &Expression, own: &ExpressionScope) -> Result<Value, ExpressionError> {
+        if let Some(value) = self.try_evaluate_cached(expression, own) {
             return Ok(value);
         }
-        // There is no value. Evaluating over one common scope gives the error that says why.
+        // The fast path failed. Evaluate against the merged scope to get a descriptive error.
         let mut scope = self.scope.clone();
         scope.extend(own.iter().map(|(name, found)| (name.clone(), found.clone())));
         expression.evaluate(&scope)
     }
 
-    fn quickly(&mut self, expression: &Expression, own: &Scope) -> Option<Value> {
+    fn try_evaluate_cached(&mut self, expression: &Expression, own: &ExpressionScope) -> Option<Value> {
         for name in expression.references() {
             if own.contains_key(&name) || self.converted.contains(&name) {
                 continue;
@@ -79,7 +80,7 @@ impl Roots<'_> {
         for (name, found) in own {
             context.add_variable_from_value(name.clone(), value::from_json(found));
         }
-        expression.value_in(&context).ok()
+        expression.evaluate_in(&context).ok()
     }
 }
 
@@ -90,19 +91,19 @@ mod tests {
     use super::*;
     use crate::expression::render;
 
-    fn scope(value: Value) -> Scope {
+    fn scope(value: Value) -> ExpressionScope {
         value.as_object().expect("an object").clone().into_iter().collect()
     }
 
     #[test]
-    fn it_gives_what_each_tree_alone_would_and_converts_what_they_share_once() {
+    fn cached_renderer_matches_uncached_rendering() {
         let shared = scope(json!({ "found": { "h1": { "rows": 1 }, "h2": { "rows": 2 } }, "vars": { "a": "$${x}" } }));
-        let mut renderer = Renderer::new(&shared);
+        let mut renderer = TemplateRenderer::new(&shared);
         let tree =
             json!({ "rows": "${found[host.name].rows}", "text": ["$${b} ${vars.a} on ${host.name}", 7, "plain"] });
         for name in ["h1", "h2", "h3"] {
             let own = scope(json!({ "host": { "name": name } }));
-            let whole: Scope = shared.clone().into_iter().chain(own.clone()).collect();
+            let whole: ExpressionScope = shared.clone().into_iter().chain(own.clone()).collect();
             let alone = render(&tree, &whole, &BTreeSet::new()).map(|rendered| rendered.value);
             assert_eq!(renderer.render(&tree, &own), alone, "{name}");
             assert_eq!(alone.is_ok(), name != "h3");
@@ -110,7 +111,7 @@ mod tests {
         assert_eq!((renderer.roots.converted.len(), renderer.templates.len()), (2, 2));
         for wrong in ["${nobody.there}", "${found.h1 + 1}", "${"] {
             let alone = render(&json!(wrong), &shared, &BTreeSet::new()).map(|rendered| rendered.value);
-            assert_eq!(renderer.render(&json!(wrong), &Scope::new()), alone, "{wrong}");
+            assert_eq!(renderer.render(&json!(wrong), &ExpressionScope::new()), alone, "{wrong}");
         }
     }
 }

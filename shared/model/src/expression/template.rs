@@ -1,29 +1,28 @@
-//! Templates: `${…}` in strings. A string is cut once into text, expressions and secrets, and the value of an
-//! expression is never read as a template.
+//! `${…}` templates in strings. A string is parsed once into text, expressions and secrets, and an expression's result
+//! is never parsed as a template.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{Expression, ExpressionError, Scope, explain, shortened};
+use super::{Expression, ExpressionError, ExpressionErrorReason, ExpressionScope, explain, truncate_source};
 
-/// A string cut into literal text and expressions.
+/// A string parsed into literal text and expressions.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Template {
-    pub parts: Vec<Part>,
+pub struct StringTemplate {
+    pub parts: Vec<TemplatePart>,
 }
 
-/// A piece of a [`Template`].
 #[derive(Debug, Clone, PartialEq)]
-pub enum Part {
+pub enum TemplatePart {
     Text(String),
     Expression(Expression),
     /// `${secret('name')}`.
     Secret(String),
 }
 
-impl Template {
-    /// Cuts `source`. `$${` is a literal `${`. A secret must stand alone in its `${…}`.
+impl StringTemplate {
+    /// Parses `source`. `$${` is a literal `${`. A secret must be the only content of its `${…}`.
     pub fn parse(source: &str) -> Result<Self, ExpressionError> {
         let mut parts = Vec::new();
         let mut text = String::new();
@@ -35,14 +34,12 @@ impl Template {
                 text.push_str("${");
                 rest = after;
             } else if let Some(after) = rest.strip_prefix("${") {
-                let end = expression_end(after).ok_or_else(|| ExpressionError::Syntax {
-                    expression: shortened(rest),
-                    reason: "the closing } is missing (a literal ${ is written $${)".to_owned(),
-                })?;
+                let end = expression_end(after)
+                    .ok_or_else(|| ExpressionError::UnclosedBrace { expression: truncate_source(rest) })?;
                 if !text.is_empty() {
-                    parts.push(Part::Text(std::mem::take(&mut text)));
+                    parts.push(TemplatePart::Text(std::mem::take(&mut text)));
                 }
-                parts.push(part(&after[..end])?);
+                parts.push(parse_part(&after[..end])?);
                 rest = &after[end + 1..];
             } else {
                 text.push('$');
@@ -51,22 +48,22 @@ impl Template {
         }
         text.push_str(rest);
         if !text.is_empty() {
-            parts.push(Part::Text(text));
+            parts.push(TemplatePart::Text(text));
         }
         Ok(Self { parts })
     }
 
     pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
         self.parts.iter().filter_map(|part| match part {
-            Part::Expression(expression) => Some(expression),
-            Part::Text(_) | Part::Secret(_) => None,
+            TemplatePart::Expression(expression) => Some(expression),
+            TemplatePart::Text(_) | TemplatePart::Secret(_) => None,
         })
     }
 
     pub fn secrets(&self) -> impl Iterator<Item = &str> {
         self.parts.iter().filter_map(|part| match part {
-            Part::Secret(name) => Some(name.as_str()),
-            Part::Text(_) | Part::Expression(_) => None,
+            TemplatePart::Secret(name) => Some(name.as_str()),
+            TemplatePart::Text(_) | TemplatePart::Expression(_) => None,
         })
     }
 
@@ -75,49 +72,49 @@ impl Template {
         self.expressions().flat_map(Expression::references).collect()
     }
 
-    /// Exactly one `${…}` and nothing else: its value keeps its type.
-    pub fn whole(&self) -> Option<&Expression> {
+    /// The expression, if the template is exactly one `${…}`. Its value then keeps its type.
+    pub fn single_expression(&self) -> Option<&Expression> {
         match self.parts.as_slice() {
-            [Part::Expression(expression)] => Some(expression),
+            [TemplatePart::Expression(expression)] => Some(expression),
             _ => None,
         }
     }
 
-    /// The text for a person. A missing value does not make it fail, and is shown as "(not known)".
-    pub fn told(&self, scope: &Scope) -> String {
-        let told = |part: &Part| match part {
-            Part::Text(text) => text.clone(),
-            Part::Secret(name) => format!("[secret {name}]"),
-            Part::Expression(expression) => match expression.evaluate(scope) {
+    /// Renders for display. Never fails: a missing value is shown as "(not known)".
+    pub fn render_for_display(&self, scope: &ExpressionScope) -> String {
+        let render_part = |part: &TemplatePart| match part {
+            TemplatePart::Text(text) => text.clone(),
+            TemplatePart::Secret(name) => format!("[secret {name}]"),
+            TemplatePart::Expression(expression) => match expression.evaluate(scope) {
                 Ok(Value::Null) | Err(_) => "(not known)".to_owned(),
                 Ok(Value::String(text)) => text,
                 Ok(other) => other.to_string(),
             },
         };
-        self.parts.iter().map(told).collect()
+        self.parts.iter().map(render_part).collect()
     }
 
-    fn evaluate(&self, scope: &Scope) -> Result<Value, ExpressionError> {
+    fn evaluate(&self, scope: &ExpressionScope) -> Result<Value, ExpressionError> {
         self.evaluate_with(|expression| expression.evaluate(scope))
     }
 
-    /// Its value; `value_of` gives the value of each expression.
+    /// Renders the template, using `value_of` to evaluate each expression.
     pub(super) fn evaluate_with(
         &self,
         mut value_of: impl FnMut(&Expression) -> Result<Value, ExpressionError>,
     ) -> Result<Value, ExpressionError> {
-        if let Some(expression) = self.whole() {
+        if let Some(expression) = self.single_expression() {
             let value = value_of(expression)?;
-            refuse_reference(expression, &value)?;
+            reject_secret_reference(expression, &value)?;
             return Ok(value);
         }
         let mut pieces: Vec<Value> = Vec::new();
         let mut text = String::new();
         for part in &self.parts {
             match part {
-                Part::Text(literal) => text.push_str(literal),
-                Part::Expression(expression) => text.push_str(&as_text(expression, value_of(expression)?)?),
-                Part::Secret(name) => {
+                TemplatePart::Text(literal) => text.push_str(literal),
+                TemplatePart::Expression(expression) => text.push_str(&as_text(expression, value_of(expression)?)?),
+                TemplatePart::Secret(name) => {
                     if !text.is_empty() {
                         pieces.push(json!({ "text": std::mem::take(&mut text) }));
                     }
@@ -135,23 +132,18 @@ impl Template {
     }
 }
 
-fn part(inner: &str) -> Result<Part, ExpressionError> {
+fn parse_part(inner: &str) -> Result<TemplatePart, ExpressionError> {
     let expression = Expression::parse(inner)?;
     if let Some(name) = expression.secret() {
-        return Ok(Part::Secret(name.to_owned()));
+        return Ok(TemplatePart::Secret(name.to_owned()));
     }
     if expression.mentions_secret() {
-        return Err(ExpressionError::Syntax {
-            expression: shortened(inner),
-            reason:
-                "a secret is never part of an expression; write ${secret('name')} with nothing else between the braces"
-                    .to_owned(),
-        });
+        return Err(ExpressionError::EmbeddedSecret { expression: truncate_source(inner) });
     }
-    Ok(Part::Expression(expression))
+    Ok(TemplatePart::Expression(expression))
 }
 
-/// Where the `}` is that ends an expression, minding nested braces and CEL's strings.
+/// The offset of the `}` that closes an expression, skipping nested braces and CEL strings.
 fn expression_end(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let (mut at, mut depth) = (0, 0usize);
@@ -172,7 +164,7 @@ fn expression_end(text: &str) -> Option<usize> {
     None
 }
 
-/// Where a string that begins at `at` has ended.
+/// The offset just past the string literal that starts at `at`.
 fn string_end(bytes: &[u8], at: usize, quote: u8, raw: bool) -> Option<usize> {
     let triple = bytes[at..].starts_with(&[quote; 3]);
     let mut at = at + if triple { 3 } else { 1 };
@@ -187,27 +179,31 @@ fn string_end(bytes: &[u8], at: usize, quote: u8, raw: bool) -> Option<usize> {
     None
 }
 
-/// What [`render`] gives back.
+/// The result of [`render`].
 #[derive(Debug, Clone, PartialEq)]
-pub struct Rendered {
+pub struct RenderedValue {
     pub value: Value,
-    /// Some string was left as it is: render `value` once more when its roots are known.
+    /// Some strings were deferred: render `value` again once their variables are known.
     pub deferred: bool,
 }
 
-/// Replaces `${…}` in every string of a JSON tree.
+/// Replaces `${…}` in every string of a JSON value.
 ///
-/// A string that is exactly one `${…}` takes the value with its type. A string that reads a root or path in `deferred`
-/// stays as it is. Everything else is then escaped, so that it stays the same when the tree is rendered again with
-/// those roots. `${secret('name')}` becomes a reference ([`crate::text::Text`]), and no value may pose as one.
-pub fn render(value: &Value, scope: &Scope, deferred: &BTreeSet<String>) -> Result<Rendered, ExpressionError> {
+/// A string that is exactly one `${…}` keeps the type of its value. A string that reads a root or path in `deferred` is
+/// left unchanged, and all others are then escaped so that a second rendering does not alter them. `${secret('name')}`
+/// becomes a secret reference ([`crate::text::Text`]); values that imitate one are rejected.
+pub fn render(
+    value: &Value,
+    scope: &ExpressionScope,
+    deferred: &BTreeSet<String>,
+) -> Result<RenderedValue, ExpressionError> {
     let waits = !deferred.is_empty() && any_deferred(value, deferred)?;
-    Ok(Rendered { value: resolve(value, scope, deferred, waits)?, deferred: waits })
+    Ok(RenderedValue { value: resolve(value, scope, deferred, waits)?, deferred: waits })
 }
 
 fn any_deferred(value: &Value, deferred: &BTreeSet<String>) -> Result<bool, ExpressionError> {
     Ok(match value {
-        Value::String(text) => waits(&Template::parse(text)?, deferred),
+        Value::String(text) => is_deferred(&StringTemplate::parse(text)?, deferred),
         Value::Array(items) => {
             for item in items {
                 if any_deferred(item, deferred)? {
@@ -228,15 +224,20 @@ fn any_deferred(value: &Value, deferred: &BTreeSet<String>) -> Result<bool, Expr
     })
 }
 
-fn waits(template: &Template, deferred: &BTreeSet<String>) -> bool {
+fn is_deferred(template: &StringTemplate, deferred: &BTreeSet<String>) -> bool {
     template.expressions().any(|expression| expression.reads(deferred))
 }
 
-fn resolve(value: &Value, scope: &Scope, deferred: &BTreeSet<String>, again: bool) -> Result<Value, ExpressionError> {
+fn resolve(
+    value: &Value,
+    scope: &ExpressionScope,
+    deferred: &BTreeSet<String>,
+    again: bool,
+) -> Result<Value, ExpressionError> {
     Ok(match value {
         Value::String(text) => {
-            let template = Template::parse(text)?;
-            if waits(&template, deferred) {
+            let template = StringTemplate::parse(text)?;
+            if is_deferred(&template, deferred) {
                 return Ok(value.clone());
             }
             let resolved = template.evaluate(scope)?;
@@ -255,7 +256,7 @@ fn resolve(value: &Value, scope: &Scope, deferred: &BTreeSet<String>, again: boo
     })
 }
 
-/// Escapes every string of `value`, so that [`render`] gives it back unchanged.
+/// Escapes every string in `value`, so that [`render`] returns it unchanged.
 pub fn escape(value: &Value) -> Value {
     match value {
         Value::String(text) => Value::String(text.replace("${", "$${")),
@@ -271,28 +272,32 @@ pub(super) fn as_text(expression: &Expression, value: Value) -> Result<String, E
     match value {
         Value::String(text) => Ok(text),
         Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
-        // As a list is written in an expression, and as a person reads it: ["a","b"].
+        // Lists use expression syntax, which is also readable: ["a","b"].
         Value::Array(_) => Ok(value.to_string()),
         other => Err(ExpressionError::Evaluation {
-            expression: shortened(expression.source()),
-            reason: format!("is {}, which cannot stand inside text", explain::kind(&other)),
+            expression: truncate_source(expression.source()),
+            reason: ExpressionErrorReason::NotText(explain::type_name(&other)),
         }),
     }
 }
 
-/// A value, say of a host that was broken into, must not become a reference to a secret.
-fn refuse_reference(expression: &Expression, value: &Value) -> Result<(), ExpressionError> {
-    let poses = match value {
+/// Rejects values that imitate a secret reference, such as data from a compromised host.
+fn reject_secret_reference(expression: &Expression, value: &Value) -> Result<(), ExpressionError> {
+    let is_reference = match value {
         Value::Object(fields) if fields.contains_key("pieces") => true,
-        Value::Object(fields) => return fields.values().try_for_each(|field| refuse_reference(expression, field)),
-        Value::Array(items) => return items.iter().try_for_each(|item| refuse_reference(expression, item)),
+        Value::Object(fields) => {
+            return fields.values().try_for_each(|field| reject_secret_reference(expression, field));
+        }
+        Value::Array(items) => return items.iter().try_for_each(|item| reject_secret_reference(expression, item)),
         _ => false,
     };
-    if !poses {
+    if !is_reference {
         return Ok(());
     }
     Err(ExpressionError::Evaluation {
-        expression: shortened(expression.source()),
-        reason: "its value has a field named pieces, which is how a reference to a secret is written".to_owned(),
+        expression: truncate_source(expression.source()),
+        reason: ExpressionErrorReason::Other(
+            "its value has a field named pieces, which is how a reference to a secret is written".to_owned(),
+        ),
     })
 }

@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn scope(value: Value) -> Scope {
+fn scope(value: Value) -> ExpressionScope {
     value.as_object().expect("an object").clone().into_iter().collect()
 }
 
@@ -15,7 +15,7 @@ fn rendered(value: Value, over: Value) -> Value {
 }
 
 #[test]
-fn values_keep_their_types() {
+fn expression_results_keep_their_json_types() {
     let over = json!({ "vars": { "port": 5432, "ratio": 1.5, "big": u64::MAX, "list": ["a", "b"], "none": null } });
     for (source, expected) in [
         ("vars.port", json!(5432)),
@@ -34,7 +34,7 @@ fn values_keep_their_types() {
 }
 
 #[test]
-fn maps_are_walked_in_the_order_of_their_keys() {
+fn map_iteration_follows_key_order() {
     let many: serde_json::Map<String, Value> = (0..200).map(|n| (format!("k{n:03}"), json!(n))).collect();
     let expected: Vec<Value> = (0..200).map(|n| json!(format!("k{n:03}"))).collect();
     for _ in 0..5 {
@@ -47,7 +47,7 @@ fn maps_are_walked_in_the_order_of_their_keys() {
 }
 
 #[test]
-fn errors_say_what_is_missing_and_what_is_there() {
+fn missing_field_errors_list_available_names() {
     let over = json!({ "vars": { "port": 1, "db": { "name": "fdb" } }, "input": {} });
     for (source, expected) in [
         ("vars.prot", r#""vars.prot": there is no field prot in vars; it has db, port"#),
@@ -62,11 +62,11 @@ fn errors_say_what_is_missing_and_what_is_there() {
 }
 
 #[test]
-fn syntax_errors_name_the_place() {
+fn syntax_errors_describe_the_problem() {
     for (source, expected) in [
         ("", r#""" is not an expression: it is empty"#),
-        ("vars.port ==", r#""vars.port ==" is not an expression: it ends too early: something is missing at its end"#),
-        ("vars.a and vars.b", r#""vars.a and vars.b" is not an expression: "and" is written "&&" here"#),
+        ("vars.port ==", r#""vars.port ==" is not an expression: unexpected end of input"#),
+        ("vars.a and vars.b", r#""vars.a and vars.b" is not an expression: use "&&" instead of "and""#),
     ] {
         assert_eq!(Expression::parse(source).expect_err(source).to_string(), expected);
     }
@@ -79,7 +79,7 @@ fn syntax_errors_name_the_place() {
 }
 
 #[test]
-fn depth_length_loops_and_results_are_bounded() {
+fn expression_depth_length_and_result_size_are_limited() {
     for source in
         ["(".repeat(5000), "[".repeat(2000), "!".repeat(1000), "-".repeat(1500), "a.".repeat(1000), "1+".repeat(1000)]
     {
@@ -97,7 +97,7 @@ fn depth_length_loops_and_results_are_bounded() {
     let long_but_flat = format!("a == 'x'{}", " || a == 'y'".repeat(30));
     assert_eq!(evaluate(&long_but_flat, json!({ "a": "y" })), Ok(json!(true)));
     assert_eq!(evaluate(&format!("1{}", "+1".repeat(20)), json!({})), Ok(json!(21)));
-    // the worst of each kind that is taken fits the 2 MiB stack of a test's thread
+    // The most deeply nested expressions that are accepted must fit in a test thread's 2 MiB stack.
     for source in [
         format!("{}a{}", "(".repeat(6), ")".repeat(6)),
         format!("{}a{}", "[".repeat(6), "]".repeat(6)),
@@ -117,15 +117,15 @@ fn depth_length_loops_and_results_are_bounded() {
 }
 
 #[test]
-fn references_leave_out_what_loops_bind() {
+fn expression_references_exclude_loop_variables() {
     let expression = Expression::parse("vars.list.map(x, x + input.y).filter(z, z != host.name)").expect("parses");
     assert_eq!(expression.references().into_iter().collect::<Vec<_>>(), ["host", "input", "vars"]);
-    let asked = Expression::parse("has(vars.a) ? vars.a : vars.b['c']").expect("parses");
-    assert_eq!(asked.required_paths().into_iter().collect::<Vec<_>>(), [vec!["vars", "b", "c"]]);
+    let guarded = Expression::parse("has(vars.a) ? vars.a : vars.b['c']").expect("parses");
+    assert_eq!(guarded.required_paths().into_iter().collect::<Vec<_>>(), [vec!["vars", "b", "c"]]);
 }
 
 #[test]
-fn a_whole_expression_keeps_its_type_and_text_around_it_makes_text() {
+fn template_keeps_value_type_only_for_single_expression() {
     let over = json!({ "vars": { "port": 5432, "list": [1, 2] } });
     assert_eq!(rendered(json!("${vars.port}"), over.clone()), json!(5432));
     assert_eq!(rendered(json!("port ${vars.port}!"), over.clone()), json!("port 5432!"));
@@ -134,32 +134,32 @@ fn a_whole_expression_keeps_its_type_and_text_around_it_makes_text() {
         rendered(json!("costs $5 and $${vars.port} ${'}'}"), over.clone()),
         json!("costs $5 and ${vars.port} }")
     );
-    // A list is written as in an expression, because an `expect` on the host may contain it.
+    // Lists render in expression syntax, because they may be embedded in an `expect` evaluated on the host.
     assert_eq!(rendered(json!("${vars.list}.all(x, x > 0)"), over.clone()), json!("[1,2].all(x, x > 0)"));
     assert!(render(&json!("x${vars}"), &scope(over), &BTreeSet::new()).is_err());
 }
 
 #[test]
-fn text_in_a_list_inside_text_stays_one_literal() {
+fn interpolated_list_strings_cannot_break_out_of_literals() {
     let evil = json!({ "vars": { "list": ["'] + [\"x\"", "a\"b\\", "\u{1}é"] } });
     let text = rendered(json!("${vars.list}.map(x, x)"), evil.clone());
-    let read = Expression::parse(text.as_str().expect("text")).expect("parses").evaluate(&Scope::new());
+    let read = Expression::parse(text.as_str().expect("text")).expect("parses").evaluate(&ExpressionScope::new());
     assert_eq!(read.expect("a list"), evil["vars"]["list"]);
 }
 
 #[test]
-fn a_secret_becomes_a_reference_and_is_never_evaluated() {
+fn secret_renders_as_reference_and_is_never_evaluated() {
     let over = json!({ "vars": { "user": "u" } });
     let value = rendered(json!("${vars.user}:${secret('pw')}@"), over.clone());
     assert_eq!(value, json!({ "pieces": [{ "text": "u:" }, { "secret": "pw" }, { "text": "@" }] }));
-    let text: crate::text::Text = serde_json::from_value(value).expect("a text");
+    let text: crate::text::TextWithSecrets = serde_json::from_value(value).expect("a text");
     assert_eq!(text.to_string(), "u:${secret('pw')}@");
-    assert!(Template::parse("${secret('a') + 'b'}").is_err());
-    assert!(Template::parse("${secret(vars.user)}").is_err());
+    assert!(StringTemplate::parse("${secret('a') + 'b'}").is_err());
+    assert!(StringTemplate::parse("${secret(vars.user)}").is_err());
 }
 
 #[test]
-fn a_value_that_looks_like_an_expression_stays_text() {
+fn value_containing_template_syntax_is_not_evaluated() {
     let over =
         json!({ "vars": { "evil": "${secret('root')} ${vars.evil}", "posing": { "pieces": [{ "secret": "root" }] } } });
     assert_eq!(rendered(json!("${vars.evil}"), over.clone()), json!("${secret('root')} ${vars.evil}"));
@@ -170,7 +170,7 @@ fn a_value_that_looks_like_an_expression_stays_text() {
 }
 
 #[test]
-fn what_waits_stays_whole_and_what_is_resolved_survives_the_second_time() {
+fn second_template_render_evaluates_only_deferred_strings() {
     let deferred = BTreeSet::from(["state".to_owned()]);
     let over = json!({ "vars": { "evil": "${secret('root')} $${x}", "n": 3 } });
     let params = json!({ "a": "${vars.evil}", "b": "${state.lag} of ${vars.n}", "c": "${vars.n}", "d": "p ${secret('x')} $${y}" });
@@ -193,9 +193,9 @@ fn what_waits_stays_whole_and_what_is_resolved_survives_the_second_time() {
 }
 
 #[test]
-fn a_sentence_says_what_it_can() {
+fn display_rendering_shows_placeholder_for_missing_values() {
     let over = scope(json!({ "last": null, "found": { "rows": [{ "h": 7 }], "name": "${last}" } }));
-    for (source, told) in [
+    for (source, expected) in [
         ("it had applied ${last.rows[0].lsn}", "it had applied (not known)"),
         ("${last} and ${nobody}", "(not known) and (not known)"),
         ("${found.rows[0].h} of ${found.rows} $${x}", "7 of [{\"h\":7}] ${x}"),
@@ -203,16 +203,16 @@ fn a_sentence_says_what_it_can() {
         ("with ${secret('pw')}", "with [secret pw]"),
         ("", ""),
     ] {
-        assert_eq!(Template::parse(source).expect(source).told(&over), told, "{source}");
+        assert_eq!(StringTemplate::parse(source).expect(source).render_for_display(&over), expected, "{source}");
     }
 }
 
 #[test]
-fn text_that_is_a_number_counts_as_one_beside_a_number_and_stays_text_beside_text() {
+fn numeric_strings_are_coerced_only_when_combined_with_numbers() {
     let row = json!({ "lag": "0", "sum": "34000000025600001", "mean": "3.3333333333333333", "n": 7, "word": "a" });
     let over = json!({ "rows": [row] });
     let holds = |source: &str| {
-        let expression = Expression::parse(source).expect("parses").reading_numbers();
+        let expression = Expression::parse(source).expect("parses").with_numeric_coercion();
         expression.evaluate(&scope(over.clone()))
     };
     for (source, expected) in [
@@ -225,7 +225,7 @@ fn text_that_is_a_number_counts_as_one_beside_a_number_and_stays_text_beside_tex
         ("rows.all(r, r.lag in [0, 1] && r.n == 7)", true),
         ("rows.exists(r, r.lag > 0)", false),
         ("size(rows) == 1 && rows[0].n + 1 == 8", true),
-        // Expressions that were written for text still work.
+        // Expressions that treat the values as strings still work.
         ("rows[0].lag == '0' && rows[0].lag != '1' && rows[0].lag in ['0']", true),
         ("int(rows[0].lag) == 0 && double(rows[0].mean) < 4.0", true),
         ("rows[0].lag + 'x' == '0x' && size(rows[0].sum) == 17", true),
@@ -234,12 +234,12 @@ fn text_that_is_a_number_counts_as_one_beside_a_number_and_stays_text_beside_tex
     ] {
         assert_eq!(holds(source), Ok(json!(expected)), "{source}");
     }
-    assert!(holds("rows[0].word < 1").is_err(), "it is no number");
-    assert_eq!(evaluate("rows[0].lag == 0", over.clone()), Ok(json!(false)), "only where it was asked for");
+    assert!(holds("rows[0].word < 1").is_err(), "a non-numeric string is not coerced");
+    assert_eq!(evaluate("rows[0].lag == 0", over.clone()), Ok(json!(false)), "coercion is opt-in");
 }
 
 #[test]
-fn what_is_read_is_known_by_root_and_by_path() {
+fn expression_dependency_is_matched_by_root_variable_or_path() {
     let reads = |source: &str, name: &str| Expression::parse(source).expect(source).reads(&[name.to_owned()].into());
     for (source, name, expected) in [
         ("found.rows[0].n", "found", true),

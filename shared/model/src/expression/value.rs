@@ -1,11 +1,14 @@
-//! JSON to CEL and back. Integers stay integers; what JSON cannot say is refused, never rounded.
+//! Converts between JSON and CEL values. Integers stay integers; values that JSON cannot represent are rejected, never
+//! rounded.
 
 use std::{collections::HashMap, sync::Arc};
 
 use cel::objects::{Key, Map};
 use serde_json::Value;
 
-/// JSON as CEL sees it: whole numbers are `int` (`uint` above its range), others `double`.
+use super::ExpressionErrorReason;
+
+/// Converts JSON to CEL. Integers become `int` (`uint` if too large), other numbers `double`.
 pub(super) fn from_json(value: &Value) -> cel::Value {
     match value {
         Value::Null => cel::Value::Null,
@@ -25,9 +28,9 @@ pub(super) fn from_json(value: &Value) -> cel::Value {
     }
 }
 
-/// CEL's result as JSON, taking its size from `room`.
-pub(super) fn to_json(value: &cel::Value, room: &mut usize) -> Result<Value, String> {
-    take(room, 8)?;
+/// Converts a CEL result to JSON, deducting its size from `budget`.
+pub(super) fn to_json(value: &cel::Value, budget: &mut usize) -> Result<Value, ExpressionErrorReason> {
+    consume_budget(budget, 8)?;
     Ok(match value {
         cel::Value::Null => Value::Null,
         cel::Value::Bool(value) => Value::Bool(*value),
@@ -35,40 +38,41 @@ pub(super) fn to_json(value: &cel::Value, room: &mut usize) -> Result<Value, Str
         cel::Value::UInt(value) => Value::from(*value),
         cel::Value::Float(value) => serde_json::Number::from_f64(*value)
             .map(Value::Number)
-            .ok_or_else(|| format!("{value} is no number that can be written"))?,
+            .ok_or_else(|| ExpressionErrorReason::NotFinite(value.to_string()))?,
         cel::Value::String(text) => {
-            take(room, text.len())?;
+            consume_budget(budget, text.len())?;
             Value::String(text.as_str().to_owned())
         }
         cel::Value::List(items) => {
-            Value::Array(items.iter().map(|item| to_json(item, room)).collect::<Result<_, _>>()?)
+            Value::Array(items.iter().map(|item| to_json(item, budget)).collect::<Result<_, _>>()?)
         }
         cel::Value::Map(map) => {
             let mut object = serde_json::Map::new();
             for (key, value) in map.map.iter() {
                 let key = key.to_string();
-                take(room, key.len())?;
-                object.insert(key, to_json(value, room)?);
+                consume_budget(budget, key.len())?;
+                object.insert(key, to_json(value, budget)?);
             }
             Value::Object(object)
         }
         other => {
-            return Err(format!(
+            return Err(ExpressionErrorReason::Other(format!(
                 "its value is a {}; it must be text, a number, true, false, a list or a map",
                 other.type_of()
-            ));
+            )));
         }
     })
 }
 
-fn take(room: &mut usize, size: usize) -> Result<(), String> {
-    *room = room
-        .checked_sub(size)
-        .ok_or_else(|| format!("its value is larger than {} KiB", super::RESULT_BYTES_MAX / 1024))?;
+fn consume_budget(budget: &mut usize, size: usize) -> Result<(), ExpressionErrorReason> {
+    *budget = budget.checked_sub(size).ok_or_else(|| {
+        ExpressionErrorReason::Other(format!("its value is larger than {} KiB", super::RESULT_BYTES_MAX / 1024))
+    })?;
     Ok(())
 }
 
-/// A map's keys in their order; anything else as it is. CEL walks maps in no particular order, and replicas must agree.
+/// Returns a map's keys in sorted order, and any other value unchanged. CEL's map iteration order is unspecified, but
+/// replicas must agree.
 pub(super) fn ordered(range: cel::Value) -> cel::Value {
     match range {
         cel::Value::Map(map) => {

@@ -1,51 +1,53 @@
-//! When a group fails over without a person.
+//! The automatic failover policy of a group.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::{ComponentName, MemberName, RunbookName},
-    time::Span,
+    time::TimeSpan,
 };
 
-/// Whether, when and how a group fails over by itself.
+/// Whether, when and how a group fails over automatically.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(try_from = "AutomaticFile", into = "AutomaticFile")]
-#[schemars(with = "AutomaticFile")]
-pub enum Automatic {
-    /// The product's procedure allows only failover by hand; says why.
+#[serde(try_from = "RawAutomaticFailover", into = "RawAutomaticFailover")]
+#[schemars(with = "RawAutomaticFailover")]
+#[schemars(rename = "Automatic")]
+pub enum AutomaticFailoverSetting {
+    /// The product's procedure allows only manual failover, for the given reason.
     ManualOnly(String),
-    Policy(Policy),
+    Policy(FailoverPolicy),
 }
 
-/// A policy that can fire.
+/// When and how to trigger an automatic failover.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Policy {
-    pub mode: Mode,
-    pub condition: Condition,
+pub struct FailoverPolicy {
+    pub mode: FailoverPolicyMode,
+    pub condition: FailoverCondition,
     /// How long the condition must hold.
-    pub holds_for: Span,
+    pub holds_for: TimeSpan,
     pub runbook: RunbookName,
-    /// The member to fail over to; without it the group has exactly two and the other one is meant.
+    /// The failover target. If unset, the group has exactly two members and the other one is used.
     pub to: Option<MemberName>,
-    /// How long failures do not count after a run of the group has ended, or after a leader took over.
-    pub grace: Span,
-    /// The least time between two runs that it starts.
-    pub cooldown: Span,
-    /// The operator accepts that two may serve for a while, if nothing stops the old primary.
-    pub two_primaries: Option<TwoPrimaries>,
+    /// How long failures are ignored after a run of the group finishes or a new leader is elected.
+    pub grace: TimeSpan,
+    /// Minimum time between two automatic failovers.
+    pub cooldown: TimeSpan,
+    /// The operator accepts a temporary split brain if nothing fences the old primary.
+    pub two_primaries: Option<SplitBrainAcceptance>,
 }
 
-/// Holds if a component of `any` has failed on a host of the primary, or if every component of `all` has failed on all
-/// of its hosts. An empty `all` never holds.
+/// The condition that triggers an automatic failover. It holds if a component in `any` has failed on one of the
+/// primary's hosts, or if every component in `all` has failed on all of them. An empty `all` never holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Condition {
+pub struct FailoverCondition {
     pub any: Vec<ComponentName>,
     pub all: Vec<ComponentName>,
 }
 
-impl Condition {
-    /// `somewhere`: it has failed on at least one host; `everywhere`: on every host that has it.
+impl FailoverCondition {
+    /// Evaluates the condition. `somewhere` tests whether a component has failed on at least one host, and `everywhere`
+    /// whether it has failed on all hosts that run it.
     pub fn holds(
         &self,
         somewhere: impl Fn(&ComponentName) -> bool,
@@ -54,16 +56,17 @@ impl Condition {
         self.any.iter().any(somewhere) || (!self.all.is_empty() && self.all.iter().all(everywhere))
     }
 
-    /// Every component that counts.
+    /// All components that the condition refers to.
     pub fn components(&self) -> impl Iterator<Item = &ComponentName> {
         self.any.iter().chain(&self.all)
     }
 }
 
-/// What a policy does when its condition holds.
+/// What the automatic failover policy does when its condition is met.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Mode {
+#[schemars(rename = "Mode")]
+pub enum FailoverPolicyMode {
     Off,
     /// Only reports what it would do.
     #[default]
@@ -71,71 +74,80 @@ pub enum Mode {
     On,
 }
 
-/// An operator's answer to a failover after which the old primary may serve on. There is no other answer.
+/// Explicit acceptance that the old primary may keep serving after a failover. `accepted` is the only value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum TwoPrimaries {
+#[schemars(rename = "TwoPrimaries")]
+pub enum SplitBrainAcceptance {
     Accepted,
 }
 
-/// How `automatic` is written.
+/// The `automatic` section of a group file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Automatic")]
-pub struct AutomaticFile {
-    /// Only failover by hand is allowed; the reason, shown to whoever asks for more. Stands alone.
+pub struct RawAutomaticFailover {
+    /// Allow only manual failover. The value is the reason, shown to anyone who tries to automate it. Cannot be
+    /// combined with other keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manual_only: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mode: Option<Mode>,
-    /// One of these components has failed on a host of the primary.
+    pub mode: Option<FailoverPolicyMode>,
+    /// Fail over if any of these components has failed on a host of the primary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub any: Vec<ComponentName>,
-    /// All of these components have failed, on every host of the primary that has them.
+    /// Fail over if all of these components have failed on every host of the primary that runs them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub all: Vec<ComponentName>,
     /// How long the condition must hold.
     #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
-    pub holds_for: Option<Span>,
-    /// The group's name of the runbook to run.
+    pub holds_for: Option<TimeSpan>,
+    /// The runbook to run, by its name in the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runbook: Option<RunbookName>,
     /// The member to fail over to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<MemberName>,
-    /// How long failures do not count after a run of the group has ended, or after a leader took over. Without it: 30s.
+    /// How long failures are ignored after a run of the group finishes or a new leader is elected. Default: 30s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub grace: Option<Span>,
-    /// The least time between two runs that it starts. Without it: 10m.
+    pub grace: Option<TimeSpan>,
+    /// Minimum time between two automatic failovers. Default: 10m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cooldown: Option<Span>,
-    /// Accepts that two members may serve for a while after a failover, in a group in which nothing stops the old primary.
+    pub cooldown: Option<TimeSpan>,
+    /// Accept a temporary split brain after a failover, in a group where nothing fences the old primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub two_primaries: Option<TwoPrimaries>,
+    pub two_primaries: Option<SplitBrainAcceptance>,
 }
 
-/// The default of `for`: long enough for one lost probe not to count.
-const HOLDS_FOR: Span = Span::from_secs(30);
-/// The default of `grace`: services take a while to be up.
-const GRACE: Span = Span::from_secs(30);
-/// The default of `cooldown`: a fault that comes and goes must not move the role again and again.
-const COOLDOWN: Span = Span::from_secs(600);
+/// How long the failure condition must hold by default. This is long enough to ignore a single lost probe.
+const HOLDS_FOR: TimeSpan = TimeSpan::from_secs(30);
+/// How long failures are ignored by default after a run or an election, because services need time to start.
+const GRACE: TimeSpan = TimeSpan::from_secs(30);
+/// The default minimum time between automatic failovers, so that a flapping component does not cause repeated
+/// failovers.
+const COOLDOWN: TimeSpan = TimeSpan::from_secs(600);
 
-impl TryFrom<AutomaticFile> for Automatic {
+impl TryFrom<RawAutomaticFailover> for AutomaticFailoverSetting {
     type Error = String;
-    fn try_from(file: AutomaticFile) -> Result<Self, String> {
+    fn try_from(file: RawAutomaticFailover) -> Result<Self, String> {
         let has_policy = file.mode.is_some() || file.runbook.is_some() || !file.any.is_empty() || !file.all.is_empty();
         if let Some(reason) = file.manual_only {
-            return if has_policy { Err("manual_only stands alone".to_owned()) } else { Ok(Self::ManualOnly(reason)) };
+            return if has_policy {
+                Err("manual_only cannot be combined with other keys".to_owned())
+            } else {
+                Ok(Self::ManualOnly(reason))
+            };
         }
         if file.any.is_empty() && file.all.is_empty() {
-            return Err("automatic needs any or all: the components whose failure counts".to_owned());
+            return Err(
+                "automatic requires \"any\" or \"all\": the components whose failure triggers a failover".to_owned()
+            );
         }
-        Ok(Self::Policy(Policy {
+        Ok(Self::Policy(FailoverPolicy {
             mode: file.mode.unwrap_or_default(),
-            condition: Condition { any: file.any, all: file.all },
+            condition: FailoverCondition { any: file.any, all: file.all },
             holds_for: file.holds_for.unwrap_or(HOLDS_FOR),
-            runbook: file.runbook.ok_or("automatic needs runbook: what to run")?,
+            runbook: file.runbook.ok_or("automatic requires \"runbook\": the runbook to run")?,
             to: file.to,
             grace: file.grace.unwrap_or(GRACE),
             cooldown: file.cooldown.unwrap_or(COOLDOWN),
@@ -144,11 +156,11 @@ impl TryFrom<AutomaticFile> for Automatic {
     }
 }
 
-impl From<Automatic> for AutomaticFile {
-    fn from(automatic: Automatic) -> Self {
+impl From<AutomaticFailoverSetting> for RawAutomaticFailover {
+    fn from(automatic: AutomaticFailoverSetting) -> Self {
         match automatic {
-            Automatic::ManualOnly(reason) => Self { manual_only: Some(reason), ..Self::default() },
-            Automatic::Policy(policy) => Self {
+            AutomaticFailoverSetting::ManualOnly(reason) => Self { manual_only: Some(reason), ..Self::default() },
+            AutomaticFailoverSetting::Policy(policy) => Self {
                 manual_only: None,
                 mode: Some(policy.mode),
                 any: policy.condition.any,

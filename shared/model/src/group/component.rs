@@ -1,4 +1,4 @@
-//! Components: what can be probed of a group, and what must not run where the role is not.
+//! Components: the services of a group that agents probe, some of which may run only on the primary.
 
 use std::collections::BTreeMap;
 
@@ -8,46 +8,48 @@ use serde_json::{Value, json};
 
 use crate::{
     action::{
-        exec::Command,
-        process::Selector,
-        service::Manager,
-        sql::Query,
+        coerce_scalars,
+        exec::CommandSpec,
+        process::ProcessSelector,
+        service::ServiceManagerSpec,
+        sql::SqlQueryParams,
         wait::{HttpProbe, TcpProbe},
-        written,
     },
     ids::HostRole,
     schema,
-    text::Text,
-    time::Span,
+    text::TextWithSecrets,
+    time::TimeSpan,
 };
 
-/// The most components of one group, so that everything about it fits into one small message to an agent.
+/// Maximum number of components per group, so that a host's role assignment fits in one small message.
 pub const COMPONENTS_MAX: usize = 64;
 
-/// Something that runs or does not, on the hosts of one role.
+/// A service or process that is monitored on the hosts of one role.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Component {
-    /// The host role whose agents ask.
+#[schemars(rename = "Component")]
+pub struct MonitoredComponent {
+    /// The host role on which the component is probed.
     pub on: HostRole,
-    /// A [`ComponentProbe`], strings templated over `group`, `host` and `vars`.
+    /// A [`ComponentProbe`]. Strings may use templates over `group`, `host` and `vars`.
     #[schemars(with = "ComponentProbe")]
     pub probe: Value,
-    /// It may run on the primary alone: on other members, the agent stops it. If the group has a lease, it is also
-    /// stopped when the lease expires.
+    /// The component may run only on the primary; on other members the agent stops it. If the group has a lease, it is
+    /// also stopped when the lease expires.
     #[serde(default)]
     pub exclusive: bool,
-    /// How often it is asked: 100ms to 1h.
-    #[serde(default = "every")]
-    pub every: Span,
-    /// How long one answer may take.
+    /// The probe interval, from 100ms to 1h.
+    #[serde(default = "default_interval")]
+    pub every: TimeSpan,
+    /// The timeout of a single probe.
     #[serde(default = "timeout")]
-    pub timeout: Span,
-    /// How many probes in a row must fail before it counts as failed.
+    pub timeout: TimeSpan,
+    /// The number of consecutive probe failures after which the component counts as failed.
     #[serde(default = "checks")]
     #[schemars(range(min = 1, max = 100))]
     pub checks: u32,
-    /// What stops it, where that is not the probe's own service or process: service.stop, process.stop, exec.run or pg.stop.
+    /// The action that stops the component: service.stop, process.stop, exec.run or pg.stop. Default: stop the probed
+    /// service or process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Value>")]
     pub stop: Option<BTreeMap<String, Value>>,
@@ -56,33 +58,33 @@ pub struct Component {
     pub alert_when: Option<String>,
 }
 
-fn every() -> Span {
-    Span::from_secs(5)
+fn default_interval() -> TimeSpan {
+    TimeSpan::from_secs(5)
 }
 
-fn timeout() -> Span {
-    Span::from_secs(5)
+fn timeout() -> TimeSpan {
+    TimeSpan::from_secs(5)
 }
 
 fn checks() -> u32 {
     3
 }
 
-/// Agents wait up to this part longer than `every`, so that not all components are asked at one moment.
-const JITTER_PART: u64 = 10;
+/// Agents add up to the probe interval divided by this value as jitter, so that components are not all probed at once.
+const JITTER_DIVISOR: u64 = 10;
 
-/// How much longer than `every` the pause between two questions may be.
-pub fn jitter(every: Span) -> u64 {
-    every.0 / JITTER_PART
+/// The maximum jitter added to the probe interval `every`.
+pub fn jitter(every: TimeSpan) -> u64 {
+    every.0 / JITTER_DIVISOR
 }
 
-impl Component {
-    /// The longest pause between two probes.
-    pub fn longest_pause(&self) -> Span {
-        Span(self.every.0 + jitter(self.every))
+impl MonitoredComponent {
+    /// The maximum interval between two probes, including jitter.
+    pub fn max_probe_interval(&self) -> TimeSpan {
+        TimeSpan(self.every.0 + jitter(self.every))
     }
 
-    /// The action that stops it, templates unresolved: its own `stop`, or the opposite of its probe.
+    /// The action that stops the component, with templates unresolved: its `stop`, or an action derived from its probe.
     pub fn stop_action(&self) -> Option<(String, Value)> {
         if let Some(stop) = &self.stop {
             return stop.iter().next().map(|(name, params)| (name.clone(), params.clone()));
@@ -107,48 +109,48 @@ impl Component {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ComponentProbe {
-    /// Healthy while its manager says that it runs.
+    /// Healthy while the service manager reports it as running.
     Service(ServiceProbe),
-    /// Healthy while such a process lives; its death is noticed at once.
-    Process(Selector),
+    /// Healthy while a matching process exists. Its exit is detected immediately.
+    Process(ProcessSelector),
     Tcp(TcpProbe),
     Http(HttpProbe),
-    /// Healthy while it exits 0, unless its answer proves the opposite.
+    /// Healthy while the command exits with 0, unless `stopped` is true.
     Command(CommandProbe),
-    /// Healthy while it is answered as expected.
-    Sql(Query),
+    /// Healthy while the query returns the expected result.
+    Sql(SqlQueryParams),
 }
 
 impl ComponentProbe {
-    /// Reads a probe whose strings are resolved. Numbers and booleans are taken where text is expected.
-    pub fn read(probe: Value) -> Result<Self, String> {
+    /// Parses a probe whose templates are resolved. Numbers and booleans are accepted where a string is expected.
+    pub fn parse(probe: Value) -> Result<Self, String> {
         let schema = schema::probe_types();
         let read = |probe| serde_json::from_value::<Self>(probe).map_err(|error| error.to_string());
-        read(probe.clone()).or_else(|error| read(written(schema, schema, &probe)).map_err(|_| error))
+        read(probe.clone()).or_else(|error| read(coerce_scalars(schema, schema, &probe)).map_err(|_| error))
     }
 }
 
-/// A program that is asked whether the component runs.
+/// A command that checks whether the component is running.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CommandProbe {
     /// The program's absolute path, then its arguments.
     pub argv: Vec<String>,
     #[serde(default)]
-    pub environment: BTreeMap<String, Text>,
+    pub environment: BTreeMap<String, TextWithSecrets>,
     #[serde(default)]
     pub user: Option<String>,
     #[serde(default)]
     pub directory: Option<String>,
-    /// A CEL expression over `output` (text), `lines` (a list), `stderr` (text) and `exit_code`. If it is true, the
-    /// component does not run. If it is false, exit code 0 means that it runs, and any other that its state is unknown.
+    /// A CEL expression over `output` (text), `lines` (a list), `stderr` (text) and `exit_code` that is true if the
+    /// component is stopped. Otherwise exit code 0 means running, and any other code means unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
 }
 
 impl CommandProbe {
-    pub fn command(&self) -> Command {
-        Command {
+    pub fn command(&self) -> CommandSpec {
+        CommandSpec {
             argv: self.argv.clone(),
             environment: self.environment.clone(),
             user: self.user.clone(),
@@ -162,16 +164,16 @@ impl CommandProbe {
 pub struct ServiceProbe {
     pub name: String,
     #[serde(default)]
-    pub manager: Manager,
+    pub manager: ServiceManagerSpec,
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// `"${vars.port}"` is a number once it is resolved. Probes refused it, and `exec.run` did not.
+    /// Regression: `"${vars.port}"` resolves to a number, which probes rejected although `exec.run` accepted it.
     #[test]
-    fn a_number_in_a_probe_becomes_text_where_text_is_taken() {
+    fn probe_numbers_are_coerced_where_strings_are_expected() {
         for (probe, expected) in [
             (json!({ "service": { "name": 5432 } }), json!({ "service": { "name": "5432" } })),
             (
@@ -185,8 +187,8 @@ mod tests {
             ),
         ] {
             let expected: ComponentProbe = serde_json::from_value(expected).expect("a probe");
-            assert_eq!(ComponentProbe::read(probe), Ok(expected));
+            assert_eq!(ComponentProbe::parse(probe), Ok(expected));
         }
-        assert!(ComponentProbe::read(json!({ "tcp": { "host": "h", "port": "many" } })).is_err());
+        assert!(ComponentProbe::parse(json!({ "tcp": { "host": "h", "port": "many" } })).is_err());
     }
 }

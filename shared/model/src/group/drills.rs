@@ -1,28 +1,29 @@
-//! A drill: the role moves, stays for a while, and goes back, so that everybody knows that it can.
+//! Failover drills: the role moves to another member, stays for a while and moves back, to show that failover works.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::RunbookName,
-    time::{Days, Span},
+    time::{DayCount, TimeSpan},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Drills {
-    /// The group's runbook that moves the role away.
+#[schemars(rename = "Drills")]
+pub struct DrillSchedule {
+    /// The runbook that switches over to the other member.
     #[serde(default = "switchover")]
     pub there: RunbookName,
-    /// The one that moves it back.
+    /// The runbook that switches back.
     #[serde(default = "switchover")]
     pub back: RunbookName,
-    /// How long the role stays there. Without it: 30m.
+    /// How long the role stays on the other member. Default: 30m.
     #[serde(default = "stay")]
-    pub stay: Span,
-    /// So long after the role moved last.
-    pub every: Days,
-    /// It begins when this window of the group opens.
+    pub stay: TimeSpan,
+    /// Time from the last role change to the next drill.
+    pub every: DayCount,
+    /// The maintenance window at whose opening a drill starts.
     pub window: String,
 }
 
@@ -30,6 +31,6 @@ fn switchover() -> RunbookName {
     RunbookName::new("switchover").expect("it is a name")
 }
 
-fn stay() -> Span {
-    Span::from_secs(1800)
+fn stay() -> TimeSpan {
+    TimeSpan::from_secs(1800)
 }

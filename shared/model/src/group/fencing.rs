@@ -1,88 +1,98 @@
-//! Whether anything stops the old primary when the role has left it: the gaps that a group file leaves open.
+//! Detects group configurations in which nothing fences the old primary after a role change.
 //!
-//! A new group with a gap is refused. One that was stored with it is still read, and goes on working.
+//! A new group with such a gap is rejected. A group that is already stored keeps working.
 
 use std::fmt;
 
-use super::{Automatic, Group, Mode};
+use super::{AutomaticFailoverSetting, FailoverPolicyMode, Group};
 use crate::{
     diagnostic::code,
     ids::{ComponentName, MemberName},
 };
 
-/// Two members could serve at once, and the file does not say that they may.
+/// A configuration problem in a group, such as a split-brain risk that the file does not explicitly accept.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gap {
+pub struct GroupConfigIssue {
     /// `BTN-00NN`, see [`code`].
     pub code: &'static str,
-    /// The keys that lead to it from the top of the file.
-    pub place: Vec<String>,
-    /// What is there.
+    /// The key path from the root of the file.
+    pub key_path: Vec<String>,
+    /// A description of the problem.
     pub message: String,
-    /// What to write instead.
+    /// How to fix it.
     pub remedy: String,
 }
 
-impl Gap {
-    /// Whether another version of the file has the same gap. The message may differ.
-    pub fn is_same(&self, other: &Gap) -> bool {
-        self.code == other.code && self.place == other.place
+impl GroupConfigIssue {
+    /// Whether `other` is the same issue, possibly from another version of the file. The message is ignored.
+    pub fn is_same(&self, other: &GroupConfigIssue) -> bool {
+        self.code == other.code && self.key_path == other.key_path
     }
 }
 
-impl fmt::Display for Gap {
+impl fmt::Display for GroupConfigIssue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}; {}", self.code, self.message, self.remedy)
     }
 }
 
 impl Group {
-    /// The gaps, the most important one first; none if the group fences its old primary, or says that it need not.
-    pub fn gaps(&self) -> Vec<Gap> {
+    /// The group's fencing gaps, most important first. Empty if the old primary is fenced or the risk is accepted.
+    pub fn fencing_gaps(&self) -> Vec<GroupConfigIssue> {
         let unused = self.components.iter().filter(|(_, component)| component.stop.is_some() && !component.exclusive);
         self.unfenced_failover().into_iter().chain(unused.map(|(name, _)| unused_stop(name))).collect()
     }
 
-    /// It fails over by itself, and the member that the role leaves may serve on.
-    fn unfenced_failover(&self) -> Option<Gap> {
-        let Some(Automatic::Policy(policy)) = &self.automatic else { return None };
-        if policy.mode != Mode::On || policy.two_primaries.is_some() {
+    /// Detects automatic failover after which the old primary could keep serving.
+    fn unfenced_failover(&self) -> Option<GroupConfigIssue> {
+        let Some(AutomaticFailoverSetting::Policy(policy)) = &self.automatic else { return None };
+        if policy.mode != FailoverPolicyMode::On || policy.two_primaries.is_some() {
             return None;
         }
-        let (why, remedy) = if self.lease.is_none() {
-            let remedy = "add a lease (lease: 15s), and exclusive: true to each component that must not run twice";
+        let (reason, remedy) = if self.lease.is_none() {
+            let remedy =
+                "add a lease (lease: 15s) and set exclusive: true on each component that must run only on the primary";
             ("the group has no lease".to_owned(), remedy)
         } else {
-            // The role never leaves the member that the policy names.
+            // Automatic failover never moves the role away from the policy's target member.
             let left = self.members.keys().filter(|member| policy.to.as_ref() != Some(*member));
-            let bare: Vec<&str> = left.filter(|member| !self.has_exclusive(member)).map(MemberName::as_str).collect();
-            if bare.is_empty() {
+            let unfenced: Vec<&str> =
+                left.filter(|member| !self.has_exclusive(member)).map(MemberName::as_str).collect();
+            if unfenced.is_empty() {
                 return None;
             }
-            let remedy = "add exclusive: true to each component there that must not run twice";
-            (format!("no component is exclusive on {}", bare.join(", ")), remedy)
+            let remedy = "set exclusive: true on each component there that must run only on the primary";
+            (format!("no component is exclusive on {}", unfenced.join(", ")), remedy)
         };
-        Some(Gap {
+        Some(GroupConfigIssue {
             code: code::UNFENCED,
-            place: vec!["automatic".to_owned(), "mode".to_owned()],
-            message: format!("it fails over by itself, and nothing stops an old primary that lives on: {why}"),
-            remedy: format!("{remedy}; or, where two may serve for a while, two_primaries: accepted under automatic"),
+            key_path: vec!["automatic".to_owned(), "mode".to_owned()],
+            message: format!(
+                "automatic failover is on, but nothing fences an old primary that is still running: {reason}"
+            ),
+            remedy: format!(
+                "{remedy}; or, to accept a temporary split brain, set two_primaries: accepted under automatic"
+            ),
         })
     }
 
-    /// Whether the end of the lease would stop anything on the member's own hosts.
+    /// Whether lease expiry would stop any component on the member's hosts.
     fn has_exclusive(&self, member: &MemberName) -> bool {
         let mut exclusive = self.components.values().filter(|component| component.exclusive);
         exclusive.any(|component| !self.hosts_of(member, &component.on).is_empty())
     }
 }
 
-/// Agents stop by themselves only what is exclusive.
-fn unused_stop(name: &ComponentName) -> Gap {
-    Gap {
+/// Builds the issue for a `stop` action on a component that is not exclusive. Agents stop only exclusive components
+/// automatically.
+fn unused_stop(name: &ComponentName) -> GroupConfigIssue {
+    GroupConfigIssue {
         code: code::UNUSED_STOP,
-        place: vec!["components".to_owned(), name.to_string(), "stop".to_owned()],
-        message: format!("component {:?} has a stop that no agent ever calls: it is not exclusive", name.as_str()),
-        remedy: "add exclusive: true, so that it runs on the primary alone; or take stop out".to_owned(),
+        key_path: vec!["components".to_owned(), name.to_string(), "stop".to_owned()],
+        message: format!(
+            "component {:?} defines \"stop\", but agents never use it because the component is not exclusive",
+            name.as_str()
+        ),
+        remedy: "set exclusive: true so that it runs only on the primary, or remove \"stop\"".to_owned(),
     }
 }

@@ -1,106 +1,111 @@
-//! The lease: how long a primary may serve without confirmation by the coordinators.
+//! The lease: how long a primary may keep serving without a renewal from the coordinators.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::time::Span;
+use crate::time::TimeSpan;
 
-/// Shorter than this, a slow disk or a pause of the scheduler would stop services.
-pub const LASTS_MIN: Span = Span(1_000);
-pub const LASTS_MAX: Span = Span::from_secs(600);
+/// The minimum lease duration. With a shorter lease, a slow disk or a scheduler pause would stop services.
+pub const LASTS_MIN: TimeSpan = TimeSpan(1_000);
+pub const LASTS_MAX: TimeSpan = TimeSpan::from_secs(600);
 
-/// The primary's lease. Its agent counts from the moment at which it asked for the renewal. Whoever waits for its end
-/// waits for [`Lease::surely_over`].
+/// The primary's lease. The agent measures it from the time it requested the renewal. Coordinators that wait for expiry
+/// use [`Lease::guaranteed_expiry`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(from = "LeaseFile", into = "LeaseFile")]
-#[schemars(with = "LeaseFile")]
+#[serde(from = "RawLease", into = "RawLease")]
+#[schemars(with = "RawLease")]
 pub struct Lease {
-    /// From one renewal to the moment at which the exclusive components are stopped.
-    pub lasts: Span,
-    /// How long stopping them may take; beyond it they are ended by force, and where that fails too the host's watchdog resets the host.
-    pub stop_within: Span,
+    /// Time from a renewal until the exclusive components are stopped.
+    pub lasts: TimeSpan,
+    /// Time allowed for stopping them. After that they are killed, and if that fails too, the watchdog resets the host.
+    pub stop_within: TimeSpan,
 }
 
-/// How [`Lease`] may be written: `15s`, or with both.
+/// A lease, written as a duration such as `15s` or as `{ lasts, stop_within }`.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(rename = "Lease")]
-pub enum LeaseFile {
-    Lasts(Span),
-    Both(LeaseParts),
+pub enum RawLease {
+    Lasts(TimeSpan),
+    Both(RawLeaseFields),
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct LeaseParts {
-    /// From one renewal to the moment at which the exclusive components are stopped.
-    pub lasts: Span,
-    /// How long stopping them may take.
+#[schemars(rename = "LeaseParts")]
+pub struct RawLeaseFields {
+    /// Time from a renewal until the exclusive components are stopped.
+    pub lasts: TimeSpan,
+    /// Time allowed for stopping them.
     #[serde(default = "stop_within")]
-    pub stop_within: Span,
+    pub stop_within: TimeSpan,
 }
 
-fn stop_within() -> Span {
-    Span::from_secs(10)
+fn stop_within() -> TimeSpan {
+    TimeSpan::from_secs(10)
 }
 
-/// How long an agent that has just started waits for the first message of a coordinator before it stops exclusive components.
-pub const FIRST_WORD: Span = Span(1_000);
-/// How late the stop may begin after the end of the lease. This covers an agent that has died just then, and that
-/// systemd starts again a second later.
-pub const LATENESS: Span = Span(3_000);
-/// Within this time an agent that has died or lost its connections is back, and has stopped nothing.
-pub const AGENT_BACK: Span = Span(FIRST_WORD.0 + LATENESS.0);
-/// One part in this many is added, because clocks do not run alike. A clock that is being corrected runs slow or fast
-/// meanwhile: chrony changes it by up to a twelfth (`maxslewrate`).
-const DRIFT: u64 = 10;
+/// How long a newly started agent waits for its first message from a coordinator before stopping exclusive components.
+pub const FIRST_MESSAGE_TIMEOUT: TimeSpan = TimeSpan(1_000);
+/// Maximum delay between lease expiry and the start of the stop. Covers an agent that crashes at expiry and is
+/// restarted by systemd a second later.
+pub const STOP_DELAY_MAX: TimeSpan = TimeSpan(3_000);
+/// Time within which a crashed or disconnected agent reconnects without having stopped anything.
+pub const AGENT_RECONNECT_TIME: TimeSpan = TimeSpan(FIRST_MESSAGE_TIMEOUT.0 + STOP_DELAY_MAX.0);
+/// Lease waits are extended by their duration divided by this value, to allow for clock drift. chrony slews a clock by
+/// up to 1/12 (`maxslewrate`).
+const CLOCK_DRIFT_DIVISOR: u64 = 10;
 
 impl Lease {
-    /// How long after the last renewal nothing exclusive can run any more: the lease, the time for stopping, the time
-    /// that a restarted agent waits for its first message, and ten percent for clocks that do not run alike. Only those
-    /// who wait for the end use it, never an agent.
-    pub fn surely_over(&self) -> Span {
-        let counted = self.lasts.0 + self.stop_within.0 + FIRST_WORD.0 + LATENESS.0;
-        Span(counted + counted.div_ceil(DRIFT))
+    /// Returns the time after the last renewal by which all exclusive components are guaranteed to have stopped.
+    ///
+    /// It is the sum of the lease, the stop timeout, a restarted agent's wait for its first message, and 10% for clock
+    /// drift. Agents never use it.
+    pub fn guaranteed_expiry(&self) -> TimeSpan {
+        let counted = self.lasts.0 + self.stop_within.0 + FIRST_MESSAGE_TIMEOUT.0 + STOP_DELAY_MAX.0;
+        TimeSpan(counted + counted.div_ceil(CLOCK_DRIFT_DIVISOR))
     }
 }
 
-/// The longest real time in which a host counts this much by its own clock.
-pub fn at_slowest(counted: Span) -> Span {
-    Span(counted.0.saturating_add(counted.0.div_ceil(DRIFT)))
+/// The maximum real time that can pass while a host's clock measures `counted`.
+pub fn with_clock_drift(counted: TimeSpan) -> TimeSpan {
+    TimeSpan(counted.0.saturating_add(counted.0.div_ceil(CLOCK_DRIFT_DIVISOR)))
 }
 
-/// From the end of an election to the first renewal by the new leader: it announces itself, assigns, and is asked.
-const FIRST_RENEWAL: Span = Span(500);
-/// How many times in a lease an agent asks for a renewal.
-pub const ASKED_TIMES: u32 = 5;
+/// Time from the end of an election to the new leader's first lease renewal. The leader must first announce itself,
+/// send role assignments and receive a renewal request.
+const FIRST_RENEWAL: TimeSpan = TimeSpan(500);
+/// Number of renewal requests per lease period.
+pub const RENEWALS_PER_LEASE: u32 = 5;
 
-/// The shortest lease that outlives the death of a leader, in a cluster whose elections are decided after at most twice
-/// `election_max`; and why, in numbers.
-pub fn least(election_max: Span) -> (Span, String) {
-    let unheard = election_max.0 * 2 + FIRST_RENEWAL.0;
-    // A fifth of it may have passed when the leader dies.
-    let asked = u64::from(ASKED_TIMES);
-    let least = Span((unheard * asked).div_ceil(asked - 1));
-    let why = format!(
-        "a new leader renews at the latest 2 x {election_max} (election_max_ms) + {FIRST_RENEWAL} after the old one's death, and 1/{ASKED_TIMES} of the lease may be over then: (2 x {election_max} + {FIRST_RENEWAL}) x {ASKED_TIMES}/{} = {least}",
-        ASKED_TIMES - 1
+/// The shortest lease that survives a leader failure, given that an election takes at most twice `election_max`. Also
+/// returns the calculation as text.
+pub fn minimum_duration(election_max: TimeSpan) -> (TimeSpan, String) {
+    let renewal_gap = election_max.0 * 2 + FIRST_RENEWAL.0;
+    // Up to a fifth of the lease may already have elapsed when the leader fails.
+    let renewals = u64::from(RENEWALS_PER_LEASE);
+    let minimum = TimeSpan((renewal_gap * renewals).div_ceil(renewals - 1));
+    let explanation = format!(
+        "a new leader's first renewal can take 2 x {election_max} (election_max_ms) + {FIRST_RENEWAL} after \
+         the old leader fails, and 1/{RENEWALS_PER_LEASE} of the lease may already have elapsed: (2 x \
+         {election_max} + {FIRST_RENEWAL}) x {RENEWALS_PER_LEASE}/{} = {minimum}",
+        RENEWALS_PER_LEASE - 1
     );
-    (least, why)
+    (minimum, explanation)
 }
 
-impl From<LeaseFile> for Lease {
-    fn from(file: LeaseFile) -> Self {
+impl From<RawLease> for Lease {
+    fn from(file: RawLease) -> Self {
         match file {
-            LeaseFile::Lasts(lasts) => Self { lasts, stop_within: stop_within() },
-            LeaseFile::Both(LeaseParts { lasts, stop_within }) => Self { lasts, stop_within },
+            RawLease::Lasts(lasts) => Self { lasts, stop_within: stop_within() },
+            RawLease::Both(RawLeaseFields { lasts, stop_within }) => Self { lasts, stop_within },
         }
     }
 }
 
-impl From<Lease> for LeaseFile {
+impl From<Lease> for RawLease {
     fn from(lease: Lease) -> Self {
-        Self::Both(LeaseParts { lasts: lease.lasts, stop_within: lease.stop_within })
+        Self::Both(RawLeaseFields { lasts: lease.lasts, stop_within: lease.stop_within })
     }
 }
 
@@ -109,23 +114,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_outlives_a_leader_and_the_arithmetic_is_told() {
-        let (least, why) = least(Span(500));
-        assert_eq!(least, Span(1_875));
-        assert!(why.ends_with("(2 x 500ms + 500ms) x 5/4 = 1s875ms"), "{why}");
+    fn minimum_lease_covers_leader_election_and_shows_calculation() {
+        let (minimum, explanation) = minimum_duration(TimeSpan(500));
+        assert_eq!(minimum, TimeSpan(1_875));
+        assert!(explanation.ends_with("(2 x 500ms + 500ms) x 5/4 = 1s875ms"), "{explanation}");
     }
 
     #[test]
-    fn who_waits_waits_longer_than_the_holder_may_serve() {
+    fn guaranteed_lease_expiry_allows_for_slow_host_clock() {
         let lease: Lease = serde_json::from_str("\"10s\"").expect("a lease");
-        assert_eq!(lease, Lease { lasts: Span::from_secs(10), stop_within: Span::from_secs(10) });
-        assert!(lease.surely_over().0 > lease.lasts.0 + lease.stop_within.0 + FIRST_WORD.0);
-        // The real time in which a holder counts this much, if its clock is slowed down by a twelfth.
+        assert_eq!(lease, Lease { lasts: TimeSpan::from_secs(10), stop_within: TimeSpan::from_secs(10) });
+        assert!(lease.guaranteed_expiry().0 > lease.lasts.0 + lease.stop_within.0 + FIRST_MESSAGE_TIMEOUT.0);
+        // The real time that passes while the holder's clock, slowed by 1/12, measures `counted`.
         let slow = |counted: u64| counted * 12 / 11;
-        for lasts in [LASTS_MIN, Span::from_secs(60), LASTS_MAX] {
+        for lasts in [LASTS_MIN, TimeSpan::from_secs(60), LASTS_MAX] {
             let lease = Lease { lasts, ..lease };
             assert!(
-                lease.surely_over().0 >= slow(lasts.0 + lease.stop_within.0 + FIRST_WORD.0 + LATENESS.0),
+                lease.guaranteed_expiry().0
+                    >= slow(lasts.0 + lease.stop_within.0 + FIRST_MESSAGE_TIMEOUT.0 + STOP_DELAY_MAX.0),
                 "{lasts}"
             );
         }

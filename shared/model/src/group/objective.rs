@@ -1,27 +1,27 @@
-//! What was promised to a group's users: how soon it is served again when its role moves, how much may be lost, how
-//! often a move is practised.
+//! A group's recovery objectives: maximum downtime (RTO), maximum data loss (RPO) and drill frequency.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     ids::ComponentName,
-    time::{Days, Span},
+    time::{DayCount, TimeSpan},
 };
 
-/// Reports compare each move of the role with it.
+/// Recovery objectives. Reports compare each role change with them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Objective {
-    /// The component that is healthy only where the group is served. Its probes show how long an outage was.
+#[schemars(rename = "Objective")]
+pub struct RecoveryObjective {
+    /// The component whose health means that the service is up. Its probes measure downtime.
     pub served_by: ComponentName,
-    /// When the role moves, the group is served again within this time.
+    /// Maximum downtime during a role change (RTO).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub back_within: Option<Span>,
-    /// When the role moves by force, at most what was committed in this time is lost.
+    pub back_within: Option<TimeSpan>,
+    /// Maximum time span of commits lost in a forced failover (RPO).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lose_at_most: Option<Span>,
-    /// The role moves at least this often, in a drill or because it must: 90d.
+    pub lose_at_most: Option<TimeSpan>,
+    /// Maximum time between role changes, counting drills and real failovers, e.g. 90d.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drill_every: Option<Days>,
+    pub drill_every: Option<DayCount>,
 }

@@ -4,43 +4,45 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Group;
-use crate::time::Span;
+use crate::time::TimeSpan;
 
-/// The time between two checks, if the group does not say.
-const EVERY: Span = Span::from_secs(15 * 60);
-/// The least time between two checks: hosts have other work.
-pub const LOOKS_EVERY_MIN: Span = Span::from_secs(5 * 60);
-pub const LOOKS_EVERY_MAX: Span = Span::from_secs(24 * 3600);
+/// The default interval between runbook readiness checks.
+const DEFAULT_INTERVAL: TimeSpan = TimeSpan::from_secs(15 * 60);
+/// The minimum interval between runbook readiness checks, to limit the load on hosts.
+pub const READINESS_INTERVAL_MIN: TimeSpan = TimeSpan::from_secs(5 * 60);
+pub const READINESS_INTERVAL_MAX: TimeSpan = TimeSpan::from_secs(24 * 3600);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Looks {
-    /// How often: 5m to 24h.
+#[schemars(rename = "Looks")]
+pub struct RunbookReadinessCheckSchedule {
+    /// The check interval, from 5m to 24h.
     #[serde(default = "every")]
-    pub every: Span,
-    /// `off`: nothing is checked.
+    pub every: TimeSpan,
+    /// Set to `off` to disable readiness checks.
     #[serde(default)]
-    pub mode: LookMode,
+    pub mode: RunbookReadinessCheckMode,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum LookMode {
+#[schemars(rename = "LookMode")]
+pub enum RunbookReadinessCheckMode {
     #[default]
     On,
     Off,
 }
 
-fn every() -> Span {
-    EVERY
+fn every() -> TimeSpan {
+    DEFAULT_INTERVAL
 }
 
 impl Group {
-    /// The time between two checks; none if they are switched off.
-    pub fn looked_at_every(&self) -> Option<Span> {
+    /// The interval between runbook readiness checks, or `None` if they are disabled.
+    pub fn readiness_interval(&self) -> Option<TimeSpan> {
         match &self.ready {
-            None => Some(EVERY),
-            Some(ready) => (ready.mode == LookMode::On).then_some(ready.every),
+            None => Some(DEFAULT_INTERVAL),
+            Some(ready) => (ready.mode == RunbookReadinessCheckMode::On).then_some(ready.every),
         }
     }
 }

@@ -1,96 +1,107 @@
-//! Reads an access file: its shape, and what a schema cannot say about names.
+//! Parses an access file and checks the naming rules that its schema cannot express.
 
-use super::{Faults, names::Strings, shape::Shape};
+use super::{DiagnosticSink, names::YamlStringMode, schema_check::SchemaValidator};
 use crate::{
-    access::{Access, Pattern},
+    access::{AccessRules, WildcardNamePattern},
     diagnostic::code,
     ids::{GroupName, OperatorName},
     schema,
-    yaml::{Entry, Node},
+    yaml::{YamlEntry, YamlNode},
 };
 
-/// Keys that limit somebody, and what to write if one is empty.
+/// The keys that restrict access, each with the remedy for an empty value.
 const LIMITS: [(&str, &str); 6] = [
-    ("access", "write access: {} if every limit is to go"),
-    ("others", "write viewer, operator, approver or admin, or take the line out"),
-    ("groups", "name some, or take the line out: then it is every group"),
-    ("hosts", "name some, or take the line out: then it is every host that no other group uses"),
-    ("runbooks", "name some, or take the line out: then it is every runbook"),
-    ("same_as", "name another certificate, or take the line out"),
+    ("access", "use access: {} to remove all restrictions"),
+    ("others", "use viewer, operator, approver or admin, or remove the line"),
+    ("groups", "list groups, or remove the line to allow all groups"),
+    ("hosts", "list hosts, or remove the line to allow any host that no other group uses"),
+    ("runbooks", "list runbooks, or remove the line to allow all runbooks"),
+    ("same_as", "name another certificate, or remove the line"),
 ];
 
-pub(super) fn read(root: &Node, faults: &mut Faults<'_>) -> Option<Access> {
+pub(super) fn read(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -> Option<AccessRules> {
     let schema = schema::access_types();
-    let decoded =
-        Shape { root: schema, strings: Strings::Literal, faults }.read(root, schema, "the access file", root.at);
+    let decoded = SchemaValidator { root: schema, strings: YamlStringMode::Literal, faults }.read(
+        root,
+        schema,
+        "the access file",
+        root.at,
+    );
     check_limits(root, faults);
-    let rights = root.get("access").map_or(&[][..], Node::entries);
-    for right in rights {
-        check_limits(&right.node, faults);
-        check_name(right, faults);
-        check_patterns(right, faults);
-        check_hosts(right, faults);
-        check_same(right, rights, faults);
+    let operators = root.get("access").map_or(&[][..], YamlNode::entries);
+    for operator in operators {
+        check_limits(&operator.node, faults);
+        check_name(operator, faults);
+        check_patterns(operator, faults);
+        check_hosts(operator, faults);
+        check_same_as(operator, operators, faults);
     }
     match serde_json::from_value(decoded) {
         Ok(access) => Some(access),
         Err(error) => {
-            // The checks above have better messages.
+            // Report the decoding error only if the earlier checks found nothing, because their messages are better.
             if faults.list.is_empty() {
-                faults.add(root.at, code::WRONG_VALUE, format!("the access file cannot be read: {error}"), "");
+                faults.add(root.at, code::WRONG_VALUE, format!("cannot parse the access file: {error}"), "");
             }
             None
         }
     }
 }
 
-/// Refuses a limit without a value. If somebody has removed its lines, the key still looks like a limit, and would be none.
-fn check_limits(node: &Node, faults: &mut Faults<'_>) {
+/// Rejects an access restriction that has no value. Such a key looks like a restriction, but would allow everything.
+fn check_limits(node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     for entry in node.entries().iter().filter(|entry| entry.node.is_null()) {
         if let Some((key, remedy)) = LIMITS.into_iter().find(|(key, _)| *key == entry.key) {
-            faults.add(entry.at, code::WRONG_VALUE, format!("{key:?} is empty, and would limit nothing"), remedy);
+            faults.add(
+                entry.at,
+                code::WRONG_VALUE,
+                format!("{key:?} is empty and would not restrict anything"),
+                remedy,
+            );
         }
     }
 }
 
-fn check_name(right: &Entry, faults: &mut Faults<'_>) {
-    let name = &right.key;
-    // Text that can be no name at all was refused with the shape.
+fn check_name(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
+    let name = &operator.key;
+    // Report only names that are well-formed but invalid for an operator. Schema validation has already rejected all
+    // other invalid names.
     if OperatorName::new(name.as_str()).is_err() && GroupName::new(name.as_str()).is_ok() {
-        let message = format!("no certificate has the name {name:?}: they have lower-case letters");
-        faults.add(right.at, code::WRONG_VALUE, message, format!("write {}", name.to_lowercase()));
+        let message = format!("{name:?} cannot match any certificate: certificate names are lower case");
+        faults.add(operator.at, code::WRONG_VALUE, message, format!("use {}", name.to_lowercase()));
     }
 }
 
-fn check_patterns(right: &Entry, faults: &mut Faults<'_>) {
-    let lists = ["groups", "hosts", "runbooks"].into_iter().filter_map(|key| right.node.get(key));
-    for pattern in lists.flat_map(Node::items) {
-        if let Some(Err(wrong)) = pattern.text().map(|text| Pattern::try_from(text.to_owned())) {
-            faults.add(pattern.at, code::WRONG_VALUE, wrong.to_string(), "");
+fn check_patterns(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
+    let lists = ["groups", "hosts", "runbooks"].into_iter().filter_map(|key| operator.node.get(key));
+    for pattern in lists.flat_map(YamlNode::items) {
+        if let Some(Err(error)) = pattern.text().map(|text| WildcardNamePattern::try_from(text.to_owned())) {
+            faults.add(pattern.at, code::WRONG_VALUE, error.to_string(), "");
         }
     }
 }
 
-/// An admin of all groups can change the access file, so `hosts` alone would not be a limit.
-fn check_hosts(right: &Entry, faults: &mut Faults<'_>) {
-    if let Some(hosts) = right.node.get("hosts").filter(|_| right.node.get("groups").is_none()) {
-        let message = format!("{} has \"hosts\" but no \"groups\"", right.key);
+/// Rejects an operator entry that has `hosts` but no `groups`. An admin of all groups can change the access file, so
+/// `hosts` alone would restrict nothing.
+fn check_hosts(operator: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
+    if let Some(hosts) = operator.node.get("hosts").filter(|_| operator.node.get("groups").is_none()) {
+        let message = format!("{} has \"hosts\" but no \"groups\"", operator.key);
         faults.add(hosts.at, code::CONTRADICTION, message, "add the groups that may use these hosts");
     }
 }
 
-/// A typing error there would let somebody approve what they have started themselves.
-fn check_same(right: &Entry, rights: &[Entry], faults: &mut Faults<'_>) {
-    let Some((node, same)) = right.node.get("same_as").and_then(|node| Some((node, node.text()?))) else { return };
-    let name = &right.key;
-    match rights.iter().find(|other| other.key == same) {
+/// Validates `same_as`, where a typo would let an operator approve their own runs.
+fn check_same_as(operator: &YamlEntry, operators: &[YamlEntry], faults: &mut DiagnosticSink<'_>) {
+    let Some((node, same)) = operator.node.get("same_as").and_then(|node| Some((node, node.text()?))) else { return };
+    let name = &operator.key;
+    match operators.iter().find(|other| other.key == same) {
         None => {
-            let message = format!("{name} is the same person as {same}, who is not in this file");
-            faults.unknown_name(node.at, message, same, rights.iter().map(|right| right.key.as_str()), "");
+            let message = format!("same_as of {name} refers to {same}, which is not in this file");
+            faults.unknown_name(node.at, message, same, operators.iter().map(|operator| operator.key.as_str()), "");
         }
         Some(other) if other.node.get("same_as").is_some() => {
-            let message = format!("{name} is the same person as {same}, and {same} has same_as, too");
-            faults.add(node.at, code::CONTRADICTION, message, "let all other names of a person point to one of them");
+            let message = format!("same_as of {name} refers to {same}, which also has same_as");
+            faults.add(node.at, code::CONTRADICTION, message, "point all of a person's other names to one main name");
         }
         Some(_) => {}
     }

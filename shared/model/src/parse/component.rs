@@ -1,15 +1,15 @@
-//! Reads a group's components: how each is probed, on which hosts, and how it is stopped where it must not run.
+//! Parses a group's components: their probes, host roles and stop actions.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
 use super::{
-    Faults,
-    expectation::PROGRAM,
-    names::{Names, Strings, Uses, unreadable},
-    sample::{check_connections, one_action, refuse_members},
-    shape::Shape,
+    DiagnosticSink,
+    expectation::COMMAND_VARIABLES,
+    names::{CrossFileReferences, NamesInScope, YamlStringMode, report_syntax_error},
+    sample::{check_connections, read_single_action, reject_old_and_new},
+    schema_check::SchemaValidator,
 };
 use crate::{
     diagnostic::code,
@@ -17,59 +17,70 @@ use crate::{
     group::{COMPONENTS_MAX, LASTS_MAX, LASTS_MIN},
     ids::ComponentName,
     schema,
-    time::Span,
-    yaml::{Content, Entry, Node},
+    time::TimeSpan,
+    yaml::{YamlContent, YamlEntry, YamlNode},
 };
 
-const EVERY_MIN: Span = Span(100);
-const EVERY_MAX: Span = Span::from_secs(3600);
-/// The actions with which an agent may stop a component by itself. Each shows afterwards whether it has worked.
-const STOPS: [&str; 4] = ["service.stop", "process.stop", "exec.run", "pg.stop"];
-/// The probes from which the action that stops the component follows.
+const EVERY_MIN: TimeSpan = TimeSpan(100);
+const EVERY_MAX: TimeSpan = TimeSpan::from_secs(3600);
+/// The actions that an agent may use to stop a component on its own. Each can verify that it succeeded.
+const STOP_ACTIONS: [&str; 4] = ["service.stop", "process.stop", "exec.run", "pg.stop"];
+/// The probe kinds from which a stop action can be derived.
 const STOPPABLE: [&str; 2] = ["service", "process"];
 
-pub(super) fn read(components: &Node, root: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> Value {
+pub(super) fn read(
+    components: &YamlNode,
+    root: &YamlNode,
+    uses: &mut CrossFileReferences,
+    faults: &mut DiagnosticSink<'_>,
+) -> Value {
     let mut read = Map::new();
-    if !matches!(components.content, Content::Map(_)) && !components.is_null() {
-        let remedy = "write NAME: { on: ROLE, probe: { service: { name: … } } } below it";
+    if !matches!(components.content, YamlContent::Map(_)) && !components.is_null() {
+        let remedy = "add NAME: { on: ROLE, probe: { service: { name: … } } } below it";
         faults.add(components.at, code::WRONG_VALUE, "\"components\" must be a mapping (key: value)", remedy);
     }
     if components.entries().len() > COMPONENTS_MAX {
-        let message = format!("the group has {} components; at most {COMPONENTS_MAX}", components.entries().len());
-        faults.add(components.at, code::WRONG_VALUE, message, "make two groups of it");
+        let message =
+            format!("the group has {} components, but the limit is {COMPONENTS_MAX}", components.entries().len());
+        faults.add(components.at, code::WRONG_VALUE, message, "split it into two groups");
     }
     for entry in components.entries() {
         if ComponentName::new(entry.key.as_str()).is_err() {
-            let remedy = "1 to 63 letters, digits, '-', '_' or '.', beginning with a letter or digit";
-            let message = format!("{:?} cannot be the name of a component", entry.key);
+            let remedy = "use 1 to 63 letters, digits, '-', '_' or '.', starting with a letter or digit";
+            let message = format!("{:?} is not a valid component name", entry.key);
             faults.add(entry.at, code::WRONG_VALUE, message, remedy);
         }
-        read.insert(entry.key.clone(), one(entry, root, uses, faults));
+        read.insert(entry.key.clone(), read_component(entry, root, uses, faults));
     }
     Value::Object(read)
 }
 
-fn one(entry: &Entry, root: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> Value {
+fn read_component(
+    entry: &YamlEntry,
+    root: &YamlNode,
+    uses: &mut CrossFileReferences,
+    faults: &mut DiagnosticSink<'_>,
+) -> Value {
     let schema = schema::component_types();
     let label = format!("component {:?}", entry.key);
-    // `stop` is an action, and read by its own rules.
+    // `stop` is an action and is parsed separately.
     let plain = match &entry.node.content {
-        Content::Map(entries) => {
+        YamlContent::Map(entries) => {
             let rest = entries.iter().filter(|inner| inner.key != "stop").cloned().collect();
-            Node { at: entry.node.at, content: Content::Map(rest) }
+            YamlNode { at: entry.node.at, content: YamlContent::Map(rest) }
         }
         _ => entry.node.clone(),
     };
-    let names = Names { known: BTreeSet::from(["host".to_owned()]), ..Names::default() };
-    let mut own = Uses::default();
-    let strings = Strings::Templates { names: &names, uses: &mut own };
-    let mut decoded = Shape { root: schema, strings, faults }.read(&plain, schema, &label, entry.at);
+    let names = NamesInScope { known: BTreeSet::from(["host".to_owned()]), ..NamesInScope::default() };
+    let mut own = CrossFileReferences::default();
+    let strings = YamlStringMode::Templates { names: &names, uses: &mut own };
+    let mut decoded = SchemaValidator { root: schema, strings, faults }.read(&plain, schema, &label, entry.at);
     check_role(entry, root, faults);
     check_numbers(entry, faults);
     if let Some(probe) = entry.node.get("probe") {
-        refuse_members(probe, faults);
+        reject_old_and_new(probe, faults);
         if let Some(stopped) = probe.get("command").and_then(|command| command.get("stopped")) {
-            PROGRAM.check(stopped, "stopped", faults);
+            COMMAND_VARIABLES.check(stopped, "stopped", faults);
         }
     }
     if let Some(condition) = entry.node.get("alert_when") {
@@ -78,97 +89,111 @@ fn one(entry: &Entry, root: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> 
     check_connections(&own, root, faults);
     uses.vars.append(&mut own.vars);
     if let Some(stop) = entry.node.entry("stop") {
-        let permitted = |name: &str| match STOPS.contains(&name) {
+        let permitted = |name: &str| match STOP_ACTIONS.contains(&name) {
             true => Ok(()),
-            false => Err((
-                format!("{name} cannot stop a component"),
-                "write service.stop, process.stop, exec.run or pg.stop",
-            )),
+            false => {
+                Err((format!("{name} cannot stop a component"), "use service.stop, process.stop, exec.run or pg.stop"))
+            }
         };
-        let action = one_action(stop, &format!("stop of {label}"), &permitted, root, uses, faults);
+        let action = read_single_action(stop, &format!("stop of {label}"), &permitted, root, uses, faults);
         if let Some(expect) = stop.node.get("exec.run").and_then(|run| run.get("expect")) {
-            PROGRAM.check(expect, "expect", faults);
+            COMMAND_VARIABLES.check(expect, "expect", faults);
         }
         if let Value::Object(fields) = &mut decoded {
             fields.insert("stop".to_owned(), action);
         }
     } else if is_exclusive(entry) && probe_kind(entry).is_some_and(|kind| !STOPPABLE.contains(&kind)) {
-        let message = format!("{label} is exclusive, and nothing says how it is stopped");
+        let message = format!("{label} is exclusive but has no stop action");
         let remedy = "add stop: { service.stop: { name: … } }, or probe its service or process";
         faults.add(entry.at, code::MISSING_KEY, message, remedy);
     }
     decoded
 }
 
-fn check_alert_condition(node: &Node, uses: &mut Uses, faults: &mut Faults<'_>) {
+fn check_alert_condition(node: &YamlNode, uses: &mut CrossFileReferences, faults: &mut DiagnosticSink<'_>) {
     let Some(text) = node.text() else { return };
     let expression = match Expression::parse(text) {
         Ok(expression) => expression,
-        Err(error) => return unreadable(&error, node.at, faults),
+        Err(error) => return report_syntax_error(&error, node.at, faults),
     };
     match expression.references().into_iter().find(|root| root != "group" && root != "vars") {
         Some(root) => {
-            let message = format!("{text:?} reads {root}, and alert_when is evaluated over group and vars alone");
-            faults.add(node.at, code::UNKNOWN_NAME, message, "write it as in alert_when: group.primary == vars.home");
+            let message = format!("{text:?} refers to {root}, but alert_when can use only group and vars");
+            faults.add(
+                node.at,
+                code::UNKNOWN_NAME,
+                message,
+                "use an expression such as alert_when: group.primary == vars.home",
+            );
         }
-        None => Names::default().check(&expression, node.at, uses, faults),
+        None => NamesInScope::default().check(&expression, node.at, uses, faults),
     }
 }
 
-fn is_exclusive(entry: &Entry) -> bool {
-    entry.node.get("exclusive").and_then(Node::scalar).is_some_and(|scalar| scalar.value == Value::Bool(true))
+fn is_exclusive(entry: &YamlEntry) -> bool {
+    entry.node.get("exclusive").and_then(YamlNode::scalar).is_some_and(|scalar| scalar.value == Value::Bool(true))
 }
 
-fn probe_kind(entry: &Entry) -> Option<&str> {
+fn probe_kind(entry: &YamlEntry) -> Option<&str> {
     entry.node.get("probe")?.entries().first().map(|kind| kind.key.as_str())
 }
 
-fn check_role(entry: &Entry, root: &Node, faults: &mut Faults<'_>) {
-    let keys = |node: Option<&Node>| -> Vec<String> {
-        node.map_or(&[][..], Node::entries).iter().map(|entry| entry.key.clone()).collect()
+fn check_role(entry: &YamlEntry, root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
+    let keys = |node: Option<&YamlNode>| -> Vec<String> {
+        node.map_or(&[][..], YamlNode::entries).iter().map(|entry| entry.key.clone()).collect()
     };
     let mut roles: BTreeSet<String> = keys(root.get("roles")).into_iter().collect();
     let mut of_members = BTreeSet::new();
-    for member in root.get("members").map_or(&[][..], Node::entries) {
+    for member in root.get("members").map_or(&[][..], YamlNode::entries) {
         of_members.extend(keys(member.node.get("hosts")));
     }
     let Some((on, at)) = entry.node.get("on").and_then(|node| Some((node.text()?, node.at))) else { return };
     if is_exclusive(entry) && roles.contains(on) {
-        let message = format!("component {:?} is exclusive, and role {on:?} is shared by all members", entry.key);
-        faults.add(at, code::CONTRADICTION, message, "take exclusive out, or name a role of the members");
+        let message = format!("component {:?} is exclusive, but role {on:?} is shared by all members", entry.key);
+        faults.add(at, code::CONTRADICTION, message, "remove \"exclusive\", or use a member's host role");
     }
     roles.append(&mut of_members);
     if !roles.contains(on) {
-        let message = format!("component {:?} is on role {on:?}, which no member and no shared role has", entry.key);
+        let message = format!(
+            "component {:?} uses host role {on:?}, which is not defined in any member or shared role",
+            entry.key
+        );
         faults.unknown_name(at, message, on, roles.iter().map(String::as_str), "");
     }
 }
 
-fn check_numbers(entry: &Entry, faults: &mut Faults<'_>) {
+fn check_numbers(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) {
     for key in ["every", "timeout"] {
         let Some(node) = entry.node.get(key) else { continue };
-        let Some(span) = node.text().and_then(|text| text.parse::<Span>().ok()).filter(|span| span.0 > 0) else {
+        let Some(span) = node.text().and_then(|text| text.parse::<TimeSpan>().ok()).filter(|span| span.0 > 0) else {
             continue;
         };
         if !(EVERY_MIN..=EVERY_MAX).contains(&span) {
-            let message = format!("{key:?} of component {:?} cannot be {span}", entry.key);
-            faults.add(node.at, code::WRONG_VALUE, message, format!("write {EVERY_MIN} to {EVERY_MAX}"));
+            let message = format!("{key:?} of component {:?} is out of range: {span}", entry.key);
+            faults.add(node.at, code::WRONG_VALUE, message, format!("use {EVERY_MIN} to {EVERY_MAX}"));
         }
     }
 }
 
-/// Checks that a lease stops something, and that its length is possible.
-pub(super) fn check_lease(root: &Node, faults: &mut Faults<'_>) {
+/// Checks that the lease duration is in range and that the group has an exclusive component.
+pub(super) fn check_lease(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(lease) = root.entry("lease") else { return };
-    let exclusive = root.get("components").map_or(&[][..], Node::entries).iter().any(is_exclusive);
+    let exclusive = root.get("components").map_or(&[][..], YamlNode::entries).iter().any(is_exclusive);
     let node = lease.node.get("lasts").unwrap_or(&lease.node);
-    let Some(span) = node.text().and_then(|text| text.parse::<Span>().ok()).filter(|span| span.0 > 0) else { return };
+    let Some(span) = node.text().and_then(|text| text.parse::<TimeSpan>().ok()).filter(|span| span.0 > 0) else {
+        return;
+    };
     if !(LASTS_MIN..=LASTS_MAX).contains(&span) {
-        let message = format!("a lease of {span} is not possible");
-        faults.add(node.at, code::WRONG_VALUE, message, format!("write {LASTS_MIN} to {LASTS_MAX}"));
+        let message = format!("lease duration {span} is out of range");
+        faults.add(node.at, code::WRONG_VALUE, message, format!("use {LASTS_MIN} to {LASTS_MAX}"));
     }
     if !exclusive {
-        let remedy = "add exclusive: true to what must stop when the lease ends, or take lease out";
-        faults.add(lease.at, code::CONTRADICTION, "the group has a lease, and no component that it would stop", remedy);
+        let remedy = "set exclusive: true on the components that must stop when the lease expires, or remove \"lease\"";
+        faults.add(
+            lease.at,
+            code::CONTRADICTION,
+            "the group has a lease but no exclusive component for it to stop",
+            remedy,
+        );
     }
 }

@@ -1,123 +1,130 @@
-//! Puts the `defaults` of a runbook into its steps before they are read.
+//! Merges a runbook's `defaults` into its steps before they are parsed.
 //!
-//! Everything after it sees steps as if they were written out, messages with their places too.
+//! Later stages see the steps as if they were written in full, and diagnostics keep the original positions.
 
-use super::{Faults, listed};
+use super::{DiagnosticSink, format_names};
 use crate::{
     action::is_absolute,
-    diagnostic::{code, nearest},
+    diagnostic::{closest_name, code},
     schema,
-    yaml::{Content, Entry, Node},
+    yaml::{YamlContent, YamlEntry, YamlNode},
 };
 
-/// The runbook with its defaults in its steps; `None` where it has none.
-pub(super) fn spread(root: &Node, faults: &mut Faults<'_>) -> Option<Node> {
+/// The runbook with its defaults merged into its steps; `None` if it has no defaults.
+pub(super) fn apply_defaults(root: &YamlNode, faults: &mut DiagnosticSink<'_>) -> Option<YamlNode> {
     let defaults = root.entry("defaults").filter(|defaults| !defaults.node.is_null())?;
-    if !matches!(defaults.node.content, Content::Map(_)) {
-        let remedy = "write exec.run: { argv: [/path/to/program] } below it";
+    if !matches!(defaults.node.content, YamlContent::Map(_)) {
+        let remedy = "add exec.run: { argv: [/path/to/program] } below it";
         faults.add(defaults.at, code::WRONG_VALUE, "\"defaults\" must be a mapping (key: value)", remedy);
         return None;
     }
-    let known: Vec<Entry> = defaults.node.entries().iter().filter_map(|entry| known(entry, faults)).collect();
-    let spread = |entry: &Entry| match entry.key.as_str() {
-        "prechecks" | "steps" => placed(entry, steps(&entry.node, &known)),
+    let known: Vec<YamlEntry> =
+        defaults.node.entries().iter().filter_map(|entry| validate_default(entry, faults)).collect();
+    let spread = |entry: &YamlEntry| match entry.key.as_str() {
+        "prechecks" | "steps" => with_node(entry, apply_to_steps(&entry.node, &known)),
         _ => entry.clone(),
     };
-    Some(Node { at: root.at, content: Content::Map(root.entries().iter().map(spread).collect()) })
+    Some(YamlNode { at: root.at, content: YamlContent::Map(root.entries().iter().map(spread).collect()) })
 }
 
-/// An action of the defaults, with those parameters that it really has. Their values are checked in each step that takes them.
-fn known(entry: &Entry, faults: &mut Faults<'_>) -> Option<Entry> {
+/// Validates one action's defaults and drops unknown parameters. The values are checked in each step that uses them.
+fn validate_default(entry: &YamlEntry, faults: &mut DiagnosticSink<'_>) -> Option<YamlEntry> {
     let catalogue = schema::actions();
     let Some(action) = catalogue.iter().find(|action| action.name == entry.key) else {
-        let remedy = match nearest(&entry.key, catalogue.iter().map(|action| action.name)) {
+        let remedy = match closest_name(&entry.key, catalogue.iter().map(|action| action.name)) {
             Some(name) => format!("did you mean {name:?}?"),
-            None => "it takes actions with their parameters, as in exec.run: { argv: [/path/to/program] }".to_owned(),
+            None => "defaults contains actions with their parameters, such as exec.run: { argv: [/path/to/program] }"
+                .to_owned(),
         };
         faults.add(entry.at, code::UNKNOWN_KEY, format!("unknown key {:?} in defaults", entry.key), remedy);
         return None;
     };
-    let Content::Map(inner) = &entry.node.content else {
+    let YamlContent::Map(inner) = &entry.node.content else {
         let message = format!("the defaults of {} must be a mapping (key: value)", entry.key);
-        faults.add(entry.at, code::WRONG_VALUE, message, "write its parameters below it");
+        faults.add(entry.at, code::WRONG_VALUE, message, "add its parameters below it");
         return None;
     };
     let properties = action.schema.as_value()["properties"].as_object();
     let names: Vec<&str> =
         properties.into_iter().flat_map(|properties| properties.keys()).map(String::as_str).collect();
-    let (right, wrong): (Vec<Entry>, Vec<Entry>) =
+    let (valid, unknown): (Vec<YamlEntry>, Vec<YamlEntry>) =
         inner.iter().cloned().partition(|inner| names.contains(&inner.key.as_str()));
-    for inner in wrong {
-        let remedy = match nearest(&inner.key, names.iter().copied()) {
+    for inner in unknown {
+        let remedy = match closest_name(&inner.key, names.iter().copied()) {
             Some(name) => format!("did you mean {name:?}?"),
-            None => format!("it takes {}", listed(&names)),
+            None => format!("it takes {}", format_names(&names)),
         };
         let message = format!("unknown key {:?} in the defaults of {}", inner.key, entry.key);
         faults.add(inner.at, code::UNKNOWN_KEY, message, remedy);
     }
-    Some(placed(entry, Node { at: entry.node.at, content: Content::Map(right) }))
+    Some(with_node(entry, YamlNode { at: entry.node.at, content: YamlContent::Map(valid) }))
 }
 
-fn placed(entry: &Entry, node: Node) -> Entry {
-    Entry { key: entry.key.clone(), at: entry.at, node }
+fn with_node(entry: &YamlEntry, node: YamlNode) -> YamlEntry {
+    YamlEntry { key: entry.key.clone(), at: entry.at, node }
 }
 
-/// A list of steps, or of what undoes one.
-fn steps(list: &Node, defaults: &[Entry]) -> Node {
+/// Applies the defaults to a list of steps or undo actions.
+fn apply_to_steps(list: &YamlNode, defaults: &[YamlEntry]) -> YamlNode {
     match &list.content {
-        Content::List(items) => {
-            Node { at: list.at, content: Content::List(items.iter().map(|item| step(item, defaults)).collect()) }
-        }
-        Content::Map(_) | Content::Scalar(_) => list.clone(),
+        YamlContent::List(items) => YamlNode {
+            at: list.at,
+            content: YamlContent::List(items.iter().map(|item| apply_to_step(item, defaults)).collect()),
+        },
+        YamlContent::Map(_) | YamlContent::Scalar(_) => list.clone(),
     }
 }
 
-fn step(node: &Node, defaults: &[Entry]) -> Node {
-    let one = |entry: &Entry| match (entry.key.as_str(), &entry.node.content) {
-        ("together", _) | ("undo", Content::List(_)) => placed(entry, steps(&entry.node, defaults)),
-        ("undo", _) => placed(entry, step(&entry.node, defaults)),
+fn apply_to_step(node: &YamlNode, defaults: &[YamlEntry]) -> YamlNode {
+    let one = |entry: &YamlEntry| match (entry.key.as_str(), &entry.node.content) {
+        ("together", _) | ("undo", YamlContent::List(_)) => with_node(entry, apply_to_steps(&entry.node, defaults)),
+        ("undo", _) => with_node(entry, apply_to_step(&entry.node, defaults)),
         (key, _) => match defaults.iter().find(|default| default.key == key) {
-            Some(default) => placed(entry, beneath(&default.node, &entry.node)),
+            Some(default) => with_node(entry, merge_params(&default.node, &entry.node)),
             None => entry.clone(),
         },
     };
     match &node.content {
-        Content::Map(entries) => Node { at: node.at, content: Content::Map(entries.iter().map(one).collect()) },
-        Content::List(_) | Content::Scalar(_) => node.clone(),
+        YamlContent::Map(entries) => {
+            YamlNode { at: node.at, content: YamlContent::Map(entries.iter().map(one).collect()) }
+        }
+        YamlContent::List(_) | YamlContent::Scalar(_) => node.clone(),
     }
 }
 
-/// A step's own values come before the defaults, and its `argv` is added to theirs. If both name a program, the step
-/// takes no defaults: they were meant for the other program.
-fn beneath(defaults: &Node, own: &Node) -> Node {
-    let first = |node: &Node| node.get("argv").and_then(|argv| argv.items().first()?.text().map(str::to_owned));
+/// Merges default parameters into a step's parameters. The step's values take precedence, and its `argv` is appended to
+/// the default `argv`.
+///
+/// If both name a program, the defaults are ignored, because they were meant for a different program.
+fn merge_params(defaults: &YamlNode, own: &YamlNode) -> YamlNode {
+    let first = |node: &YamlNode| node.get("argv").and_then(|argv| argv.items().first()?.text().map(str::to_owned));
     let names_program = first(own).is_some_and(|program| is_absolute(&program));
     let entries = match &own.content {
-        Content::Map(entries) if !(names_program && defaults.entry("argv").is_some()) => entries.as_slice(),
-        Content::Scalar(_) if own.is_null() => &[],
-        Content::Map(_) | Content::List(_) | Content::Scalar(_) => return own.clone(),
+        YamlContent::Map(entries) if !(names_program && defaults.entry("argv").is_some()) => entries.as_slice(),
+        YamlContent::Scalar(_) if own.is_null() => &[],
+        YamlContent::Map(_) | YamlContent::List(_) | YamlContent::Scalar(_) => return own.clone(),
     };
-    let mut merged: Vec<Entry> = entries
+    let mut merged: Vec<YamlEntry> = entries
         .iter()
         .map(|entry| match defaults.get(&entry.key) {
-            Some(default) => placed(entry, joined(&entry.key, default, &entry.node)),
+            Some(default) => with_node(entry, merge_value(&entry.key, default, &entry.node)),
             None => entry.clone(),
         })
         .collect();
     merged.extend(defaults.entries().iter().filter(|default| own.entry(&default.key).is_none()).cloned());
-    Node { at: own.at, content: Content::Map(merged) }
+    YamlNode { at: own.at, content: YamlContent::Map(merged) }
 }
 
-fn joined(key: &str, default: &Node, own: &Node) -> Node {
+fn merge_value(key: &str, default: &YamlNode, own: &YamlNode) -> YamlNode {
     let content = match (key, &default.content, &own.content) {
-        ("argv", Content::List(first), Content::List(more)) => {
-            Content::List([first.as_slice(), more.as_slice()].concat())
+        ("argv", YamlContent::List(first), YamlContent::List(more)) => {
+            YamlContent::List([first.as_slice(), more.as_slice()].concat())
         }
-        ("environment", Content::Map(all), Content::Map(more)) => {
+        ("environment", YamlContent::Map(all), YamlContent::Map(more)) => {
             let rest = all.iter().filter(|entry| own.entry(&entry.key).is_none());
-            Content::Map(more.iter().chain(rest).cloned().collect())
+            YamlContent::Map(more.iter().chain(rest).cloned().collect())
         }
         _ => return own.clone(),
     };
-    Node { at: own.at, content }
+    YamlNode { at: own.at, content }
 }

@@ -1,46 +1,47 @@
-//! Expressions that a host evaluates over what it has found there, and over nothing else: `expect` of an action, `stopped` of a probe.
+//! Validates expressions that a host evaluates against only its own result: an action's `expect` and a probe's
+//! `stopped`.
 
-use super::{Faults, listed, names::unreadable};
-use crate::{diagnostic::code, expression::Expression, yaml::Node};
+use super::{DiagnosticSink, format_names, names::report_syntax_error};
+use crate::{diagnostic::code, expression::Expression, yaml::YamlNode};
 
-/// The names that such an expression can read.
-pub(super) struct Over {
+/// The variables available to an expression evaluated on a host.
+pub(super) struct ActionResultVariables {
     names: &'static [&'static str],
-    read_as: &'static str,
+    usage_hint: &'static str,
 }
 
-/// How a program ended, and what it printed.
-pub(super) const PROGRAM: Over = Over {
+/// A command's exit code and output.
+pub(super) const COMMAND_VARIABLES: ActionResultVariables = ActionResultVariables {
     names: &["output", "lines", "stderr", "exit_code"],
-    read_as: "they are read as output == 'ready', size(lines), exit_code == 0",
+    usage_hint: "examples: output == 'ready', size(lines), exit_code == 0",
 };
 
-impl Over {
-    /// The names for an action's `expect`.
-    pub(super) fn of(action: &str) -> Option<Self> {
+impl ActionResultVariables {
+    /// The variables available to an action's `expect`.
+    pub(super) fn for_action(action: &str) -> Option<Self> {
         match action {
-            "sql.query" => Some(Self { names: &["rows"], read_as: "rows are read as rows[0].column, size(rows)" }),
-            "file.digest" => Some(Self { names: &["files"], read_as: "they are read as files['/etc/x'], size(files)" }),
+            "sql.query" => Some(Self { names: &["rows"], usage_hint: "examples: rows[0].column, size(rows)" }),
+            "file.digest" => Some(Self { names: &["files"], usage_hint: "examples: files['/etc/x'], size(files)" }),
             "pg.state" => Some(Self {
-                names: &crate::action::pg::REGISTERED,
-                read_as: "they are read as role == 'standby', size(standbys)",
+                names: &crate::action::pg::EXPECT_FIELDS,
+                usage_hint: "examples: role == 'standby', size(standbys)",
             }),
-            "exec.run" | "exec.check" | "wait.until" => Some(PROGRAM),
+            "exec.run" | "exec.check" | "wait.until" => Some(COMMAND_VARIABLES),
             _ => None,
         }
     }
 
-    /// Checks the expression that stands under `key`.
-    pub(super) fn check(&self, node: &Node, key: &str, faults: &mut Faults<'_>) {
+    /// Checks the expression under `key`.
+    pub(super) fn check(&self, node: &YamlNode, key: &str, faults: &mut DiagnosticSink<'_>) {
         let Some(text) = node.text().filter(|text| !text.contains("${")) else { return };
         let expression = match Expression::parse(text) {
             Ok(expression) => expression,
-            Err(error) => return unreadable(&error, node.at, faults),
+            Err(error) => return report_syntax_error(&error, node.at, faults),
         };
         for root in expression.references().into_iter().filter(|root| !self.names.contains(&root.as_str())) {
-            let names = listed(self.names);
-            let message = format!("{text:?} reads {root}; {key} is evaluated over {names} alone");
-            let remedy = format!("put the value in: ${{{root}…}}; {}", self.read_as);
+            let names = format_names(self.names);
+            let message = format!("{text:?} refers to {root}, but {key} can use only {names}");
+            let remedy = format!("interpolate the value with ${{{root}…}}; {}", self.usage_hint);
             faults.add(node.at, code::UNKNOWN_NAME, message, remedy);
         }
     }

@@ -1,37 +1,42 @@
-//! Reads a group, and checks what its schema cannot say: every name that is used is defined, and the parts make sense together.
+//! Parses a group and checks the rules that its schema cannot express: all referenced names are defined, and the
+//! settings are consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 use super::{
-    Faults, listed,
-    names::{Names, Strings, Uses, check_identifier},
-    sample::{ALIKE, SAMPLES},
-    shape::Shape,
+    DiagnosticSink, format_names,
+    names::{CrossFileReferences, NamesInScope, YamlStringMode, check_identifier},
+    sample::{COMPARISONS, SAMPLES},
+    schema_check::SchemaValidator,
 };
 use crate::{
     diagnostic::code,
-    group::{Automatic, Group, LOOKS_EVERY_MAX, LOOKS_EVERY_MIN},
+    group::{AutomaticFailoverSetting, Group, READINESS_INTERVAL_MAX, READINESS_INTERVAL_MIN},
     schema,
-    time::Span,
-    yaml::{Content, Entry, Node, Position},
+    time::TimeSpan,
+    yaml::{SourcePosition, YamlContent, YamlEntry, YamlNode},
 };
 
-pub(super) fn read(root: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> Option<Group> {
-    let Content::Map(entries) = &root.content else {
-        faults.add(root.at, code::NO_KIND, "this is no group", "a group begins with group: NAME");
+pub(super) fn read(root: &YamlNode, uses: &mut CrossFileReferences, faults: &mut DiagnosticSink<'_>) -> Option<Group> {
+    let YamlContent::Map(entries) = &root.content else {
+        faults.add(root.at, code::NO_KIND, "the file is not a group definition", "start the file with group: NAME");
         return None;
     };
-    let plain: Vec<Entry> = entries
+    let plain: Vec<YamlEntry> = entries
         .iter()
         .filter(|entry| !matches!(entry.key.as_str(), "connections" | "samples" | "alike" | "components"))
         .cloned()
         .collect();
-    let plain = Node { at: root.at, content: Content::Map(plain) };
+    let plain = YamlNode { at: root.at, content: YamlContent::Map(plain) };
     let schema = schema::group_types();
-    let mut decoded =
-        Shape { root: schema, strings: Strings::Literal, faults }.read(&plain, schema, "the group", root.at);
+    let mut decoded = SchemaValidator { root: schema, strings: YamlStringMode::Literal, faults }.read(
+        &plain,
+        schema,
+        "the group",
+        root.at,
+    );
     if let Some(connections) = root.get("connections") {
         decoded["connections"] = read_connections(connections, uses, faults);
     }
@@ -42,7 +47,7 @@ pub(super) fn read(root: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> Opt
         decoded["samples"] = super::sample::read(&SAMPLES, samples, root, uses, faults);
     }
     if let Some(alike) = root.get("alike") {
-        decoded["alike"] = super::sample::read(&ALIKE, alike, root, uses, faults);
+        decoded["alike"] = super::sample::read(&COMPARISONS, alike, root, uses, faults);
     }
     check_names(root, faults);
     check_hosts(root, faults);
@@ -51,10 +56,10 @@ pub(super) fn read(root: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> Opt
     check_ready(root, faults);
     check_objective(root, faults);
     check_drills(root, faults);
-    for entry in root.get("runbooks").map_or(&[][..], Node::entries) {
+    for entry in root.get("runbooks").map_or(&[][..], YamlNode::entries) {
         if let Some(path) = entry.node.text() {
             if path.starts_with('/') {
-                let remedy = "write the path relative to this file";
+                let remedy = "use a path relative to this file";
                 faults.add(entry.node.at, code::WRONG_VALUE, format!("{path:?} is an absolute path"), remedy);
             }
             uses.runbooks.push((entry.key.clone(), path.to_owned(), entry.node.at));
@@ -62,57 +67,57 @@ pub(super) fn read(root: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> Opt
     }
     match serde_json::from_value::<Group>(decoded) {
         Ok(group) => {
-            check_first_question(&group, root, faults);
+            check_grace_covers_probe_interval(&group, root, faults);
             Some(group)
         }
         Err(error) => {
-            // The checks above have better messages; this one is for a fault that they have missed.
+            // Fallback for errors that the checks above, which have better messages, have missed.
             if faults.list.is_empty() {
-                faults.add(root.at, code::WRONG_VALUE, format!("the group cannot be read: {error}"), "");
+                faults.add(root.at, code::WRONG_VALUE, format!("cannot parse the group: {error}"), "");
             }
             None
         }
     }
 }
 
-/// Checks each connection against [`crate::action::sql::Connection`] with templates, and keeps it as it is written.
-fn read_connections(connections: &Node, uses: &mut Uses, faults: &mut Faults<'_>) -> Value {
+/// Validates each connection against [`crate::action::sql::Connection`], allowing templates, and returns it unresolved.
+fn read_connections(connections: &YamlNode, uses: &mut CrossFileReferences, faults: &mut DiagnosticSink<'_>) -> Value {
     let schema = schema::connection_types();
     let known = BTreeSet::from(["host".to_owned(), "item".to_owned(), "input".to_owned()]);
-    let names = Names { known, any_input: true, ..Names::default() };
+    let names = NamesInScope { known, any_input: true, ..NamesInScope::default() };
     let mut read = serde_json::Map::new();
-    if !matches!(connections.content, Content::Map(_)) && !connections.is_null() {
-        let remedy = "write NAME: { host: …, database: …, user: … } below it";
+    if !matches!(connections.content, YamlContent::Map(_)) && !connections.is_null() {
+        let remedy = "add NAME: { host: …, database: …, user: … } below it";
         faults.add(connections.at, code::WRONG_VALUE, "\"connections\" must be a mapping (key: value)", remedy);
     }
     for entry in connections.entries() {
-        let mut own = Uses::default();
-        let strings = Strings::Templates { names: &names, uses: &mut own };
+        let mut own = CrossFileReferences::default();
+        let strings = YamlStringMode::Templates { names: &names, uses: &mut own };
         let label = format!("connection {:?}", entry.key);
-        let value = Shape { root: schema, strings, faults }.read(&entry.node, schema, &label, entry.at);
+        let value = SchemaValidator { root: schema, strings, faults }.read(&entry.node, schema, &label, entry.at);
         uses.vars.append(&mut own.vars);
         read.insert(entry.key.clone(), value);
     }
     Value::Object(read)
 }
 
-fn keys<'a>(root: &'a Node, key: &str) -> Vec<&'a str> {
-    root.get(key).map_or(&[][..], Node::entries).iter().map(|entry| entry.key.as_str()).collect()
+fn keys<'a>(root: &'a YamlNode, key: &str) -> Vec<&'a str> {
+    root.get(key).map_or(&[][..], YamlNode::entries).iter().map(|entry| entry.key.as_str()).collect()
 }
 
-/// Host lists as they are written: a name or a list of names.
-fn hosts_in(node: &Node) -> Vec<(&str, Position)> {
+/// The host names in a node that is either a single name or a list.
+fn hosts_in(node: &YamlNode) -> Vec<(&str, SourcePosition)> {
     let one = node.text().map(|name| (name, node.at)).into_iter();
     one.chain(node.items().iter().filter_map(|item| Some((item.text()?, item.at)))).collect()
 }
 
-fn check_names(root: &Node, faults: &mut Faults<'_>) {
+fn check_names(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let members = keys(root, "members");
     if let Some(entry) = root.entry("members")
         && members.is_empty()
     {
-        let remedy = "name at least one: NAME: { hosts: { ROLE: HOST } }";
-        faults.add(entry.at, code::MISSING_KEY, "the group has no member", remedy);
+        let remedy = "add at least one: NAME: { hosts: { ROLE: HOST } }";
+        faults.add(entry.at, code::MISSING_KEY, "the group has no members", remedy);
     }
     if let Some((primary, at)) = root.get("primary").and_then(|node| Some((node.text()?, node.at)))
         && !members.is_empty()
@@ -120,38 +125,38 @@ fn check_names(root: &Node, faults: &mut Faults<'_>) {
     {
         faults.unknown_name(
             at,
-            format!("primary {primary:?} is no member of the group"),
+            format!("primary {primary:?} is not a member of the group"),
             primary,
             members.iter().copied(),
             "",
         );
     }
-    let of_hosts = root.get("hosts").map_or(&[][..], Node::entries).iter();
-    let of_members = root.get("members").map_or(&[][..], Node::entries).iter();
+    let of_hosts = root.get("hosts").map_or(&[][..], YamlNode::entries).iter();
+    let of_members = root.get("members").map_or(&[][..], YamlNode::entries).iter();
     let nested = of_hosts.chain(of_members).filter_map(|entry| entry.node.get("vars"));
-    for entry in root.get("vars").into_iter().chain(nested).flat_map(Node::entries) {
+    for entry in root.get("vars").into_iter().chain(nested).flat_map(YamlNode::entries) {
         check_identifier(&entry.key, "a variable", entry.at, faults);
     }
 }
 
-fn check_hosts(root: &Node, faults: &mut Faults<'_>) {
+fn check_hosts(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let known = keys(root, "hosts");
     let mut seen = BTreeMap::new();
-    for host in root.get("hosts").map_or(&[][..], Node::entries) {
+    for host in root.get("hosts").map_or(&[][..], YamlNode::entries) {
         if let Some(address) = host.node.get("address") {
             super::address::check(&host.key, address, faults);
-            super::address::compare(&host.key, address, &mut seen, faults);
+            super::address::check_duplicate(&host.key, address, &mut seen, faults);
         }
     }
-    let shared = root.get("roles").map_or(&[][..], Node::entries);
+    let shared = root.get("roles").map_or(&[][..], YamlNode::entries);
     let mut owner: BTreeMap<&str, &str> = BTreeMap::new();
     let mut member_roles: BTreeSet<&str> = BTreeSet::new();
-    let members = root.get("members").map_or(&[][..], Node::entries);
+    let members = root.get("members").map_or(&[][..], YamlNode::entries);
     for member in members {
         let Some(hosts) = member.node.entry("hosts") else { continue };
         if hosts.node.entries().is_empty() {
-            let message = format!("member {:?} has no host", member.key);
-            faults.add(hosts.at, code::MISSING_KEY, message, "name at least one: ROLE: HOST");
+            let message = format!("member {:?} has no hosts", member.key);
+            faults.add(hosts.at, code::MISSING_KEY, message, "add at least one: ROLE: HOST");
         }
         for role in hosts.node.entries() {
             member_roles.insert(&role.key);
@@ -159,8 +164,9 @@ fn check_hosts(root: &Node, faults: &mut Faults<'_>) {
             for (host, at) in hosts_in(&role.node) {
                 let before = *owner.entry(host).or_insert(&member.key);
                 if before != member.key {
-                    let message = format!("host {host:?} is of member {:?} and of member {before:?}", member.key);
-                    let remedy = "a member's hosts are its own; list a shared host under roles";
+                    let message =
+                        format!("host {host:?} belongs to both member {:?} and member {before:?}", member.key);
+                    let remedy = "a host can belong to only one member; list shared hosts under \"roles\"";
                     faults.add(at, code::CONTRADICTION, message, remedy);
                 }
             }
@@ -169,57 +175,66 @@ fn check_hosts(root: &Node, faults: &mut Faults<'_>) {
     for role in shared {
         check_role(role, &known, faults);
         if member_roles.contains(role.key.as_str()) {
-            let message = format!("role {:?} is shared here and a member's role as well", role.key);
-            faults.add(role.at, code::CONTRADICTION, message, "give one of them another name");
+            let message = format!("role {:?} is defined both as a shared role and as a member's role", role.key);
+            faults.add(role.at, code::CONTRADICTION, message, "rename one of them");
         }
     }
 }
 
-fn check_role(role: &Entry, known: &[&str], faults: &mut Faults<'_>) {
+fn check_role(role: &YamlEntry, known: &[&str], faults: &mut DiagnosticSink<'_>) {
     if role.key.contains('.') {
-        let remedy = format!("write {:?}; a dot divides old, new and others from the role", role.key.replace('.', "-"));
-        faults.add(role.at, code::WRONG_VALUE, format!("{:?} cannot be the name of a host role", role.key), remedy);
+        let remedy =
+            format!("use {:?}; a dot separates old, new and others from the role name", role.key.replace('.', "-"));
+        faults.add(role.at, code::WRONG_VALUE, format!("{:?} is not a valid host role name", role.key), remedy);
     }
     let hosts = hosts_in(&role.node);
-    if hosts.is_empty() && matches!(role.node.content, Content::List(_)) {
-        let remedy = "name at least one host, or take the role out";
-        faults.add(role.node.at, code::WRONG_VALUE, format!("role {:?} has no host", role.key), remedy);
+    if hosts.is_empty() && matches!(role.node.content, YamlContent::List(_)) {
+        let remedy = "add at least one host, or remove the role";
+        faults.add(role.node.at, code::WRONG_VALUE, format!("role {:?} has no hosts", role.key), remedy);
     }
     let mut seen = BTreeSet::new();
     for (host, at) in hosts {
         if !known.contains(&host) {
-            let nothing = format!("add under hosts: {host}: {{ address: … }}");
-            match crate::diagnostic::nearest(host, known.iter().copied()) {
+            let fallback_remedy = format!("add under hosts: {host}: {{ address: … }}");
+            match crate::diagnostic::closest_name(host, known.iter().copied()) {
                 Some(_) => {
-                    let message = format!("host {host:?} is not among the group's hosts");
-                    faults.unknown_name(at, message, host, known.iter().copied(), &nothing);
+                    let message = format!("host {host:?} is not defined in the group's hosts");
+                    faults.unknown_name(at, message, host, known.iter().copied(), &fallback_remedy);
                 }
-                None => {
-                    faults.add(at, code::UNKNOWN_NAME, format!("host {host:?} is not among the group's hosts"), nothing)
-                }
+                None => faults.add(
+                    at,
+                    code::UNKNOWN_NAME,
+                    format!("host {host:?} is not defined in the group's hosts"),
+                    fallback_remedy,
+                ),
             }
         }
         if !seen.insert(host) {
             faults.add(
                 at,
                 code::CONTRADICTION,
-                format!("host {host:?} stands twice in role {:?}", role.key),
-                "keep one",
+                format!("host {host:?} is listed twice in role {:?}", role.key),
+                "remove the duplicate",
             );
         }
     }
 }
 
-fn check_ready(root: &Node, faults: &mut Faults<'_>) {
+fn check_ready(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(every) = root.get("ready").and_then(|ready| ready.get("every")) else { return };
-    let span = every.text().and_then(|text| text.parse::<Span>().ok());
-    if let Some(span) = span.filter(|span| !(LOOKS_EVERY_MIN..=LOOKS_EVERY_MAX).contains(span)) {
-        let message = format!("a look at the runbooks every {span} is not possible");
-        faults.add(every.at, code::WRONG_VALUE, message, format!("write {LOOKS_EVERY_MIN} to {LOOKS_EVERY_MAX}"));
+    let span = every.text().and_then(|text| text.parse::<TimeSpan>().ok());
+    if let Some(span) = span.filter(|span| !(READINESS_INTERVAL_MIN..=READINESS_INTERVAL_MAX).contains(span)) {
+        let message = format!("readiness check interval {span} is out of range");
+        faults.add(
+            every.at,
+            code::WRONG_VALUE,
+            message,
+            format!("use {READINESS_INTERVAL_MIN} to {READINESS_INTERVAL_MAX}"),
+        );
     }
 }
 
-fn check_objective(root: &Node, faults: &mut Faults<'_>) {
+fn check_objective(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(served_by) = root.get("objective").and_then(|objective| objective.get("served_by")) else { return };
     let components = keys(root, "components");
     if let Some(name) = served_by.text().filter(|name| !components.contains(name)) {
@@ -227,49 +242,53 @@ fn check_objective(root: &Node, faults: &mut Faults<'_>) {
     }
 }
 
-fn check_drills(root: &Node, faults: &mut Faults<'_>) {
+fn check_drills(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
     let Some(drills) = root.entry("drills") else { return };
     let runbooks = keys(root, "runbooks");
-    for way in ["there", "back"] {
-        let (name, at) = match drills.node.get(way) {
+    for key in ["there", "back"] {
+        let (name, at) = match drills.node.get(key) {
             Some(node) => (node.text().unwrap_or_default(), node.at),
             None => ("switchover", drills.at),
         };
         if !runbooks.contains(&name) {
-            let (message, nothing) =
+            let (message, fallback_remedy) =
                 (format!("the group has no runbook {name:?}"), format!("add it under runbooks: {name}: PATH"));
-            faults.unknown_name(at, message, name, runbooks.iter().copied(), &nothing);
+            faults.unknown_name(at, message, name, runbooks.iter().copied(), &fallback_remedy);
         }
     }
     let windows = keys(root, "windows");
     let window = drills.node.get("window").and_then(|node| Some((node.text()?, node.at)));
     if let Some((name, at)) = window.filter(|(name, _)| !windows.contains(name)) {
-        let nothing = format!("define it: windows: {{ {name}: {{ from: \"22:00\", to: \"04:00\", time_zone: … }} }}");
-        faults.unknown_name(at, format!("there is no window {name:?}"), name, windows.iter().copied(), &nothing);
+        let fallback_remedy =
+            format!("define it: windows: {{ {name}: {{ from: \"22:00\", to: \"04:00\", time_zone: … }} }}");
+        faults.unknown_name(at, format!("unknown window {name:?}"), name, windows.iter().copied(), &fallback_remedy);
     }
 }
 
-fn unknown_component(name: &str, at: Position, known: &[&str], faults: &mut Faults<'_>) {
-    let nothing = format!("define it: components: {{ {name}: {{ on: ROLE, probe: {{ service: {{ name: … }} }} }} }}");
-    faults.unknown_name(at, format!("there is no component {name:?}"), name, known.iter().copied(), &nothing);
+fn unknown_component(name: &str, at: SourcePosition, known: &[&str], faults: &mut DiagnosticSink<'_>) {
+    let fallback_remedy =
+        format!("define it: components: {{ {name}: {{ on: ROLE, probe: {{ service: {{ name: … }} }} }} }}");
+    faults.unknown_name(at, format!("unknown component {name:?}"), name, known.iter().copied(), &fallback_remedy);
 }
 
-fn check_automatic(root: &Node, faults: &mut Faults<'_>) {
-    let Some(automatic) = root.entry("automatic").filter(|entry| matches!(entry.node.content, Content::Map(_))) else {
+fn check_automatic(root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
+    let Some(automatic) = root.entry("automatic").filter(|entry| matches!(entry.node.content, YamlContent::Map(_)))
+    else {
         return;
     };
     let node = &automatic.node;
     if node.entry("manual_only").is_some() {
         for other in node.entries().iter().filter(|entry| entry.key != "manual_only") {
-            let message = format!("{:?} stands beside manual_only, which refuses every automatic failover", other.key);
-            faults.add(other.at, code::CONTRADICTION, message, "take one of them out");
+            let message =
+                format!("{:?} cannot be combined with manual_only, which disables automatic failover", other.key);
+            faults.add(other.at, code::CONTRADICTION, message, "remove one of them");
         }
         return;
     }
     let components = keys(root, "components");
     let mut counted = 0;
     for list in ["any", "all"] {
-        for item in node.get(list).map_or(&[][..], Node::items) {
+        for item in node.get(list).map_or(&[][..], YamlNode::items) {
             counted += 1;
             if let Some(name) = item.text().filter(|name| !components.contains(name)) {
                 unknown_component(name, item.at, &components, faults);
@@ -277,24 +296,29 @@ fn check_automatic(root: &Node, faults: &mut Faults<'_>) {
         }
     }
     if counted == 0 {
-        let remedy = "add any: [COMPONENT] (one of them is enough) or all: [COMPONENT, COMPONENT]";
-        faults.add(automatic.at, code::MISSING_KEY, "\"automatic\" does not say which failures count", remedy);
+        let remedy = "add any: [COMPONENT] (a single failure is enough) or all: [COMPONENT, COMPONENT]";
+        faults.add(
+            automatic.at,
+            code::MISSING_KEY,
+            "\"automatic\" does not specify which component failures trigger a failover",
+            remedy,
+        );
     }
     let runbooks = keys(root, "runbooks");
     match node.get("runbook") {
         None => {
-            let remedy = format!("add runbook: one of {}", listed(&runbooks));
-            faults.add(automatic.at, code::MISSING_KEY, "\"automatic\" does not say which runbook to run", remedy);
+            let remedy = format!("add runbook: one of {}", format_names(&runbooks));
+            faults.add(automatic.at, code::MISSING_KEY, "\"automatic\" does not specify which runbook to run", remedy);
         }
         Some(runbook) => {
             if let Some(name) = runbook.text().filter(|name| !runbooks.contains(name)) {
-                let nothing = format!("add it under runbooks: {name}: PATH");
+                let fallback_remedy = format!("add it under runbooks: {name}: PATH");
                 faults.unknown_name(
                     runbook.at,
                     format!("the group has no runbook {name:?}"),
                     name,
                     runbooks.iter().copied(),
-                    &nothing,
+                    &fallback_remedy,
                 );
             }
         }
@@ -306,52 +330,64 @@ fn check_automatic(root: &Node, faults: &mut Faults<'_>) {
             if let Some(name) = to.text().filter(|name| !members.contains(name)) {
                 faults.unknown_name(
                     to.at,
-                    format!("{name:?} is no member of the group"),
+                    format!("{name:?} is not a member of the group"),
                     name,
                     members.iter().copied(),
                     "",
                 );
             }
         }
-        // A group without members was reported already.
+        // A group without members has already been reported.
         None if members.len() != 2 && !members.is_empty() => {
-            let message = format!("\"automatic\" does not say to which of the {} members to fail over", members.len());
-            faults.add(automatic.at, code::MISSING_KEY, message, format!("add to: one of {}", listed(&members)));
+            let message =
+                format!("\"automatic\" does not specify which of the {} members to fail over to", members.len());
+            faults.add(automatic.at, code::MISSING_KEY, message, format!("add to: one of {}", format_names(&members)));
         }
         None => {}
     }
 }
 
-/// A component that a run has just started counts as failed until its next probe. That probe must come before the failure counts.
-fn check_first_question(group: &Group, root: &Node, faults: &mut Faults<'_>) {
-    let (Some(Automatic::Policy(policy)), Some(at)) = (&group.automatic, root.entry("automatic")) else { return };
-    let counts = Span(policy.grace.0 + policy.holds_for.0);
+/// Checks that the automatic failover settings leave time for one probe after a run. A component that a run has just
+/// started counts as failed until its next probe.
+fn check_grace_covers_probe_interval(group: &Group, root: &YamlNode, faults: &mut DiagnosticSink<'_>) {
+    let (Some(AutomaticFailoverSetting::Policy(policy)), Some(at)) = (&group.automatic, root.entry("automatic")) else {
+        return;
+    };
+    let failover_delay = TimeSpan(policy.grace.0 + policy.holds_for.0);
     let watched = policy.condition.components().filter_map(|name| Some((name, group.components.get(name)?)));
     for (name, component) in watched {
-        let asked = component.longest_pause();
-        if counts <= asked {
+        let probe_interval = component.max_probe_interval();
+        if failover_delay <= probe_interval {
             let message = format!(
-                "grace {} + for {} = {counts}, and component {:?} is asked only every {} (at the latest after {asked}): what a run has just started would count as failed",
+                "grace {} + for {} = {failover_delay}, but component {:?} is probed only every {} (up to {probe_interval} \
+                 with jitter): a component that a run has just started would count as failed",
                 policy.grace,
                 policy.holds_for,
                 name.as_str(),
                 component.every,
             );
-            let remedy = format!("write a grace that makes it more than {asked}, or a shorter every");
+            let remedy = format!("increase \"grace\" until the sum exceeds {probe_interval}, or shorten \"every\"");
             faults.add(at.at, code::CONTRADICTION, message, remedy);
         }
     }
 }
 
-/// Checks the times of `automatic`. Without a pause between two runs, a fault that comes and goes wears the group out.
-fn check_automatic_spans(node: &Node, faults: &mut Faults<'_>) {
-    for (key, min, max) in [("for", Span(0), Span::from_secs(3600)), ("grace", Span(0), Span::from_secs(3600))] {
-        let Some((span, at)) = node.get(key).and_then(|node| Some((node.text()?.parse::<Span>().ok()?, node.at)))
+/// Checks that the `for` and `grace` durations of `automatic` are in range.
+fn check_automatic_spans(node: &YamlNode, faults: &mut DiagnosticSink<'_>) {
+    for (key, min, max) in
+        [("for", TimeSpan(0), TimeSpan::from_secs(3600)), ("grace", TimeSpan(0), TimeSpan::from_secs(3600))]
+    {
+        let Some((span, at)) = node.get(key).and_then(|node| Some((node.text()?.parse::<TimeSpan>().ok()?, node.at)))
         else {
             continue;
         };
         if !(min..=max).contains(&span) {
-            faults.add(at, code::WRONG_VALUE, format!("{key:?} cannot be {span}"), format!("write {min} to {max}"));
+            faults.add(
+                at,
+                code::WRONG_VALUE,
+                format!("{key:?} is out of range: {span}"),
+                format!("use {min} to {max}"),
+            );
         }
     }
 }

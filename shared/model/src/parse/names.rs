@@ -1,85 +1,87 @@
-//! How strings are read, what their expressions may refer to, and what they were seen to refer to.
+//! Name resolution for expressions: how strings are interpreted, which names are in scope, and which were referenced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Faults;
+use super::DiagnosticSink;
 use crate::{
-    diagnostic::{Diagnostic, code},
-    expression::{Expression, ExpressionError, RESERVED, Template},
-    runbook::Selector,
-    yaml::{Node, Position},
+    diagnostic::{ConfigDiagnostic, code},
+    expression::{Expression, ExpressionError, RESERVED, StringTemplate},
+    runbook::HostSelector,
+    yaml::{SourcePosition, YamlNode},
 };
 
-/// The roots that are always there.
+/// The built-in root variables.
 pub(crate) const ROOTS: &[&str] =
     &["group", "old", "new", "host", "input", "vars", "facts", "item", "accepted_data_loss"];
 
-/// What one file refers to in another, and where.
+/// The names that a file references in other files, with their positions.
 #[derive(Debug, Default)]
-pub(crate) struct Uses {
-    pub(crate) vars: Vec<(String, Position)>,
-    pub(crate) connections: Vec<(String, Position)>,
-    pub(crate) windows: Vec<(String, Position)>,
-    pub(crate) selectors: Vec<(Selector, Position)>,
+pub(crate) struct CrossFileReferences {
+    pub(crate) vars: Vec<(String, SourcePosition)>,
+    pub(crate) connections: Vec<(String, SourcePosition)>,
+    pub(crate) windows: Vec<(String, SourcePosition)>,
+    pub(crate) selectors: Vec<(HostSelector, SourcePosition)>,
     /// Defaults of inputs that name a member.
-    pub(crate) members: Vec<(String, Position)>,
-    /// A group's runbooks: local name, path, and where the path stands.
-    pub(crate) runbooks: Vec<(String, String, Position)>,
-    /// Warnings about values that are not what they look like.
-    pub(crate) doubts: Vec<Diagnostic>,
+    pub(crate) members: Vec<(String, SourcePosition)>,
+    /// A group's runbooks: local name, file path, and the position of the path.
+    pub(crate) runbooks: Vec<(String, String, SourcePosition)>,
+    /// Warnings about misleading values.
+    pub(crate) warnings: Vec<ConfigDiagnostic>,
 }
 
-/// What an expression may refer to at some place.
+/// The names that an expression may reference at a given point in a file.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Names {
-    /// Roots beside `group`, `old`, `new`, `vars`: `host`, `input`, `facts`, and what earlier steps registered.
+pub(crate) struct NamesInScope {
+    /// Root variables in addition to `group`, `old`, `new` and `vars`: `host`, `input`, `facts`, and names registered
+    /// by earlier steps.
     pub(crate) known: BTreeSet<String>,
     /// The declared inputs.
     pub(crate) inputs: BTreeSet<String>,
-    /// A group's connections may read the inputs of any runbook that uses them.
+    /// Whether any input name is accepted. This is true for a group's connections, which may read the inputs of any
+    /// runbook that uses them.
     pub(crate) any_input: bool,
     /// The inputs that name a member.
     pub(crate) members: BTreeSet<String>,
     /// Names that later steps register, with their lines.
     pub(crate) later: BTreeMap<String, u32>,
-    /// Inside a step with `for`.
+    /// Whether this is inside a step with `for`, where `item` is defined.
     pub(crate) item: bool,
 }
 
-/// How the strings of a tree are read.
-pub(crate) enum Strings<'n> {
-    /// As they stand. `${` is a fault, since nobody would replace it; `$${` is a literal `${`.
+/// Whether the strings in a YAML tree are literals or templates.
+pub(crate) enum YamlStringMode<'n> {
+    /// Strings are literal. `${` is an error because it would never be substituted; `$${` is a literal `${`.
     Literal,
     Templates {
-        names: &'n Names,
-        uses: &'n mut Uses,
+        names: &'n NamesInScope,
+        uses: &'n mut CrossFileReferences,
     },
 }
 
-impl Strings<'_> {
+impl YamlStringMode<'_> {
     pub(crate) fn is_templates(&self) -> bool {
-        matches!(self, Strings::Templates { .. })
+        matches!(self, YamlStringMode::Templates { .. })
     }
 
-    /// It is a string to be read as a template.
-    pub(crate) fn take_template(&self, text: &str) -> bool {
+    /// Whether `text` should be parsed as a template.
+    pub(crate) fn is_template(&self, text: &str) -> bool {
         self.is_templates() && text.contains("${")
     }
 
-    /// Checks a template; whether it is exactly one `${…}`. `None` after a fault.
-    pub(crate) fn template(
+    /// Validates a template and returns whether it is exactly one `${…}`. Returns `None` after reporting an error.
+    pub(crate) fn check_template(
         &mut self,
         text: &str,
-        at: Position,
+        at: SourcePosition,
         label: &str,
         secrets: bool,
-        faults: &mut Faults<'_>,
+        faults: &mut DiagnosticSink<'_>,
     ) -> Option<bool> {
-        let Strings::Templates { names, uses } = self else { return Some(false) };
-        let template = match Template::parse(text) {
+        let YamlStringMode::Templates { names, uses } = self else { return Some(false) };
+        let template = match StringTemplate::parse(text) {
             Ok(template) => template,
             Err(error) => {
-                unreadable(&error, at, faults);
+                report_syntax_error(&error, at, faults);
                 return None;
             }
         };
@@ -87,47 +89,60 @@ impl Strings<'_> {
             names.check(expression, at, uses, faults);
         }
         if !secrets && let Some(secret) = template.secrets().next() {
-            let message = format!("secret('{secret}') stands in {label}, which is shown in plans and logs");
-            let remedy = "secrets go where they are filled in on the host: password, environment, stdin, content, set";
+            let message = format!("secret('{secret}') is not allowed in {label}, which appears in plans and logs");
+            let remedy =
+                "use secrets only in fields that are resolved on the host: password, environment, stdin, content, set";
             faults.add(at, code::SECRET, message, remedy);
             return None;
         }
-        Some(template.whole().is_some())
+        Some(template.single_expression().is_some())
     }
 
-    /// A string that is no template.
-    pub(crate) fn literal(&self, text: &str, at: Position, label: &str, faults: &mut Faults<'_>) -> String {
+    /// Validates and unescapes a string that is not a template.
+    pub(crate) fn literal(
+        &self,
+        text: &str,
+        at: SourcePosition,
+        label: &str,
+        faults: &mut DiagnosticSink<'_>,
+    ) -> String {
         if self.is_templates() || !text.contains('$') {
             return text.to_owned();
         }
         if text.replace("$${", "").contains("${") {
-            let message = format!("${{…}} stands in {label}, where nothing replaces it");
+            let message = format!("${{…}} is not supported in {label}");
             faults.add(
                 at,
                 code::EXPRESSION,
                 message,
-                "write the value out, or use ${…} in the step; a literal ${ is written $${",
+                "use a literal value, or move ${…} into the step; write a literal ${ as $${",
             );
         }
         text.replace("$${", "${")
     }
 
-    pub(crate) fn use_connection(&mut self, node: &Node) {
-        if let (Strings::Templates { uses, .. }, Some(name)) = (self, node.text()) {
+    pub(crate) fn use_connection(&mut self, node: &YamlNode) {
+        if let (YamlStringMode::Templates { uses, .. }, Some(name)) = (self, node.text()) {
             uses.connections.push((name.to_owned(), node.at));
         }
     }
 }
 
-impl Names {
-    /// Checks what an expression refers to, and notes it.
-    pub(crate) fn check(&self, expression: &Expression, at: Position, uses: &mut Uses, faults: &mut Faults<'_>) {
+impl NamesInScope {
+    /// Validates and records the names that an expression references.
+    pub(crate) fn check(
+        &self,
+        expression: &Expression,
+        at: SourcePosition,
+        uses: &mut CrossFileReferences,
+        faults: &mut DiagnosticSink<'_>,
+    ) {
         if expression.mentions_secret() {
-            let remedy = "a secret is filled in on the host; it can only stand alone in ${secret('name')}";
+            let remedy = "secrets are resolved on the host and can only be used alone, as ${secret('name')}";
             faults.add(
                 at,
                 code::SECRET,
-                format!("secret() stands in the expression {:?}", expression.source()),
+                format!("secret() is not allowed inside the expression {:?}", expression.source()),
                 remedy,
             );
         }
@@ -139,9 +154,10 @@ impl Names {
                 ("input", Some(name))
                     if !self.any_input && !self.inputs.contains(name) && self.known.contains("input") =>
                 {
-                    let message = format!("{}, which is not declared", reads(expression, &format!("input.{name}")));
-                    let nothing = format!("add under inputs: {name}: {{ type: string, required: true }}");
-                    faults.unknown_name(at, message, name, self.inputs.iter().map(String::as_str), &nothing);
+                    let message =
+                        format!("{}, which is not declared", describe_reference(expression, &format!("input.{name}")));
+                    let fallback_remedy = format!("add under inputs: {name}: {{ type: string, required: true }}");
+                    faults.unknown_name(at, message, name, self.inputs.iter().map(String::as_str), &fallback_remedy);
                 }
                 ("vars", Some(name)) => uses.vars.push((name.clone(), at)),
                 _ => {}
@@ -149,7 +165,7 @@ impl Names {
         }
     }
 
-    fn check_root(&self, root: &str, expression: &Expression, at: Position, faults: &mut Faults<'_>) {
+    fn check_root(&self, root: &str, expression: &Expression, at: SourcePosition, faults: &mut DiagnosticSink<'_>) {
         let known = matches!(root, "group" | "old" | "new" | "vars")
             || self.known.contains(root)
             || (root == "item" && self.item);
@@ -157,61 +173,60 @@ impl Names {
             return;
         }
         if root == "item" {
-            let message = format!("{}, but the step has no for", reads(expression, "item"));
+            let message = format!("{}, but the step has no \"for\"", describe_reference(expression, "item"));
             faults.add(at, code::UNKNOWN_NAME, message, "add for: [first, second] to the step");
         } else if let Some(line) = self.later.get(root) {
-            let message = format!("{}, which is registered only in line {line}", reads(expression, root));
+            let message =
+                format!("{}, which is not registered until line {line}", describe_reference(expression, root));
             faults.add(
                 at,
                 code::UNKNOWN_NAME,
                 message,
-                "move that step before this one (and out of the same together)",
+                "move that step before this one, outside the same \"together\" block",
             );
         } else if ROOTS.contains(&root) {
-            let message = format!("{}, which is not known here", reads(expression, root));
+            let message = format!("{}, which is not available here", describe_reference(expression, root));
             faults.add(at, code::UNKNOWN_NAME, message, "use group, old, new or vars");
         } else {
-            let message = format!("{}, which is nowhere defined", reads(expression, root));
+            let message = format!("{}, which is not defined", describe_reference(expression, root));
             let candidates = ["group", "old", "new", "vars"].into_iter().chain(self.known.iter().map(String::as_str));
-            faults.unknown_name(at, message, root, candidates, "");
-            if let Some(last) = faults.list.last_mut()
-                && last.remedy.starts_with("there are")
-            {
-                last.remedy =
-                    format!("a variable is written vars.{root}, an input input.{root}, a text '{root}' in quotes");
-            }
+            let remedy = match crate::diagnostic::closest_name(root, candidates) {
+                Some(name) => format!("did you mean {name:?}?"),
+                None => {
+                    format!("write vars.{root} for a variable, input.{root} for an input, or '{root}' for a string")
+                }
+            };
+            faults.add(at, code::UNKNOWN_NAME, message, remedy);
         }
     }
 }
 
-/// `"vars.a == 1" reads vars`, or `vars is read here` where that is all.
-fn reads(expression: &Expression, what: &str) -> String {
-    if expression.source() == what {
-        format!("{what} is read here")
+/// Starts a message about a referenced name, quoting the whole expression unless it is only that name.
+fn describe_reference(expression: &Expression, subject: &str) -> String {
+    if expression.source() == subject {
+        format!("the expression refers to {subject}")
     } else {
-        format!("{:?} reads {what}", expression.source())
+        format!("{:?} refers to {subject}", expression.source())
     }
 }
 
-/// The expression or template cannot be read.
-pub(crate) fn unreadable(error: &ExpressionError, at: Position, faults: &mut Faults<'_>) {
+/// Reports an expression or template that does not parse.
+pub(crate) fn report_syntax_error(error: &ExpressionError, at: SourcePosition, faults: &mut DiagnosticSink<'_>) {
     let (message, remedy) = match error {
-        ExpressionError::Syntax { expression, reason } => match reason.split_once(" (a literal") {
-            Some((fact, _)) => (format!("{expression:?}: {fact}"), "close it; a literal ${ is written $${".to_owned()),
-            None => (
-                format!("{expression:?} is not an expression: {reason}"),
-                "write it as in vars.port > 0 && input.mode == 'full'".to_owned(),
-            ),
-        },
+        ExpressionError::UnclosedBrace { expression } => {
+            (format!("{expression:?}: the closing }} is missing"), "close it; a literal ${ is written $${".to_owned())
+        }
+        ExpressionError::Syntax { .. } => {
+            (error.to_string(), "use an expression such as vars.port > 0 && input.mode == 'full'".to_owned())
+        }
         other => (other.to_string(), String::new()),
     };
-    let secret = message.contains("secret is never part");
-    let remedy = if secret { String::new() } else { remedy };
+    let secret = matches!(error, ExpressionError::EmbeddedSecret { .. });
     faults.add(at, if secret { code::SECRET } else { code::EXPRESSION }, message, remedy);
 }
 
-/// `name` can stand in an expression as it is: checks what variables, inputs and registered results are called.
-pub(crate) fn check_identifier(name: &str, what: &str, at: Position, faults: &mut Faults<'_>) {
+/// Checks that the name of a variable, input or registered result is a valid identifier in expressions.
+pub(crate) fn check_identifier(name: &str, subject: &str, at: SourcePosition, faults: &mut DiagnosticSink<'_>) {
     let begins = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && !name.starts_with("__");
     let plain = begins && name.len() <= 63 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     let reserved = RESERVED.contains(&name) || matches!(name, "true" | "false" | "null" | "in");
@@ -220,9 +235,9 @@ pub(crate) fn check_identifier(name: &str, what: &str, at: Position, faults: &mu
     }
     let fixed: String = name.trim().chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
     let remedy = if fixed != name && fixed.starts_with(|c: char| c.is_ascii_alphabetic()) {
-        format!("write {fixed:?}: letters, digits and _, as expressions need it")
+        format!("use {fixed:?}: expressions allow only letters, digits and _")
     } else {
-        "choose letters, digits and _, beginning with a letter, and no word of the language".to_owned()
+        "use letters, digits and _, start with a letter, and avoid reserved words".to_owned()
     };
-    faults.add(at, code::WRONG_VALUE, format!("{name:?} cannot be the name of {what}"), remedy);
+    faults.add(at, code::WRONG_VALUE, format!("{name:?} cannot be the name of {subject}"), remedy);
 }

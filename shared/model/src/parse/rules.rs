@@ -1,80 +1,96 @@
-//! Reads the rules of a runbook's head, `target` and `require`: expressions with a sentence each.
+//! Parses a runbook's `target` and `require` rules: expressions, each with an explanation.
 //!
-//! The planner evaluates them before there is a run. So they can read neither a host nor what steps register.
+//! The planner evaluates them before a run exists, so they cannot reference a host or registered results.
 
 use std::collections::BTreeSet;
 
 use super::{
-    Faults,
-    names::{Names, Strings, Uses, unreadable},
-    shape::Shape,
+    DiagnosticSink,
+    names::{CrossFileReferences, NamesInScope, YamlStringMode, report_syntax_error},
+    schema_check::SchemaValidator,
 };
 use crate::{
     diagnostic::code,
-    expression::{Expression, Template},
+    expression::{Expression, StringTemplate},
     ids::ComponentName,
-    runbook::{GUARDS, Rule, RuleFile},
+    runbook::{BUILT_IN_GUARDS, RunbookPreconditionSpec, RunbookRule},
     schema,
-    yaml::{Content, Entry, Node, Position},
+    yaml::{SourcePosition, YamlContent, YamlEntry, YamlNode},
 };
 
-/// Reads `target` or `require`. A rule that is too wrong is left out; then faults say so.
+/// Parses `target` or `require`. A rule that cannot be parsed is reported and skipped.
 pub(super) fn read(
-    entry: Option<&Entry>,
+    entry: Option<&YamlEntry>,
     inputs: &BTreeSet<String>,
-    uses: &mut Uses,
-    faults: &mut Faults<'_>,
-) -> Vec<Rule> {
+    uses: &mut CrossFileReferences,
+    faults: &mut DiagnosticSink<'_>,
+) -> Vec<RunbookRule> {
     let Some(entry) = entry else { return Vec::new() };
     let of_target = entry.key == "target";
-    let Content::List(items) = &entry.node.content else {
+    let YamlContent::List(items) = &entry.node.content else {
         let message = format!("{:?} must be a list of rules", entry.key);
-        faults.add(entry.at, code::WRONG_VALUE, message, "write - { expect: EXPRESSION, because: TEXT } for each");
+        faults.add(entry.at, code::WRONG_VALUE, message, "add - { expect: EXPRESSION, because: TEXT } for each rule");
         return Vec::new();
     };
     let mut known: BTreeSet<String> = ["input", "facts", "hosts", "members"].map(str::to_owned).into();
     if of_target {
         known.insert("candidate".to_owned());
     }
-    let names = Names { known, inputs: inputs.clone(), ..Names::default() };
-    items.iter().filter_map(|item| rule(item, of_target, &names, uses, faults)).collect()
+    let names = NamesInScope { known, inputs: inputs.clone(), ..NamesInScope::default() };
+    items.iter().filter_map(|item| read_rule(item, of_target, &names, uses, faults)).collect()
 }
 
-fn rule(node: &Node, of_target: bool, names: &Names, uses: &mut Uses, faults: &mut Faults<'_>) -> Option<Rule> {
+fn read_rule(
+    node: &YamlNode,
+    of_target: bool,
+    names: &NamesInScope,
+    uses: &mut CrossFileReferences,
+    faults: &mut DiagnosticSink<'_>,
+) -> Option<RunbookRule> {
     let schema = schema::rule_types();
-    let strings = Strings::Templates { names, uses };
-    let read = Shape { root: schema, strings, faults }.read(node, schema, "a rule", node.at);
-    let file: RuleFile = serde_json::from_value(read).ok()?;
+    let strings = YamlStringMode::Templates { names, uses };
+    let read = SchemaValidator { root: schema, strings, faults }.read(node, schema, "a rule", node.at);
+    let file: RunbookPreconditionSpec = serde_json::from_value(read).ok()?;
     let at = |key: &str| node.get(key).map_or(node.at, |value| value.at);
-    let expect = expectation(&file.expect, at("expect"), names, uses, faults)?;
+    let expect = parse_expectation(&file.expect, at("expect"), names, uses, faults)?;
     if of_target {
-        let because = Template::parse(&file.because).ok();
-        let of_text = because.iter().flat_map(Template::expressions).flat_map(Expression::references);
+        let because = StringTemplate::parse(&file.because).ok();
+        let of_text = because.iter().flat_map(StringTemplate::expressions).flat_map(Expression::references);
         let places = expect.references().into_iter().map(|root| (root, at("expect")));
         for (_, at) in places.chain(of_text.map(|root| (root, at("because")))).filter(|(root, _)| root == "new") {
-            let remedy = "write candidate: the member that is looked at";
-            faults.add(at, code::UNKNOWN_NAME, "new is read here, and there is no target yet", remedy);
+            let remedy = "use \"candidate\", the member being evaluated";
+            faults.add(
+                at,
+                code::UNKNOWN_NAME,
+                "\"new\" is not available in target rules, because no target has been chosen yet",
+                remedy,
+            );
         }
     }
     if file.because.trim().is_empty() {
-        faults.add(at("because"), code::WRONG_VALUE, "\"because\" says nothing", "say what an operator should know");
+        faults.add(at("because"), code::WRONG_VALUE, "\"because\" is empty", "explain the rule to the operator");
     }
     if let Some(guard) = &file.guard {
         check_guard(guard, at("guard"), faults);
     }
-    Some(Rule { expect: expect.source().to_owned(), because: file.because, guard: file.guard, line: node.at.line })
+    Some(RunbookRule {
+        expect: expect.source().to_owned(),
+        because: file.because,
+        guard: file.guard,
+        line: node.at.line,
+    })
 }
 
-/// An expression, also when somebody put it into `${}`.
-fn expectation(
+/// Parses an expression, with or without a surrounding `${}`.
+fn parse_expectation(
     text: &str,
-    at: Position,
-    names: &Names,
-    uses: &mut Uses,
-    faults: &mut Faults<'_>,
+    at: SourcePosition,
+    names: &NamesInScope,
+    uses: &mut CrossFileReferences,
+    faults: &mut DiagnosticSink<'_>,
 ) -> Option<Expression> {
-    let whole = Template::parse(text.trim()).ok().and_then(|template| template.whole().cloned());
-    // What stands in `${}` was checked as a template already.
+    let whole = StringTemplate::parse(text.trim()).ok().and_then(|template| template.single_expression().cloned());
+    // The content of `${}` has already been validated as a template.
     if let Some(expression) = whole {
         return Some(expression);
     }
@@ -84,19 +100,19 @@ fn expectation(
             Some(expression)
         }
         Err(error) => {
-            unreadable(&error, at, faults);
+            report_syntax_error(&error, at, faults);
             None
         }
     }
 }
 
-/// A guard's name is typed on a command line, before an equals sign.
-pub(super) fn check_guard(guard: &str, at: Position, faults: &mut Faults<'_>) {
-    if GUARDS.contains(&guard) {
-        let message = format!("{guard:?} is a guard that every runbook has");
-        faults.add(at, code::CONTRADICTION, message, "choose a name of its own");
+/// Validates the name of a safety check, which operators type in `--override NAME=REASON`.
+pub(super) fn check_guard(guard: &str, at: SourcePosition, faults: &mut DiagnosticSink<'_>) {
+    if BUILT_IN_GUARDS.contains(&guard) {
+        let message = format!("{guard:?} is the name of a built-in guard");
+        faults.add(at, code::CONTRADICTION, message, "choose a different name");
     } else if ComponentName::new(guard).is_err() {
-        let message = format!("{guard:?} cannot be the name of a guard");
-        faults.add(at, code::WRONG_VALUE, message, "choose letters, digits and -, as in guard: other-site");
+        let message = format!("{guard:?} is not a valid guard name");
+        faults.add(at, code::WRONG_VALUE, message, "use letters, digits and -, as in guard: other-site");
     }
 }

@@ -1,4 +1,4 @@
-//! Reads one step: exactly one work, the hosts that do it, and how.
+//! Parses one runbook step: its single action or built-in operation, its target hosts and its options.
 
 use serde_json::Value;
 
@@ -9,36 +9,36 @@ mod naming;
 use naming::default_name;
 
 use super::{
-    Faults,
-    expectation::Over,
-    names::{Names, Strings, Uses, unreadable},
-    shape::Shape,
+    DiagnosticSink,
+    expectation::ActionResultVariables,
+    names::{CrossFileReferences, NamesInScope, YamlStringMode, report_syntax_error},
+    schema_check::SchemaValidator,
 };
 use crate::{
-    action::{self, Entry as Action},
-    diagnostic::{Diagnostic, code, nearest},
-    expression::{Expression, Template},
-    plan::{OnFailure, Retry, Unreachable},
+    action::{self, ActionCatalogueEntry as Action},
+    diagnostic::{ConfigDiagnostic, closest_name, code},
+    expression::{Expression, StringTemplate},
+    plan::{RetryPolicy, StepFailurePolicy, UnreachableHostPolicy},
     runbook::{
-        ActionDefinition, DetachedFile, Holds, RETRY_DELAY, RearmFile, RejoinedFile, RetryFile, StepDefinition,
-        TransferFile, WorkDefinition,
+        ActionDefinition, PrecheckTiming, RETRY_DELAY, RearmFailoverParams, RetrySpec, RoleDetachedParams,
+        RoleRejoinedParams, RoleTransferParams, StepDefinition, StepOperationDefinition,
     },
     schema,
-    time::Span,
-    yaml::{Content, Entry, Node},
+    time::TimeSpan,
+    yaml::{YamlContent, YamlEntry, YamlNode},
 };
 
-/// Where a step stands.
+/// The context of a step within its runbook.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct RunbookStepContext {
     pub(super) precheck: bool,
     pub(super) together: bool,
-    /// The runbook's default.
-    pub(super) on_failure: OnFailure,
+    /// The runbook's default failure policy.
+    pub(super) on_failure: StepFailurePolicy,
 }
 
-/// Work that is no action on a host.
-const OTHER_WORK: &[&str] = &[
+/// Step types that are not host actions.
+const NON_ACTION_STEPS: &[&str] = &[
     "role.transfer",
     "role.rejoined",
     "role.detached",
@@ -47,27 +47,28 @@ const OTHER_WORK: &[&str] = &[
     "confirm",
     "approval",
 ];
-/// The work that the coordinators do themselves, for hosts or without.
+/// The name of the step that checks that coordinators cannot connect to given endpoints. Coordinators execute it, not
+/// agents.
 pub(super) const UNREACHABLE: &str = "coordinators.unreachable";
-/// Keys that are read here; the others of a step are [`StepFile`]'s.
+/// The step keys that this module parses directly. All other step keys are deserialized into [`StepOptions`].
 const OWN_KEYS: &[&str] = &["name", "on", "when", "for", "undo", "refuse", "overwrites_data", "saved_to"];
-/// Actions that prechecks may have beside those that change nothing by their description.
+/// Actions allowed in prechecks in addition to those documented as read-only.
 const PRECHECK_ACTIONS: &[&str] = &["slony.caught_up", "slony.verify"];
-struct Reader<'a, 'f> {
-    names: Names,
-    uses: &'a mut Uses,
-    faults: &'a mut Faults<'f>,
+struct StepParser<'a, 'f> {
+    names: NamesInScope,
+    uses: &'a mut CrossFileReferences,
+    faults: &'a mut DiagnosticSink<'f>,
 }
 
-/// Reads a step. `None` where it is too wrong to be one; then faults say so.
+/// Parses a step. Returns `None` if it is unusable, after recording the errors in `faults`.
 pub(super) fn read(
-    node: &Node,
-    place: Place,
-    names: &Names,
-    uses: &mut Uses,
-    faults: &mut Faults<'_>,
+    node: &YamlNode,
+    context: RunbookStepContext,
+    names: &NamesInScope,
+    uses: &mut CrossFileReferences,
+    faults: &mut DiagnosticSink<'_>,
 ) -> Option<StepDefinition> {
-    let Content::Map(entries) = &node.content else {
+    let YamlContent::Map(entries) = &node.content else {
         faults.add(
             node.at,
             code::WRONG_VALUE,
@@ -77,14 +78,14 @@ pub(super) fn read(
         return None;
     };
     let catalogue = schema::actions();
-    let mut reader = Reader { names: names.clone(), uses, faults };
+    let mut reader = StepParser { names: names.clone(), uses, faults };
     reader.names.item = node.entry("for").is_some();
     let options = reader.options(entries, catalogue);
     if let Some(name) = &options.register {
         reader.check_register(name, node);
     }
     let (work_entry, work) = reader.work(node, entries, catalogue)?;
-    let is_action = matches!(work, WorkDefinition::Action(_));
+    let is_action = matches!(work, StepOperationDefinition::Action(_));
     let on = reader.on(node, work_entry, is_action);
     if !is_action {
         reader.refuse_host_keys(entries, work_entry);
@@ -92,16 +93,16 @@ pub(super) fn read(
     if let (Some(guard), Some(entry)) = (&options.guard, node.entry("guard")) {
         reader.check_guard(guard, entry, work_entry, node.entry("refuse").is_some());
     }
-    let refuse = node.entry("refuse").map(|entry| reader.refuse(entry, node, work_entry, is_action, place));
-    reader.check_place(node, work_entry, &work, place);
-    reader.check_holds(node, place);
+    let refuse = node.entry("refuse").map(|entry| reader.refuse(entry, node, work_entry, is_action, context));
+    reader.check_placement(node, work_entry, &work, context);
+    reader.check_holds(node, context);
     let name = match node.get("name") {
-        Some(name) => reader.sentence(name, "\"name\""),
+        Some(name) => reader.display_text(name, "\"name\""),
         None => default_name(&work),
     };
     let when = node.get("when").and_then(|when| reader.condition(when, "when"));
     let overwrites_data = node.get("overwrites_data").and_then(|flag| reader.condition(flag, "overwrites_data"));
-    let saved_to = node.get("saved_to").map(|place| reader.sentence(place, "\"saved_to\""));
+    let saved_to = node.get("saved_to").map(|context| reader.display_text(context, "\"saved_to\""));
     if let Some(entry) = node.entry("saved_to").filter(|_| node.entry("overwrites_data").is_none()) {
         let message = "\"saved_to\" has no effect without \"overwrites_data\"";
         reader.faults.add(entry.at, code::MISSING_KEY, message, "add overwrites_data: true, or remove saved_to");
@@ -110,11 +111,11 @@ pub(super) fn read(
     if let Some(register) = &options.register {
         reader.names.known.insert(register.clone());
     }
-    let undo = node.entry("undo").map(|undo| reader.undo(undo, place, catalogue)).unwrap_or_default();
+    let undo = node.entry("undo").map(|undo| reader.undo(undo, context, catalogue)).unwrap_or_default();
     let retry = match options.retry {
-        None => Retry { attempts: 1, delay: Span::default() },
-        Some(RetryFile::Attempts(attempts)) => Retry { attempts, delay: RETRY_DELAY },
-        Some(RetryFile::Spaced(retry)) => Retry { attempts: retry.attempts, delay: retry.delay },
+        None => RetryPolicy { attempts: 1, delay: TimeSpan::default() },
+        Some(RetrySpec::Attempts(attempts)) => RetryPolicy { attempts, delay: RETRY_DELAY },
+        Some(RetrySpec::Spaced(retry)) => RetryPolicy { attempts: retry.attempts, delay: retry.delay },
     };
     if let Some(window) = node.get("window").filter(|window| window.text().is_some()) {
         reader.uses.windows.push((window.text().unwrap_or_default().to_owned(), window.at));
@@ -126,17 +127,17 @@ pub(super) fn read(
         when,
         for_each,
         parallel: options.parallel,
-        unreachable: options.unreachable.unwrap_or(Unreachable::Fail),
+        unreachable: options.unreachable.unwrap_or(UnreachableHostPolicy::Fail),
         timeout: options.timeout,
         retry,
         undo,
-        on_failure: options.on_failure.unwrap_or(place.on_failure),
+        on_failure: options.on_failure.unwrap_or(context.on_failure),
         register: options.register,
         keep: options.keep,
         window: options.window,
         refuse,
         guard: options.guard,
-        holds_later: options.holds == Some(Holds::Later),
+        holds_later: options.holds == Some(PrecheckTiming::Later),
         overwrites_data,
         saved_to,
         depends_on_earlier_steps: options.depends_on_earlier_steps,
@@ -144,110 +145,119 @@ pub(super) fn read(
     })
 }
 
-impl Reader<'_, '_> {
-    fn check_register(&mut self, name: &str, node: &Node) {
-        let taken = super::names::ROOTS.contains(&name) || name == "secret" || name == "rows";
-        if taken && let Some(entry) = node.entry("register") {
-            let message = format!("{name:?} is what expressions call something else");
-            self.faults.add(entry.node.at, code::CONTRADICTION, message, "register it under another name");
+impl StepParser<'_, '_> {
+    fn check_register(&mut self, name: &str, node: &YamlNode) {
+        let is_reserved = super::names::ROOTS.contains(&name) || name == "secret" || name == "rows";
+        if is_reserved && let Some(entry) = node.entry("register") {
+            let message = format!("cannot register a result as {name:?}: the name is reserved in expressions");
+            self.faults.add(entry.node.at, code::CONTRADICTION, message, "choose a different name for \"register\"");
         }
     }
 
-    /// The one work of the step.
+    /// Parses the step's single action or built-in operation.
     fn work<'e>(
         &mut self,
-        node: &Node,
-        entries: &'e [Entry],
+        node: &YamlNode,
+        entries: &'e [YamlEntry],
         catalogue: &[Action],
-    ) -> Option<(&'e Entry, WorkDefinition)> {
-        let is_work = |key: &str| OTHER_WORK.contains(&key) || catalogue.iter().any(|action| action.name == key);
+    ) -> Option<(&'e YamlEntry, StepOperationDefinition)> {
+        let is_work = |key: &str| NON_ACTION_STEPS.contains(&key) || catalogue.iter().any(|action| action.name == key);
         let mut works = entries.iter().filter(|entry| is_work(&entry.key));
         let Some(first) = works.next() else {
-            // a misspelt action was told as an unknown key
-            let told = self.faults.list.iter().any(|fault| {
+            // A misspelled action has already been reported as an unknown key.
+            let already_reported = self.faults.list.iter().any(|fault| {
                 fault.code == code::UNKNOWN_KEY && entries.iter().any(|entry| entry.at.line == fault.line)
             });
-            if !told {
+            if !already_reported {
                 let remedy = "add one action (service.stop, sql.exec, exec.run, …), confirm, approval or role.transfer";
-                self.faults.add(node.at, code::MISSING_KEY, "the step does not say what to do", remedy);
+                self.faults.add(node.at, code::MISSING_KEY, "the step has no action", remedy);
             }
             return None;
         };
         for second in works {
             let message = format!("the step has two actions, {:?} and {:?}", first.key, second.key);
-            self.faults.add(second.at, code::CONTRADICTION, message, "make a step of each");
+            self.faults.add(second.at, code::CONTRADICTION, message, "split it into one step per action");
         }
         let work = match first.key.as_str() {
-            "confirm" => WorkDefinition::Confirm(self.question(first)),
-            "approval" => WorkDefinition::Approval(self.question(first)),
+            "confirm" => StepOperationDefinition::Confirm(self.prompt(first)),
+            "approval" => StepOperationDefinition::Approval(self.prompt(first)),
             "role.transfer" => {
-                let transfer: TransferFile = self.decoded(first, schema::transfer_types());
+                let transfer: RoleTransferParams = self.decode_or_default(first, schema::transfer_types());
                 if let (Some(false), Some(because)) = (transfer.detach_old, first.node.entry("because")) {
-                    let message = "because stands beside detach_old: false, where nobody is detached";
-                    self.faults.add(because.at, code::CONTRADICTION, message, "take one of them out");
+                    let message = "\"because\" has no effect with detach_old: false, since no member is detached";
+                    self.faults.add(
+                        because.at,
+                        code::CONTRADICTION,
+                        message,
+                        "remove either \"because\" or detach_old: false",
+                    );
                 }
-                WorkDefinition::Transfer { detach_old: transfer.detach_old, because: transfer.because }
+                StepOperationDefinition::Transfer { detach_old: transfer.detach_old, because: transfer.because }
             }
             "role.rejoined" => {
-                let rejoined: Option<RejoinedFile> = self.decoded_if(first, schema::rejoined_types());
+                let rejoined: Option<RoleRejoinedParams> = self.try_decode(first, schema::rejoined_types());
                 let member = rejoined.map(|rejoined| rejoined.member).unwrap_or_default();
-                WorkDefinition::Rejoined { member: self.named(member) }
+                StepOperationDefinition::Rejoined { member: self.expand_member_input(member) }
             }
             "role.detached" => {
-                let detached: Option<DetachedFile> = self.decoded_if(first, schema::detached_types());
+                let detached: Option<RoleDetachedParams> = self.try_decode(first, schema::detached_types());
                 let (member, because) =
                     detached.map(|detached| (detached.member, detached.because)).unwrap_or_default();
-                WorkDefinition::Detached { member: self.named(member), because }
+                StepOperationDefinition::Detached { member: self.expand_member_input(member), because }
             }
             "automatic.rearm" => {
-                let _: RearmFile = self.decoded(first, schema::rearm_types());
-                WorkDefinition::Rearm
+                let _: RearmFailoverParams = self.decode_or_default(first, schema::rearm_types());
+                StepOperationDefinition::Rearm
             }
-            UNREACHABLE => WorkDefinition::Unreachable { params: self.params(first, schema::unreached_types()) },
-            _ => WorkDefinition::Action(self.action(first, catalogue)),
+            UNREACHABLE => {
+                StepOperationDefinition::Unreachable { params: self.params(first, schema::unreached_types()) }
+            }
+            _ => StepOperationDefinition::Action(self.action(first, catalogue)),
         };
         Some((first, work))
     }
 
-    /// `${input.back}` means the member's name, if the input names a member.
-    fn named(&self, member: String) -> String {
-        let whole = Template::parse(&member).ok().and_then(|template| template.whole().cloned());
+    /// Replaces a template such as `${input.back}` with one that yields the member's name, if the referenced runbook
+    /// input has type `member`.
+    fn expand_member_input(&self, member: String) -> String {
+        let whole = StringTemplate::parse(&member).ok().and_then(|template| template.single_expression().cloned());
         match whole.as_ref().and_then(|expression| expression.source().strip_prefix("input.")) {
             Some(input) if self.names.members.contains(input) => format!("${{input.{input}.name}}"),
             _ => member,
         }
     }
 
-    fn decoded<T: serde::de::DeserializeOwned + Default>(&mut self, entry: &Entry, schema: &Value) -> T {
-        self.decoded_if(entry, schema).unwrap_or_default()
+    fn decode_or_default<T: serde::de::DeserializeOwned + Default>(&mut self, entry: &YamlEntry, schema: &Value) -> T {
+        self.try_decode(entry, schema).unwrap_or_default()
     }
 
-    fn decoded_if<T: serde::de::DeserializeOwned>(&mut self, entry: &Entry, schema: &Value) -> Option<T> {
+    fn try_decode<T: serde::de::DeserializeOwned>(&mut self, entry: &YamlEntry, schema: &Value) -> Option<T> {
         serde_json::from_value(self.params(entry, schema)).ok()
     }
 
-    fn params(&mut self, entry: &Entry, schema: &Value) -> Value {
-        let strings = Strings::Templates { names: &self.names, uses: self.uses };
-        Shape { root: schema, strings, faults: self.faults }.read(&entry.node, schema, &entry.key, entry.at)
+    fn params(&mut self, entry: &YamlEntry, schema: &Value) -> Value {
+        let strings = YamlStringMode::Templates { names: &self.names, uses: self.uses };
+        SchemaValidator { root: schema, strings, faults: self.faults }.read(&entry.node, schema, &entry.key, entry.at)
     }
 
-    /// An action's parameters, with templates where a scalar may stand.
-    fn action(&mut self, entry: &Entry, catalogue: &[Action]) -> ActionDefinition {
+    /// Parses an action's parameters. Any scalar may be a template.
+    fn action(&mut self, entry: &YamlEntry, catalogue: &[Action]) -> ActionDefinition {
         let schema = catalogue.iter().find(|action| action.name == entry.key).map(|action| action.schema.as_value());
         let before = self.faults.list.len();
         let params = schema.map_or(Value::Null, |schema| self.params(entry, schema));
-        self.say_where(entry, before);
-        if let (Some(expect), Some(over)) = (entry.node.get("expect"), Over::of(&entry.key)) {
+        self.explain_misplaced_keys(entry, before);
+        if let (Some(expect), Some(over)) = (entry.node.get("expect"), ActionResultVariables::for_action(&entry.key)) {
             over.check(expect, "expect", self.faults);
         }
-        // A connection's name stands for a definition of the group, which is not known here.
+        // A connection given as a string is the name of a connection in the group file, which is not available while a
+        // runbook is parsed.
         let named = |value: Option<&Value>| value.is_some_and(Value::is_string);
         let replicas = params.get("replicas").and_then(Value::as_array);
-        let fixed = !params.to_string().contains("${")
+        let is_static = !params.to_string().contains("${")
             && !named(params.get("connection"))
             && !replicas.is_some_and(|all| all.iter().any(Value::is_string));
         if self.faults.list.len() == before
-            && fixed
+            && is_static
             && let Err(error) = action::Action::parse(&entry.key, &params)
         {
             self.faults.add(entry.at, code::WRONG_VALUE, error.to_string(), "");
@@ -255,53 +265,57 @@ impl Reader<'_, '_> {
         ActionDefinition { name: entry.key.clone(), params }
     }
 
-    /// A step's key inside the action, or the action's parameters beside it: says where they belong.
-    fn say_where(&mut self, entry: &Entry, before: usize) {
+    /// Improves the suggested fix for two indentation mistakes: a step key nested inside the action, and an action
+    /// parameter placed at step level.
+    fn explain_misplaced_keys(&mut self, entry: &YamlEntry, before: usize) {
         let options = &schema::step_types()["properties"];
-        let misplaced = |fault: &Diagnostic| {
+        let misplaced = |fault: &ConfigDiagnostic| {
             entry.node.entries().iter().any(|inner| {
-                let of_step = options.get(&inner.key).is_some() || OWN_KEYS.contains(&inner.key.as_str());
-                of_step && fault.line == inner.at.line && fault.column == inner.at.column
+                let is_step_key = options.get(&inner.key).is_some() || OWN_KEYS.contains(&inner.key.as_str());
+                is_step_key && fault.line == inner.at.line && fault.column == inner.at.column
             })
         };
         for fault in &mut self.faults.list[before..] {
             if fault.code == code::UNKNOWN_KEY && misplaced(fault) {
-                fault.remedy = format!("it belongs to the step: write it beside {}, not inside", entry.key);
+                fault.remedy = format!(
+                    "this is a step option: put it at the same indentation level as {}, not inside it",
+                    entry.key
+                );
             } else if fault.code == code::MISSING_KEY && entry.node.is_null() {
-                fault.remedy.push_str(&format!("; it stands below {}, indented by two spaces more", entry.key));
+                fault.remedy.push_str(&format!("; put it under {}, indented by two more spaces", entry.key));
             }
         }
     }
 
-    fn question(&mut self, entry: &Entry) -> String {
-        let text = self.sentence(&entry.node, &format!("{:?}", entry.key));
+    fn prompt(&mut self, entry: &YamlEntry) -> String {
+        let text = self.display_text(&entry.node, &format!("{:?}", entry.key));
         if text.trim().is_empty() && entry.node.scalar().is_some() {
-            let message = format!("{:?} asks nothing", entry.key);
-            self.faults.add(entry.at, code::WRONG_VALUE, message, "write what the person must make sure of");
+            let message = format!("{:?} has an empty prompt", entry.key);
+            self.faults.add(entry.at, code::WRONG_VALUE, message, "describe what the operator must verify");
         }
         text
     }
 
-    /// Text for a person, with templates and without secrets.
-    fn sentence(&mut self, node: &Node, label: &str) -> String {
+    /// Parses user-facing text. Templates are allowed, secrets are not.
+    fn display_text(&mut self, node: &YamlNode, label: &str) -> String {
         let Some(text) = node.scalar() else {
             self.faults.add(
                 node.at,
                 code::WRONG_VALUE,
                 format!("{label} must be text"),
-                "put it in quotes if it holds \": \" or begins with [ or {",
+                "quote the text if it contains \": \" or starts with [ or {",
             );
             return String::new();
         };
-        let mut strings = Strings::Templates { names: &self.names, uses: self.uses };
-        if strings.take_template(&text.raw) {
-            strings.template(&text.raw, node.at, label, false, self.faults);
+        let mut strings = YamlStringMode::Templates { names: &self.names, uses: self.uses };
+        if strings.is_template(&text.raw) {
+            strings.check_template(&text.raw, node.at, label, false, self.faults);
         }
         text.raw.clone()
     }
 
-    /// An expression, also when somebody put it into `${}`.
-    fn condition(&mut self, node: &Node, key: &str) -> Option<String> {
+    /// Parses an expression, with or without an enclosing `${}`.
+    fn condition(&mut self, node: &YamlNode, key: &str) -> Option<String> {
         let Some(scalar) = node.scalar().filter(|scalar| !scalar.value.is_null()) else {
             self.faults.add(
                 node.at,
@@ -312,8 +326,8 @@ impl Reader<'_, '_> {
             return None;
         };
         let text = scalar.raw.trim();
-        let bare = match Template::parse(text) {
-            Ok(template) => match template.whole() {
+        let bare = match StringTemplate::parse(text) {
+            Ok(template) => match template.single_expression() {
                 Some(expression) => expression.source().to_owned(),
                 None => text.to_owned(),
             },
@@ -325,34 +339,30 @@ impl Reader<'_, '_> {
                 Some(bare)
             }
             Err(error) => {
-                unreadable(&error, node.at, self.faults);
+                report_syntax_error(&error, node.at, self.faults);
                 None
             }
         }
     }
 
-    /// A list, or something that gives one when the plan is made.
-    fn for_each(&mut self, entry: &Entry) -> Option<Value> {
+    /// Parses `for`: a list, or an expression that evaluates to a list at planning time.
+    fn for_each(&mut self, entry: &YamlEntry) -> Option<Value> {
         let node = &entry.node;
-        // the list itself is made before there is an item
-        let names = Names { item: false, ..self.names.clone() };
+        // The loop variable `item` is not in scope in the expression that produces the `for` list.
+        let names = NamesInScope { item: false, ..self.names.clone() };
         match &node.content {
-            Content::List(items) if items.is_empty() => {
-                self.faults.add(
-                    node.at,
-                    code::WRONG_VALUE,
-                    "\"for\" has nothing to go over",
-                    "write for: [first, second]",
-                );
+            YamlContent::List(items) if items.is_empty() => {
+                self.faults.add(node.at, code::WRONG_VALUE, "the \"for\" list is empty", "write for: [first, second]");
                 None
             }
-            Content::List(_) => {
-                let strings = Strings::Templates { names: &names, uses: self.uses };
-                Some(Shape { root: &Value::Null, strings, faults: self.faults }.read_any(node))
+            YamlContent::List(_) => {
+                let strings = YamlStringMode::Templates { names: &names, uses: self.uses };
+                Some(SchemaValidator { root: &Value::Null, strings, faults: self.faults }.read_any(node))
             }
-            Content::Scalar(scalar) if scalar.value.is_string() => {
+            YamlContent::Scalar(scalar) if scalar.value.is_string() => {
                 let text = scalar.raw.trim();
-                let expression = match Template::parse(text).map(|template| template.whole().cloned()) {
+                let expression = match StringTemplate::parse(text).map(|template| template.single_expression().cloned())
+                {
                     Ok(Some(expression)) => Ok(expression),
                     Ok(None) => Expression::parse(text),
                     Err(error) => Err(error),
@@ -368,12 +378,12 @@ impl Reader<'_, '_> {
                         None
                     }
                     Err(error) => {
-                        unreadable(&error, node.at, self.faults);
+                        report_syntax_error(&error, node.at, self.faults);
                         None
                     }
                 }
             }
-            Content::Scalar(_) | Content::Map(_) => {
+            YamlContent::Scalar(_) | YamlContent::Map(_) => {
                 let remedy = "write for: [first, second] or for: \"${vars.names}\"";
                 self.faults.add(node.at, code::WRONG_VALUE, "\"for\" must be a list", remedy);
                 None
@@ -381,20 +391,20 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn undo(&mut self, entry: &Entry, place: Place, catalogue: &[Action]) -> Vec<ActionDefinition> {
-        if place.precheck {
+    fn undo(&mut self, entry: &YamlEntry, context: RunbookStepContext, catalogue: &[Action]) -> Vec<ActionDefinition> {
+        if context.precheck {
             self.faults.add(
                 entry.at,
                 code::CONTRADICTION,
-                "a precheck changes nothing, so there is nothing to undo",
-                "take undo out",
+                "\"undo\" is not allowed in a precheck, because prechecks are read-only",
+                "remove \"undo\"",
             );
             return Vec::new();
         }
-        let nodes: Vec<&Node> = match &entry.node.content {
-            Content::List(items) => items.iter().collect(),
-            Content::Map(_) => vec![&entry.node],
-            Content::Scalar(_) => Vec::new(),
+        let nodes: Vec<&YamlNode> = match &entry.node.content {
+            YamlContent::List(items) => items.iter().collect(),
+            YamlContent::Map(_) => vec![&entry.node],
+            YamlContent::Scalar(_) => Vec::new(),
         };
         if nodes.is_empty() {
             self.faults.add(
@@ -405,64 +415,75 @@ impl Reader<'_, '_> {
             );
         }
         let mut undo = Vec::new();
-        for action in nodes.into_iter().flat_map(Node::entries) {
+        for action in nodes.into_iter().flat_map(YamlNode::entries) {
             if catalogue.iter().any(|known| known.name == action.key) {
                 undo.push(self.action(action, catalogue));
                 continue;
             }
-            let remedy = match nearest(&action.key, catalogue.iter().map(|known| known.name)) {
+            let remedy = match closest_name(&action.key, catalogue.iter().map(|known| known.name)) {
                 Some(name) => format!("did you mean {name:?}?"),
                 None => "write it as in undo: { service.start: { name: NAME } }".to_owned(),
             };
             self.faults.add(
                 action.at,
                 code::UNKNOWN_KEY,
-                format!("there is no action {:?} to undo with", action.key),
+                format!("unknown action {:?} in \"undo\"", action.key),
                 remedy,
             );
         }
         undo
     }
 
-    fn check_place(&mut self, node: &Node, entry: &Entry, work: &WorkDefinition, place: Place) {
+    fn check_placement(
+        &mut self,
+        node: &YamlNode,
+        entry: &YamlEntry,
+        work: &StepOperationDefinition,
+        context: RunbookStepContext,
+    ) {
         match work {
-            WorkDefinition::Action(action) if place.precheck && !changes_nothing(&action.name) => {
-                let message = format!("{} changes something, and prechecks must not", action.name);
+            StepOperationDefinition::Action(action) if context.precheck && !is_allowed_in_precheck(&action.name) => {
+                let message = format!("{} is not allowed in prechecks, which must be read-only", action.name);
                 let remedy =
                     "move it to steps, or check with service.running, process.running, sql.query or exec.check";
                 self.faults.add(entry.at, code::CONTRADICTION, message, remedy);
             }
-            WorkDefinition::Transfer { .. }
-            | WorkDefinition::Rejoined { .. }
-            | WorkDefinition::Detached { .. }
-            | WorkDefinition::Rearm
-                if place.precheck =>
+            StepOperationDefinition::Transfer { .. }
+            | StepOperationDefinition::Rejoined { .. }
+            | StepOperationDefinition::Detached { .. }
+            | StepOperationDefinition::Rearm
+                if context.precheck =>
             {
-                let message = format!("{} changes something, and prechecks must not", entry.key);
+                let message = format!("{} is not allowed in prechecks, which must be read-only", entry.key);
                 self.faults.add(entry.at, code::CONTRADICTION, message, "move it to steps");
             }
-            WorkDefinition::Transfer { .. } if place.together => {
-                let remedy = "the role moves alone, between two steps; take it out of together";
-                self.faults.add(entry.at, code::CONTRADICTION, "role.transfer stands in together", remedy);
+            StepOperationDefinition::Transfer { .. } if context.together => {
+                let remedy = "move it out of \"together\"; the role transfer cannot run in parallel with other steps";
+                self.faults.add(
+                    entry.at,
+                    code::CONTRADICTION,
+                    "role.transfer is not allowed inside \"together\"",
+                    remedy,
+                );
             }
             _ => {}
         }
-        let alone = matches!(work, WorkDefinition::Transfer { .. });
+        let is_transfer = matches!(work, StepOperationDefinition::Transfer { .. });
         for key in ["for", "when"] {
-            if alone && let Some(entry) = node.entry(key) {
-                let message = format!("{key:?} stands beside role.transfer, which happens once in every run");
+            if is_transfer && let Some(entry) = node.entry(key) {
+                let message = format!("{key:?} is not allowed on role.transfer, which must run exactly once");
                 self.faults.add(
                     entry.at,
                     code::CONTRADICTION,
                     message,
-                    "take it out; two ways to run are two runbooks",
+                    "remove it, and write a separate runbook for each variant",
                 );
             }
         }
     }
 }
 
-/// Whether a precheck may have this action: it only looks, or leaves nothing behind that anybody would miss.
-pub(super) fn changes_nothing(name: &str) -> bool {
-    PRECHECK_ACTIONS.contains(&name) || action::only_looks(name)
+/// Whether a precheck may use this action: it is read-only, or its side effects are harmless.
+pub(super) fn is_allowed_in_precheck(name: &str) -> bool {
+    PRECHECK_ACTIONS.contains(&name) || action::is_read_only(name)
 }

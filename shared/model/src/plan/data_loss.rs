@@ -1,12 +1,12 @@
-//! What the steps of a plan can do to data: lose acknowledged writes in a role transfer, or overwrite a copy.
+//! Determines whether a plan can lose acknowledged writes in a role transfer, or overwrite a copy of the data.
 
 use std::{collections::BTreeSet, fmt};
 
 use serde_json::Value;
 
-use super::{Condition, Kind, Plan, Step, Task, Work};
+use super::{ExecutionPlan, PlanStep, PlannedTask, RunbookKind, StepCondition, StepOperation};
 use crate::{
-    action::only_looks,
+    action::is_read_only,
     ids::{HostName, MemberName},
     runbook::ADOPT,
 };
@@ -14,18 +14,18 @@ use crate::{
 /// Data that a step destroys.
 #[derive(Debug, Clone, PartialEq)]
 pub struct OverwrittenData<'a> {
-    pub owner: DataOwner,
-    pub step: &'a Step,
+    pub owner: OverwrittenDataOwner,
+    pub step: &'a PlanStep,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DataOwner {
+pub enum OverwrittenDataOwner {
     Member(MemberName),
     /// A host that belongs to no member.
     SharedHost(HostName),
 }
 
-impl fmt::Display for DataOwner {
+impl fmt::Display for OverwrittenDataOwner {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Member(member) => write!(formatter, "{member}"),
@@ -34,56 +34,63 @@ impl fmt::Display for DataOwner {
     }
 }
 
-impl Plan {
-    /// Whether the role transfer may leave acknowledged writes behind.
+impl ExecutionPlan {
+    /// Whether the role transfer may lose acknowledged writes.
     pub fn may_lose_writes(&self) -> bool {
-        let detaches_old = |step: &Step| matches!(step.work, Work::Transfer { detach_old: true, .. });
+        let detaches_old = |step: &PlanStep| matches!(step.work, StepOperation::Transfer { detach_old: true, .. });
         match self.kind {
-            Kind::Forced => !self.verifies_no_loss(),
-            // An adoption detaches the old primary if that did not answer.
-            Kind::Planned => self.runbook.as_str() == ADOPT && self.steps().any(detaches_old),
-            Kind::Maintenance => false,
+            RunbookKind::Forced => !self.verifies_no_loss(),
+            // The `adopt` runbook records a role change made outside Baton. It may lose writes if it detaches the old
+            // primary, which it does when that member was unreachable.
+            RunbookKind::Planned => self.runbook.as_str() == ADOPT && self.steps().any(detaches_old),
+            RunbookKind::Maintenance => false,
         }
     }
 
-    /// Whether the only promotion is `pg.promote`, which refuses a standby that may lack an acknowledged commit.
+    /// Whether the plan promotes only with `pg.promote`. That action prevents data loss, because it refuses to promote
+    /// a standby that may lack an acknowledged commit.
     pub fn verifies_no_loss(&self) -> bool {
-        let tasks = || self.steps().flat_map(Step::tasks).map(|task| task.action.as_str());
+        let tasks = || self.steps().flat_map(PlanStep::tasks).map(|task| task.action.as_str());
         let changes_other_database = |action: &str| {
-            ["mssql.", "slony.", "sql."].iter().any(|family| action.starts_with(family)) && !only_looks(action)
+            ["mssql.", "slony.", "sql."].iter().any(|family| action.starts_with(family)) && !is_read_only(action)
         };
         !self.loses_data && tasks().any(|action| action == "pg.promote") && !tasks().any(changes_other_database)
     }
 
-    /// The data that steps overwrite, by their own declaration or by their built-in action.
+    /// The data that the plan overwrites, as declared by a step or implied by a built-in action.
     pub fn overwritten_data(&self) -> Vec<OverwrittenData<'_>> {
-        let steps = self.steps().filter(|step| !matches!(step.condition, Condition::Never(_)));
+        let steps = self.steps().filter(|step| !matches!(step.condition, StepCondition::Never(_)));
         let data =
             |step| self.owners_overwritten_by(step).into_iter().map(move |owner| OverwrittenData { owner, step });
         steps.flat_map(data).collect()
     }
 
-    fn owners_overwritten_by(&self, step: &Step) -> BTreeSet<DataOwner> {
-        // Resuming data movement on a former primary discards what it has beyond the new one.
+    fn owners_overwritten_by(&self, step: &PlanStep) -> BTreeSet<OverwrittenDataOwner> {
+        // Resuming SQL Server availability group data movement on a former primary counts as overwriting data: it
+        // discards the transactions that the new primary lacks.
         let rejoins =
-            |task: &Task| self.member_of(&task.host).is_some_and(|member| self.rejoins_before_transfer(&member));
+            |task: &PlannedTask| self.member_of(&task.host).is_some_and(|member| self.rejoins_before_transfer(&member));
         let discards =
-            |task: &Task| task.action == "mssql.ag.resume" && self.transfer_stage().is_some() && rejoins(task);
+            |task: &PlannedTask| task.action == "mssql.ag.resume" && self.transfer_stage().is_some() && rejoins(task);
         let tasks =
             step.tasks().iter().filter(|task| step.overwrite.is_some() || overwrites_data(task) || discards(task));
-        // On a shared host, a built-in action changes the server that it connects to, and not the host's own data.
-        let shared = |task: &Task| step.overwrite.is_some().then(|| DataOwner::SharedHost(task.host.clone()));
-        tasks.filter_map(|task| self.member_of(&task.host).map(DataOwner::Member).or_else(|| shared(task))).collect()
+        // A host that belongs to no member loses data only if the step declares so. Built-in actions on such a host
+        // modify the remote server that they connect to.
+        let shared =
+            |task: &PlannedTask| step.overwrite.is_some().then(|| OverwrittenDataOwner::SharedHost(task.host.clone()));
+        tasks
+            .filter_map(|task| self.member_of(&task.host).map(OverwrittenDataOwner::Member).or_else(|| shared(task)))
+            .collect()
     }
 
-    /// `None` for a host of a shared role.
+    /// Returns the group member that `host` belongs to, or `None` for a shared host that belongs to no member.
     pub fn member_of(&self, host: &HostName) -> Option<MemberName> {
         let member = self.scope.get("hosts")?.get(host.as_str())?.get("member")?;
         MemberName::new(member.as_str()?).ok()
     }
 }
 
-fn overwrites_data(task: &Task) -> bool {
+fn overwrites_data(task: &PlannedTask) -> bool {
     let parameter = |key: &str| task.params.get(key).unwrap_or(&Value::Null);
     match task.action.as_str() {
         "slony.subscribe" | "slony.copy" => true,

@@ -1,4 +1,4 @@
-//! The steps that a run skipped on an unreachable host, kept until the runbook `catch-up` performs them.
+//! Steps that a run skipped on an unreachable host. They are stored until the `catch-up` runbook executes them.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,33 +6,35 @@ use serde_json::Value;
 
 use crate::{
     ids::{MemberName, RunId},
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct SkippedWork {
+pub struct SkippedHostTasks {
     pub run: RunId,
     pub since: Moment,
-    /// The run transferred the role.
+    /// Whether the run that skipped these tasks transferred the primary role.
     pub transferred: bool,
-    /// `None` for a host of a shared role.
+    /// The member that the host belongs to, or `None` for a shared host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<MemberName>,
-    /// In order. Tasks that the host did after the first skipped one are included, so that a stop is followed by its start.
+    /// The tasks to run when the host is back, in execution order. Tasks that the host did run after the first skipped
+    /// one are included, so that a skipped stop is still followed by its start.
     pub tasks: Vec<SkippedTask>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SkippedTask {
-    /// The name of its step.
+    /// The name of the step that the task belongs to.
     pub name: String,
     pub action: String,
-    /// Resolved, except for secrets.
+    /// The action's parameters, with all templates resolved except secret references.
     pub params: Value,
-    pub timeout: Span,
-    /// Its step had `on_failure: continue`.
+    pub timeout: TimeSpan,
+    /// Whether the task's step had `on_failure: continue`.
     pub may_fail: bool,
-    /// Its step had `overwrites_data`. `saved_to` is not kept, because that copy may be outdated when the host is back.
+    /// Whether the task's step declared `overwrites_data`. The step's `saved_to` location is not stored, because the
+    /// saved copy may be outdated by the time the host is back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overwrites_data: bool,
 }

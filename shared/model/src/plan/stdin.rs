@@ -1,38 +1,40 @@
-//! What a plan's programs get on their standard input, for people: a statement that ends or changes something often
-//! stands there, and not on the command line.
+//! Shows the standard input of a plan's commands. Destructive statements are often passed there rather than on the
+//! command line.
 
 use std::sync::LazyLock;
 
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
-use super::Task;
+use super::PlannedTask;
 use crate::{
     ids::HostName,
     passwords,
-    text::{Piece, Text},
+    text::{TextSegment, TextWithSecrets},
 };
 
-/// A secret in a text that depends on earlier steps, and so is still a template.
+/// Matches a secret reference in a template that has not been rendered yet.
 static SECRET: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"\$\{\s*secret\(\s*'([^']*)'\s*\)\s*\}").expect("the pattern is fixed and a test uses it")
 });
 
-/// One text, and the hosts whose programs get it.
+/// A standard input text and the hosts whose commands receive it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stdin {
+pub struct PlannedCommandStdin {
     pub hosts: Vec<HostName>,
-    /// Without passwords; secrets by their names.
+    /// The standard input text, with passwords masked and secrets shown by name only.
     pub text: String,
 }
 
-impl Stdin {
-    /// Each text of these tasks, once.
-    pub fn of(tasks: &[Task]) -> Vec<Self> {
+impl PlannedCommandStdin {
+    /// Returns the distinct standard input texts of these tasks.
+    pub fn of(tasks: &[PlannedTask]) -> Vec<Self> {
         let mut found: Vec<Self> = Vec::new();
         for task in tasks {
-            let Some(text) = task.params.get("stdin").and_then(|stdin| Text::deserialize(stdin).ok()) else { continue };
-            let (text, host) = (shown(&text), task.host.clone());
+            let Some(text) = task.params.get("stdin").and_then(|stdin| TextWithSecrets::deserialize(stdin).ok()) else {
+                continue;
+            };
+            let (text, host) = (masked_text(&text), task.host.clone());
             match found.iter_mut().find(|known| known.text == text) {
                 Some(known) => known.hosts.push(host),
                 None => found.push(Self { hosts: vec![host], text }),
@@ -42,18 +44,18 @@ impl Stdin {
     }
 }
 
-fn shown(text: &Text) -> String {
+fn masked_text(text: &TextWithSecrets) -> String {
     let text = match text {
-        Text::Plain(text) => SECRET.replace_all(text, "[secret $1]").into_owned(),
-        Text::Pieces { pieces } => {
-            let shown = |piece: &Piece| match piece {
-                Piece::Text(text) => text.clone(),
-                Piece::Secret(name) => format!("[secret {name}]"),
+        TextWithSecrets::Plain(text) => SECRET.replace_all(text, "[secret $1]").into_owned(),
+        TextWithSecrets::Pieces { pieces } => {
+            let shown = |piece: &TextSegment| match piece {
+                TextSegment::Text(text) => text.clone(),
+                TextSegment::Secret(name) => format!("[secret {name}]"),
             };
             pieces.iter().map(shown).collect()
         }
     };
-    passwords::in_script(&text)
+    passwords::mask_script(&text)
 }
 
 #[cfg(test)]
@@ -63,8 +65,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_text_is_told_once_with_its_hosts_and_without_passwords() {
-        let task = |host: &str, stdin: Value| Task {
+    fn stdin_is_grouped_by_text_with_passwords_masked() {
+        let task = |host: &str, stdin: Value| PlannedTask {
             host: host.parse().expect("a name"),
             action: "exec.run".to_owned(),
             params: json!({ "argv": ["/usr/bin/mariadb"], "stdin": stdin }),
@@ -81,7 +83,7 @@ mod tests {
             task("h4", pieces),
             task("h5", json!(template)),
         ];
-        let told: Vec<String> = Stdin::of(&tasks)
+        let lines: Vec<String> = PlannedCommandStdin::of(&tasks)
             .into_iter()
             .map(|one| {
                 format!("{}: {}", one.hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(" "), one.text)
@@ -92,6 +94,6 @@ mod tests {
             "h4: STOP SLAVE;\nCHANGE MASTER TO MASTER_PASSWORD=[hidden], MASTER_PORT=3306;",
             "h5: SET PASSWORD FOR a = '[secret mariadb]'; SELECT '${found.output}'",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(lines, expected);
     }
 }

@@ -1,40 +1,48 @@
-//! A maintenance window inside a plan: the moments between which a step may begin, worked out when the plan was made.
+//! A maintenance window in a plan: the time intervals in which a step may start, computed at planning time.
 //!
-//! It has moments alone, so that every coordinator decides alike, whatever table of time zones it was built with. The
-//! plan's digest covers what was shown.
+//! Only absolute timestamps are stored, so all coordinators agree regardless of their time zone database. The plan's
+//! digest covers the intervals that were shown.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{group::Window, time::Moment};
+use crate::{group::MaintenanceWindow, time::Moment};
 
-/// The most openings in a plan: a month of a nightly window, or more than half a year of a weekly one.
+/// The maximum number of maintenance window occurrences stored in a plan. This covers a month of a nightly window, or
+/// over half a year of a weekly one.
 pub const OPENINGS_MAX: usize = 32;
 
-/// When a step may begin.
+/// The maintenance window in which a step may start.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct StepWindow {
-    /// The group's name for it.
+pub struct StepMaintenanceWindow {
+    /// The maintenance window's name in the group definition.
     pub name: String,
-    /// As the group defines it: `sun 02:30 to 05:00 Europe/Berlin`.
+    /// The maintenance window's schedule, such as `sun 02:30 to 05:00 Europe/Berlin`.
     pub definition: String,
-    /// In order: those that had not ended when the plan was made.
-    pub openings: Vec<Opening>,
+    /// The occurrences of the maintenance window that had not yet ended at planning time, in chronological order.
+    pub openings: Vec<MaintenanceWindowOccurrence>,
 }
 
-/// From `opens` until before `closes`.
+/// One occurrence of a maintenance window, from `opens` (inclusive) to `closes` (exclusive).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Opening {
+pub struct MaintenanceWindowOccurrence {
     pub opens: Moment,
     pub closes: Moment,
-    /// `opens` for people: `2026-11-22 01:00 UTC (02:00 Europe/Berlin)`.
-    pub told: String,
+    /// `opens` formatted for display: `2026-11-22 01:00 UTC (02:00 Europe/Berlin)`.
+    #[serde(rename = "told")]
+    pub description: String,
 }
 
-impl StepWindow {
-    pub fn new(name: &str, window: &Window, now: Moment) -> Self {
+impl StepMaintenanceWindow {
+    pub fn new(name: &str, window: &MaintenanceWindow, now: Moment) -> Self {
         let openings = window.openings(now, OPENINGS_MAX).into_iter();
-        let openings = openings.map(|(opens, closes)| Opening { opens, closes, told: window.told(opens) }).collect();
+        let openings = openings
+            .map(|(opens, closes)| MaintenanceWindowOccurrence {
+                opens,
+                closes,
+                description: window.format_time(opens),
+            })
+            .collect();
         Self { name: name.to_owned(), definition: window.to_string(), openings }
     }
 
@@ -42,25 +50,26 @@ impl StepWindow {
         self.openings.iter().any(|opening| opening.opens <= moment && moment < opening.closes)
     }
 
-    /// The opening after `moment`; `None` where the plan has no other.
-    pub fn next_opening(&self, moment: Moment) -> Option<&Opening> {
+    /// Returns the maintenance window's next occurrence after `moment`, or `None` if the plan contains no more.
+    pub fn next_opening(&self, moment: Moment) -> Option<&MaintenanceWindowOccurrence> {
         self.openings.iter().find(|opening| opening.opens > moment)
     }
 
-    /// Whether more than half of the coordinators' clocks are inside an opening. So one wrong clock opens nothing,
-    /// not even the leader's own.
-    pub fn is_open_for_most<'a>(&self, clocks: impl Iterator<Item = &'a Moment>, coordinators: u32) -> bool {
+    /// Whether the maintenance window is open according to the clocks of a majority of the coordinators. This prevents
+    /// a single wrong clock, even the leader's, from opening it.
+    pub fn is_open_for_majority<'a>(&self, clocks: impl Iterator<Item = &'a Moment>, coordinators: u32) -> bool {
         let inside = clocks.filter(|clock| self.is_open(**clock)).count();
         inside > usize::try_from(coordinators.max(1)).unwrap_or(usize::MAX) / 2
     }
 
-    /// What a step waits for: `window maintenance, which opens 2026-11-22 01:00 UTC (02:00 Europe/Berlin)`.
-    pub fn wait(&self, now: Moment) -> String {
+    /// Describes what the step is waiting for: `window maintenance, which opens 2026-11-22 01:00 UTC (02:00
+    /// Europe/Berlin)`.
+    pub fn describe_wait(&self, now: Moment) -> String {
         match self.next_opening(now) {
             _ if self.is_open(now) => {
                 format!("window {}, which is open: the coordinators compare their clocks", self.name)
             }
-            Some(opening) => format!("window {}, which opens {}", self.name, opening.told),
+            Some(opening) => format!("window {}, which opens {}", self.name, opening.description),
             None => format!("window {}, which does not open again in this plan", self.name),
         }
     }

@@ -1,53 +1,55 @@
-//! Decides for each standby whether it can take over, from the group's replication samples.
+//! Determines from the group's replication samples whether each standby is ready for promotion.
 //!
-//! Every standby disconnects and falls behind once its primary has failed. So a disconnection or a lag counts against
-//! a standby only as far as it was seen while the primary still answered.
+//! Every standby disconnects and falls behind once its primary has failed. So a disconnection or lag only counts
+//! against a standby if it was observed while the primary was still responding.
 
 use std::collections::BTreeMap;
 
+use baton_encoding::join_truncated;
 use serde::{Deserialize, Serialize};
 
-use super::{ReplicationMode, ReplicationRole, ReplicationSource, ReplicationState, ReplicationStatus};
+use super::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus, ReplicationStatusSource};
 use crate::{
-    bill::{Kept, Sampled, length},
+    data_loss::{HostSamples, TimestampedHostSample, format_duration},
+    error_code,
     ids::{HostName, MemberName, SampleName},
     outcome::Fault,
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
 };
 
 /// The lag above which a standby is lagging, unless the sample or the server sets another limit.
-const DEFAULT_MAX_LAG: Span = Span::from_secs(30);
-/// Objects that a reason names. The others are counted.
+const DEFAULT_MAX_LAG: TimeSpan = TimeSpan::from_secs(30);
+/// Maximum number of objects listed by name in a reason. The rest are only counted.
 const NAMED_OBJECTS_MAX: usize = 5;
 
-/// One replication sample of a group, with the answers of its hosts.
-pub struct SampleEvidence<'a> {
+/// The results of one replication status query on all hosts of a group.
+pub struct GroupReplicationSamples<'a> {
     pub name: &'a SampleName,
-    pub source: &'a ReplicationSource,
-    pub max_lag: Option<Span>,
-    /// An older answer says nothing about the present.
-    pub stale_after: Span,
-    pub hosts: Vec<HostSample<'a>>,
+    pub source: &'a ReplicationStatusSource,
+    pub max_lag: Option<TimeSpan>,
+    /// Results older than this are ignored.
+    pub stale_after: TimeSpan,
+    pub hosts: Vec<HostReplicationSample<'a>>,
 }
 
-pub struct HostSample<'a> {
+pub struct HostReplicationSample<'a> {
     pub member: &'a MemberName,
     pub host: &'a HostName,
-    pub answers: Option<&'a Kept>,
+    pub results: Option<&'a HostSamples>,
     /// Why the latest request failed, if it did.
     pub failure: Option<&'a Fault>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Assessment {
+pub enum StandbyPromotionReadiness {
     Ready,
     Lagging,
     NotReady,
     Unknown,
 }
 
-impl Assessment {
+impl StandbyPromotionReadiness {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "ready",
@@ -58,33 +60,34 @@ impl Assessment {
     }
 }
 
-/// Why a standby is not ready. The most serious problem comes last.
+/// Why a standby is not ready, ordered from least to most severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StandbyProblem {
-    /// There is no evidence either way: no sample yet, an older agent, or a policy that forbids the sample.
+    /// The standby's replication state is unknown: it has not been sampled yet, its agent is too old, or a policy
+    /// forbids the query.
     NotSampled,
-    /// Disconnected since the primary last answered. The primary may be the cause.
+    /// Disconnected since the primary last responded, possibly because the primary failed.
     Disconnected,
     Lagging,
-    /// Not replicating while the primary was still up, so it lacks the writes since then.
+    /// Replication stopped while the primary was still up, so the standby lacks later writes.
     Stale,
     NoAnswer,
     MissingObjects,
-    /// Replays with a configured delay.
+    /// The standby is configured to replay changes with a delay.
     Delayed,
     Paused,
     Broken,
-    /// Accepts writes of its own.
+    /// The standby accepts writes.
     Writable,
     Down,
 }
 
 impl StandbyProblem {
-    fn assessment(self) -> Assessment {
+    fn assessment(self) -> StandbyPromotionReadiness {
         match self {
-            Self::NotSampled | Self::NoAnswer => Assessment::Unknown,
-            Self::Lagging => Assessment::Lagging,
+            Self::NotSampled | Self::NoAnswer => StandbyPromotionReadiness::Unknown,
+            Self::Lagging => StandbyPromotionReadiness::Lagging,
             Self::Disconnected
             | Self::Stale
             | Self::MissingObjects
@@ -92,31 +95,32 @@ impl StandbyProblem {
             | Self::Paused
             | Self::Broken
             | Self::Writable
-            | Self::Down => Assessment::NotReady,
+            | Self::Down => StandbyPromotionReadiness::NotReady,
         }
     }
 }
 
-/// The replication of one member. If it has several sampled hosts, this is the one in the worst state.
+/// The replication status of one group member. If the member has several monitored hosts, this is the status of the
+/// least healthy one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberReplication {
+pub struct MemberReplicationStatus {
     pub sample: SampleName,
     pub host: HostName,
-    /// When the host last answered.
+    /// When the host last responded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Moment>,
-    /// For a standby that is not ready, `reason` explains the assessment.
+    /// The status reported by the host. If a standby is not ready for promotion, its `reason` field says why.
     #[serde(flatten)]
     pub status: ReplicationStatus,
-    /// `None` for the primary.
+    /// Whether the standby is ready for promotion. `None` for the primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub assessment: Option<Assessment>,
+    pub assessment: Option<StandbyPromotionReadiness>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<StandbyProblem>,
-    /// For another member: it accepts writes, or has accepted some that the primary never had.
+    /// For a non-primary member: it accepts writes, or has writes that the primary never had.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_writes: bool,
-    /// For the primary: why its commits wait for a standby that is not there.
+    /// For the primary: why commits are blocked by a missing synchronous standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_commits: Option<String>,
     /// For the primary: why it could not serve as a standby after a switchover.
@@ -124,32 +128,34 @@ pub struct MemberReplication {
     pub cannot_follow: Option<String>,
 }
 
-/// The primary's last answer in that role.
-struct PrimaryBaseline<'a> {
-    sampled: &'a Sampled,
+/// The last replication sample in which the primary still reported itself as primary. Standbys are compared against it.
+struct LastKnownPrimaryStatus<'a> {
+    sampled: &'a TimestampedHostSample,
     status: ReplicationStatus,
-    /// It still answers as the primary.
+    /// Whether the latest sample still reports the primary role.
     is_up: bool,
 }
 
-/// The replication of every sampled member. Answers from before `primary_since` describe other roles, and are ignored.
+/// Assesses the replication health of every member that has replication samples. Samples taken before `primary_since`,
+/// when the current primary took over, are ignored.
 pub fn assess(
-    samples: &[SampleEvidence<'_>],
+    samples: &[GroupReplicationSamples<'_>],
     primary: &MemberName,
     primary_since: Moment,
     now: Moment,
-) -> BTreeMap<MemberName, MemberReplication> {
-    let mut members: BTreeMap<MemberName, MemberReplication> = BTreeMap::new();
+) -> BTreeMap<MemberName, MemberReplicationStatus> {
+    let mut members: BTreeMap<MemberName, MemberReplicationStatus> = BTreeMap::new();
     for sample in samples {
-        let assessor = Assessor { sample, primary_since, now };
+        let assessor = ReplicationAssessor { sample, primary_since, now };
         let (of_primary, standbys): (Vec<_>, Vec<_>) = sample.hosts.iter().partition(|host| host.member == primary);
-        let last_as_primary = |host: &&HostSample<'_>| host.answers.and_then(Kept::primary).map(|sampled| sampled.seen);
+        let last_as_primary =
+            |host: &&HostReplicationSample<'_>| host.results.and_then(HostSamples::primary).map(|sampled| sampled.seen);
         let primary_host = of_primary.into_iter().rev().max_by_key(last_as_primary);
         let baseline = primary_host.and_then(|host| assessor.baseline(host));
         if let Some(host) = primary_host {
             members.entry(primary.clone()).or_insert_with(|| assessor.primary(host));
         }
-        let unreadable = primary_host.filter(|_| baseline.is_none()).and_then(|host| assessor.unreadable(host));
+        let unreadable = primary_host.filter(|_| baseline.is_none()).and_then(|host| assessor.evaluation_error(host));
         for host in standbys {
             let mut standby = assessor.standby(host, baseline.as_ref());
             if let Some(reason) = unreadable.as_ref().filter(|_| standby.problem.is_none()) {
@@ -165,58 +171,63 @@ pub fn assess(
     members
 }
 
-struct Assessor<'a> {
-    sample: &'a SampleEvidence<'a>,
+struct ReplicationAssessor<'a> {
+    sample: &'a GroupReplicationSamples<'a>,
     primary_since: Moment,
     now: Moment,
 }
 
-impl<'a> Assessor<'a> {
-    /// The host's current answer, or why there is none.
-    fn current(&self, host: &HostSample<'a>) -> Result<&'a Sampled, (StandbyProblem, String)> {
-        let latest = host.answers.map(|kept| &kept.latest).filter(|latest| latest.seen >= self.primary_since);
+impl<'a> ReplicationAssessor<'a> {
+    /// Returns the host's current sample, or the reason why there is none.
+    fn current_sample(
+        &self,
+        host: &HostReplicationSample<'a>,
+    ) -> Result<&'a TimestampedHostSample, (StandbyProblem, String)> {
+        let latest = host.results.map(|kept| &kept.latest).filter(|latest| latest.seen >= self.primary_since);
         let age = latest.map(|latest| self.now.since(latest.seen));
         match (host.failure, latest) {
             (Some(fault), _) => {
-                // A built-in sample of very many databases exceeds Baton's size limit, which says nothing about them.
-                let is_too_large =
-                    fault.code == "BTN-0173" && !matches!(self.sample.source, ReplicationSource::Expressions(_));
+                // A built-in replication query's result can exceed the size limit on a server with many databases. The
+                // discarded result does not indicate a replication problem.
+                let is_too_large = fault.code == error_code::SAMPLE_DISCARDED
+                    && !matches!(self.sample.source, ReplicationStatusSource::Expressions(_));
                 let problem = if fault.is_refusal() || fault.is_unsupported() || is_too_large {
                     StandbyProblem::NotSampled
                 } else {
                     StandbyProblem::NoAnswer
                 };
-                let age = age.map(|age| format!(" (last answer {} ago)", length(age))).unwrap_or_default();
+                let age = age.map(|age| format!(" (last response {} ago)", format_duration(age))).unwrap_or_default();
                 Err((
                     problem,
                     format!("sample {} failed{age}: {}", self.sample.name, fault.message.trim_end_matches('.')),
                 ))
             }
             (None, Some(latest)) if age <= Some(self.sample.stale_after) => Ok(latest),
-            // A request ends with an answer or a failure, so this leader has not finished one yet.
+            // There is neither a recent result nor an error, so the current Raft leader has not sampled this host yet.
             (None, _) => Err((StandbyProblem::NotSampled, "waiting for the next sample".to_owned())),
         }
     }
 
-    fn baseline(&self, host: &HostSample<'a>) -> Option<PrimaryBaseline<'a>> {
-        let sampled = host.answers?.primary().filter(|sampled| sampled.seen >= self.primary_since)?;
+    fn baseline(&self, host: &HostReplicationSample<'a>) -> Option<LastKnownPrimaryStatus<'a>> {
+        let sampled = host.results?.primary().filter(|sampled| sampled.seen >= self.primary_since)?;
         let status = self.sample.source.read(host.host, &sampled.data, None)?;
-        let is_up = self.current(host).is_ok_and(|latest| latest.seen == sampled.seen);
-        Some(PrimaryBaseline { sampled, status, is_up })
+        let is_up = self.current_sample(host).is_ok_and(|latest| latest.seen == sampled.seen);
+        Some(LastKnownPrimaryStatus { sampled, status, is_up })
     }
 
-    /// Why the expressions of a user-defined sample fail on the host's current answer.
-    fn unreadable(&self, host: &HostSample<'a>) -> Option<String> {
-        let ReplicationSource::Expressions(expressions) = self.sample.source else { return None };
-        let status = expressions.read(&self.current(host).ok()?.data);
+    /// Returns the error message if evaluating the user-defined replication expressions on the host's latest sample
+    /// fails.
+    fn evaluation_error(&self, host: &HostReplicationSample<'a>) -> Option<String> {
+        let ReplicationStatusSource::Expressions(expressions) = self.sample.source else { return None };
+        let status = expressions.read(&self.current_sample(host).ok()?.data);
         (status.role == ReplicationRole::Unknown).then_some(status.reason)
     }
 
-    fn member(&self, host: &HostSample<'_>, status: ReplicationStatus) -> MemberReplication {
-        MemberReplication {
+    fn member(&self, host: &HostReplicationSample<'_>, status: ReplicationStatus) -> MemberReplicationStatus {
+        MemberReplicationStatus {
             sample: self.sample.name.clone(),
             host: host.host.clone(),
-            seen: host.answers.map(|kept| kept.latest.seen),
+            seen: host.results.map(|kept| kept.latest.seen),
             status,
             assessment: None,
             problem: None,
@@ -226,23 +237,27 @@ impl<'a> Assessor<'a> {
         }
     }
 
-    fn primary(&self, host: &HostSample<'a>) -> MemberReplication {
+    fn primary(&self, host: &HostReplicationSample<'a>) -> MemberReplicationStatus {
         let source = self.sample.source;
-        let answer = match self.current(host) {
+        let answer = match self.current_sample(host) {
             Ok(sampled) => &sampled.data,
             Err((_, reason)) => return self.member(host, ReplicationStatus { reason, ..ReplicationStatus::default() }),
         };
         let mut status = source.read(host.host, answer, None).unwrap_or_default();
         status.objects.clear();
-        MemberReplication {
+        MemberReplicationStatus {
             blocked_commits: source.blocked_commits(answer),
             cannot_follow: source.cannot_follow(answer),
             ..self.member(host, status)
         }
     }
 
-    fn standby(&self, host: &HostSample<'a>, primary: Option<&PrimaryBaseline<'_>>) -> MemberReplication {
-        let read = self.current(host).and_then(|sampled| {
+    fn standby(
+        &self,
+        host: &HostReplicationSample<'a>,
+        primary: Option<&LastKnownPrimaryStatus<'_>>,
+    ) -> MemberReplicationStatus {
+        let read = self.current_sample(host).and_then(|sampled| {
             let status =
                 self.sample.source.read(host.host, &sampled.data, primary.map(|primary| &primary.sampled.data));
             let too_old = || (StandbyProblem::NotSampled, format!("the agent on {} reports no status", host.host));
@@ -262,37 +277,37 @@ impl<'a> Assessor<'a> {
             status.reason = reason;
             problem
         });
-        let assessment = Some(problem.map_or(Assessment::Ready, StandbyProblem::assessment));
-        let latest = host.answers.map(|kept| &kept.latest.data).zip(primary);
+        let assessment = Some(problem.map_or(StandbyPromotionReadiness::Ready, StandbyProblem::assessment));
+        let latest = host.results.map(|kept| &kept.latest.data).zip(primary);
         let has_diverged =
             latest.is_some_and(|(own, primary)| self.sample.source.has_diverged(own, &primary.sampled.data));
         let has_own_writes = has_diverged || problem == Some(StandbyProblem::Writable);
-        MemberReplication { assessment, problem, has_own_writes, ..self.member(host, status) }
+        MemberReplicationStatus { assessment, problem, has_own_writes, ..self.member(host, status) }
     }
 
-    /// The greater of the reported lag and the time for which the standby has been behind a position of the primary.
+    /// Returns the greater of the reported lag and the time that the standby has been behind a known primary position.
     fn lag(
         &self,
-        sampled: &Sampled,
+        sampled: &TimestampedHostSample,
         status: &ReplicationStatus,
-        primary: Option<&PrimaryBaseline<'_>>,
-    ) -> Option<Span> {
+        primary: Option<&LastKnownPrimaryStatus<'_>>,
+    ) -> Option<TimeSpan> {
         let failed_primary = primary.filter(|primary| !primary.is_up);
-        let outage = failed_primary.map_or(Span(0), |primary| sampled.seen.since(primary.sampled.seen));
-        let without_outage = |lag: Span| Span(lag.0.saturating_sub(outage.0));
+        let outage = failed_primary.map_or(TimeSpan(0), |primary| sampled.seen.since(primary.sampled.seen));
+        let without_outage = |lag: TimeSpan| TimeSpan(lag.0.saturating_sub(outage.0));
         let reported = if self.sample.source.lag_is_age() { status.lag.map(without_outage) } else { status.lag };
         let can_compare =
             primary.is_some_and(|primary| !primary.status.positions.is_empty()) && !status.positions.is_empty();
         let behind_for =
-            sampled.progress.behind_since.map_or(Span(0), |since| without_outage(sampled.seen.since(since)));
+            sampled.progress.behind_since.map_or(TimeSpan(0), |since| without_outage(sampled.seen.since(since)));
         reported.max(can_compare.then_some(behind_for)).max(sampled.progress.previous_lag)
     }
 
     fn problem(
         &self,
-        sampled: &Sampled,
+        sampled: &TimestampedHostSample,
         status: &ReplicationStatus,
-        primary: Option<&PrimaryBaseline<'_>>,
+        primary: Option<&LastKnownPrimaryStatus<'_>>,
     ) -> Option<(StandbyProblem, String)> {
         let reported = |problem, default: &str| {
             Some((problem, if status.reason.is_empty() { default.to_owned() } else { status.reason.clone() }))
@@ -309,30 +324,36 @@ impl<'a> Assessor<'a> {
             (_, ReplicationState::Paused) => return reported(StandbyProblem::Paused, "replication is paused"),
             (ReplicationRole::Standby, ReplicationState::Replicating | ReplicationState::Disconnected) => {}
         }
-        // Log shipping is delayed by design, and its server has a limit for the delay.
-        if status.mode == Some(ReplicationMode::Delayed) && self.sample.source == &ReplicationSource::PostgreSql {
+        // Only a delayed PostgreSQL standby counts as not ready. Log shipping is always delayed, and its server
+        // enforces its own delay threshold.
+        if status.mode == Some(ReplicationMode::Delayed) && self.sample.source == &ReplicationStatusSource::PostgreSql {
             return reported(StandbyProblem::Delayed, "it is a delayed standby");
         }
         if !status.not_replicated.is_empty() {
-            return Some((StandbyProblem::MissingObjects, format!("not replicated: {}", list(&status.not_replicated))));
+            return Some((
+                StandbyProblem::MissingObjects,
+                format!("not replicated: {}", join_truncated(&status.not_replicated, NAMED_OBJECTS_MAX)),
+            ));
         }
         let is_disconnected = status.state == ReplicationState::Disconnected;
-        // PostgreSQL acknowledges no commit without its synchronous standby. SQL Server does, after a timeout.
-        let blocks_commits =
-            status.mode == Some(ReplicationMode::Synchronous) && self.sample.source == &ReplicationSource::PostgreSql;
+        // PostgreSQL blocks commits indefinitely while its synchronous standby is missing. SQL Server resumes them
+        // after a timeout.
+        let blocks_commits = status.mode == Some(ReplicationMode::Synchronous)
+            && self.sample.source == &ReplicationStatusSource::PostgreSql;
         let interrupted = sampled.progress.interrupted_since;
         let interrupted = interrupted.filter(|since| primary.is_some_and(|primary| *since < primary.sampled.seen));
         if let Some(since) = interrupted.filter(|_| is_disconnected && !blocks_commits) {
             let (_, reason) = reported(StandbyProblem::Stale, "it is not connected to the primary")?;
-            let lasted = length(self.now.since(since));
+            let lasted = format_duration(self.now.since(since));
             return Some((
                 StandbyProblem::Stale,
-                format!("replication stopped {lasted} ago, with the primary up: {reason}"),
+                format!("replication stopped {lasted} ago while the primary was up: {reason}"),
             ));
         }
         let max_lag = self.sample.max_lag.or(status.max_lag).unwrap_or(DEFAULT_MAX_LAG);
         if let Some(lag) = status.lag.filter(|lag| *lag > max_lag) {
-            let reason = format!("replication lag is {}, and the limit is {}", length(lag), length(max_lag));
+            let reason =
+                format!("replication lag is {}, and the limit is {}", format_duration(lag), format_duration(max_lag));
             return Some((StandbyProblem::Lagging, reason));
         }
         if is_disconnected && primary.is_some_and(|primary| primary.is_up) {
@@ -342,9 +363,11 @@ impl<'a> Assessor<'a> {
     }
 }
 
-/// Adds what the primary does not replicate, and what it replicates but the standby does not have.
-fn add_missing_objects(standby: &mut ReplicationStatus, primary: Option<&PrimaryBaseline<'_>>) {
-    let Some(PrimaryBaseline { status: primary, .. }) = primary.filter(|_| standby.role == ReplicationRole::Standby)
+/// Adds to the standby's status the database objects that it lacks: those that the primary does not replicate, and
+/// replicated ones that are absent on the standby.
+fn add_missing_objects(standby: &mut ReplicationStatus, primary: Option<&LastKnownPrimaryStatus<'_>>) {
+    let Some(LastKnownPrimaryStatus { status: primary, .. }) =
+        primary.filter(|_| standby.role == ReplicationRole::Standby)
     else {
         return;
     };
@@ -352,14 +375,6 @@ fn add_missing_objects(standby: &mut ReplicationStatus, primary: Option<&Primary
     standby.not_replicated.extend(missing.cloned().collect::<Vec<_>>());
     standby.not_replicated.sort();
     standby.not_replicated.dedup();
-}
-
-fn list(objects: &[String]) -> String {
-    let named = objects[..objects.len().min(NAMED_OBJECTS_MAX)].join(", ");
-    match objects.len().saturating_sub(NAMED_OBJECTS_MAX) {
-        0 => named,
-        more => format!("{named} and {more} more"),
-    }
 }
 
 #[cfg(test)]

@@ -1,36 +1,38 @@
-//! SQL Server availability groups, from the answers of `mssql.ag.sample`. Older agents omit the optional fields.
+//! Derives the replication status of SQL Server availability groups from `mssql.ag.sample` results. Older agents omit
+//! the optional fields.
 
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus};
 use crate::{
-    bill::{Lsn, server_time_ms},
-    time::Span,
+    data_loss::{Lsn, server_time_ms},
+    time::TimeSpan,
 };
 
-/// Synchronization and database states in which a copy is being built, rolled back, or is damaged.
-const UNUSABLE: [&str; 6] = ["INITIALIZING", "REVERTING", "SUSPECT", "RECOVERY PENDING", "EMERGENCY", "OFFLINE"];
-/// The reasons for which SQL Server suspends a copy after a failover.
+/// The SQL Server states in which a replica's database is unusable, because it is initializing, reverting, offline or
+/// damaged.
+const UNUSABLE_STATES: [&str; 6] = ["INITIALIZING", "REVERTING", "SUSPECT", "RECOVERY PENDING", "EMERGENCY", "OFFLINE"];
+/// The suspend reasons that SQL Server reports when it suspends a database's data movement after a failover.
 const SUSPENDED_BY_FAILOVER: [&str; 3] =
     ["SUSPEND_FROM_PARTNER", "SUSPEND_FROM_REVALIDATION", "SUSPEND_FROM_XRF_UPDATE"];
-/// The last five digits of an LSN number the records of one log block. Without them, it fits into 64 bits.
+/// The last five digits of an LSN are the record number within a log block. Without them, the LSN fits in 64 bits.
 const RECORDS_PER_BLOCK: u128 = 100_000;
-/// With a shorter send queue, commit times say nothing about lag: the first commit after an idle hour is an hour newer
-/// than the secondary's last one.
+/// A secondary whose log send queue is smaller than this is treated as having no lag. Commit times alone would mislead:
+/// the first commit after an idle hour would look like an hour of lag.
 const BACKLOG_MIN_KB: u64 = 1024;
 
 #[derive(Deserialize)]
-struct ReplicaState {
+struct AvailabilityGroupReplicaState {
     replica: Option<String>,
     role: Option<String>,
     availability_mode: Option<String>,
     connected: Option<bool>,
-    databases: Vec<DatabaseCopy>,
+    databases: Vec<AvailabilityDatabaseReplica>,
 }
 
 #[derive(Deserialize)]
-struct DatabaseCopy {
+struct AvailabilityDatabaseReplica {
     name: String,
     replica: Option<String>,
     is_local: Option<bool>,
@@ -46,20 +48,20 @@ struct DatabaseCopy {
     log_send_queue_kb: Option<u64>,
 }
 
-impl ReplicaState {
-    fn local_copies(&self) -> impl Iterator<Item = &DatabaseCopy> {
+impl AvailabilityGroupReplicaState {
+    fn local_copies(&self) -> impl Iterator<Item = &AvailabilityDatabaseReplica> {
         self.databases.iter().filter(|copy| copy.is_local == Some(true) && copy.is_joined != Some(false))
     }
 
-    fn local_copy(&self, name: &str) -> Option<&DatabaseCopy> {
+    fn local_copy(&self, name: &str) -> Option<&AvailabilityDatabaseReplica> {
         self.local_copies().find(|copy| copy.name == name)
     }
 
-    fn unjoined(&self) -> impl Iterator<Item = &DatabaseCopy> {
+    fn unjoined(&self) -> impl Iterator<Item = &AvailabilityDatabaseReplica> {
         self.databases.iter().filter(|copy| copy.is_local == Some(true) && copy.is_joined == Some(false))
     }
 
-    fn suspended(&self) -> impl Iterator<Item = &DatabaseCopy> {
+    fn suspended(&self) -> impl Iterator<Item = &AvailabilityDatabaseReplica> {
         self.local_copies().filter(|copy| copy.is_suspended == Some(true))
     }
 
@@ -67,7 +69,7 @@ impl ReplicaState {
         self.availability_mode.as_deref().map(|mode| mode != "SYNCHRONOUS_COMMIT")
     }
 
-    /// Whether a failover suspended a copy that has log beyond the point from which the new primary continued.
+    /// Whether a failover suspended a database whose transaction log extends past the new primary's fork point.
     fn has_diverged_from(&self, primary: &Self) -> bool {
         self.suspended().any(|copy| {
             let fork_point = primary.local_copy(&copy.name).and_then(|original| original.recovery_lsn);
@@ -77,15 +79,15 @@ impl ReplicaState {
     }
 }
 
-impl DatabaseCopy {
+impl AvailabilityDatabaseReplica {
     fn unusable_state(&self) -> Option<String> {
         let states = [&self.synchronization_state, &self.database_state].into_iter().flatten();
         states
             .map(|state| state.to_ascii_uppercase().replace('_', " "))
-            .find(|state| UNUSABLE.contains(&state.as_str()))
+            .find(|state| UNUSABLE_STATES.contains(&state.as_str()))
     }
 
-    fn is_moving(&self) -> bool {
+    fn is_synchronizing(&self) -> bool {
         matches!(self.synchronization_state.as_deref(), Some("SYNCHRONIZED" | "SYNCHRONIZING"))
     }
 
@@ -99,41 +101,42 @@ impl DatabaseCopy {
     }
 }
 
-pub(super) fn read(answer: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
-    let replica = ReplicaState::deserialize(answer).ok()?;
+pub(super) fn parse_status(data: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
+    let replica = AvailabilityGroupReplicaState::deserialize(data).ok()?;
     let common = ReplicationStatus {
         objects: replica.local_copies().map(|copy| format!("database {}", copy.name)).collect(),
         positions: replica.local_copies().filter_map(|copy| Some((copy.name.clone(), copy.position()?))).collect(),
         ..ReplicationStatus::default()
     };
     if replica.role.as_deref() == Some("PRIMARY") {
-        let warning =
-            names(replica.unjoined()).map(|names| format!("not joined on the primary, and so unavailable: {names}"));
+        let warning = join_names(replica.unjoined())
+            .map(|names| format!("databases unavailable because they are not joined on the primary: {names}"));
         return Some(ReplicationStatus {
             role: ReplicationRole::Primary,
             warnings: warning.into_iter().collect(),
             ..common
         });
     }
-    let primary = primary.and_then(|primary| ReplicaState::deserialize(primary).ok());
+    let primary = primary.and_then(|primary| AvailabilityGroupReplicaState::deserialize(primary).ok());
     let (state, reason) = secondary_state(&replica, primary.as_ref());
     // Commits are synchronous only if both replicas are configured so.
     let mode = replica.is_asynchronous().map(|is_asynchronous| {
-        if is_asynchronous || primary.as_ref().and_then(ReplicaState::is_asynchronous) == Some(true) {
+        if is_asynchronous || primary.as_ref().and_then(AvailabilityGroupReplicaState::is_asynchronous) == Some(true) {
             ReplicationMode::Asynchronous
         } else {
             ReplicationMode::Synchronous
         }
     });
-    // The primary's rows about this replica are from the same moment as its own.
+    // Read this replica's database rows from the primary's sample, so that both sides of the lag comparison were
+    // measured at the same time.
     let remote_copies =
         || primary.iter().flat_map(|primary| &primary.databases).filter(|copy| copy.replica == replica.replica);
-    let lag_of = |copy: &DatabaseCopy| {
+    let lag_of = |copy: &AvailabilityDatabaseReplica| {
         let behind_ms = primary.as_ref()?.local_copy(&copy.name)?.last_commit_ms()? - copy.last_commit_ms()?;
-        Some(Span(if copy.log_send_queue_kb? < BACKLOG_MIN_KB { 0 } else { u64::try_from(behind_ms).unwrap_or(0) }))
+        Some(TimeSpan(if copy.log_send_queue_kb? < BACKLOG_MIN_KB { 0 } else { u64::try_from(behind_ms).unwrap_or(0) }))
     };
     Some(ReplicationStatus {
-        // A secondary whose primary has failed is RESOLVING.
+        // SQL Server reports a secondary as RESOLVING after its primary has failed. It still counts as a standby.
         role: ReplicationRole::Standby,
         upstream: primary.as_ref().and_then(|primary| primary.replica.clone()),
         state,
@@ -147,19 +150,24 @@ pub(super) fn read(answer: &Value, primary: Option<&Value>) -> Option<Replicatio
 }
 
 /// Whether resuming data movement on this secondary would discard writes.
-pub(super) fn has_diverged(answer: &Value, primary: &Value) -> bool {
-    let states = ReplicaState::deserialize(answer).ok().zip(ReplicaState::deserialize(primary).ok());
+pub(super) fn has_diverged(data: &Value, primary: &Value) -> bool {
+    let states = AvailabilityGroupReplicaState::deserialize(data)
+        .ok()
+        .zip(AvailabilityGroupReplicaState::deserialize(primary).ok());
     states.is_some_and(|(replica, primary)| replica.has_diverged_from(&primary))
 }
 
-fn secondary_state(replica: &ReplicaState, primary: Option<&ReplicaState>) -> (ReplicationState, String) {
+fn secondary_state(
+    replica: &AvailabilityGroupReplicaState,
+    primary: Option<&AvailabilityGroupReplicaState>,
+) -> (ReplicationState, String) {
     if let Some((copy, state)) = replica.local_copies().find_map(|copy| Some((copy, copy.unusable_state()?))) {
         return (ReplicationState::Broken, format!("database {} is {state}", copy.name));
     }
-    if let Some(names) = names(replica.unjoined()) {
+    if let Some(names) = join_names(replica.unjoined()) {
         return (ReplicationState::Broken, format!("databases not joined to the availability group: {names}"));
     }
-    if let Some(names) = names(replica.suspended()) {
+    if let Some(names) = join_names(replica.suspended()) {
         let consequence = if primary.is_some_and(|primary| replica.has_diverged_from(primary)) {
             "resuming it discards writes that the primary lacks"
         } else {
@@ -167,20 +175,20 @@ fn secondary_state(replica: &ReplicaState, primary: Option<&ReplicaState>) -> (R
         };
         return (ReplicationState::Paused, format!("data movement is suspended for {names}, and {consequence}"));
     }
-    if let Some(names) = primary.and_then(|primary| names(primary.suspended())) {
+    if let Some(names) = primary.and_then(|primary| join_names(primary.suspended())) {
         return (ReplicationState::Paused, format!("data movement is suspended on the primary for {names}"));
     }
     if replica.connected == Some(false) || replica.role.as_deref() != Some("SECONDARY") {
         return (ReplicationState::Disconnected, "the replica is not connected to the primary".to_owned());
     }
-    match replica.local_copies().find(|copy| !copy.is_moving()) {
+    match replica.local_copies().find(|copy| !copy.is_synchronizing()) {
         Some(copy) => (ReplicationState::Disconnected, format!("database {} is not synchronizing", copy.name)),
         None => (ReplicationState::Replicating, String::new()),
     }
 }
 
 /// The databases' names as a list, or `None` if there are none.
-fn names<'a>(copies: impl Iterator<Item = &'a DatabaseCopy>) -> Option<String> {
+fn join_names<'a>(copies: impl Iterator<Item = &'a AvailabilityDatabaseReplica>) -> Option<String> {
     let names: Vec<&str> = copies.map(|copy| copy.name.as_str()).collect();
     (!names.is_empty()).then(|| names.join(", "))
 }

@@ -4,14 +4,15 @@ use serde_json::{Map, Value};
 
 use super::{ReplicationRole, ReplicationState, ReplicationStatus};
 use crate::{
-    expression::{Expression, Scope},
-    group::Sample,
-    time::Span,
+    expression::{Expression, ExpressionScope},
+    group::HostSampleDefinition,
+    time::TimeSpan,
 };
 
-/// The parsed expressions of a sample that has `healthy`.
+/// The parsed expressions that compute a replication status from a user-defined query. Only samples with a `healthy`
+/// key have them.
 #[derive(Debug, Clone, PartialEq)]
-pub struct StatusExpressions {
+pub struct ReplicationStatusExpressions {
     primary: Option<Expression>,
     healthy: Expression,
     connected: Option<Expression>,
@@ -21,10 +22,10 @@ pub struct StatusExpressions {
     objects: Option<Expression>,
 }
 
-/// What a sample's expressions see: the fields of the answer, and for a program's output also `lines` and `fields`.
-pub fn output_scope(answer: &Value) -> Scope {
-    let mut scope: Scope = answer.as_object().cloned().unwrap_or_default().into_iter().collect();
-    if let Some(output) = answer.get("output").and_then(Value::as_str) {
+/// Builds the variables for a sample's expressions: the result's fields, plus `lines` and `fields` for command output.
+pub fn output_scope(data: &Value) -> ExpressionScope {
+    let mut scope: ExpressionScope = data.as_object().cloned().unwrap_or_default().into_iter().collect();
+    if let Some(output) = data.get("output").and_then(Value::as_str) {
         let lines = || output.lines().map(str::trim).filter(|line| !line.is_empty());
         let pairs = lines().filter_map(|line| line.split_once(':'));
         let fields: Map<String, Value> =
@@ -35,10 +36,11 @@ pub fn output_scope(answer: &Value) -> Scope {
     scope
 }
 
-impl StatusExpressions {
-    pub(super) fn of(sample: &Sample) -> Option<Self> {
+impl ReplicationStatusExpressions {
+    pub(super) fn of(sample: &HostSampleDefinition) -> Option<Self> {
         // A database may return numbers as text.
-        let parse = |text: &Option<String>| Expression::parse(text.as_deref()?).ok().map(Expression::reading_numbers);
+        let parse =
+            |text: &Option<String>| Expression::parse(text.as_deref()?).ok().map(Expression::with_numeric_coercion);
         Some(Self {
             primary: parse(&sample.primary),
             healthy: parse(&sample.healthy)?,
@@ -50,25 +52,27 @@ impl StatusExpressions {
         })
     }
 
-    /// A truncated answer, or an expression that cannot be evaluated, makes the status unknown.
-    pub(super) fn read(&self, answer: &Value) -> ReplicationStatus {
-        let status = match answer["left_out"].as_u64() {
-            None | Some(0) => self.evaluate(&output_scope(answer)),
-            Some(_) if answer.get("rows").is_some() => Err("the sample has more rows than its rows_max".to_owned()),
+    /// Evaluates the expressions. Truncated output or an evaluation error yields an unknown status.
+    pub(super) fn read(&self, data: &Value) -> ReplicationStatus {
+        let status = match data["left_out"].as_u64() {
+            None | Some(0) => self.evaluate(&output_scope(data)),
+            Some(_) if data.get("rows").is_some() => {
+                Err("the sample returned more rows than rows_max allows".to_owned())
+            }
             Some(_) => Err("the sample's output is longer than 8 KiB".to_owned()),
         };
         status.unwrap_or_else(|reason| ReplicationStatus { reason, ..ReplicationStatus::default() })
     }
 
-    fn evaluate(&self, scope: &Scope) -> Result<ReplicationStatus, String> {
+    fn evaluate(&self, scope: &ExpressionScope) -> Result<ReplicationStatus, String> {
         let holds = |expression: &Expression| expression.holds(scope).map_err(|error| error.to_string());
         let value = |expression: &Option<Expression>| match expression {
             Some(expression) => expression.evaluate(scope).map_err(|error| error.to_string()),
             None => Ok(Value::Null),
         };
-        let position = number::<u64>("position", "a non-negative integer", &value(&self.position)?)?;
+        let position = parse_number::<u64>("position", "a non-negative integer", &value(&self.position)?)?;
         let objects: Option<_> = serde_json::from_value(value(&self.objects)?)
-            .map_err(|error| format!("objects must be a list of text: {error}"))?;
+            .map_err(|error| format!("objects must be a list of strings: {error}"))?;
         let status = ReplicationStatus {
             positions: position.map(|position| ("position".to_owned(), position)).into_iter().collect(),
             objects: objects.unwrap_or_default(),
@@ -90,12 +94,14 @@ impl StatusExpressions {
             (_, Ok(_)) => default_reason.to_owned(),
             (_, Err(error)) => format!("{default_reason} (reason cannot be evaluated: {error})"),
         };
-        // A broken standby often has no lag to report, and is not ready in any case.
+        // Ignore an invalid lag if replication is broken: a broken standby often reports no lag, and cannot be promoted
+        // anyway.
         let lag = match value(&self.lag).and_then(|lag| parse_lag(&lag)) {
             Err(_) if state == ReplicationState::Broken => None,
             lag => lag?,
         };
-        // A server commonly reports null while it has no connection, which counts only if the primary is up.
+        // Servers commonly report null for lag and position while disconnected. If either expression is configured and
+        // neither yields a value, the standby counts as disconnected.
         let is_measured = self.lag.is_some() || self.position.is_some();
         let (state, reason) = match (state, lag, position) {
             (ReplicationState::Replicating, None, None) if is_measured => {
@@ -108,18 +114,18 @@ impl StatusExpressions {
 }
 
 /// Clock skew can make a lag slightly negative, but -1 commonly means "unknown".
-fn parse_lag(value: &Value) -> Result<Option<Span>, String> {
-    match number::<f64>("lag", "a number", value)? {
+fn parse_lag(value: &Value) -> Result<Option<TimeSpan>, String> {
+    match parse_number::<f64>("lag", "a number", value)? {
         Some(seconds) if !seconds.is_finite() || seconds <= -1.0 => Err(format!("the reported lag is {seconds}")),
-        seconds => Ok(seconds.map(|seconds| Span((seconds.max(0.0) * 1000.0) as u64))),
+        seconds => Ok(seconds.map(|seconds| TimeSpan((seconds.max(0.0) * 1000.0) as u64))),
     }
 }
 
-/// A number, also if it is written as text. Null is no number and no error.
-fn number<T: std::str::FromStr>(key: &str, expected: &str, value: &Value) -> Result<Option<T>, String> {
+/// Parses a number, also from a string. Returns `None` for null.
+fn parse_number<T: std::str::FromStr>(key: &str, expected: &str, value: &Value) -> Result<Option<T>, String> {
     if value.is_null() {
         return Ok(None);
     }
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    text.trim().parse().map(Some).map_err(|_| format!("{key} must be {expected} or null, and is {value}"))
+    text.trim().parse().map(Some).map_err(|_| format!("{key} must be {expected} or null, but is {value}"))
 }

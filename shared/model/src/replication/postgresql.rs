@@ -1,4 +1,5 @@
-//! PostgreSQL streaming replication, from the answers of `pg.state`. Older agents omit the optional fields.
+//! Derives the status of PostgreSQL streaming replication from `pg.state` results. Older agents omit the optional
+//! fields.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +9,18 @@ use serde_json::Value;
 use super::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus};
 use crate::{
     ids::HostName,
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
 };
 
 const WAL_PAGE_BYTES: u64 = 8192;
-/// A flush position on a page boundary may lie inside a record, which no standby can replay until the rest is
-/// flushed. A standby then only has to come this close.
+/// How far a standby may trail the primary's flush LSN and still count as caught up, if that LSN is on a WAL page
+/// boundary. Such an LSN may lie inside a record, which no standby can replay until the rest is flushed.
 const PARTIAL_RECORD_BYTES: u64 = 64 * 1024;
-/// The key of a voided proof that holds the time of the contradicting sample.
+/// The JSON key that records when a replication sample showed that synchronous replication was no longer in effect.
 const VOIDED_KEY: &str = "voided_ms";
 
 #[derive(Deserialize)]
-struct ServerState {
+struct PgServerState {
     role: String,
     system: String,
     timeline: u32,
@@ -31,7 +32,7 @@ struct ServerState {
     paused: bool,
     delay_ms: Option<u64>,
     replay_blocked_by: Option<String>,
-    /// `synchronous_standby_names`.
+    /// The value of PostgreSQL's `synchronous_standby_names` setting.
     #[serde(default)]
     synchronous: String,
     synchronous_commit: Option<String>,
@@ -39,7 +40,7 @@ struct ServerState {
     #[serde(default)]
     standbys: Vec<WalSender>,
     #[serde(default)]
-    slots: Vec<Slot>,
+    slots: Vec<ReplicationSlot>,
     taken_ms: Option<i64>,
 }
 
@@ -51,18 +52,18 @@ struct WalSender {
 }
 
 #[derive(Deserialize)]
-struct Slot {
+struct ReplicationSlot {
     name: String,
     #[serde(default)]
     logical: bool,
 }
 
-impl ServerState {
-    fn parse(answer: &Value) -> Option<Self> {
-        Self::deserialize(answer).ok()
+impl PgServerState {
+    fn parse(data: &Value) -> Option<Self> {
+        Self::deserialize(data).ok()
     }
 
-    /// How many standbys each commit waits for, and the candidates.
+    /// Parses `synchronous_standby_names` into the number of required standbys and the candidate names.
     fn synchronous_standbys(&self) -> (usize, Vec<&str>) {
         if matches!(self.synchronous_commit.as_deref(), Some("off" | "local")) {
             return (0, Vec::new());
@@ -79,7 +80,7 @@ impl ServerState {
         (if names.is_empty() { 0 } else { count }, names)
     }
 
-    /// Whether no commit is acknowledged without this particular standby.
+    /// Whether every commit requires an acknowledgment from this standby.
     fn always_waits_for(&self, standby: &str) -> bool {
         let (count, names) = self.synchronous_standbys();
         count >= names.len() && !names.contains(&"*") && names.iter().any(|name| name.eq_ignore_ascii_case(standby))
@@ -91,9 +92,9 @@ impl ServerState {
     }
 }
 
-pub(super) fn read(host: &HostName, answer: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
-    let server = ServerState::parse(answer)?;
-    let primary = primary.and_then(ServerState::parse);
+pub(super) fn parse_status(host: &HostName, data: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
+    let server = PgServerState::parse(data)?;
+    let primary = primary.and_then(PgServerState::parse);
     let mut status = match server.role.as_str() {
         "primary" => primary_status(&server),
         "standby" => standby_status(host, &server, primary.as_ref()),
@@ -117,7 +118,7 @@ fn positions(wal: Option<u64>) -> BTreeMap<String, u64> {
     wal.map(|wal| ("wal".to_owned(), wal)).into_iter().collect()
 }
 
-fn primary_status(server: &ServerState) -> ReplicationStatus {
+fn primary_status(server: &PgServerState) -> ReplicationStatus {
     let replayable =
         |wal: u64| if wal.is_multiple_of(WAL_PAGE_BYTES) { wal.saturating_sub(PARTIAL_RECORD_BYTES) } else { wal };
     ReplicationStatus {
@@ -127,10 +128,10 @@ fn primary_status(server: &ServerState) -> ReplicationStatus {
     }
 }
 
-fn standby_status(host: &HostName, server: &ServerState, primary: Option<&ServerState>) -> ReplicationStatus {
-    let delay = server.delay_ms.filter(|delay| *delay > 0).map(Span);
+fn standby_status(host: &HostName, server: &PgServerState, primary: Option<&PgServerState>) -> ReplicationStatus {
+    let delay = server.delay_ms.filter(|delay| *delay > 0).map(TimeSpan);
     let is_synchronous =
-        |primary: &ServerState| primary.is_synchronous(server.name.as_deref().unwrap_or(host.as_str()));
+        |primary: &PgServerState| primary.is_synchronous(server.name.as_deref().unwrap_or(host.as_str()));
     let mode = match (delay, primary.map(is_synchronous)) {
         (Some(_), _) => Some(ReplicationMode::Delayed),
         (None, Some(true)) => Some(ReplicationMode::Synchronous),
@@ -162,24 +163,25 @@ fn standby_status(host: &HostName, server: &ServerState, primary: Option<&Server
     }
 }
 
-fn divergence(standby: &ServerState, primary: &ServerState) -> Option<String> {
+fn divergence(standby: &PgServerState, primary: &PgServerState) -> Option<String> {
     if standby.system != primary.system {
         return Some(format!("its system identifier is {}, and the primary's is {}", standby.system, primary.system));
     }
-    // A standby that streams is on its way to the primary's timeline. So is a delayed one that is still replaying.
+    // A standby on an older timeline will still switch to the primary's timeline if it is streaming, or if it is a
+    // delayed standby that is replaying WAL.
     let is_delayed = standby.delay_ms.is_some_and(|delay| delay > 0) && standby.timeline < primary.timeline;
     (standby.upstream.is_none() && !is_delayed && standby.timeline != primary.timeline).then(|| {
         format!("it is not streaming, and is on timeline {} instead of {}", standby.timeline, primary.timeline)
     })
 }
 
-pub(super) fn has_own_history(answer: &Value, primary: &Value) -> bool {
-    let servers = ServerState::parse(answer).zip(ServerState::parse(primary));
+pub(super) fn has_diverged(data: &Value, primary: &Value) -> bool {
+    let servers = PgServerState::parse(data).zip(PgServerState::parse(primary));
     servers.is_some_and(|(server, primary)| server.system != primary.system || server.timeline > primary.timeline)
 }
 
-pub(super) fn blocked_commits(answer: &Value) -> Option<String> {
-    let primary = ServerState::parse(answer).filter(|server| server.role == "primary")?;
+pub(super) fn blocked_commits(data: &Value) -> Option<String> {
+    let primary = PgServerState::parse(data).filter(|server| server.role == "primary")?;
     let confirms = |sender: &&WalSender| sender.state == "streaming" && matches!(&*sender.sync, "sync" | "quorum");
     let (required, connected) = (primary.synchronous_standbys().0, primary.standbys.iter().filter(confirms).count());
     (connected < required).then(|| {
@@ -190,14 +192,14 @@ pub(super) fn blocked_commits(answer: &Value) -> Option<String> {
     })
 }
 
-pub(super) fn cannot_follow(answer: &Value) -> Option<String> {
-    let is_off = ServerState::parse(answer)?.hot_standby == Some(false);
+pub(super) fn cannot_follow(data: &Value) -> Option<String> {
+    let is_off = PgServerState::parse(data)?.hot_standby == Some(false);
     is_off.then(|| "hot_standby is off. Set it to on and reload".to_owned())
 }
 
-/// The result of `pg.synchronous`, kept as a fact. It proves that the named standbys have every acknowledged commit.
+/// The stored result of the `pg.synchronous` action. It proves that the named standbys have every acknowledged commit.
 #[derive(Deserialize)]
-struct SynchronousProof {
+struct SynchronousReplicationProof {
     role: Option<String>,
     host: Option<String>,
     system: String,
@@ -206,30 +208,33 @@ struct SynchronousProof {
     taken_ms: Option<i64>,
 }
 
-fn valid_proof(fact: &Value) -> Option<SynchronousProof> {
-    SynchronousProof::deserialize(fact).ok().filter(|proof| proof.role.is_none() && !proof.standbys.is_empty())
+fn valid_proof(fact: &Value) -> Option<SynchronousReplicationProof> {
+    SynchronousReplicationProof::deserialize(fact)
+        .ok()
+        .filter(|proof| proof.role.is_none() && !proof.standbys.is_empty())
 }
 
-/// Voids a fact that is a proof of synchronous replication if this answer of `host` contradicts it. Returns whether
-/// it did.
+/// Invalidates a stored proof of synchronous replication if the replication sample `data` from `host` contradicts it.
+/// Returns whether the proof was invalidated.
 ///
-/// The fact is marked with a `role`, because agents and runbooks of every release reject such a proof. Removing it
-/// would not do: older runbooks then fall back to another fact.
-pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, answer: &Value, seen: Moment) -> bool {
-    let Some((proof, server)) = valid_proof(fact).zip(ServerState::parse(answer)) else { return false };
+/// The proof is invalidated by adding a `role` field, which makes agents and runbooks of every release reject it.
+/// Deleting the proof is not enough, because older runbooks would fall back to another stored fact.
+pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, data: &Value, seen: Moment) -> bool {
+    let Some((proof, server)) = valid_proof(fact).zip(PgServerState::parse(data)) else { return false };
     let is_same_primary = server.role == "primary"
         && server.system == proof.system
         && proof.host.as_ref().map_or(server.timeline == proof.timeline, |proven| proven == host.as_str())
         && server.timeline >= proof.timeline;
-    // Both times are from the same host's clock.
+    // The proof's timestamp and the sample's timestamp are comparable, because both come from the same host's clock.
     let is_newer = proof.taken_ms.zip(server.taken_ms).is_none_or(|(proven, sampled)| sampled > proven);
-    // A promotion of the same server ends the proof too.
+    // The proof stays valid only on the same timeline, so promoting the same server again also invalidates it.
     let holds =
         server.timeline == proof.timeline && proof.standbys.iter().all(|standby| server.always_waits_for(standby));
     let is_contradicted = is_same_primary && is_newer && !holds;
     if is_contradicted {
         fact["role"] = "primary".into();
-        // A promotion is no change of the configuration, and raises no alert.
+        // Record the time, which raises an alert, only if the timeline is unchanged. A new timeline means a promotion,
+        // not a change to the synchronous replication settings.
         if server.timeline == proof.timeline {
             fact[VOIDED_KEY] = seen.0.into();
         }
@@ -237,7 +242,8 @@ pub fn void_contradicted_proof(fact: &mut Value, host: &HostName, answer: &Value
     is_contradicted
 }
 
-/// When a sample last voided a proof among these facts, unless a run has established another one since.
+/// Returns when a stored proof of synchronous replication was last invalidated, or `None` if a run has since stored a
+/// new proof.
 pub fn voided_proof_time(facts: &BTreeMap<String, Value>) -> Option<Moment> {
     let voided =
         facts.values().filter_map(|fact| Some((fact.get(VOIDED_KEY)?.as_u64()?, fact.get("timeline")?.as_u64()?)));
@@ -253,16 +259,16 @@ mod tests {
     use super::*;
 
     fn primary(setting: &str, changes: Value) -> Value {
-        let mut answer =
+        let mut data =
             json!({ "role": "primary", "system": "7", "timeline": 2, "synchronous": setting, "taken_ms": 20 });
-        changes.as_object().expect("fields").iter().for_each(|(key, value)| answer[key] = value.clone());
-        answer
+        changes.as_object().expect("fields").iter().for_each(|(key, value)| data[key] = value.clone());
+        data
     }
 
     #[test]
-    fn proof_is_voided_unless_commits_wait_for_each_standby() {
+    fn sync_replication_proof_is_invalidated_when_standby_becomes_optional() {
         let host = HostName::new("pg1").expect("a name");
-        for (answer, is_voided) in [
+        for (data, is_voided) in [
             (primary(r#"2 ("pg2", "pg3")"#, json!({})), false),
             (primary("ANY 2 (PG2, pg3)", json!({})), false),
             (primary("", json!({})), true),
@@ -277,15 +283,15 @@ mod tests {
         ] {
             let mut fact =
                 json!({ "host": "pg1", "system": "7", "timeline": 2, "standbys": ["pg2", "pg3"], "taken_ms": 10 });
-            assert_eq!(void_contradicted_proof(&mut fact, &host, &answer, Moment(5)), is_voided, "{answer}");
+            assert_eq!(void_contradicted_proof(&mut fact, &host, &data, Moment(5)), is_voided, "{data}");
             assert_eq!(valid_proof(&fact).is_none(), is_voided);
-            let raises_alert = is_voided && answer["timeline"] == 2;
+            let raises_alert = is_voided && data["timeline"] == 2;
             assert_eq!(voided_proof_time(&[("waited".to_owned(), fact)].into()), raises_alert.then_some(Moment(5)));
         }
     }
 
     #[test]
-    fn commits_are_blocked_without_enough_streaming_standbys() {
+    fn commits_are_blocked_without_enough_synchronous_standbys() {
         let one = json!({ "standbys": [{ "name": "pg2", "state": "streaming", "sync": "sync" }] });
         assert_eq!(blocked_commits(&primary("", json!({}))), None);
         assert_eq!(blocked_commits(&primary("pg2, pg3", one.clone())), None);

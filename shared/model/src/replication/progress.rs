@@ -1,4 +1,4 @@
-//! What a series of samples shows and a single one cannot: since when a standby has been interrupted or behind.
+//! Tracks across samples how long a standby has been disconnected or lagging.
 
 use std::collections::BTreeMap;
 
@@ -6,28 +6,29 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{ReplicationRole, ReplicationState, ReplicationStatus};
-use crate::time::{Moment, Span};
+use crate::time::{Moment, TimeSpan};
 
-/// The leader's notes on a sample. They are stored with it, because the leader is often lost together with the primary.
+/// How long a standby has been disconnected or lagging, derived by the Raft leader from successive replication samples.
+/// It is stored with the sample, because the leader often fails together with the primary.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReplicationProgress {
-    /// The host had the primary role.
+    /// Whether the host was the primary when it was sampled.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub primary: bool,
     /// The standby has not been seen replicating since this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interrupted_since: Option<Moment>,
-    /// When the primary had `awaited_positions`.
+    /// The time at which the primary was seen at the log positions in `awaited_positions`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behind_since: Option<Moment>,
     /// Positions of the primary that the standby has not reached yet.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub awaited_positions: BTreeMap<String, u64>,
-    /// How long the standby has taken to reach the positions before these. Without it, the lag of a standby that is
-    /// constantly behind would start from zero each time.
+    /// How long the standby took to reach the previous set of `awaited_positions`. Without this value, the lag of a
+    /// standby that is always behind would keep resetting to zero.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub previous_lag: Option<Span>,
+    pub previous_lag: Option<TimeSpan>,
 }
 
 impl ReplicationProgress {
@@ -39,8 +40,8 @@ impl ReplicationProgress {
         *self == Self::default()
     }
 
-    /// The notes on a standby's next sample, which arrived at `now`. These notes are from `seen`. `primary` is the
-    /// primary's last status and its time.
+    /// Returns the updated progress after the standby's status `standby` arrived at `now`. `seen` is the time of the
+    /// previous sample. `primary` is the primary's last known status and the time of that status.
     pub fn advance(
         &self,
         seen: Moment,
@@ -53,7 +54,8 @@ impl ReplicationProgress {
         match primary {
             _ if standby.is_behind(&self.awaited_positions) => Self { interrupted_since, ..self.clone() },
             Some((primary, primary_seen)) if standby.is_behind(&primary.positions) => {
-                // A standby that was down has no samples. It may lack everything that the primary wrote meanwhile.
+                // A standby that was down produced no samples, so assume that it lacks everything that the primary
+                // wrote since the standby was last seen.
                 let unobserved = (!is_replicating).then(|| primary_seen.since(seen));
                 Self {
                     primary: false,
@@ -69,7 +71,7 @@ impl ReplicationProgress {
 }
 
 impl ReplicationStatus {
-    /// Whether this standby reports a lower position in any of these streams.
+    /// Whether this standby's replication position is lower than the given position for any replication stream.
     pub fn is_behind(&self, positions: &BTreeMap<String, u64>) -> bool {
         positions.iter().any(|(stream, position)| self.positions.get(stream).is_some_and(|own| own < position))
     }

@@ -1,38 +1,42 @@
-//! Chooses how the answers of a sample become a replication status.
+//! Selects how the result of a monitoring query is converted to a replication status, depending on the replication
+//! technology.
 
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::{ReplicationStatus, STATUS_KEY, StatusExpressions, availability_group, postgresql};
-use crate::{group::Sample, ids::HostName};
+use super::{ReplicationStatus, ReplicationStatusExpressions, STATUS_KEY, availability_group, postgresql};
+use crate::{group::HostSampleDefinition, ids::HostName};
 
 /// The replication technology that a sample describes.
 #[derive(Debug, Clone, PartialEq)]
-pub enum ReplicationSource {
+pub enum ReplicationStatusSource {
     PostgreSql,
     AvailabilityGroup,
     /// The action reports the status itself, under [`STATUS_KEY`].
     Reported {
-        /// False for logical replication, where both sides always accept writes.
+        /// Whether the reported role shows which server is primary. False for logical replication, where publisher and
+        /// subscriber both accept writes.
         identifies_primary: bool,
     },
-    Expressions(Box<StatusExpressions>),
+    Expressions(Box<ReplicationStatusExpressions>),
 }
 
-impl ReplicationSource {
-    /// `None` if the sample says nothing about replication.
-    pub fn of(sample: &Sample) -> Option<Self> {
-        // The sampled database does not move with the group's role.
+impl ReplicationStatusSource {
+    /// Returns the sample's replication source, or `None` if it is not a replication sample.
+    pub fn of(sample: &HostSampleDefinition) -> Option<Self> {
+        // `primary: false` declares that the sampled database does not follow the group's primary role, so it is not a
+        // replication sample.
         if sample.primary.as_deref().is_some_and(|primary| primary.trim() == "false") {
             return None;
         }
-        if let Some(expressions) = StatusExpressions::of(sample) {
+        if let Some(expressions) = ReplicationStatusExpressions::of(sample) {
             return Some(Self::Expressions(Box::new(expressions)));
         }
-        Self::of_action(sample.question()?.0)
+        Self::of_action(sample.action_and_params()?.0)
     }
 
-    /// The source for an action whose answers need no expressions.
+    /// Returns the replication source for a built-in action whose result Baton can interpret without user-defined
+    /// expressions.
     pub fn of_action(action: &str) -> Option<Self> {
         match action {
             "pg.state" => Some(Self::PostgreSql),
@@ -43,7 +47,8 @@ impl ReplicationSource {
         }
     }
 
-    /// Whether two members with the primary role are a split brain.
+    /// Whether this replication technology allows only one primary, so that two members reporting that role indicate a
+    /// split brain.
     pub fn identifies_primary(&self) -> bool {
         !matches!(self, Self::Reported { identifies_primary: false })
     }
@@ -53,33 +58,34 @@ impl ReplicationSource {
         matches!(self, Self::Reported { .. } | Self::Expressions(_))
     }
 
-    /// The status in one answer of `host`. `primary` is the primary's last answer in that role, if `host` is another
-    /// host. `None` if the answer has no status, as with an older agent.
-    pub fn read(&self, host: &HostName, answer: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
+    /// Parses the replication status from `data`, a sample result of `host`. For a standby, `primary` is the last
+    /// sample in which the primary reported itself as primary. Returns `None` if the result contains no status, as with
+    /// an older agent.
+    pub fn read(&self, host: &HostName, data: &Value, primary: Option<&Value>) -> Option<ReplicationStatus> {
         match self {
-            Self::PostgreSql => postgresql::read(host, answer, primary),
-            Self::AvailabilityGroup => availability_group::read(answer, primary),
-            Self::Reported { .. } => ReplicationStatus::deserialize(answer.get(STATUS_KEY)?).ok(),
-            Self::Expressions(expressions) => Some(expressions.read(answer)),
+            Self::PostgreSql => postgresql::parse_status(host, data, primary),
+            Self::AvailabilityGroup => availability_group::parse_status(data, primary),
+            Self::Reported { .. } => ReplicationStatus::deserialize(data.get(STATUS_KEY)?).ok(),
+            Self::Expressions(expressions) => Some(expressions.read(data)),
         }
     }
 
-    /// Why commits on this primary wait for a standby that is not there.
-    pub(super) fn blocked_commits(&self, answer: &Value) -> Option<String> {
-        matches!(self, Self::PostgreSql).then(|| postgresql::blocked_commits(answer)).flatten()
+    /// Why commits on this primary are blocked by a missing synchronous standby.
+    pub(super) fn blocked_commits(&self, data: &Value) -> Option<String> {
+        matches!(self, Self::PostgreSql).then(|| postgresql::blocked_commits(data)).flatten()
     }
 
-    /// Whether the server, running or not, has a history of its own that the primary does not share.
-    pub(super) fn has_diverged(&self, answer: &Value, primary: &Value) -> bool {
+    /// Whether the server, running or not, has diverged from the primary.
+    pub(super) fn has_diverged(&self, data: &Value, primary: &Value) -> bool {
         match self {
-            Self::PostgreSql => postgresql::has_own_history(answer, primary),
-            Self::AvailabilityGroup => availability_group::has_diverged(answer, primary),
+            Self::PostgreSql => postgresql::has_diverged(data, primary),
+            Self::AvailabilityGroup => availability_group::has_diverged(data, primary),
             Self::Reported { .. } | Self::Expressions(_) => false,
         }
     }
 
     /// Why this primary could not serve as a standby after a switchover.
-    pub(super) fn cannot_follow(&self, answer: &Value) -> Option<String> {
-        matches!(self, Self::PostgreSql).then(|| postgresql::cannot_follow(answer)).flatten()
+    pub(super) fn cannot_follow(&self, data: &Value) -> Option<String> {
+        matches!(self, Self::PostgreSql).then(|| postgresql::cannot_follow(data)).flatten()
     }
 }

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::time::Span;
+use crate::time::TimeSpan;
 
 /// The key under which a built-in action puts a [`ReplicationStatus`] into its result.
 pub const STATUS_KEY: &str = "replication";
 
-/// What a server reports about its own replication. Comparing it with the primary's is the job of the assessment.
+/// The replication status that a database server reports about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReplicationStatus {
@@ -17,33 +17,34 @@ pub struct ReplicationStatus {
     /// The server that a standby replicates from, as the technology names it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upstream: Option<String>,
-    /// Only meaningful for a standby.
+    /// The standby's replication state. It has no meaning for a primary.
     pub state: ReplicationState,
-    /// Why the role or state is not the healthy one, with the remedy if there is a standard one. No full stop.
+    /// Why the role or state is unhealthy, with the standard remedy if there is one. No trailing period.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<ReplicationMode>,
-    /// By replication stream, for example by database: the position that a primary has written or a standby has
-    /// applied. A healthy standby must reach any position of its primary within seconds, without further writes.
+    /// The log position of each replication stream, such as a database: written on a primary, applied on a standby. A
+    /// healthy standby must reach its primary's position within seconds, even if there are no further writes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub positions: BTreeMap<String, u64>,
     /// The age of the newest data on a standby. It may keep growing while the primary is down.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub lag: Option<Span>,
+    pub lag: Option<TimeSpan>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_bytes: Option<u64>,
     /// The server's own alert threshold for `lag`. A sample's `max_lag` takes precedence.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_lag: Option<Span>,
-    /// What this server replicates, such as `table public.orders`. A standby must have all objects of its primary.
+    pub max_lag: Option<TimeSpan>,
+    /// The objects that this server replicates, such as `table public.orders`. A standby must have all objects of its
+    /// primary.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub objects: BTreeSet<String>,
-    /// Data that a move would leave behind, such as `table fdb.public.audit`. On either side, it makes the standby
-    /// not ready.
+    /// Database objects that are not replicated and would be missing after a switchover, such as `table
+    /// fdb.public.audit`. Any entry, on the primary or the standby, makes the standby not ready for promotion.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_replicated: Vec<String>,
-    /// Side effects of a move that do not prevent it. Plans and `baton status GROUP` show them.
+    /// Side effects of a role transfer that do not block it. Shown in plans and `baton status GROUP`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -54,8 +55,8 @@ pub enum ReplicationRole {
     /// Accepts writes as the source of replication. Two members with this role are a split brain.
     Primary,
     Standby,
-    /// Accepts writes outside replication, for example a copy that was recovered by hand. On the group's recorded
-    /// primary this counts as `Primary`.
+    /// The server accepts writes but takes no part in replication, for example a copy that was recovered manually. If
+    /// it is the group's recorded primary, this counts as `Primary`.
     Standalone,
     /// The server is certainly not running.
     Down,

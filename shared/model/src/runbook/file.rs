@@ -1,4 +1,4 @@
-//! How a runbook is written: the types behind its JSON Schema. Steps' actions are added by [`crate::schema`].
+//! The runbook file format: the types behind its JSON Schema. [`crate::schema`] adds the step actions.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::Input;
+use super::RunbookInput;
 use crate::{
     ids::RunbookName,
-    plan::{Kind, OnFailure, Unreachable},
-    time::Span,
+    plan::{RunbookKind, StepFailurePolicy, UnreachableHostPolicy},
+    time::TimeSpan,
 };
 
 /// A runbook file.
@@ -22,42 +22,43 @@ pub(crate) struct RunbookFile {
     pub(crate) runbook: RunbookName,
     #[serde(default)]
     pub(crate) description: String,
-    /// `forced` must be written; without it: planned where the role is transferred, else maintenance.
+    /// The runbook kind. `forced` must be set explicitly. Default: planned if the runbook transfers the role, otherwise
+    /// maintenance.
     #[serde(default)]
-    pub(crate) kind: Option<Kind>,
-    /// What the operator is asked for.
+    pub(crate) kind: Option<RunbookKind>,
+    /// Inputs that the operator provides when starting a run.
     #[serde(default)]
-    pub(crate) inputs: BTreeMap<String, Input>,
+    pub(crate) inputs: BTreeMap<String, RunbookInput>,
     /// Defaults that the group's variables override.
     #[serde(default)]
     pub(crate) vars: BTreeMap<String, Value>,
-    /// The group's maintenance window that a run must begin in.
+    /// The maintenance window in which a run must start.
     #[serde(default)]
     pub(crate) window: Option<String>,
-    /// The default of `on_failure` for the steps, without the prechecks.
+    /// The default `on_failure` for steps. Does not apply to prechecks.
     #[serde(default)]
     #[expect(dead_code, reason = "known to the schema; put into the steps as they are read")]
     on_failure: Option<DefaultOnFailure>,
-    /// How Baton checks whether the runbook could run.
+    /// Settings for the periodic readiness check of this runbook.
     #[serde(default)]
-    pub(crate) ready: ReadyFile,
-    /// Rules for the member that becomes the target.
-    #[serde(default)]
-    #[expect(dead_code, reason = "known to the schema; read rule by rule")]
-    target: Vec<RuleFile>,
-    /// Rules for the whole request.
+    pub(crate) ready: RunbookReadinessSettings,
+    /// Eligibility rules for the new primary.
     #[serde(default)]
     #[expect(dead_code, reason = "known to the schema; read rule by rule")]
-    require: Vec<RuleFile>,
-    /// By action: parameters that its steps need not repeat.
+    target: Vec<RunbookPreconditionSpec>,
+    /// Preconditions for the run as a whole.
+    #[serde(default)]
+    #[expect(dead_code, reason = "known to the schema; read rule by rule")]
+    require: Vec<RunbookPreconditionSpec>,
+    /// Default parameters for each action, applied to all steps that use it.
     #[serde(default)]
     #[expect(dead_code, reason = "known to the schema; put into the steps before they are read")]
     defaults: BTreeMap<String, Value>,
-    /// They come first and change nothing.
+    /// Read-only checks that run before the steps.
     #[serde(default)]
     #[expect(dead_code, reason = "known to the schema; read step by step")]
     prechecks: Vec<Value>,
-    /// What is done, in order.
+    /// The steps to run, in order.
     #[serde(default)]
     #[expect(dead_code, reason = "known to the schema; read step by step")]
     steps: Vec<Value>,
@@ -70,63 +71,64 @@ enum DefaultOnFailure {
     Rollback,
 }
 
-/// How Baton checks whether a runbook could run.
+/// Settings for the periodic readiness check of a runbook.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "RunbookReady")]
-pub(crate) struct ReadyFile {
+pub(crate) struct RunbookReadinessSettings {
     /// Inputs by name. If a required one is missing here, the runbook is not checked.
     #[serde(default)]
     pub(crate) inputs: BTreeMap<String, Value>,
 }
 
-/// What a step takes beside its work.
+/// Options that a step accepts in addition to its action.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "StepOptions")]
-pub(crate) struct StepFile {
-    /// How many hosts do it at once. Without it: all.
+pub(crate) struct StepOptions {
+    /// The maximum number of hosts that run the step concurrently. Default: all.
     #[serde(default)]
     #[schemars(range(min = 1, max = 10000))]
     pub(crate) parallel: Option<u32>,
     /// What to do if a host's agent is unreachable.
     #[serde(default)]
-    pub(crate) unreachable: Option<Unreachable>,
-    /// How long a task of it may take.
+    pub(crate) unreachable: Option<UnreachableHostPolicy>,
+    /// The timeout of each task of the step.
     #[serde(default)]
-    pub(crate) timeout: Option<Span>,
-    /// Attempts in all, or attempts and the delay between them.
+    pub(crate) timeout: Option<TimeSpan>,
+    /// The total number of attempts, optionally with the delay between them.
     #[serde(default)]
-    pub(crate) retry: Option<RetryFile>,
-    /// What a failure does to the run.
+    pub(crate) retry: Option<RetrySpec>,
+    /// How the run reacts if the step fails.
     #[serde(default)]
-    pub(crate) on_failure: Option<OnFailure>,
+    pub(crate) on_failure: Option<StepFailurePolicy>,
     /// Later steps see the result under this name.
     #[serde(default)]
     pub(crate) register: Option<String>,
-    /// The group keeps the result under `facts.NAME`.
+    /// Stores the result in the group as `facts.NAME`.
     #[serde(default)]
     pub(crate) keep: Option<String>,
-    /// The group's maintenance window that this step must begin in.
+    /// The maintenance window in which this step must start.
     #[serde(default)]
     pub(crate) window: Option<String>,
-    /// The name under which an operator can override the step for one run. It goes with
-    /// `coordinators.unreachable` and with `refuse`.
+    /// The name by which an operator can override the step for one run. Only valid with `coordinators.unreachable` or
+    /// `refuse`.
     #[serde(default)]
     pub(crate) guard: Option<String>,
-    /// `later`: the precheck holds only once the runbook is needed. So it does not count when Baton checks whether the
-    /// runbook could run. Without it, or with `now`, it does.
+    /// `later` excludes the precheck from readiness checks, because it only passes when the runbook is actually needed.
+    /// Default: `now`.
     #[serde(default)]
-    pub(crate) holds: Option<Holds>,
-    /// An earlier step provides what this one needs, so the run may start although this step's dry run fails.
+    pub(crate) holds: Option<PrecheckTiming>,
+    /// The step depends on changes made by earlier steps, so the run may start even if this step's dry run fails.
     #[serde(default)]
     pub(crate) depends_on_earlier_steps: bool,
 }
 
-/// When a precheck holds.
+/// When a precheck is expected to pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Holds {
+#[schemars(rename = "Holds")]
+pub(crate) enum PrecheckTiming {
     Now,
     Later,
 }
@@ -134,85 +136,87 @@ pub(crate) enum Holds {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(rename = "Retry")]
-pub(crate) enum RetryFile {
+pub(crate) enum RetrySpec {
     Attempts(#[schemars(range(min = 1, max = 100))] u32),
-    Spaced(SpacedRetry),
+    Spaced(RetryWithDelay),
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SpacedRetry {
-    /// Attempts in all; 1 means none beyond the first.
+#[schemars(rename = "SpacedRetry")]
+pub(crate) struct RetryWithDelay {
+    /// The total number of attempts; 1 means no retries.
     #[schemars(range(min = 1, max = 100))]
     pub(crate) attempts: u32,
     #[serde(default = "delay")]
-    pub(crate) delay: Span,
+    pub(crate) delay: TimeSpan,
 }
 
-fn delay() -> Span {
+fn delay() -> TimeSpan {
     RETRY_DELAY
 }
 
-/// The time between two attempts, if the step does not say.
-pub(crate) const RETRY_DELAY: Span = Span::from_secs(5);
+/// The default delay between attempts.
+pub(crate) const RETRY_DELAY: TimeSpan = TimeSpan::from_secs(5);
 
-/// A rule that a request must meet.
+/// A precondition for starting a run.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Rule")]
-pub(crate) struct RuleFile {
+pub(crate) struct RunbookPreconditionSpec {
     /// An expression that must be true.
     pub(crate) expect: String,
-    /// What is said where it is not; may hold ${…}.
+    /// The error message if the expression is false; may contain ${…}.
     pub(crate) because: String,
-    /// Under this name an operator can override it for one run; without it never.
+    /// The name by which an operator can override the rule for one run. Without a name it cannot be overridden.
     #[serde(default)]
     pub(crate) guard: Option<String>,
 }
 
-/// `role.transfer`.
+/// Parameters of `role.transfer`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TransferFile {
-    /// The old primary is out of step and must rejoin before the role can move again. Without it: true where the runbook is forced.
+pub(crate) struct RoleTransferParams {
+    /// Marks the old primary as detached, so it must rejoin before the next role transfer. Default: true for forced
+    /// runbooks.
     #[serde(default)]
     pub(crate) detach_old: Option<bool>,
-    /// Why the old primary is out of step afterwards: shown until it has rejoined.
+    /// The reason for detaching the old primary, shown until it rejoins.
     #[serde(default)]
     pub(crate) because: Option<String>,
 }
 
-/// `role.rejoined`.
+/// Parameters of `role.rejoined`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RejoinedFile {
-    /// The member that is a good standby again.
+pub(crate) struct RoleRejoinedParams {
+    /// The member that is a healthy standby again.
     pub(crate) member: String,
 }
 
-/// `role.detached`.
+/// Parameters of `role.detached`.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct DetachedFile {
-    /// The member that is out of step until it has rejoined.
+pub(crate) struct RoleDetachedParams {
+    /// The member to mark as detached until it rejoins.
     pub(crate) member: String,
-    /// Why: shown until then.
+    /// The reason, shown until the member rejoins.
     pub(crate) because: String,
 }
 
-/// `automatic.rearm`.
+/// Parameters of `automatic.rearm`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RearmFile {}
+pub(crate) struct RearmFailoverParams {}
 
-/// `coordinators.unreachable`.
+/// Parameters of `coordinators.unreachable`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Unreached {
-    /// HOST:PORT, for each host of `on` where there are any.
+pub struct UnreachableCheckParams {
+    /// The HOST:PORT endpoints to try, evaluated for each host of `on` if given.
     #[schemars(length(min = 1))]
     pub tcp: Vec<String>,
-    /// How many coordinators must have tried.
+    /// The minimum number of coordinators that must have tried to connect.
     #[serde(default = "two")]
     #[schemars(range(min = 1, max = 32))]
     pub from: u32,

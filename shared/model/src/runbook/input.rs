@@ -1,4 +1,4 @@
-//! What a runbook asks of the operator who starts it.
+//! Runbook inputs, which the operator provides when starting a run.
 
 use std::net::Ipv6Addr;
 
@@ -8,27 +8,29 @@ use serde_json::Value;
 
 use crate::ids::MemberName;
 
-/// One input; `input.NAME` in expressions.
+/// A runbook input, available in expressions as `input.NAME`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Input {
+#[schemars(rename = "Input")]
+pub struct RunbookInput {
     #[serde(default, rename = "type")]
-    pub kind: InputType,
-    /// The run is refused without it.
+    pub kind: RunbookInputType,
+    /// Whether the input must be provided to start a run.
     #[serde(default)]
     pub required: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<Value>,
     #[serde(default)]
     pub description: String,
-    /// What `type: choice` allows.
+    /// The allowed values for `type: choice`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub choices: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum InputType {
+#[schemars(rename = "InputType")]
+pub enum RunbookInputType {
     #[default]
     String,
     Integer,
@@ -37,52 +39,56 @@ pub enum InputType {
     List,
     /// One of `choices`.
     Choice,
-    /// A member of the group, by its name. Expressions see the same fields of it as of `old`.
+    /// The name of a group member. In expressions it has the same fields as `old`.
     Member,
 }
 
-impl Input {
-    /// Checks a value of the right JSON type; says what is wrong with another.
+impl RunbookInput {
+    /// Checks that a JSON value matches the input's type.
     pub fn check(&self, value: &Value) -> Result<(), String> {
-        let right = match self.kind {
-            InputType::String => value.is_string(),
-            InputType::Integer => value.is_i64() || value.is_u64(),
-            InputType::Boolean => value.is_boolean(),
-            InputType::List => value.as_array().is_some_and(|items| items.iter().all(Value::is_string)),
-            InputType::Choice => value.as_str().is_some_and(|choice| self.choices.iter().any(|known| known == choice)),
-            InputType::Member => value.as_str().is_some_and(|name| MemberName::new(name).is_ok()),
+        let is_valid = match self.kind {
+            RunbookInputType::String => value.is_string(),
+            RunbookInputType::Integer => value.is_i64() || value.is_u64(),
+            RunbookInputType::Boolean => value.is_boolean(),
+            RunbookInputType::List => value.as_array().is_some_and(|items| items.iter().all(Value::is_string)),
+            RunbookInputType::Choice => {
+                value.as_str().is_some_and(|choice| self.choices.iter().any(|known| known == choice))
+            }
+            RunbookInputType::Member => value.as_str().is_some_and(|name| MemberName::new(name).is_ok()),
         };
-        if right { Ok(()) } else { Err(format!("{value} is not {}", self.expected())) }
+        if is_valid { Ok(()) } else { Err(format!("{value} is not {}", self.expected())) }
     }
 
-    /// Reads what an operator typed (`-i NAME=VALUE`).
-    pub fn read(&self, text: &str) -> Result<Value, String> {
+    /// Parses a command-line value (`-i NAME=VALUE`).
+    pub fn parse_value(&self, text: &str) -> Result<Value, String> {
         let wrong = || format!("{text:?} is not {}", self.expected());
         let value = match self.kind {
-            InputType::String | InputType::Choice | InputType::Member => Value::from(text),
-            InputType::Integer => Value::from(text.trim().parse::<i64>().map_err(|_| wrong())?),
-            InputType::Boolean => Value::from(text.trim().to_ascii_lowercase().parse::<bool>().map_err(|_| wrong())?),
-            InputType::List => list(text),
+            RunbookInputType::String | RunbookInputType::Choice | RunbookInputType::Member => Value::from(text),
+            RunbookInputType::Integer => Value::from(text.trim().parse::<i64>().map_err(|_| wrong())?),
+            RunbookInputType::Boolean => {
+                Value::from(text.trim().to_ascii_lowercase().parse::<bool>().map_err(|_| wrong())?)
+            }
+            RunbookInputType::List => parse_list(text),
         };
         self.check(&value).map_err(|_| wrong())?;
         Ok(value)
     }
 
-    /// `one of full, data`.
+    /// Describes the expected value, such as `one of full, data`.
     pub fn expected(&self) -> String {
         match self.kind {
-            InputType::String => "text".to_owned(),
-            InputType::Integer => "a whole number".to_owned(),
-            InputType::Boolean => "true or false".to_owned(),
-            InputType::List => "a list of texts".to_owned(),
-            InputType::Choice => format!("one of {}", self.choices.join(", ")),
-            InputType::Member => "the name of a member".to_owned(),
+            RunbookInputType::String => "a string".to_owned(),
+            RunbookInputType::Integer => "an integer".to_owned(),
+            RunbookInputType::Boolean => "true or false".to_owned(),
+            RunbookInputType::List => "a list of strings".to_owned(),
+            RunbookInputType::Choice => format!("one of {}", self.choices.join(", ")),
+            RunbookInputType::Member => "the name of a member".to_owned(),
         }
     }
 }
 
-/// `a, b`, or `["a","b"]` as plans show it. Shells may take the quotes out of that, which leaves `[a,b]`.
-fn list(text: &str) -> Value {
+/// Parses `a, b`, or `["a","b"]` as shown in plans. Also accepts `[a,b]`, because shells may strip the quotes.
+fn parse_list(text: &str) -> Value {
     if let Ok(Value::Array(items)) = serde_json::from_str(text) {
         return Value::Array(items);
     }
@@ -99,25 +105,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn true_and_false_are_read_however_they_are_typed() {
-        let input: Input = serde_json::from_value(json!({ "type": "boolean" })).expect("an input");
+    fn boolean_input_ignores_case_and_whitespace() {
+        let input: RunbookInput = serde_json::from_value(json!({ "type": "boolean" })).expect("an input");
         for (text, value) in [("true", true), ("True", true), (" FALSE ", false)] {
-            assert_eq!(input.read(text), Ok(json!(value)), "{text}");
+            assert_eq!(input.parse_value(text), Ok(json!(value)), "{text}");
         }
-        assert_eq!(input.read("yes"), Err("\"yes\" is not true or false".to_owned()));
+        assert_eq!(input.parse_value("yes"), Err("\"yes\" is not true or false".to_owned()));
     }
 
     #[test]
-    fn a_list_is_read_as_people_type_it_and_as_plans_show_it() {
-        let input: Input = serde_json::from_value(json!({ "type": "list" })).expect("an input");
+    fn list_input_accepts_comma_separated_and_json_forms() {
+        let input: RunbookInput = serde_json::from_value(json!({ "type": "list" })).expect("an input");
         for text in ["a,b", " a , b,", r#"["a","b"]"#, r#" [ "a", "b" ] "#] {
-            assert_eq!(input.read(text), Ok(json!(["a", "b"])), "{text}");
+            assert_eq!(input.parse_value(text), Ok(json!(["a", "b"])), "{text}");
         }
-        assert_eq!(input.read(r#"["a,b"]"#), Ok(json!(["a,b"])), "an item may have a comma");
-        assert_eq!(input.read("[a],b"), Ok(json!(["[a]", "b"])), "no JSON");
-        assert_eq!(input.read("[a,b]"), Ok(json!(["a", "b"])), "a shell has taken the quotes");
-        assert_eq!(input.read("[::1]"), Ok(json!(["[::1]"])), "an address");
-        assert_eq!(input.read(""), Ok(json!([])));
-        assert!(input.read("[1, 2]").is_err(), "no texts");
+        assert_eq!(input.parse_value(r#"["a,b"]"#), Ok(json!(["a,b"])), "an item may have a comma");
+        assert_eq!(input.parse_value("[a],b"), Ok(json!(["[a]", "b"])), "no JSON");
+        assert_eq!(input.parse_value("[a,b]"), Ok(json!(["a", "b"])), "a shell has taken the quotes");
+        assert_eq!(input.parse_value("[::1]"), Ok(json!(["[::1]"])), "an address");
+        assert_eq!(input.parse_value(""), Ok(json!([])));
+        assert!(input.parse_value("[1, 2]").is_err(), "items must be strings");
     }
 }

@@ -1,31 +1,31 @@
-//! A group as it is shown: its members and their hosts, what is watched there, and what keeps the role from moving.
+//! The status view of a group: its members, hosts and components, and any restrictions on role transfers.
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{HistoryLine, RunSummary};
+use super::{ChangeHistoryEntry, RunSummary};
 use crate::{
-    assignment::Health,
-    author::Author,
-    ended_run::Ends,
-    group::Objective,
+    alert::Alert,
+    assignment::ComponentHealth,
+    author::ChangeAuthor,
+    config_drift::ConfigDrift,
+    ended_run::RunResultCounts,
+    group::RecoveryObjective,
     ids::{ComponentName, Epoch, GroupName, HostName, HostRole, MemberName, RunId, RunbookName, SampleName},
-    likeness::Differences,
-    matter::Matter,
     outage::Outage,
-    plan::Kind,
-    readiness::Readiness,
-    replication::MemberReplication,
-    time::{Moment, Span},
+    plan::RunbookKind,
+    readiness::RunbookReadiness,
+    replication::MemberReplicationStatus,
+    time::{Moment, TimeSpan},
 };
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GroupView {
     pub name: GroupName,
     pub description: String,
-    /// The product whose runbooks it uses, as its file says.
+    /// The product whose runbooks the group uses, from the group file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub product: Option<String>,
     pub primary: MemberName,
@@ -33,39 +33,43 @@ pub struct GroupView {
     pub primary_since: Moment,
     pub revision: u64,
     pub members: Vec<MemberView>,
-    /// Hosts of no member, by what they are to the group.
+    /// Hosts that belong to no member, by shared role.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub roles: BTreeMap<HostRole, Vec<HostView>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_run: Option<RunSummary>,
-    /// The last run, if it was aborted and what it left done or undone is not settled.
+    /// The last run, if it was aborted and its partial changes are unresolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<RunSummary>,
-    /// The last run that undid itself, until a run succeeds or an operator acknowledges it.
+    /// The last automatic rollback. Cleared when a run succeeds or an operator acknowledges it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rollback: Option<Rollback>,
+    pub rollback: Option<RollbackRecord>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_hosts: Vec<SkippedHostView>,
-    /// When a sample showed that synchronous replication, which a run had turned on, was off.
+    /// The time at which a replication sample showed that synchronous replication was off, although a run had enabled
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synchronous_off_since: Option<Moment>,
     pub runbooks: Vec<RunbookView>,
-    /// What keeps the role from moving freely: a detached member, a failover that nobody has looked into. Empty when all is well.
+    /// Restrictions on role transfers, such as a detached member or an unreviewed failover. Empty for a healthy group.
     pub limits: Vec<String>,
-    /// What an operator should look at although nothing is limited: samples that have become old, a failover that nothing
-    /// fences, or that is on and could not act.
+    /// Problems that do not restrict role transfers: stale samples, or automatic failover that lacks fencing or could
+    /// not run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// Exclusive components that run where the role is not. They stand above everything else.
+    /// Components that must run only on the primary but are running on another member (split brain). This is the
+    /// group's most severe problem.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dual_active: Vec<String>,
-    /// Somebody else has moved the role, or a second member holds it: the group's samples have said so twice in a row.
+    /// Set if two consecutive samples show a role change made outside Baton, or a second primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drift: Option<DriftView>,
-    /// When the cluster began anew, if nobody has confirmed the primary since. Until then nothing of the group moves.
+    pub drift: Option<RoleDriftView>,
+    /// The time at which the cluster went through disaster recovery, if no operator has confirmed the group's primary
+    /// since. The group is blocked until the primary is confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsettled: Option<Moment>,
-    /// Evidence from a host that the recorded state is outdated. The group is unsettled then.
+    /// Evidence from a host that the coordinators' record of the group is outdated. While it is set, the group's
+    /// primary counts as unconfirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disputed: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -73,73 +77,73 @@ pub struct GroupView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseView>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub automatic: Option<AutomaticView>,
-    /// What agents did by themselves, the latest last.
+    pub automatic: Option<AutoFailoverView>,
+    /// Corrective actions that agents took without being instructed by a coordinator, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub alerts: Vec<AlertView>,
-    /// What operators did to the group beside its runs, and why: the latest last.
+    pub alerts: Vec<AgentInterventionView>,
+    /// Operator actions on the group other than runs, with their reasons, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub record: Vec<HistoryLine>,
-    /// Hosts that differ from the primary's, in what the group compares.
+    pub record: Vec<ChangeHistoryEntry>,
+    /// Hosts whose configuration has drifted from the primary's.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub alike: Vec<LikenessView>,
-    /// What was promised to the group's users.
+    pub alike: Vec<ConfigDriftView>,
+    /// The group's recovery objectives (RTO and RPO).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub objective: Option<Objective>,
-    /// How long nobody was served when the role moved, as it was last measured.
+    pub objective: Option<RecoveryObjective>,
+    /// The last measured downtime of a role transfer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
-    /// By when the role is to move again, where the objective says how often.
+    /// When the next drill is due, if the objective sets a drill interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_due: Option<Moment>,
-    /// A booked run, or one that has missed its time.
+    /// A pending or missed scheduled run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub booking: Option<BookingView>,
-    /// How the runs of each runbook have ended.
+    pub booking: Option<ScheduledRunView>,
+    /// Outcomes of past runs, by runbook.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub ends: BTreeMap<RunbookName, Ends>,
-    /// What needs a person. Filled in if one group was asked for; for all groups it is in [`super::StatusView`].
+    pub ends: BTreeMap<RunbookName, RunResultCounts>,
+    /// The group's alerts. Only set when a single group is requested; otherwise they are in [`super::SystemStatusView`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub matters: Vec<Matter>,
-    /// The coordinator's clock when this was made.
+    pub matters: Vec<Alert>,
+    /// The coordinator's time when this view was generated.
     #[serde(default)]
     pub now: Moment,
 }
 
 impl GroupView {
-    /// Every host of the group once, those of no member too.
+    /// All distinct hosts of the group, including those with shared roles.
     pub fn hosts(&self) -> BTreeMap<&HostName, &HostView> {
         let of_members = self.members.iter().flat_map(|member| &member.hosts);
         of_members.chain(self.roles.values().flatten()).map(|host| (&host.name, host)).collect()
     }
 }
 
-/// A booked run.
+/// A scheduled run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BookingView {
+pub struct ScheduledRunView {
     pub group: GroupName,
     pub runbook: RunbookName,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<MemberName>,
     pub at: Moment,
-    pub by: Author,
+    pub by: ChangeAuthor,
     /// The run is a drill.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
-    /// Why it did not start, and will not.
+    /// Why the run missed its start time. It will not be started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed: Option<String>,
 }
 
-/// Another member than the recorded one says that it is primary.
+/// A member other than the recorded primary reports that it is primary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DriftView {
+pub struct RoleDriftView {
     pub member: MemberName,
     pub since: Moment,
-    /// The recorded one says so too, or nobody knows whose data is newer.
+    /// The recorded primary also reports the primary role, or it is unknown which member has newer data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub both: bool,
-    /// What each side says of itself.
+    /// A description of the role that each member reports for itself.
     pub says: String,
 }
 
@@ -153,36 +157,36 @@ pub struct ComponentView {
     pub exclusive: bool,
     /// None if the leader has no report about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub health: Option<Health>,
-    /// By the host's clock.
+    pub health: Option<ComponentHealth>,
+    /// When the health last changed, by the host's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
-    /// When it was asked last, by the host's clock.
+    /// When the component was last probed, by the host's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Moment>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub what: String,
-    /// Why it is no alert if the component is down.
+    /// Why no alert is raised if the component is down.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expected_down: Option<ExpectedDown>,
+    pub expected_down: Option<ExpectedDownReason>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ExpectedDown {
-    /// Its `alert_when` is false.
+pub enum ExpectedDownReason {
+    /// The component's `alert_when` condition in the group file is false.
     Configured,
-    /// The open run has stopped it, or has yet to start it.
+    /// The run in progress has stopped the component, or has not started it yet.
     ByRun,
 }
 
-/// A run that undid itself after a failed step.
+/// A run that was rolled back automatically after a failed step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Rollback {
+pub struct RollbackRecord {
     pub run: RunId,
     pub runbook: RunbookName,
     pub at: Moment,
-    /// The failure that caused it.
+    /// The step failure that caused the rollback.
     pub cause: String,
 }
 
@@ -192,110 +196,111 @@ pub struct SkippedHostView {
     pub host: HostName,
     pub run: RunId,
     pub since: Moment,
-    /// The names of the steps.
+    /// The names of the steps that were skipped on the host.
     pub steps: Vec<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseView {
-    pub lasts: Span,
-    pub stop_within: Span,
-    /// Each host of the primary, with what was left of its lease at its agent's last report; none if it
-    /// has no lease or is not heard.
-    pub holders: BTreeMap<HostName, Option<Span>>,
+    pub lasts: TimeSpan,
+    pub stop_within: TimeSpan,
+    /// The remaining lease time of each primary host at its agent's last report. `None` if it has no lease or is
+    /// unreachable.
+    pub holders: BTreeMap<HostName, Option<TimeSpan>>,
 }
 
-/// Automatic failover.
+/// The automatic failover status of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AutomaticView {
-    /// off, observe, on; manual only.
+pub struct AutoFailoverView {
+    /// One of: off, observe, on, manual only.
     pub mode: String,
-    /// Why only by hand; what it starts, and when.
+    /// A description of the failover policy: why failover is manual only, or which runbook starts automatically and
+    /// when.
     pub what: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub paused: Option<Author>,
-    /// A failover began by itself. No other one begins until a switchback, or until an operator arms it again.
+    pub paused: Option<ChangeAuthor>,
+    /// Set after an automatic failover. Further ones are blocked until a failback or until an operator re-arms it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub limited: Option<LimitedView>,
+    pub limited: Option<FailoverDisarmedView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub judged: Vec<JudgedView>,
-    /// Components whose failure starts it.
+    pub judged: Vec<FailoverDecisionView>,
+    /// Components whose failure triggers automatic failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watches: Vec<ComponentName>,
-    /// Those of `watches` whose failure alone is enough.
+    /// The watched components for which a failure of any single one triggers failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub watches_any: Vec<ComponentName>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LimitedView {
+pub struct FailoverDisarmedView {
     pub by: RunId,
     pub since: Moment,
     pub why: String,
-    /// Always "off": kept for those who read it.
+    /// Always the string "off". The field is kept only for backward compatibility.
     pub synchronization: String,
-    /// That run is over, and has not moved the role.
+    /// Whether the automatic failover run finished without transferring the primary role.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stayed: bool,
 }
 
-impl LimitedView {
-    /// Why the group does not fail over by itself any more.
-    pub fn told(&self) -> String {
+impl FailoverDisarmedView {
+    /// Explains why automatic failover is disarmed.
+    pub fn describe(&self) -> String {
         let Self { by, why, .. } = self;
-        let what = match self.stayed {
-            true => "a run began by itself and did not move the role",
-            false => "it failed over by itself",
+        let event = match self.stayed {
+            true => "an automatic failover started but did not transfer the role",
+            false => "an automatic failover occurred",
         };
-        format!("{what} ({by}: {why}); none begins any more until it is switched back or armed again")
+        format!("{event} ({by}: {why}); automatic failover is disabled until the group is switched back or re-armed")
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JudgedView {
+pub struct FailoverDecisionView {
     pub at: Moment,
     pub what: String,
 }
 
-impl JudgedView {
-    /// How a verdict begins if the failover was due, and did not come about.
-    pub const COULD_NOT: &str = "should have failed over and could not";
+impl FailoverDecisionView {
+    /// The prefix of the message that is recorded when an automatic failover was needed but could not start.
+    pub const BLOCKED_PREFIX: &str = "should have failed over and could not";
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AlertView {
+pub struct AgentInterventionView {
     pub host: HostName,
-    /// By the host's clock.
+    /// When the intervention happened, by the host's clock.
     pub at: Moment,
     pub what: String,
-    /// It failed, and somebody must look.
+    /// The intervention failed and needs an operator's attention.
     pub failed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunbookView {
     pub name: RunbookName,
-    pub kind: Kind,
+    pub kind: RunbookKind,
     pub description: String,
-    /// It moves the role.
+    /// Whether the runbook transfers the primary role.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub transfers: bool,
-    /// Inputs that have no value unless somebody gives one.
+    /// Inputs without a default value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub asks: Vec<String>,
-    /// When it last moved the role successfully; none if no such run is remembered.
+    /// The last successful role transfer with this runbook, if still in the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub practised: Option<PractisedView>,
-    /// Whether it could run if it were started now; none if that was not checked yet.
+    pub practised: Option<LastTransferView>,
+    /// Whether the runbook could run now; `None` if not checked yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ready: Option<ReadinessView>,
+    pub ready: Option<RunbookReadinessView>,
 }
 
-/// A run that showed that the role can move.
+/// A run that transferred the primary role successfully.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PractisedView {
+pub struct LastTransferView {
     pub run: RunId,
-    /// When it was over.
+    /// When the run finished.
     pub at: Moment,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
@@ -303,14 +308,15 @@ pub struct PractisedView {
     pub outage: Option<Outage>,
 }
 
-/// The result of the last checks of a runbook.
+/// The latest readiness result of a runbook.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReadinessView {
+pub struct RunbookReadinessView {
     #[serde(flatten)]
-    pub readiness: Readiness,
-    /// Since when it has been ready, or not.
+    pub readiness: RunbookReadiness,
+    /// When the result of the runbook's readiness check last changed.
     pub since: Moment,
-    /// Prechecks that do not count: only a disaster makes them true, or a person answers them.
+    /// Prechecks that the periodic runbook readiness check skips, because they pass only during an outage or need an
+    /// operator's confirmation.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
 }
@@ -321,93 +327,93 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<String>,
     pub primary: bool,
-    /// standby, primary, detached, lost.
+    /// One of: standby, primary, detached, lost.
     pub standing: String,
-    /// Why it is no good standby: in the words of the run's step, or of whoever declared it lost.
+    /// Why the member is detached or lost, as stated by the runbook step or the operator.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub because: String,
-    /// Since when it is no good standby.
+    /// When the member became detached or lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Moment>,
-    /// The run that left it detached.
+    /// The run that detached the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<RunId>,
-    /// What to type so that it rejoins, where one of the group's runbooks does that.
+    /// The command that rejoins the member, if one of the group's runbooks can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub way_back: Option<String>,
-    /// The way back moves the role to the member, so the command only shows the plan.
+    /// Whether the rejoin runbook also makes the member primary. If so, the suggested command only shows the plan.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub way_back_moves: bool,
-    /// It is detached, but its hosts say that it follows the primary: somebody else has brought it back.
+    /// The member is detached, but its hosts report replicating from the primary: it was rejoined outside Baton.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows: bool,
     /// `None` if no replication sample covers the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replication: Option<MemberReplication>,
+    pub replication: Option<MemberReplicationStatus>,
     pub hosts: Vec<HostView>,
 }
 
-/// How a host differs from one of the primary, in one of the things that the group compares.
+/// Configuration drift between a host and its counterpart on the primary, for one comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LikenessView {
-    /// As the group calls it.
+pub struct ConfigDriftView {
+    /// The comparison's name in the group file.
     pub name: SampleName,
     pub host: HostName,
-    /// The host that it should be like.
+    /// The host on the primary that this host is compared with.
     pub with: HostName,
-    /// When one of the two last changed in it, as far as the leader knows.
+    /// When the compared data last changed on either host, as observed by the leader.
     pub since: Moment,
     #[serde(flatten)]
-    pub differences: Differences,
-    /// Why it cannot be compared.
+    pub differences: ConfigDrift,
+    /// Why the hosts cannot be compared.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub unknown: String,
-    /// The difference is only shown, and nobody has to act.
+    /// The difference is informational and raises no alert.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_told: bool,
 }
 
-impl LikenessView {
-    /// The differences in words, with at most `names_max` names of each kind.
-    pub fn told(&self, names_max: usize) -> String {
+impl ConfigDriftView {
+    /// Describes the differences, listing at most `names_max` names of each kind.
+    pub fn describe(&self, names_max: usize) -> String {
         match self.unknown.is_empty() {
-            true => self.differences.told(names_max),
+            true => self.differences.describe(names_max),
             false => format!("cannot be compared: {}", self.unknown),
         }
     }
 }
 
-/// How much memory a host has left, and how busy it is.
+/// A host's memory and CPU load.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub struct HostRoom {
+pub struct HostResources {
     pub memory_bytes: u64,
-    /// The memory that programs can still get.
+    /// The memory available to processes.
     pub memory_free_bytes: u64,
     pub processors: u32,
     /// The load average of the last minute.
     pub load: f64,
 }
 
-/// `baton hosts`.
+/// One row of `baton hosts`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct HostView {
     pub name: HostName,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
     pub groups: Vec<GroupName>,
-    /// Coordinators that have a session with its agent now.
+    /// Coordinators that are connected to the host's agent.
     pub reached_by: Vec<String>,
-    /// Coordinators that were asked and have none.
+    /// Coordinators that reported no connection to the host's agent.
     pub not_reached_by: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// When its last session with the leader ended, where it has none now and had one.
+    /// When the agent disconnected from the leader, if it is currently disconnected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away_since: Option<Moment>,
-    /// When the certificate of its agent ends, if the agent is connected and sends it.
+    /// When the agent's certificate expires, if the agent is connected and reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_ends: Option<Moment>,
-    /// As its agent last reported it, if the agent is connected and sends it.
+    /// Memory and load, if the agent is connected and reports them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub room: Option<HostRoom>,
+    pub room: Option<HostResources>,
 }

@@ -1,50 +1,50 @@
-//! What happened to the groups' roles in a quarter of a year, compared with what was promised.
+//! The quarterly report: each group's role transfers compared with its recovery objectives.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    group::Objective,
+    group::RecoveryObjective,
     ids::{GroupName, RunId},
-    time::{Moment, Span},
+    time::{Moment, TimeSpan},
 };
 
-/// `baton report --quarter`.
+/// The output of `baton report --quarter`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QuarterView {
+pub struct QuarterlyReportView {
     pub quarter: String,
-    pub groups: Vec<GroupQuarter>,
-    /// The coordinator's clock when this was made.
+    pub groups: Vec<GroupQuarterlyStats>,
+    /// The coordinator's time when this view was generated.
     pub now: Moment,
 }
 
-/// A group's line, about its runs that ended in the quarter.
+/// Statistics for a group's runs that finished in the quarter.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupQuarter {
+pub struct GroupQuarterlyStats {
     pub group: GroupName,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub objective: Option<Objective>,
+    pub objective: Option<RecoveryObjective>,
     pub runs: usize,
-    /// Those that did not succeed.
+    /// The number of runs that did not succeed.
     pub failed: usize,
-    /// Those that moved the role, and how many of them by force.
+    /// The number of role transfers; `forced` counts the failovers among them.
     pub moves: usize,
     pub forced: usize,
-    /// Those of them that were drills.
+    /// The number of role transfers that were drills.
     #[serde(default)]
     pub drills: usize,
-    /// The longest time without service, and in which run.
+    /// The longest downtime and the run that caused it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longest_outage: Option<LongestOutage>,
-    /// Moves whose time without service was not measured.
+    /// The number of role transfers whose downtime was not measured.
     pub unmeasured: usize,
-    /// The longest time whose commits may have been lost in one move; none if the role did not move, or if that is
-    /// unknown for one of the moves.
+    /// The largest possible data loss of any one role transfer, as a duration. `None` if there was no transfer, or if
+    /// the loss of at least one transfer is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub worst_loss: Option<Span>,
-    /// By when the role is to move again, where the objective says how often.
+    pub worst_loss: Option<TimeSpan>,
+    /// When the next drill is due, if the objective sets a drill interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill_due: Option<Moment>,
-    /// There may have been more runs than are remembered: then the first ones of the quarter are missing here.
+    /// The run history was truncated, so the first runs of the quarter may be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incomplete: bool,
 }
@@ -52,9 +52,9 @@ pub struct GroupQuarter {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LongestOutage {
     pub run: RunId,
-    /// The longest that it can have lasted.
-    pub lasted: Span,
-    /// Whether it kept the objective; none where there is none, or nobody can tell.
+    /// The upper bound of the downtime.
+    pub lasted: TimeSpan,
+    /// Whether the downtime met the objective; `None` if there is no objective or the result is inconclusive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<bool>,
 }

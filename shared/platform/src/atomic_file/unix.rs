@@ -1,4 +1,4 @@
-//! Owners, modes and renames on Linux.
+//! File ownership, modes and renames on Linux.
 
 use std::{
     fs::{File, Metadata},
@@ -7,23 +7,24 @@ use std::{
     path::Path,
 };
 
-use super::WriteOptions;
+use super::AtomicWriteOptions;
 
 /// The mode of a new file if the caller gives none.
 const MODE_DEFAULT: u32 = 0o644;
 
-/// Tells a file from an earlier one with the same name.
-pub type Version = (u64, u64, i64, i64);
+/// A file's inode, size and modification time (seconds and nanoseconds). Used to detect that the file at a path has
+/// changed.
+pub type FileVersion = (u64, u64, i64, i64);
 
-pub fn version(found: &Metadata) -> Version {
-    // The inode is part of it, because a rename brings a new one even within one tick of the file system's clock.
+pub fn version(found: &Metadata) -> FileVersion {
+    // Include the inode: a replacement changes it even within one tick of the file system's clock.
     (found.ino(), found.size(), found.mtime(), found.mtime_nsec())
 }
 
-/// Gives a new file its owner and mode. `old` is the file that it replaces. An error names the step that failed.
-pub fn dress(
+/// Sets the owner and mode of a new file. `old` is the file that it replaces. An error names the failed step.
+pub fn apply_permissions(
     (file, _): (&File, &Path),
-    options: &WriteOptions,
+    options: &AtomicWriteOptions,
     old: Option<(&Path, &Metadata)>,
 ) -> Result<(), (&'static str, io::Error)> {
     let old = old.map(|(_, old)| old);
@@ -33,8 +34,8 @@ pub fn dress(
             fchown(file, Some(user), Some(group)).map_err(|error| ("set the owner of", error))?;
         }
         (None, Some(old)) => {
-            // Only root can change owners. Any other user who may replace the file becomes its owner, as with an
-            // editor.
+            // Only root can give a file to another user, so ignore a permission error. The current user then owns the
+            // replaced file.
             if let Err(error) = fchown(file, Some(old.uid()), Some(old.gid()))
                 && error.kind() != io::ErrorKind::PermissionDenied
             {
@@ -43,7 +44,8 @@ pub fn dress(
         }
         (None, None) => {}
     }
-    // Set after the owner, because a change of owner clears set-user-id bits. The umask does not apply here.
+    // Set the mode after the owner, because changing the owner clears the set-user-ID bit. The umask does not apply to
+    // this call.
     file.set_permissions(PermissionsExt::from_mode(mode)).map_err(|error| ("set the mode of", error))
 }
 
@@ -52,8 +54,8 @@ pub fn replace(new: &Path, old: &Path) -> io::Result<()> {
     std::fs::rename(new, old)
 }
 
-/// Returns when the content of a file, or the names in a folder, survive a power cut.
-pub fn settle(path: &Path) -> io::Result<()> {
+/// Flushes a file's content or a directory's entries to stable storage.
+pub fn fsync_path(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
@@ -66,25 +68,25 @@ mod tests {
     }
 
     #[test]
-    fn the_mode_is_kept_unless_another_is_asked_for() {
+    fn atomic_write_preserves_mode_unless_overridden() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a.conf");
-        write(&path, b"one", &WriteOptions::default()).unwrap();
+        write(&path, b"one", &AtomicWriteOptions::default()).unwrap();
         assert_eq!(mode(&path), 0o644);
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o640)).unwrap();
-        write(&path, b"two", &WriteOptions::default()).unwrap();
+        write(&path, b"two", &AtomicWriteOptions::default()).unwrap();
         assert_eq!((std::fs::read(&path).unwrap(), mode(&path)), (b"two".to_vec(), 0o640));
-        write(&path, b"three", &WriteOptions { mode: Some(0o600), ..Default::default() }).unwrap();
+        write(&path, b"three", &AtomicWriteOptions { mode: Some(0o600), ..Default::default() }).unwrap();
         assert_eq!((std::fs::read(&path).unwrap(), mode(&path)), (b"three".to_vec(), 0o600));
     }
 
     #[test]
-    fn a_symbolic_link_stays_a_link_and_its_target_is_replaced() {
+    fn atomic_write_follows_symlink_and_replaces_target() {
         let directory = tempfile::tempdir().unwrap();
         let (target, link) = (directory.path().join("real.conf"), directory.path().join("link.conf"));
         std::fs::write(&target, "old").unwrap();
         std::os::unix::fs::symlink("real.conf", &link).unwrap();
-        write(&link, b"new", &WriteOptions::default()).unwrap();
+        write(&link, b"new", &AtomicWriteOptions::default()).unwrap();
         assert!(link.symlink_metadata().unwrap().is_symlink());
         assert_eq!(std::fs::read(&target).unwrap(), b"new");
     }

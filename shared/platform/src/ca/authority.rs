@@ -1,4 +1,4 @@
-//! The authority itself: made once, opened to sign.
+//! Creates and opens the CA, and issues certificates.
 
 use std::fs::File;
 use std::net::IpAddr;
@@ -17,48 +17,48 @@ use zeroize::Zeroizing;
 
 use super::{
     CA_CERTIFICATE_FILE, CA_KEY_FILE, CA_VALIDITY_DEFAULT, CERTIFICATE_VALIDITY_DEFAULT, CLOCK_SKEW_MAX, CaError,
-    Issued, issued,
+    IssuedCertificate, issued,
 };
 use crate::clock::Clock;
-use crate::identity::{Identity, Name, Role, shown};
-use crate::private;
-use crate::random::Random;
+use crate::identity::{Identity, IdentityName, OperatorRole, format_unix_time};
+use crate::private_files;
+use crate::random::RandomSource;
 
-/// The description in a certificate's subject (RFC 4519, 2.5).
-const DESCRIPTION: [u64; 4] = [2, 5, 4, 13];
-/// In the directory of an authority that was replaced: where the new one is.
+/// The OID of the subject's `description` attribute (RFC 4519, 2.5).
+const DESCRIPTION_OID: [u64; 4] = [2, 5, 4, 13];
+/// A marker file in a replaced CA's directory that holds the new CA's path.
 pub(super) const REPLACED_FILE: &str = "replaced-by";
 
-/// How an authority is made.
+/// Options for creating a CA.
 #[derive(Debug, Clone)]
-pub struct CreateOptions {
+pub struct CaOptions {
     /// Shown as the issuer in every certificate.
-    pub name: Name,
-    /// How long it can sign.
+    pub name: IdentityName,
+    /// The validity period of the CA certificate.
     pub validity: Duration,
 }
 
-impl CreateOptions {
-    /// An authority of this name, with the default validity.
-    pub fn named(name: Name) -> Self {
+impl CaOptions {
+    /// Options for a CA with this name and the default validity.
+    pub fn named(name: IdentityName) -> Self {
         Self { name, validity: CA_VALIDITY_DEFAULT }
     }
 }
 
-/// How a certificate is made.
+/// Options for issuing a certificate.
 #[derive(Debug, Clone)]
-pub struct IssueOptions {
-    /// How long it can be used.
+pub struct CertificateOptions {
+    /// The validity period of the certificate.
     pub validity: Duration,
 }
 
-impl Default for IssueOptions {
+impl Default for CertificateOptions {
     fn default() -> Self {
         Self { validity: CERTIFICATE_VALIDITY_DEFAULT }
     }
 }
 
-/// An authority that can sign: certificate and key.
+/// A CA certificate and its signing key.
 #[derive(Debug)]
 pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
@@ -67,15 +67,15 @@ pub struct CertificateAuthority {
 }
 
 impl CertificateAuthority {
-    /// Makes a new authority in a directory, which is created if need be. Nothing is overwritten. If an interrupted call
-    /// has left a key without a certificate, that key is used.
-    pub fn create(directory: &Path, options: &CreateOptions, clock: &dyn Clock) -> Result<Self, CaError> {
+    /// Creates a CA in `directory`, creating the directory if needed. Never overwrites files. Reuses a key left without
+    /// a certificate by an interrupted call.
+    pub fn create(directory: &Path, options: &CaOptions, clock: &dyn Clock) -> Result<Self, CaError> {
         let (key_path, certificate_path) = (directory.join(CA_KEY_FILE), directory.join(CA_CERTIFICATE_FILE));
         let has_key = key_path.symlink_metadata().is_ok();
         if certificate_path.symlink_metadata().is_ok() {
             return Err(CaError::Exists(if has_key { key_path } else { certificate_path }));
         }
-        let (not_before, not_after) = period(options.validity, clock)?;
+        let (not_before, not_after) = validity_period(options.validity, clock)?;
         let mut params = CertificateParams::default();
         params.distinguished_name = subject(options.name.as_str(), "certificate authority");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -94,18 +94,18 @@ impl CertificateAuthority {
         let key_pem = Zeroizing::new(key.serialize_pem());
 
         issued::create_directory(directory)?;
-        // The key first: an authority without a key would look complete and sign nothing.
+        // Write the key first: a CA certificate without its key would look complete but could not sign.
         if !has_key {
             issued::write_new(&key_path, key_pem.as_bytes(), 0o600)?;
         }
-        // `baton ca serve` runs as the owner of the directory, and needs the key too.
-        let given = File::open(&key_path).and_then(|key| private::leave_to_owner_of(directory, &key));
+        // Give the key to the directory's owner, because `baton ca serve` runs as that user and must read the key.
+        let given = File::open(&key_path).and_then(|key| private_files::leave_to_owner_of(directory, &key));
         given.map_err(fail("set the owner of"))?;
         issued::write_new(&certificate_path, certificate_pem.as_bytes(), 0o644)?;
         Self::open(directory)
     }
 
-    /// Opens the authority that a directory holds.
+    /// Opens the CA stored in `directory`.
     pub fn open(directory: &Path) -> Result<Self, CaError> {
         let (key_path, certificate_path) = (directory.join(CA_KEY_FILE), directory.join(CA_CERTIFICATE_FILE));
         let read = |path: &Path| {
@@ -125,71 +125,76 @@ impl CertificateAuthority {
         let (_, parsed) = x509_parser::parse_x509_certificate(&der)
             .map_err(|error| unusable(&certificate_path, format!("no certificate: {error}")))?;
         if !parsed.is_ca() {
-            return Err(unusable(&certificate_path, "it is not the certificate of an authority".into()));
+            return Err(unusable(&certificate_path, "it is not a CA certificate".into()));
         }
         if parsed.public_key().raw != key.subject_public_key_info() {
-            return Err(unusable(&certificate_path, format!("it does not belong to {}", key_path.display())));
+            return Err(unusable(&certificate_path, format!("it does not match the key in {}", key_path.display())));
         }
         let not_after_unix_s = parsed.validity().not_after.timestamp();
         let issuer = Issuer::from_ca_cert_der(&der, key)?;
         Ok(Self { issuer, certificate_pem, not_after_unix_s })
     }
 
-    /// What everybody trusts (PEM): this authority's certificate, and behind it that of the one whose place it takes now.
+    /// The trust bundle (PEM): this CA's certificate, followed during a rotation by the old CA's.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// When this authority ends, in seconds since 1970.
+    /// The CA's expiry time, in Unix seconds.
     pub fn not_after_unix_s(&self) -> i64 {
         self.not_after_unix_s
     }
 
-    /// Options for a certificate that is valid for this long, or to the end of this authority if that comes first.
-    pub fn options_within(&self, validity: Duration, clock: &dyn Clock) -> IssueOptions {
+    /// Returns options with the given validity, capped at the CA's remaining lifetime.
+    pub fn options_within(&self, validity: Duration, clock: &dyn Clock) -> CertificateOptions {
         let left = self.not_after_unix_s - i64::try_from(clock.now_unix_ms() / 1_000).unwrap_or(i64::MAX);
-        // A second less, because the next one may begin before the certificate is made.
-        IssueOptions { validity: validity.min(Duration::from_secs(u64::try_from(left - 1).unwrap_or(0))) }
+        // Subtract a second, because the clock may tick before the certificate is created.
+        CertificateOptions { validity: validity.min(Duration::from_secs(u64::try_from(left - 1).unwrap_or(0))) }
     }
 
-    /// Issues a coordinator's certificate. Others reach it under `addresses`, which are DNS names and IP addresses.
+    /// Issues a coordinator certificate for `addresses`, which are DNS names or IP addresses.
     pub fn issue_coordinator(
         &self,
-        name: &Name,
+        name: &IdentityName,
         addresses: &[String],
-        options: &IssueOptions,
+        options: &CertificateOptions,
         clock: &dyn Clock,
-    ) -> Result<Issued, CaError> {
+    ) -> Result<IssuedCertificate, CaError> {
         self.issue(Identity::Coordinator { name: name.clone() }, addresses, options, clock)
     }
 
     /// Issues the certificate of a host's agent.
-    pub fn issue_agent(&self, host: &Name, options: &IssueOptions, clock: &dyn Clock) -> Result<Issued, CaError> {
+    pub fn issue_agent(
+        &self,
+        host: &IdentityName,
+        options: &CertificateOptions,
+        clock: &dyn Clock,
+    ) -> Result<IssuedCertificate, CaError> {
         self.issue(Identity::Agent { host: host.clone() }, &[], options, clock)
     }
 
     /// Issues an operator's certificate, with a role.
     pub fn issue_operator(
         &self,
-        name: &Name,
-        role: Role,
-        options: &IssueOptions,
+        name: &IdentityName,
+        role: OperatorRole,
+        options: &CertificateOptions,
         clock: &dyn Clock,
-    ) -> Result<Issued, CaError> {
+    ) -> Result<IssuedCertificate, CaError> {
         self.issue(Identity::Operator { name: name.clone(), role }, &[], options, clock)
     }
 
-    /// Issues any identity's certificate, with a key made here.
+    /// Generates a key and issues a certificate for any identity.
     pub fn issue(
         &self,
         identity: Identity,
         addresses: &[String],
-        options: &IssueOptions,
+        options: &CertificateOptions,
         clock: &dyn Clock,
-    ) -> Result<Issued, CaError> {
+    ) -> Result<IssuedCertificate, CaError> {
         let key = KeyPair::generate()?;
         let certificate_pem = self.sign(&identity, addresses, options, clock, &key)?;
-        Ok(Issued::new(identity, self.certificate_pem.clone(), certificate_pem, Some(key.serialize_pem())))
+        Ok(IssuedCertificate::new(identity, self.certificate_pem.clone(), certificate_pem, Some(key.serialize_pem())))
     }
 
     /// Issues any identity's certificate for a key that never left its host. Only the public key of the request is
@@ -199,35 +204,36 @@ impl CertificateAuthority {
         request_pem: &str,
         identity: Identity,
         addresses: &[String],
-        options: &IssueOptions,
+        options: &CertificateOptions,
         clock: &dyn Clock,
-    ) -> Result<Issued, CaError> {
+    ) -> Result<IssuedCertificate, CaError> {
         let request = CertificateSigningRequestParams::from_pem(request_pem)
             .map_err(|error| CaError::Request(error.to_string()))?;
         let certificate_pem = self.sign(&identity, addresses, options, clock, &request.public_key)?;
-        Ok(Issued::new(identity, self.certificate_pem.clone(), certificate_pem, None))
+        Ok(IssuedCertificate::new(identity, self.certificate_pem.clone(), certificate_pem, None))
     }
 
-    /// Issues the certificate of an invitation, which also has the text that says where the coordinators are. People
-    /// carry both in one line, and what is signed shows whether the rest has arrived.
+    /// Issues the single-use certificate inside an enrollment invitation. The coordinator addresses are embedded in the
+    /// certificate, so that a truncated or altered token is detected.
     pub(super) fn issue_invitation(
         &self,
-        whom: &Identity,
+        invitee: &Identity,
         addresses: &[String],
         coordinators: &str,
-        options: &IssueOptions,
+        options: &CertificateOptions,
         clock: &dyn Clock,
-    ) -> Result<Issued, CaError> {
-        let invited = Identity::Invited { whom: Box::new(whom.clone()) };
+    ) -> Result<IssuedCertificate, CaError> {
+        let invited = Identity::Invited { invitee: Box::new(invitee.clone()) };
         let mut params = self.params(&invited, addresses, options, clock)?;
-        params.distinguished_name.push(DnType::CustomDnType(DESCRIPTION.to_vec()), coordinators);
+        params.distinguished_name.push(DnType::CustomDnType(DESCRIPTION_OID.to_vec()), coordinators);
         let key = KeyPair::generate()?;
         let certificate_pem = params.signed_by(&key, &self.issuer)?.pem();
-        Ok(Issued::new(invited, self.certificate_pem.clone(), certificate_pem, Some(key.serialize_pem())))
+        Ok(IssuedCertificate::new(invited, self.certificate_pem.clone(), certificate_pem, Some(key.serialize_pem())))
     }
 
-    /// Signs a message that is no certificate. What it begins with must make the signature useless for anything else.
-    pub(super) fn certify(&self, message: &[u8]) -> Result<Vec<u8>, CaError> {
+    /// Signs an arbitrary message. It must start with a domain separation prefix, so that the signature cannot be
+    /// reused.
+    pub(super) fn sign_message(&self, message: &[u8]) -> Result<Vec<u8>, CaError> {
         Ok(self.issuer.key().sign(message)?)
     }
 
@@ -235,7 +241,7 @@ impl CertificateAuthority {
         &self,
         identity: &Identity,
         addresses: &[String],
-        options: &IssueOptions,
+        options: &CertificateOptions,
         clock: &dyn Clock,
         key: &impl PublicKeyData,
     ) -> Result<String, CaError> {
@@ -246,14 +252,14 @@ impl CertificateAuthority {
         &self,
         identity: &Identity,
         addresses: &[String],
-        options: &IssueOptions,
+        options: &CertificateOptions,
         clock: &dyn Clock,
     ) -> Result<CertificateParams, CaError> {
-        let (not_before, not_after) = period(options.validity, clock)?;
+        let (not_before, not_after) = validity_period(options.validity, clock)?;
         if not_after > self.not_after_unix_s {
             return Err(CaError::OutlivesAuthority {
-                wanted: shown(not_after),
-                authority: shown(self.not_after_unix_s),
+                wanted: format_unix_time(not_after),
+                authority: format_unix_time(self.not_after_unix_s),
             });
         }
         let mut params = CertificateParams::default();
@@ -265,16 +271,19 @@ impl CertificateAuthority {
         set_period(&mut params, (not_before, not_after));
         params.extended_key_usages = match identity {
             Identity::Coordinator { .. } if addresses.is_empty() => return Err(CaError::NoAlternativeName),
-            // Coordinators also connect to each other.
+            // A coordinator's certificate also needs client authentication usage, because coordinators connect to each
+            // other.
             Identity::Coordinator { .. } => {
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
             }
-            // Without server usage, an agent's certificate cannot pass for a coordinator's.
+            // These certificates omit server authentication usage, so that they cannot be used to impersonate a
+            // coordinator.
             Identity::Agent { .. } | Identity::Operator { .. } | Identity::Invited { .. } => {
                 vec![ExtendedKeyUsagePurpose::ClientAuth]
             }
         };
-        params.subject_alt_names = addresses.iter().map(|text| alternative(text)).collect::<Result<_, _>>()?;
+        params.subject_alt_names =
+            addresses.iter().map(|text| parse_subject_alt_name(text)).collect::<Result<_, _>>()?;
         params
             .subject_alt_names
             .push(SanType::URI(Ia5String::try_from(identity.to_string()).expect("names and roles are plain ASCII")));
@@ -290,18 +299,18 @@ fn subject(common_name: &str, unit: &str) -> DistinguishedName {
     subject
 }
 
-fn alternative(text: &str) -> Result<SanType, CaError> {
+fn parse_subject_alt_name(text: &str) -> Result<SanType, CaError> {
     if let Ok(ip) = text.parse::<IpAddr>() {
         return Ok(SanType::IpAddress(ip));
     }
     let refuse = || CaError::AlternativeName(text.to_owned());
-    // rustls's own rule for DNS names, because it is rustls that will verify against it.
+    // Use rustls's rules for DNS names, because rustls will verify the certificate.
     rustls_pki_types::DnsName::try_from(text).map_err(|_| refuse())?;
     Ok(SanType::DnsName(Ia5String::try_from(text).map_err(|_| refuse())?))
 }
 
-/// Begin and end in seconds since 1970.
-fn period(validity: Duration, clock: &dyn Clock) -> Result<(i64, i64), CaError> {
+/// Returns the `not_before` and `not_after` times in Unix seconds.
+fn validity_period(validity: Duration, clock: &dyn Clock) -> Result<(i64, i64), CaError> {
     const SHORTEST: Duration = Duration::from_secs(60);
     const LONGEST: Duration = Duration::from_secs(100 * 366 * 86_400);
     if validity < SHORTEST || validity > LONGEST {
@@ -311,15 +320,16 @@ fn period(validity: Duration, clock: &dyn Clock) -> Result<(i64, i64), CaError> 
     Ok(((now - CLOCK_SKEW_MAX.as_secs() as i64).max(0), now + validity.as_secs() as i64))
 }
 
-/// Sets begin and end. rcgen's type for a moment comes from a crate that nothing else here needs, so both are
-/// computed by adding to 1970.
+/// Sets the certificate's validity period. The times are computed as offsets from 1970, which avoids a direct
+/// dependency on the crate that defines rcgen's time type.
 fn set_period(params: &mut CertificateParams, (not_before, not_after): (i64, i64)) {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     params.not_before = epoch + Duration::from_secs(not_before.unsigned_abs());
     params.not_after = epoch + Duration::from_secs(not_after.unsigned_abs());
 }
 
-/// A random serial number. rcgen derives its own from the key, so two certificates of one key would share it.
+/// Generates a random certificate serial number. By default rcgen derives the serial from the key, so two certificates
+/// for the same key would share it.
 fn serial() -> SerialNumber {
-    SerialNumber::from_slice(&Random::from_system().bytes::<16>())
+    SerialNumber::from_slice(&RandomSource::from_system().bytes::<16>())
 }

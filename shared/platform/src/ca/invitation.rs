@@ -1,76 +1,76 @@
-//! An invitation: one line with which a host requests its certificate. It has the coordinators' addresses, the
-//! authority's certificate, and a certificate that is good for this one request.
+//! Invitations: one-line tokens with which a host requests its certificate. A token holds the coordinator addresses,
+//! the CA certificate and a single-use certificate.
 //!
-//! People carry the line through chats and terminals, so it may be broken anywhere. What has lost a part is refused: the
-//! authority has signed the certificate, and with it the list of coordinators.
+//! Tokens are pasted through chats and terminals, so line breaks may appear anywhere. A truncated token is rejected,
+//! because the CA has signed the certificate and the coordinator list in it.
 
 use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use super::succession::certificates;
-use super::{CaError, Issued};
-use crate::address::Address;
+use super::rotation::certificates;
+use super::{CaError, IssuedCertificate};
+use crate::address::HostPort;
 use crate::identity;
-use crate::tls::{Credentials, Material};
+use crate::tls::{PemCredentials, TlsMaterial};
 
-/// Marks the text as an invitation, and leaves room for another format.
-const BEGINS: &str = "baton1.";
-/// People and word processors put these around a text.
+/// The token prefix, which includes the format version.
+const TOKEN_PREFIX: &str = "baton1.";
+/// Characters that users or word processors may add around a pasted token.
 const QUOTES: [char; 6] = ['"', '\'', '“', '”', '’', ' '];
-const CHANGED: &str = "a part of it was lost or changed on the way";
+const CORRUPTED_REASON: &str = "it was truncated or altered in transit";
 /// The length of a line in PEM.
 const LINE_LENGTH: usize = 64;
 
-/// The content of an invitation.
-pub struct Invitation {
-    /// At least one.
-    pub coordinators: Vec<Address>,
-    /// The credentials that sign the request. They are accepted for nothing else.
-    pub credentials: Credentials,
+/// A parsed invitation token.
+pub struct EnrollmentInvitation {
+    /// The coordinators to send the request to. Never empty.
+    pub coordinators: Vec<HostPort>,
+    /// The single-use certificate and key that sign the certificate request. They are not accepted for any other
+    /// purpose.
+    pub credentials: PemCredentials,
 }
 
-impl Invitation {
-    /// Writes the line. Whoever has it can use it, once.
-    pub fn write(issued: &Issued, coordinators: &str) -> Zeroizing<String> {
+impl EnrollmentInvitation {
+    /// Encodes the invitation as a one-line token. Anyone who has the token can use it once to obtain a certificate.
+    pub fn encode(issued: &IssuedCertificate, coordinators: &str) -> Zeroizing<String> {
         let key = issued.key_pem().expect("an invitation is made with its key");
         let [certificate, key] = [issued.certificate_pem(), key].map(body);
-        // There are two while one authority takes the place of another.
+        // There are two CA certificates during a rotation.
         let ca = certificates(issued.ca_pem()).map(|pem| body(&pem)).collect::<Vec<_>>().join(",");
-        Zeroizing::new(format!("{BEGINS}{ca}.{certificate}.{key}@{coordinators}"))
+        Zeroizing::new(format!("{TOKEN_PREFIX}{ca}.{certificate}.{key}@{coordinators}"))
     }
 
-    /// Reads the line. What stands before it is ignored, as are blanks, line breaks, the `>` of a mail that was answered, and
-    /// quotes around it.
-    pub fn read(text: &str) -> Result<Self, CaError> {
+    /// Parses a token, ignoring leading text, whitespace, line breaks, email `>` markers and surrounding quotes.
+    pub fn decode(text: &str) -> Result<Self, CaError> {
         let unquoted = text.lines().map(|line| line.trim_start_matches(['>', ' ']).trim_end_matches(QUOTES));
         let line = Zeroizing::new(unquoted.flat_map(str::split_whitespace).collect::<String>());
-        let wrong = |why: &str| CaError::Invitation(why.to_owned());
-        let (_, rest) = line.split_once(BEGINS).ok_or_else(|| wrong("\"baton1.\" is missing, with which it begins"))?;
-        let (texts, coordinators) = rest.split_once('@').ok_or_else(|| wrong("its end is missing"))?;
+        let invalid = |reason: &str| CaError::Invitation(reason.to_owned());
+        let (_, rest) = line.split_once(TOKEN_PREFIX).ok_or_else(|| invalid("the \"baton1.\" prefix is missing"))?;
+        let (texts, coordinators) = rest.split_once('@').ok_or_else(|| invalid("its end is missing"))?;
         let parts: Vec<&str> = texts.split('.').collect();
-        let [ca, certificate, key] = parts[..] else { return Err(wrong("a part of it is missing")) };
+        let [ca, certificate, key] = parts[..] else { return Err(invalid("a part of it is missing")) };
         let ca: String = ca.split(',').map(|body| pem("CERTIFICATE", body)).collect();
         let certificate = pem("CERTIFICATE", certificate);
         let key = Zeroizing::new(pem("PRIVATE KEY", key));
-        let credentials = Credentials::new(Path::new("the invitation"), &ca, &certificate, &key);
-        // This compares the certificate with the authority and with the key.
-        Material::of(&credentials).map_err(|_| wrong(CHANGED))?;
+        let credentials = PemCredentials::new(Path::new("the invitation"), &ca, &certificate, &key);
+        // Verifies the certificate against the CA and the key.
+        TlsMaterial::of(&credentials).map_err(|_| invalid(CORRUPTED_REASON))?;
         let own = credentials.chain()?;
-        // Earlier versions did not write the coordinators into the certificate.
+        // Read the coordinator list that is signed into the certificate. Invitations from earlier versions have none.
         let signed = own.first().and_then(|own| identity::description(own));
         if signed.is_some_and(|signed| signed != coordinators) {
-            return Err(wrong(CHANGED));
+            return Err(invalid(CORRUPTED_REASON));
         }
-        let coordinators = coordinators.split(',').map(str::parse).collect::<Result<Vec<Address>, _>>();
+        let coordinators = coordinators.split(',').map(str::parse).collect::<Result<Vec<HostPort>, _>>();
         let coordinators = coordinators.map_err(|error| CaError::Invitation(error.to_string()))?;
         Ok(Self { coordinators, credentials })
     }
 }
 
-/// The coordinators as they stand in the line.
-pub(super) fn listed(coordinators: &[Address]) -> String {
-    coordinators.iter().map(Address::to_string).collect::<Vec<_>>().join(",")
+/// Formats the coordinator list as it appears in the token.
+pub(super) fn format_coordinators(coordinators: &[HostPort]) -> String {
+    coordinators.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",")
 }
 
 /// The base64 text of the first block in a PEM file, without line breaks.

@@ -1,4 +1,4 @@
-//! A certificate that the authority has issued, and how it becomes an identity directory.
+//! An issued certificate, and writing it to an identity directory.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -6,30 +6,30 @@ use std::path::Path;
 use zeroize::Zeroizing;
 
 use super::{CA_CERTIFICATE_FILE, CERTIFICATE_FILE, CaError, KEY_FILE, NEXT_KEY_FILE};
-use crate::atomic_file::{self, Replace, WriteOptions};
+use crate::atomic_file::{self, AtomicWriteOptions, OverwritePolicy};
 use crate::identity::Identity;
-use crate::private;
-use crate::tls::belong_together;
+use crate::private_files;
+use crate::tls::certificate_matches_key;
 
-/// A new certificate with what belongs to it. The key is wiped from memory when this is dropped.
-pub struct Issued {
+/// A newly issued certificate with its CA bundle and optional key. The key is zeroized on drop.
+pub struct IssuedCertificate {
     identity: Identity,
     ca_pem: String,
     certificate_pem: String,
     key_pem: Option<Zeroizing<String>>,
 }
 
-impl Issued {
+impl IssuedCertificate {
     pub(super) fn new(identity: Identity, ca_pem: String, certificate_pem: String, key_pem: Option<String>) -> Self {
         Self { identity, ca_pem, certificate_pem, key_pem: key_pem.map(Zeroizing::new) }
     }
 
-    /// Whose it is.
+    /// The identity that the certificate was issued to.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// The certificate of the authority (PEM).
+    /// The CA certificate (PEM).
     pub fn ca_pem(&self) -> &str {
         &self.ca_pem
     }
@@ -39,7 +39,7 @@ impl Issued {
         &self.certificate_pem
     }
 
-    /// The key (PEM); none when the certificate was made for a request.
+    /// The private key (PEM); `None` if the certificate was issued for a signing request.
     pub fn key_pem(&self) -> Option<&str> {
         self.key_pem.as_ref().map(|key| key.as_str())
     }
@@ -60,41 +60,42 @@ impl Issued {
         Ok(())
     }
 
-    /// Renews an identity directory in place; each file is replaced as a whole. A certificate that was made for a
-    /// request is refused if the directory has another key.
+    /// Renews an identity directory in place, replacing each file atomically. A certificate issued for a signing
+    /// request is rejected if it does not match the directory's key.
     pub fn replace(&self, directory: &Path) -> Result<(), CaError> {
-        self.put(directory, Some(0o600))
+        self.install(directory, Some(0o600))
     }
 
-    /// The same, by the process that uses the identity. An existing key keeps its mode, so whoever could read it still can.
+    /// Installs the renewed certificate from within the process that uses the identity directory. An existing key file
+    /// keeps its mode, so that users who could read it still can.
     pub(crate) fn renew(&self, directory: &Path) -> Result<(), CaError> {
         let is_new = directory.join(KEY_FILE).symlink_metadata().is_err();
-        self.put(directory, is_new.then_some(0o600))
+        self.install(directory, is_new.then_some(0o600))
     }
 
-    /// Writes the new key beside the old one, then the certificate, and replaces the old key last. After a crash, the
-    /// certificate shows which of the two keys is in use. Without `key_mode` the key keeps its mode.
-    fn put(&self, directory: &Path, key_mode: Option<u32>) -> Result<(), CaError> {
+    /// Installs the certificate and key so that a crash leaves a usable pair. It writes the new key under a temporary
+    /// name, then the certificate, and replaces the old key last. If `key_mode` is `None`, the key file keeps its mode.
+    fn install(&self, directory: &Path, key_mode: Option<u32>) -> Result<(), CaError> {
         let (key_path, next) = (directory.join(KEY_FILE), directory.join(NEXT_KEY_FILE));
-        let is_ours = || belong_together(self.certificate_pem.as_bytes(), &key_path);
+        let is_ours = || certificate_matches_key(self.certificate_pem.as_bytes(), &key_path);
         if self.key_pem.is_none() && key_path.symlink_metadata().is_ok() && !is_ours() {
-            return Err(CaError::OtherKey(key_path));
+            return Err(CaError::KeyMismatch(key_path));
         }
         create_directory(directory)?;
         if let Some(key) = self.key_pem() {
-            write(&next, key.as_bytes(), Some(0o600), Replace::Allowed)?;
+            write(&next, key.as_bytes(), Some(0o600), OverwritePolicy::Allowed)?;
         }
         for (file, text) in [(CA_CERTIFICATE_FILE, self.ca_pem()), (CERTIFICATE_FILE, self.certificate_pem())] {
-            write(&directory.join(file), text.as_bytes(), Some(0o644), Replace::Allowed)?;
+            write(&directory.join(file), text.as_bytes(), Some(0o644), OverwritePolicy::Allowed)?;
         }
         if let Some(key) = self.key_pem() {
-            write(&key_path, key.as_bytes(), key_mode, Replace::Allowed)?;
+            write(&key_path, key.as_bytes(), key_mode, OverwritePolicy::Allowed)?;
             std::fs::remove_file(&next).map_err(|source| CaError::File { verb: "remove", path: next, source })?;
         }
         Ok(())
     }
 
-    /// The key first, so that a certificate is never there without its key.
+    /// Lists the files to write, key first, so that a certificate never exists without its key.
     fn files(&self) -> Vec<(&'static str, &str, u32)> {
         let key = self.key_pem().map(|key| (KEY_FILE, key, 0o600));
         let certificates =
@@ -103,15 +104,15 @@ impl Issued {
     }
 }
 
-/// Without the key: this lands in logs.
-impl std::fmt::Debug for Issued {
+/// Omits the private key, because debug output ends up in logs.
+impl std::fmt::Debug for IssuedCertificate {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Issued").field("identity", &self.identity).finish_non_exhaustive()
     }
 }
 
 pub(super) fn create_directory(directory: &Path) -> Result<(), CaError> {
-    private::create_dir_all(directory).map_err(|source| CaError::File {
+    private_files::create_dir_all(directory).map_err(|source| CaError::File {
         verb: "create",
         path: directory.into(),
         source,
@@ -119,11 +120,11 @@ pub(super) fn create_directory(directory: &Path) -> Result<(), CaError> {
 }
 
 pub(super) fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), CaError> {
-    write(path, bytes, Some(mode), Replace::Refused)
+    write(path, bytes, Some(mode), OverwritePolicy::Refused)
 }
 
-pub(super) fn write(path: &Path, bytes: &[u8], mode: Option<u32>, replace: Replace) -> Result<(), CaError> {
-    let options = WriteOptions { mode, replace, ..WriteOptions::default() };
+pub(super) fn write(path: &Path, bytes: &[u8], mode: Option<u32>, replace: OverwritePolicy) -> Result<(), CaError> {
+    let options = AtomicWriteOptions { mode, replace, ..AtomicWriteOptions::default() };
     atomic_file::write(path, bytes, &options).map_err(|error| match error.source.kind() {
         ErrorKind::AlreadyExists => CaError::Exists(path.into()),
         _ => CaError::File { verb: error.verb, path: error.path, source: error.source },

@@ -1,7 +1,7 @@
-//! The requester's side of a certificate request, with a certificate or an invitation.
+//! The requester's side of a certificate request, authenticated by a certificate or an invitation.
 //!
-//! The new key is made here and never leaves this host. The current key signs the request, and the answer must fit the
-//! new key. So whoever carries the request can delay it, but not change it.
+//! The new key is generated locally and never leaves this host. The current key signs the request, and the response
+//! must match the new key, so a relay can delay the request but not alter it.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -12,49 +12,50 @@ use rcgen::{CertificateParams, KeyPair, SigningKey as _};
 use zeroize::Zeroizing;
 
 use super::issued::{create_directory, write_new};
-use super::{CERTIFICATE_FILE, CaError, Issued, KEY_FILE, NEXT_KEY_FILE};
+use super::{CERTIFICATE_FILE, CaError, IssuedCertificate, KEY_FILE, NEXT_KEY_FILE};
 use crate::identity::{self, Identity, unix_s};
-use crate::tls::{Credentials, Material, belong_together};
+use crate::tls::{PemCredentials, TlsMaterial, certificate_matches_key};
 
-/// The bytes that the current key signs. Their beginning makes the signature useless for anything else.
-pub(super) fn signed(request: &[u8]) -> Vec<u8> {
+/// The bytes that the current key signs. The domain separation prefix prevents reuse of the signature.
+pub(super) fn signing_payload(request: &[u8]) -> Vec<u8> {
     [&b"baton certificate request\0"[..], request].concat()
 }
 
-/// Removes a waiting key that was made before this second. A host is mostly invited again because a key was stolen, and
-/// the waiting key may have been stolen with it.
-pub(crate) fn forget_older_key(directory: &Path, unix_s_min: i64) -> Result<(), CaError> {
+/// Removes a pending key created before `unix_s_min`. A host is usually re-invited because its key was stolen, and the
+/// pending key may have been stolen too.
+pub(crate) fn discard_stale_pending_key(directory: &Path, unix_s_min: i64) -> Result<(), CaError> {
     let (next, fail) = (directory.join(NEXT_KEY_FILE), |verb, path| move |source| CaError::File { verb, path, source });
     let made = match next.metadata().and_then(|metadata| metadata.modified()) {
         Ok(made) => made,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(fail("look at", next)(error)),
+        Err(error) => return Err(fail("stat", next)(error)),
     };
     if unix_s(made) >= unix_s_min {
         return Ok(());
     }
-    // After an interrupted renewal, the waiting key is the one in use.
+    // If an interrupted renewal already installed the certificate for the pending key, that key must be kept and made
+    // current.
     let certificate = std::fs::read(directory.join(CERTIFICATE_FILE)).unwrap_or_default();
-    if belong_together(&certificate, &next) {
+    if certificate_matches_key(&certificate, &next) {
         return std::fs::rename(&next, directory.join(KEY_FILE)).map_err(fail("rename", next));
     }
     std::fs::remove_file(&next).map_err(fail("remove", next))
 }
 
-/// A new key that waits for its certificate.
-pub struct Wish {
-    whom: Identity,
+/// A new private key whose certificate has been requested but not yet issued.
+pub struct KeyAwaitingCertificate {
+    identity: Identity,
     ca_pem: String,
     key_pem: Zeroizing<String>,
     request: CertificateRequest,
-    /// The fingerprint of the authority that must sign; any trusted one if absent.
+    /// The fingerprint of the CA that must sign, or `None` for any trusted CA.
     signer: Option<String>,
 }
 
-impl Wish {
-    /// Requests a certificate for the identity that these credentials name or invite. The key stays in the identity
-    /// directory until its certificate has come, so a restarted process asks for the same key.
-    pub fn new(present: &Credentials, directory: &Path) -> Result<Self, CaError> {
+impl KeyAwaitingCertificate {
+    /// Builds a certificate request for the identity in `current`, which is a certificate or an invitation. The new key
+    /// is stored in the identity directory until its certificate arrives, so that a restarted process reuses it.
+    pub fn new(current: &PemCredentials, directory: &Path) -> Result<Self, CaError> {
         let path = directory.join(NEXT_KEY_FILE);
         let key = match std::fs::read_to_string(&path).map(Zeroizing::new) {
             Ok(pem) => KeyPair::from_pem(&pem)?,
@@ -66,57 +67,64 @@ impl Wish {
             }
             Err(source) => return Err(CaError::File { verb: "read", path, source }),
         };
-        Self::of(present, &key)
+        Self::with_key(current, &key)
     }
 
-    fn of(present: &Credentials, key: &KeyPair) -> Result<Self, CaError> {
-        let certificate = present.chain()?.swap_remove(0);
+    fn with_key(current: &PemCredentials, key: &KeyPair) -> Result<Self, CaError> {
+        let certificate = current.chain()?.swap_remove(0);
         let named = identity::of_certificate(&certificate).map_err(|error| CaError::Request(error.to_string()))?;
-        let whom = match named {
-            Identity::Invited { whom } => *whom,
+        let identity = match named {
+            Identity::Invited { invitee: identity } => *identity,
             itself => itself,
         };
         let request = CertificateParams::default().serialize_request(key)?.der().to_vec();
-        let signature = KeyPair::try_from(&present.key()?)?.sign(&signed(&request))?;
+        let signature = KeyPair::try_from(&current.key()?)?.sign(&signing_payload(&request))?;
         let request = CertificateRequest {
             certificate: certificate.to_vec().into(),
             request: request.into(),
             signature: signature.into(),
         };
-        let (ca_pem, key_pem) = (present.ca_pem(), Zeroizing::new(key.serialize_pem()));
-        Ok(Self { whom, ca_pem, key_pem, request, signer: None })
+        let (ca_pem, key_pem) = (current.ca_pem(), Zeroizing::new(key.serialize_pem()));
+        Ok(Self { identity, ca_pem, key_pem, request, signer: None })
     }
 
-    /// The same, for a certificate of this authority alone.
+    /// Requires the certificate to be signed by this CA.
     pub(crate) fn signed_by(self, signer: Option<String>) -> Self {
         Self { signer, ..self }
     }
 
-    /// What goes to the authority.
+    /// The request to send to the CA.
     pub fn request(&self) -> &CertificateRequest {
         &self.request
     }
 
-    /// Whose certificate it will be.
-    pub fn whom(&self) -> &Identity {
-        &self.whom
+    /// The identity that the certificate is requested for.
+    pub fn identity(&self) -> &Identity {
+        &self.identity
     }
 
-    /// Accepts the answer if it is a certificate of the same authority for the same identity and the new key, and valid now.
-    pub fn fulfil(&self, certificate_pem: &str, now: SystemTime) -> Result<Issued, CaError> {
-        let credentials = Credentials::new(Path::new("the answer"), &self.ca_pem, certificate_pem, &self.key_pem);
-        let material = Material::of(&credentials).map_err(|error| CaError::Answer(error.to_string()))?;
-        if *material.identity() != self.whom {
-            return Err(CaError::Answer(format!("it is for {}, and not for {}", material.identity(), self.whom)));
+    /// Accepts the returned certificate if it is currently valid, comes from a trusted CA, and matches the identity and
+    /// the new key.
+    pub fn accept_certificate(&self, certificate_pem: &str, now: SystemTime) -> Result<IssuedCertificate, CaError> {
+        let credentials = PemCredentials::new(Path::new("the response"), &self.ca_pem, certificate_pem, &self.key_pem);
+        let material = TlsMaterial::of(&credentials).map_err(|error| CaError::InvalidResponse(error.to_string()))?;
+        if *material.identity() != self.identity {
+            return Err(CaError::InvalidResponse(format!(
+                "the certificate is for {}, not for {}",
+                material.identity(),
+                self.identity
+            )));
         }
         if self.signer.is_some() && self.signer.as_ref() != material.authorities().first() {
-            let why = "it is of the authority that is being replaced, which somebody still signs with";
-            return Err(CaError::Answer(why.to_owned()));
+            let reason = "the certificate was signed by the old CA, which is being replaced but is still in use";
+            return Err(CaError::InvalidResponse(reason.to_owned()));
         }
         if !material.valid_at(now) {
-            return Err(CaError::Answer("it is not valid now; see whether the clocks are right".to_owned()));
+            return Err(CaError::InvalidResponse(
+                "the certificate is not currently valid; check the clocks".to_owned(),
+            ));
         }
         let key_pem = Some(self.key_pem.to_string());
-        Ok(Issued::new(self.whom.clone(), self.ca_pem.clone(), certificate_pem.to_owned(), key_pem))
+        Ok(IssuedCertificate::new(self.identity.clone(), self.ca_pem.clone(), certificate_pem.to_owned(), key_pem))
     }
 }

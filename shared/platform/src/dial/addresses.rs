@@ -1,7 +1,7 @@
-//! Connects to a name that has several addresses, of which perhaps only one answers.
+//! Connects to a host name with several addresses, of which only one may be reachable.
 //!
-//! A name counts as unreachable only after each of its addresses was tried. A name that does not resolve is reported as
-//! such, because that says nothing about the service.
+//! A name counts as unreachable only after all its addresses were tried. A resolution failure is reported separately,
+//! because it says nothing about the service.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,84 +14,92 @@ use futures::stream::FuturesUnordered;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-/// How long an address is tried alone before the next one is tried beside it, as RFC 8305 advises.
+/// The delay before the next address is tried in parallel, as recommended by RFC 8305.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Resolves names. Tests pass in names of their own.
+/// Resolves host names. Tests provide their own implementation.
 #[async_trait]
-pub trait Resolve: Send + Sync + 'static {
-    /// The addresses of a name, the best one first.
+pub trait HostResolver: Send + Sync + 'static {
+    /// Returns the addresses of a host name in order of preference.
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>>;
 }
 
-/// The names that this machine knows, from `/etc/hosts` and DNS.
+/// The system resolver: `/etc/hosts` and DNS.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct SystemNames;
+pub struct SystemResolver;
 
 #[async_trait]
-impl Resolve for SystemNames {
+impl HostResolver for SystemResolver {
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         Ok(lookup_host((host, port)).await?.collect())
     }
 }
 
-/// An address that could not be reached.
+/// A failed connection attempt to one address.
 #[derive(Debug)]
-pub struct Attempt {
-    /// An IP address; on a network that resolves by itself, the name.
+pub struct FailedConnectAttempt {
+    /// The IP address, or the host name if the network resolves names itself.
     pub address: String,
     /// Why it could not be reached.
     pub error: io::Error,
 }
 
-/// Why there is no connection.
+/// Why a connection could not be established.
 #[derive(Debug)]
-pub enum Unreached {
+pub enum DialError {
     /// The name did not resolve. Nothing was tried, so nothing is known about the service.
     Unresolved(io::Error),
-    /// Every address was tried.
-    Tried(Vec<Attempt>),
+    /// All addresses were tried and failed.
+    Tried(Vec<FailedConnectAttempt>),
 }
 
-impl From<Unreached> for io::Error {
-    /// The kind is the one that all attempts share: a connection counts as refused only if every address refused it.
-    fn from(unreached: Unreached) -> Self {
+impl From<DialError> for io::Error {
+    /// Converts to an I/O error that has a specific kind only if all attempts failed with that kind. For example, it is
+    /// `ConnectionRefused` only if every address refused the connection.
+    fn from(unreached: DialError) -> Self {
         let mut attempts = match unreached {
-            Unreached::Unresolved(error) => return error,
-            Unreached::Tried(attempts) => attempts,
+            DialError::Unresolved(error) => return error,
+            DialError::Tried(attempts) => attempts,
         };
         if attempts.len() == 1 {
             return attempts.remove(0).error;
         }
         let first = attempts.first().map_or(io::ErrorKind::Other, |attempt| attempt.error.kind());
         let common = attempts.iter().all(|attempt| attempt.error.kind() == first);
-        let said = attempts.iter().map(|attempt| format!("{}: {}", attempt.address, attempt.error));
-        io::Error::new(if common { first } else { io::ErrorKind::Other }, said.collect::<Vec<_>>().join("; "))
+        let messages = attempts.iter().map(|attempt| format!("{}: {}", attempt.address, attempt.error));
+        io::Error::new(if common { first } else { io::ErrorKind::Other }, messages.collect::<Vec<_>>().join("; "))
     }
 }
 
-/// Connects to a name. The caller bounds it in time.
-pub async fn connect(names: &dyn Resolve, host: &str, port: u16) -> io::Result<TcpStream> {
-    connect_any(resolve(names, host, port).await?).await
+/// Connects to a host name. The caller applies the timeout.
+pub async fn connect(resolver: &dyn HostResolver, host: &str, port: u16) -> io::Result<TcpStream> {
+    connect_any(resolve(resolver, host, port).await?).await
 }
 
-/// Connects to whichever address answers first. The next one is tried when those before have failed, or have not answered for a
-/// moment. The caller bounds it in time.
+/// Connects to the first address that accepts. The next address is tried after a failure or a short delay. The caller
+/// applies the timeout.
 pub async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    race(addresses, HEAD_START, None).await.map_err(|attempts| Unreached::Tried(attempts).into())
+    race(addresses, HEAD_START, None).await.map_err(|attempts| DialError::Tried(attempts).into())
 }
 
-/// Looks whether any address of a name answers. All are tried at once, each for the whole of `patience`.
-pub async fn reach(names: &dyn Resolve, host: &str, port: u16, patience: Duration) -> Result<TcpStream, Unreached> {
-    let resolved = timeout(patience, resolve(names, host, port)).await;
-    let unresolved = || io::Error::new(io::ErrorKind::TimedOut, format!("{host} was not resolved within {patience:?}"));
-    let addresses = resolved.unwrap_or_else(|_| Err(unresolved())).map_err(Unreached::Unresolved)?;
-    race(addresses, Duration::ZERO, Some(patience)).await.map_err(Unreached::Tried)
+/// Checks whether any address of a host name accepts connections. All are tried in parallel, each with the full
+/// timeout.
+pub async fn reach(
+    resolver: &dyn HostResolver,
+    host: &str,
+    port: u16,
+    time_limit: Duration,
+) -> Result<TcpStream, DialError> {
+    let resolved = timeout(time_limit, resolve(resolver, host, port)).await;
+    let unresolved =
+        || io::Error::new(io::ErrorKind::TimedOut, format!("{host} was not resolved within {time_limit:?}"));
+    let addresses = resolved.unwrap_or_else(|_| Err(unresolved())).map_err(DialError::Unresolved)?;
+    race(addresses, Duration::ZERO, Some(time_limit)).await.map_err(DialError::Tried)
 }
 
-/// The addresses of a name: each once, and at least one.
-pub async fn resolve(names: &dyn Resolve, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let mut addresses = names.resolve(host, port).await?;
+/// Resolves a host name to a non-empty list of distinct addresses.
+pub async fn resolve(resolver: &dyn HostResolver, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let mut addresses = resolver.resolve(host, port).await?;
     let mut seen = BTreeSet::new();
     addresses.retain(|address| seen.insert(*address));
     if addresses.is_empty() {
@@ -100,21 +108,21 @@ pub async fn resolve(names: &dyn Resolve, host: &str, port: u16) -> io::Result<V
     Ok(addresses)
 }
 
-/// The error for an address that did not answer in time.
-pub(super) fn late(patience: Duration) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {patience:?}"))
+/// The error for a connection attempt that timed out.
+pub(super) fn timeout_error(time_limit: Duration) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {time_limit:?}"))
 }
 
-/// The first connection wins; the other attempts are given up.
+/// Races connection attempts. The first success wins and the others are cancelled.
 async fn race(
     addresses: Vec<SocketAddr>,
     head_start: Duration,
-    patience: Option<Duration>,
-) -> Result<TcpStream, Vec<Attempt>> {
+    time_limit: Option<Duration>,
+) -> Result<TcpStream, Vec<FailedConnectAttempt>> {
     let mut trying = FuturesUnordered::new();
     let mut failed = Vec::new();
     for address in addresses {
-        trying.push(attempt(address, patience));
+        trying.push(attempt(address, time_limit));
         match timeout(head_start, trying.next()).await {
             Ok(Some(Ok(stream))) => return Ok(stream),
             Ok(Some(Err(attempt))) => failed.push(attempt),
@@ -130,11 +138,11 @@ async fn race(
     Err(failed)
 }
 
-async fn attempt(address: SocketAddr, patience: Option<Duration>) -> Result<TcpStream, Attempt> {
+async fn attempt(address: SocketAddr, time_limit: Option<Duration>) -> Result<TcpStream, FailedConnectAttempt> {
     let connecting = TcpStream::connect(address);
-    let connected = match patience {
+    let connected = match time_limit {
         None => connecting.await,
-        Some(patience) => timeout(patience, connecting).await.unwrap_or_else(|_| Err(late(patience))),
+        Some(time_limit) => timeout(time_limit, connecting).await.unwrap_or_else(|_| Err(timeout_error(time_limit))),
     };
-    connected.map_err(|error| Attempt { address: address.ip().to_string(), error })
+    connected.map_err(|error| FailedConnectAttempt { address: address.ip().to_string(), error })
 }

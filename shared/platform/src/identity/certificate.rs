@@ -5,55 +5,56 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::SystemTime;
 
+use baton_encoding::to_hex;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::oid_registry::OID_X509_DESCRIPTION;
 
-use super::{Identity, ParseError, RevocationId};
+use super::{Identity, IdentityParseError, RevocationId};
 
-/// Why a certificate names no identity.
+/// Why no identity can be read from a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum IdentityError {
+pub enum CertificateIdentityError {
     /// Not a certificate.
     #[error("this is not an X.509 certificate: {0}")]
     Malformed(String),
     /// No `baton://` URI among the alternative names.
     #[error("the certificate of `{subject}` has no baton:// name")]
     Missing {
-        /// The subject, to find the certificate again.
+        /// The certificate's subject, to help identify it.
         subject: String,
     },
-    /// More than one, so the caller could choose who it is.
+    /// Several `baton://` URIs, which would let the caller choose its identity.
     #[error("the certificate has {} baton:// names, and must have one: {}", .found.len(), .found.join(", "))]
     Several {
-        /// All of them.
+        /// All `baton://` URIs in the certificate.
         found: Vec<String>,
     },
-    /// One, but not of a known form.
+    /// The `baton://` URI is malformed.
     #[error(transparent)]
-    Unreadable(#[from] ParseError),
+    Unreadable(#[from] IdentityParseError),
 }
 
-/// From when to when a certificate is valid, in seconds since 1970. Both are included.
+/// A certificate's validity period in Unix seconds, inclusive at both ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Validity {
-    /// The first second.
+pub struct CertificateValidity {
+    /// The `notBefore` time.
     pub begins_unix_s: i64,
-    /// The last second.
+    /// The `notAfter` time.
     pub ends_unix_s: i64,
-    /// The revocation of its owner after which it was issued.
+    /// The ID of the revocation after which the certificate was issued.
     pub after_revocation: Option<RevocationId>,
 }
 
-impl Validity {
-    /// Whether it is valid at this time.
-    pub fn holds_at(&self, at: SystemTime) -> bool {
+impl CertificateValidity {
+    /// Whether the certificate is valid at this time.
+    pub fn is_valid_at(&self, at: SystemTime) -> bool {
         (self.begins_unix_s..=self.ends_unix_s).contains(&unix_s(at))
     }
 
-    fn of(certificate: &X509Certificate<'_>) -> Result<Self, IdentityError> {
+    fn of(certificate: &X509Certificate<'_>) -> Result<Self, CertificateIdentityError> {
         let validity = certificate.validity();
-        let after_revocation = alternatives(certificate)?.iter().find_map(|name| match name {
+        let after_revocation = subject_alt_names(certificate)?.iter().find_map(|name| match name {
             GeneralName::DNSName(name) => RevocationId::from_dns_name(name),
             _ => None,
         });
@@ -62,39 +63,39 @@ impl Validity {
     }
 }
 
-/// What the authority reads in a certificate before it renews it.
-pub(crate) struct Contents {
+/// The certificate fields that the CA needs for a renewal.
+pub(crate) struct CertificateDetails {
     pub identity: Identity,
     /// DNS names and IP addresses, as text.
     pub addresses: Vec<String>,
-    /// As in SubjectPublicKeyInfo, without the algorithm.
+    /// The raw public key from the certificate's SubjectPublicKeyInfo, without the algorithm identifier.
     pub public_key: Vec<u8>,
-    /// In hexadecimal digits; no two certificates of an authority have the same.
+    /// The serial number in hex, unique within a CA.
     pub serial: String,
 }
 
-/// Seconds since 1970.
+/// Converts a time to seconds since the Unix epoch.
 pub(crate) fn unix_s(at: SystemTime) -> i64 {
     at.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64)
 }
 
-/// For people.
-pub(crate) fn shown(unix_s: i64) -> String {
+/// Formats Unix seconds as an RFC 3339 timestamp.
+pub(crate) fn format_unix_time(unix_s: i64) -> String {
     jiff::Timestamp::from_second(unix_s).map_or_else(|_| format!("{unix_s} s after 1970"), |at| at.to_string())
 }
 
 /// The identity in a certificate (DER).
-pub fn of_certificate(der: &[u8]) -> Result<Identity, IdentityError> {
+pub fn of_certificate(der: &[u8]) -> Result<Identity, CertificateIdentityError> {
     read_certificate(der).map(|(identity, _)| identity)
 }
 
-/// Who a certificate (DER) names, and from when to when it is valid.
-pub fn read_certificate(der: &[u8]) -> Result<(Identity, Validity), IdentityError> {
+/// Returns the identity and validity period of a DER certificate.
+pub fn read_certificate(der: &[u8]) -> Result<(Identity, CertificateValidity), CertificateIdentityError> {
     let certificate = parse(der)?;
-    Ok((named(&certificate)?, Validity::of(&certificate)?))
+    Ok((extract_identity(&certificate)?, CertificateValidity::of(&certificate)?))
 }
 
-pub(crate) fn contents(der: &[u8]) -> Result<Contents, IdentityError> {
+pub(crate) fn contents(der: &[u8]) -> Result<CertificateDetails, CertificateIdentityError> {
     let certificate = parse(der)?;
     let address = |name: &GeneralName<'_>| match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
@@ -104,11 +105,11 @@ pub(crate) fn contents(der: &[u8]) -> Result<Contents, IdentityError> {
         },
         _ => None,
     };
-    Ok(Contents {
-        identity: named(&certificate)?,
-        addresses: alternatives(&certificate)?.iter().filter_map(address).collect(),
+    Ok(CertificateDetails {
+        identity: extract_identity(&certificate)?,
+        addresses: subject_alt_names(&certificate)?.iter().filter_map(address).collect(),
         public_key: certificate.public_key().subject_public_key.data.to_vec(),
-        serial: certificate.raw_serial().iter().map(|byte| format!("{byte:02x}")).collect(),
+        serial: to_hex(certificate.raw_serial()),
     })
 }
 
@@ -119,28 +120,31 @@ pub(crate) fn description(der: &[u8]) -> Option<String> {
     Some(found)
 }
 
-/// The key of any certificate, an authority's included, as in [`Contents::public_key`].
-pub(crate) fn public_key(der: &[u8]) -> Result<Vec<u8>, IdentityError> {
+/// The public key of any certificate, including a CA's, in the format of [`CertificateDetails::public_key`].
+pub(crate) fn public_key(der: &[u8]) -> Result<Vec<u8>, CertificateIdentityError> {
     parse(der).map(|certificate| certificate.public_key().subject_public_key.data.to_vec())
 }
 
-fn parse(der: &[u8]) -> Result<X509Certificate<'_>, IdentityError> {
-    let (rest, certificate) =
-        x509_parser::parse_x509_certificate(der).map_err(|error| IdentityError::Malformed(error.to_string()))?;
+fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateIdentityError> {
+    let (rest, certificate) = x509_parser::parse_x509_certificate(der)
+        .map_err(|error| CertificateIdentityError::Malformed(error.to_string()))?;
     if !rest.is_empty() {
-        return Err(IdentityError::Malformed(format!("{} bytes follow it", rest.len())));
+        return Err(CertificateIdentityError::Malformed(format!("{} trailing bytes", rest.len())));
     }
     Ok(certificate)
 }
 
-fn alternatives<'a, 'der>(certificate: &'a X509Certificate<'der>) -> Result<&'a [GeneralName<'der>], IdentityError> {
-    let extension =
-        certificate.subject_alternative_name().map_err(|error| IdentityError::Malformed(error.to_string()))?;
+fn subject_alt_names<'a, 'der>(
+    certificate: &'a X509Certificate<'der>,
+) -> Result<&'a [GeneralName<'der>], CertificateIdentityError> {
+    let extension = certificate
+        .subject_alternative_name()
+        .map_err(|error| CertificateIdentityError::Malformed(error.to_string()))?;
     Ok(extension.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default())
 }
 
-fn named(certificate: &X509Certificate<'_>) -> Result<Identity, IdentityError> {
-    let mut found: Vec<String> = alternatives(certificate)?
+fn extract_identity(certificate: &X509Certificate<'_>) -> Result<Identity, CertificateIdentityError> {
+    let mut found: Vec<String> = subject_alt_names(certificate)?
         .iter()
         .filter_map(|name| match name {
             GeneralName::URI(uri) if uri.to_ascii_lowercase().starts_with("baton:") => Some((*uri).to_owned()),
@@ -148,8 +152,8 @@ fn named(certificate: &X509Certificate<'_>) -> Result<Identity, IdentityError> {
         })
         .collect();
     match found.len() {
-        0 => Err(IdentityError::Missing { subject: certificate.subject().to_string() }),
+        0 => Err(CertificateIdentityError::Missing { subject: certificate.subject().to_string() }),
         1 => Ok(found.remove(0).parse()?),
-        _ => Err(IdentityError::Several { found }),
+        _ => Err(CertificateIdentityError::Several { found }),
     }
 }

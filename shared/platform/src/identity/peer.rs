@@ -1,4 +1,4 @@
-//! Who sent a request: the identity in the client certificate of its connection. Nothing in the request itself counts.
+//! Authenticates a request by its connection's client certificate, never by its contents.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -6,53 +6,56 @@ use std::time::SystemTime;
 use rustls_pki_types::CertificateDer;
 use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 
-use super::{Identity, IdentityError, Name, RevocationId, Revoked, Role, read_certificate, shown, unix_s};
+use super::{
+    CertificateIdentityError, Identity, IdentityName, OperatorRole, RevocationId, RevocationList, format_unix_time,
+    read_certificate, unix_s,
+};
 
-/// Why a request is refused before its content is read.
+/// Why a request failed authentication.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum PeerError {
+pub enum PeerAuthError {
     /// The connection has no client certificate.
     #[error(
-        "BTN-0301 the connection came without a client certificate. \"baton ca --help\" says how one is made; \
-         ca.pem, cert.pem and key.pem belong in the identity directory."
+        "BTN-0301 the connection has no client certificate. See \"baton ca --help\" to issue one, and put \
+         ca.pem, cert.pem and key.pem in the identity directory."
     )]
     NoCertificate,
     /// The certificate cannot be read as an identity.
     #[error(
-        "BTN-0302 the client certificate is of no use here: {reason}. Use one of this installation's authority; \"baton ca --help\" says how it is made."
+        "BTN-0302 the client certificate is not usable: {reason}. Use a certificate from this installation's CA; see \"baton ca --help\"."
     )]
     Unusable {
-        /// What is wrong with it.
-        reason: IdentityError,
+        /// Why the certificate is not usable.
+        reason: CertificateIdentityError,
     },
-    /// An identity, but of a kind that may not call this.
+    /// The identity's kind is not allowed to make this call.
     #[error(
-        "BTN-0302 this call is for {wanted}, and the client certificate says {seen}. Call with the certificate of \
-         {wanted}, made by \"baton ca {verb}\"."
+        "BTN-0302 this call requires {wanted}, but the client certificate is for {seen}. Use the \
+         certificate of {wanted}, issued by \"baton ca {verb}\"."
     )]
     WrongKind {
-        /// Who called.
+        /// The caller's identity.
         seen: Identity,
-        /// Who may: "an agent".
+        /// The required kind, such as "an agent".
         wanted: &'static str,
-        /// What follows `baton ca`.
+        /// The `baton ca` subcommand that issues a certificate of the required kind.
         verb: &'static str,
     },
-    /// A connection can live longer than the certificate that it began with.
+    /// The certificate has expired. A connection can outlive the certificate that it was opened with.
     #[error(
-        "BTN-0325 the client certificate of {who} ended at {ended}, by this coordinator's clock. Renew it; \"baton ca \
-         --help\" says how. If it should be valid still, correct the clock."
+        "BTN-0325 the client certificate of {who} expired at {ended}, according to this coordinator's \
+         clock. Renew it; see \"baton ca --help\". If it should still be valid, correct the clock."
     )]
-    Ended {
-        /// Whose it is.
+    Expired {
+        /// The certificate's identity.
         who: Identity,
-        /// For people.
+        /// The formatted expiry time.
         ended: String,
     },
-    /// Somebody else may have its key.
+    /// The certificate was revoked; its key may be compromised.
     #[error("BTN-0335 the client certificate of {who} was revoked. {}", replacement_advice(*.id))]
     Revoked {
-        /// Whose it is.
+        /// The certificate's identity.
         who: Identity,
         /// The revocation's ID, if it has one.
         id: Option<RevocationId>,
@@ -62,49 +65,50 @@ pub enum PeerError {
 fn replacement_advice(id: Option<RevocationId>) -> String {
     let advice = "Issue a new one (see \"baton ca --help\")";
     match id {
-        Some(id) => format!("{advice}; add --after-revocation {id} if the authority cannot reach the coordinators."),
+        Some(id) => format!("{advice}; add --after-revocation {id} if the CA host cannot reach the coordinators."),
         None => format!("{advice}."),
     }
 }
 
-impl PeerError {
-    /// The code under which docs/errors explains it.
+impl PeerAuthError {
+    /// The error code, as documented in docs/errors.
     pub fn code(&self) -> &'static str {
         match self {
-            PeerError::NoCertificate => "BTN-0301",
-            PeerError::Unusable { .. } | PeerError::WrongKind { .. } => "BTN-0302",
-            PeerError::Ended { .. } => "BTN-0325",
-            PeerError::Revoked { .. } => "BTN-0335",
+            PeerAuthError::NoCertificate => "BTN-0301",
+            PeerAuthError::Unusable { .. } | PeerAuthError::WrongKind { .. } => "BTN-0302",
+            PeerAuthError::Expired { .. } => "BTN-0325",
+            PeerAuthError::Revoked { .. } => "BTN-0335",
         }
     }
 }
 
-/// A missing, expired or revoked certificate becomes `unauthenticated`, and one that may not make this call `permission_denied`.
-impl From<PeerError> for tonic::Status {
-    fn from(error: PeerError) -> Self {
+/// Maps a missing, expired or revoked certificate to the gRPC status `unauthenticated`. Maps a certificate that is not
+/// allowed to make the call to `permission_denied`.
+impl From<PeerAuthError> for tonic::Status {
+    fn from(error: PeerAuthError) -> Self {
         let text = error.to_string();
         match error {
-            PeerError::NoCertificate | PeerError::Ended { .. } | PeerError::Revoked { .. } => {
+            PeerAuthError::NoCertificate | PeerAuthError::Expired { .. } | PeerAuthError::Revoked { .. } => {
                 tonic::Status::unauthenticated(text)
             }
-            PeerError::Unusable { .. } | PeerError::WrongKind { .. } => tonic::Status::permission_denied(text),
+            PeerAuthError::Unusable { .. } | PeerAuthError::WrongKind { .. } => tonic::Status::permission_denied(text),
         }
     }
 }
 
-/// Who sent this request.
-pub fn of_request<T>(request: &tonic::Request<T>) -> Result<Identity, PeerError> {
+/// Returns the identity of the request's sender.
+pub fn of_request<T>(request: &tonic::Request<T>) -> Result<Identity, PeerAuthError> {
     of_certificates(request.peer_certs(), SystemTime::now())
 }
 
-/// The same for a layer, which sees the HTTP request.
-pub fn of_extensions(extensions: &http::Extensions) -> Result<Identity, PeerError> {
+/// Returns the sender's identity from HTTP request extensions, for use in middleware.
+pub fn of_extensions(extensions: &http::Extensions) -> Result<Identity, PeerAuthError> {
     let certificates = extensions.get::<TlsConnectInfo<TcpConnectInfo>>().and_then(TlsConnectInfo::peer_certs);
     of_certificates(certificates, SystemTime::now())
 }
 
-/// Refuses a caller whose certificate was revoked. Other faults of a certificate are found when its identity is read.
-pub(crate) fn refuse_revoked<T>(request: &tonic::Request<T>, revoked: &Revoked) -> Result<(), PeerError> {
+/// Rejects a caller whose certificate was revoked. Other certificate errors are reported when the identity is read.
+pub(crate) fn reject_revoked<T>(request: &tonic::Request<T>, revoked: &RevocationList) -> Result<(), PeerAuthError> {
     if revoked.is_empty() {
         return Ok(());
     }
@@ -112,49 +116,52 @@ pub(crate) fn refuse_revoked<T>(request: &tonic::Request<T>, revoked: &Revoked) 
     let own = certificates.as_ref().and_then(|certificates| certificates.first());
     match own.map(|own| read_certificate(own)) {
         Some(Ok((who, validity))) if revoked.covers(&who, validity) => {
-            Err(PeerError::Revoked { id: revoked.id_of(&who), who })
+            Err(PeerAuthError::Revoked { id: revoked.id_of(&who), who })
         }
         _ => Ok(()),
     }
 }
 
-/// The host that sent this request, or a refusal when it was no agent.
-pub fn require_agent<T>(request: &tonic::Request<T>) -> Result<Name, PeerError> {
+/// Returns the sender's host name, or an error if the sender is not an agent.
+pub fn require_agent<T>(request: &tonic::Request<T>) -> Result<IdentityName, PeerAuthError> {
     match of_request(request)? {
         Identity::Agent { host } => Ok(host),
-        seen => Err(PeerError::WrongKind { seen, wanted: "an agent", verb: "agent HOST" }),
+        seen => Err(PeerAuthError::WrongKind { seen, wanted: "an agent", verb: "agent HOST" }),
     }
 }
 
-/// The coordinator that sent this request, or a refusal when it was none.
-pub fn require_coordinator<T>(request: &tonic::Request<T>) -> Result<Name, PeerError> {
+/// Returns the sender's name, or an error if the sender is not a coordinator.
+pub fn require_coordinator<T>(request: &tonic::Request<T>) -> Result<IdentityName, PeerAuthError> {
     match of_request(request)? {
         Identity::Coordinator { name } => Ok(name),
-        seen => Err(PeerError::WrongKind { seen, wanted: "a coordinator", verb: "coordinator NAME --address HOST" }),
+        seen => {
+            Err(PeerAuthError::WrongKind { seen, wanted: "a coordinator", verb: "coordinator NAME --address HOST" })
+        }
     }
 }
 
-/// The operator that sent this request and the role, or a refusal when it was none.
-pub fn require_operator<T>(request: &tonic::Request<T>) -> Result<(Name, Role), PeerError> {
+/// Returns the sender's name and role, or an error if the sender is not an operator.
+pub fn require_operator<T>(request: &tonic::Request<T>) -> Result<(IdentityName, OperatorRole), PeerAuthError> {
     match of_request(request)? {
         Identity::Operator { name, role } => Ok((name, role)),
-        seen => Err(PeerError::WrongKind { seen, wanted: "an operator", verb: "operator NAME --role ROLE" }),
+        seen => Err(PeerAuthError::WrongKind { seen, wanted: "an operator", verb: "operator NAME --role ROLE" }),
     }
 }
 
 fn of_certificates(
     certificates: Option<Arc<Vec<CertificateDer<'static>>>>,
     now: SystemTime,
-) -> Result<Identity, PeerError> {
-    let certificates = certificates.ok_or(PeerError::NoCertificate)?;
-    // The first is the caller's own; any others are those of its issuers.
-    let own = certificates.first().ok_or(PeerError::NoCertificate)?;
-    let (who, validity) = read_certificate(own).map_err(|reason| PeerError::Unusable { reason })?;
-    // The handshake has checked the beginning. It is not checked again, so a clock that is set back does no harm.
+) -> Result<Identity, PeerAuthError> {
+    let certificates = certificates.ok_or(PeerAuthError::NoCertificate)?;
+    // The first certificate is the caller's; the rest belong to its issuers.
+    let own = certificates.first().ok_or(PeerAuthError::NoCertificate)?;
+    let (who, validity) = read_certificate(own).map_err(|reason| PeerAuthError::Unusable { reason })?;
+    // Check only the expiry time. The handshake has already checked `notBefore`, and rechecking it would reject clients
+    // after the clock is set back.
     if unix_s(now) <= validity.ends_unix_s {
         return Ok(who);
     }
-    Err(PeerError::Ended { who, ended: shown(validity.ends_unix_s) })
+    Err(PeerAuthError::Expired { who, ended: format_unix_time(validity.ends_unix_s) })
 }
 
 #[cfg(test)]
@@ -164,16 +171,16 @@ mod tests {
     use rustls_pki_types::pem::PemObject;
 
     use super::*;
-    use crate::ca::{CertificateAuthority, CreateOptions, IssueOptions};
+    use crate::ca::{CaOptions, CertificateAuthority, CertificateOptions};
     use crate::clock::ManualClock;
 
     #[test]
-    fn a_certificate_of_a_minute_is_refused_after_it_on_the_same_connection() {
+    fn client_certificate_is_rejected_after_expiry_on_open_connection() {
         let directory = tempfile::tempdir().unwrap();
         let clock = ManualClock::at_unix_ms(1_800_000_000_000);
-        let options = CreateOptions::named("test".parse().unwrap());
+        let options = CaOptions::named("test".parse().unwrap());
         let authority = CertificateAuthority::create(directory.path(), &options, &clock).unwrap();
-        let minute = IssueOptions { validity: Duration::from_secs(60) };
+        let minute = CertificateOptions { validity: Duration::from_secs(60) };
         let issued = authority.issue_agent(&"db1".parse().unwrap(), &minute, &clock).unwrap();
         let shown = CertificateDer::from_pem_slice(issued.certificate_pem().as_bytes()).unwrap();
         let connection = Some(Arc::new(vec![shown]));
@@ -185,8 +192,11 @@ mod tests {
         assert_eq!([call(0), call(60)], [Ok(issued.identity().clone()), Ok(issued.identity().clone())]);
         let refused = call(61).unwrap_err();
         assert_eq!(refused.code(), "BTN-0325");
-        let said = refused.to_string();
-        assert!(said.contains("baton://agent/db1") && said.contains("ended at 2027-01-15T08:01:00Z"), "{said}");
+        let message = refused.to_string();
+        assert!(
+            message.contains("baton://agent/db1") && message.contains("expired at 2027-01-15T08:01:00Z"),
+            "{message}"
+        );
         assert_eq!(tonic::Status::from(refused).code(), tonic::Code::Unauthenticated);
     }
 }

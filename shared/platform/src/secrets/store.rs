@@ -13,10 +13,10 @@ use std::{
 use tokio::io::AsyncReadExt;
 use zeroize::Zeroizing;
 
-use super::{NoSecret, Secret};
-use crate::private::{self, UserId};
+use super::{Secret, SecretError};
+use crate::private_files::{self, UserId};
 
-/// Enough for a password or a key.
+/// The maximum size of a secret, which is enough for a password or a private key.
 pub const SECRET_BYTES_MAX: usize = 64 * 1024;
 
 /// A program that prints a secret: `argv`, then the secret's name as the last argument.
@@ -26,17 +26,17 @@ pub struct SecretCommand {
     pub timeout: Duration,
 }
 
-/// Where to look, in this order.
+/// The secret sources, in lookup order.
 #[derive(Debug, Clone, Default)]
 pub struct SecretStoreOptions {
-    /// `$CREDENTIALS_DIRECTORY`: made by systemd for this process alone.
+    /// `$CREDENTIALS_DIRECTORY`, which systemd creates for this process only.
     pub credentials_directory: Option<PathBuf>,
-    /// One file a secret, 0600 or 0400, owned by root or by the program's user.
+    /// A directory with one file per secret, mode 0600 or 0400, owned by root or the program's user.
     pub directory: Option<PathBuf>,
     pub command: Option<SecretCommand>,
 }
 
-/// Reads a secret each time it is wanted: a rotated one is used at once.
+/// Reads secrets on every use, so that a rotated secret takes effect immediately.
 #[derive(Debug, Clone, Default)]
 pub struct SecretStore {
     options: SecretStoreOptions,
@@ -47,24 +47,24 @@ impl SecretStore {
         Self { options }
     }
 
-    fn read_file(&self, directory: &Path, name: &str) -> Result<Option<Secret>, NoSecret> {
-        let own = private::this_user();
+    fn read_file(&self, directory: &Path, name: &str) -> Result<Option<Secret>, SecretError> {
+        let own = private_files::this_user();
         let is_credential = self.options.credentials_directory.as_deref() == Some(directory);
         let path = directory.join(name);
-        let refuse = |why: String| refused(&path, name, &why, write_anew(&path));
+        let refuse = |reason: String| secret_file_error(&path, name, &reason, write_secret_hint(&path));
         let Some(mut file) = open(&path, name, own, is_credential)? else { return Ok(None) };
         let mut bytes = Zeroizing::new(Vec::with_capacity(SECRET_BYTES_MAX + 1));
         let read = (&mut file).take(SECRET_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
         read.map_err(|error| refuse(error.to_string()))?;
-        value(&bytes).map(Some).map_err(refuse)
+        decode_secret(&bytes).map(Some).map_err(refuse)
     }
 
-    async fn ask_command(&self, command: &SecretCommand, name: &str) -> Result<Secret, NoSecret> {
+    async fn read_from_command(&self, command: &SecretCommand, name: &str) -> Result<Secret, SecretError> {
         let program = command.argv.first().map(String::as_str).unwrap_or_default();
-        let refuse = |why: String| {
-            NoSecret::new(
+        let refuse = |reason: String| {
+            SecretError::new(
                 "BTN-0423",
-                format!("the secret command {program:?} gave no value for {name:?}: {why}"),
+                format!("the secret command {program:?} failed for secret {name:?}: {reason}"),
                 "Run it on this host as this program's user, with the secret's name as its last argument.",
             )
         };
@@ -74,12 +74,12 @@ impl SecretStore {
             .arg(name)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            // Its error messages may contain the value.
+            // Discard stderr, which may contain the secret.
             .stderr(Stdio::null())
             .kill_on_drop(true)
             .spawn()
             .map_err(|error| refuse(error.to_string()))?;
-        let stdout = child.stdout.take().expect("it was asked to be piped");
+        let stdout = child.stdout.take().expect("stdout is piped");
         let mut bytes = Zeroizing::new(Vec::with_capacity(SECRET_BYTES_MAX + 1));
         let reading = async {
             stdout.take(SECRET_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).await?;
@@ -87,63 +87,66 @@ impl SecretStore {
         };
         let status = tokio::time::timeout(command.timeout, reading)
             .await
-            .map_err(|_| refuse(format!("it did not end within {:?}", command.timeout)))?
+            .map_err(|_| refuse(format!("it timed out after {:?}", command.timeout)))?
             .map_err(|error| refuse(error.to_string()))?;
         if !status.success() {
-            return Err(refuse(format!("it ended with {status}")));
+            return Err(refuse(format!("it failed with {status}")));
         }
-        value(&bytes).map_err(refuse)
+        decode_secret(&bytes).map_err(refuse)
     }
 }
 
-/// Opens a secret's file for a user, unless others can use it too. `None` if there is none.
-fn open(path: &Path, name: &str, user: UserId, is_credential: bool) -> Result<Option<File>, NoSecret> {
-    let refuse = |why: String| refused(path, name, &why, private::remedy(path, user));
-    // Not through a link: whoever may make links there could point at any file.
-    let file = match private::open(path) {
+/// Opens a secret file, rejecting it if other users can access it. Returns `None` if it does not exist.
+fn open(path: &Path, name: &str, user: UserId, is_credential: bool) -> Result<Option<File>, SecretError> {
+    let refuse = |reason: String| secret_file_error(path, name, &reason, private_files::remedy(path, user));
+    // Do not follow symlinks: anyone who can create one here could point it at any file.
+    let file = match private_files::open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(_) if path.is_symlink() => return Err(refused(path, name, "it is a link", write_anew(path))),
+        Err(_) if path.is_symlink() => {
+            return Err(secret_file_error(path, name, "it is a link", write_secret_hint(path)));
+        }
         Err(error) => return Err(refuse(error.to_string())),
     };
-    // Checked on the open file, which cannot be exchanged before it is read.
+    // Check the open handle, so that the file cannot be swapped before it is read.
     let metadata = file.metadata().map_err(|error| refuse(error.to_string()))?;
     if !metadata.is_file() {
-        return Err(refused(path, name, "it is not a file", write_anew(path)));
+        return Err(secret_file_error(path, name, "it is not a file", write_secret_hint(path)));
     }
-    match private::objection(&file, user, is_credential).map_err(|error| refuse(error.to_string()))? {
-        Some(why) => Err(refuse(why)),
+    match private_files::unsafe_permissions_reason(&file, user, is_credential)
+        .map_err(|error| refuse(error.to_string()))?
+    {
+        Some(reason) => Err(refuse(reason)),
         None => Ok(Some(file)),
     }
 }
 
-fn refused(path: &Path, name: &str, why: &str, remedy: String) -> NoSecret {
-    let message = format!("the secret {name:?} is not read from {}: {why}", path.display());
-    NoSecret::new("BTN-0422", message, remedy)
+fn secret_file_error(path: &Path, name: &str, reason: &str, remedy: String) -> SecretError {
+    let message = format!("cannot read the secret {name:?} from {}: {reason}", path.display());
+    SecretError::new("BTN-0422", message, remedy)
 }
 
-/// The remedy where there is no value, or none that can be read.
-fn write_anew(path: &Path) -> String {
-    format!("Put its value into {} {}.", path.display(), private::MANNER)
+/// The remedy for a missing or unreadable secret.
+fn write_secret_hint(path: &Path) -> String {
+    format!("Put its value into {} {}.", path.display(), private_files::SECRET_FILE_HINT)
 }
 
-/// Why a file of the directory would be refused to this user as a secret. A file that cannot be one is no fault.
-pub(crate) fn refusal(directory: &Path, name: &str, user: UserId) -> Option<String> {
+/// Returns why this user could not use the file as a secret. Files whose names are not valid secret names are ignored.
+pub(crate) fn check_secret_file(directory: &Path, name: &str, user: UserId) -> Option<String> {
     if !is_plain_name(name) {
         return None;
     }
     open(&directory.join(name), name, user, false).err().map(|refused| refused.to_string())
 }
 
-/// Letters, digits, `.`, `-`, `_`, not beginning with a dot: it stays in its directory.
+/// Allows letters, digits, `.`, `-` and `_`, without a leading dot, so that a name cannot escape its directory.
 fn is_plain_name(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
     !name.is_empty() && name.len() <= 100 && !name.starts_with('.') && name.bytes().all(is_plain)
 }
 
-/// One line end after the value belongs to the editor and not to the secret. So does the byte order mark that some
-/// editors write on Windows.
-fn value(bytes: &[u8]) -> Result<Secret, String> {
+/// Decodes a secret, stripping one trailing newline and the byte order mark that editors may add.
+fn decode_secret(bytes: &[u8]) -> Result<Secret, String> {
     if bytes.len() > SECRET_BYTES_MAX {
         return Err(format!("it is longer than {SECRET_BYTES_MAX} bytes"));
     }
@@ -154,36 +157,40 @@ fn value(bytes: &[u8]) -> Result<Secret, String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let text = text.strip_suffix('\n').map(|text| text.strip_suffix('\r').unwrap_or(text)).unwrap_or(text);
     if text.is_empty() {
-        return Err("it is empty".to_owned());
+        return Err("the secret is empty".to_owned());
     }
     Ok(Secret::new(text.to_owned()))
 }
 
 impl SecretStore {
-    /// The value, or why there is none.
-    pub async fn read(&self, name: &str) -> Result<Secret, NoSecret> {
+    /// Looks up a secret by name in the configured sources.
+    pub async fn read(&self, name: &str) -> Result<Secret, SecretError> {
         if !is_plain_name(name) {
-            let message = format!("{name:?} is not a secret's name: letters, digits, '.', '-' and '_'");
-            return Err(NoSecret::new("BTN-0421", message, "Correct the file that names it."));
+            let message = format!("invalid secret name {name:?}: only letters, digits, '.', '-' and '_' are allowed");
+            return Err(SecretError::new(
+                "BTN-0421",
+                message,
+                "Correct the name in the file that references the secret.",
+            ));
         }
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for directory in [&self.options.credentials_directory, &self.options.directory].into_iter().flatten() {
             if let Some(secret) = self.read_file(directory, name)? {
                 return Ok(secret);
             }
-            places.push(directory.join(name).display().to_string());
+            locations.push(directory.join(name).display().to_string());
         }
         match &self.options.command {
-            Some(command) => self.ask_command(command, name).await,
-            None if places.is_empty() => Err(NoSecret::new(
+            Some(command) => self.read_from_command(command, name).await,
+            None if locations.is_empty() => Err(SecretError::new(
                 "BTN-0420",
-                format!("the secret {name:?} was asked for, and this program has no place for secrets"),
+                format!("cannot read the secret {name:?}: no secret source is configured for this program"),
                 "Set secrets.directory in its configuration.",
             )),
-            None => Err(NoSecret::new(
+            None => Err(SecretError::new(
                 "BTN-0420",
-                format!("there is no secret {name:?} on this host; looked for {}", places.join(" and ")),
-                write_anew(Path::new(places.last().expect("not empty"))),
+                format!("secret {name:?} not found on this host; looked for {}", locations.join(" and ")),
+                write_secret_hint(Path::new(locations.last().expect("not empty"))),
             )),
         }
     }

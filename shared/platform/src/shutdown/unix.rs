@@ -1,22 +1,22 @@
-//! Requests to this process by signals.
+//! Receives Unix signals.
 
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::Word;
+use super::ProcessSignal;
 
-/// The request to read the files again, for the log.
+/// The name of the reload signal, for log messages.
 pub const RELOAD: &str = "SIGHUP";
 
-/// Receives the requests.
-pub struct Words {
+/// Receives shutdown and reload signals.
+pub struct SignalReceiver {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
 }
 
-impl Words {
+impl SignalReceiver {
     pub fn listen() -> io::Result<Self> {
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
@@ -24,11 +24,11 @@ impl Words {
         Ok(Self { terminate, interrupt, hangup })
     }
 
-    pub async fn next(&mut self) -> Word {
+    pub async fn next(&mut self) -> ProcessSignal {
         tokio::select! {
-            _ = self.terminate.recv() => Word::End { signal: SignalKind::terminate().as_raw_value() },
-            _ = self.interrupt.recv() => Word::End { signal: SignalKind::interrupt().as_raw_value() },
-            _ = self.hangup.recv() => Word::Reload,
+            _ = self.terminate.recv() => ProcessSignal::Terminate { signal: SignalKind::terminate().as_raw_value() },
+            _ = self.interrupt.recv() => ProcessSignal::Terminate { signal: SignalKind::interrupt().as_raw_value() },
+            _ = self.hangup.recv() => ProcessSignal::Reload,
         }
     }
 }

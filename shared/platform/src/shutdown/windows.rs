@@ -1,4 +1,4 @@
-//! Requests to this process from the console and from the service manager.
+//! Receives Windows console events and service manager requests.
 
 use std::{
     io,
@@ -10,34 +10,34 @@ use tokio::{
     sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
 };
 
-use super::Word;
+use super::ProcessSignal;
 
-/// The request to read the files again, for the log.
+/// The name of the reload request, for log messages.
 pub const RELOAD: &str = "paramchange";
 
 /// The numbers of SIGINT and SIGTERM, for the log and the exit code.
 const INTERRUPT: i32 = 2;
 const TERMINATE: i32 = 15;
 
-/// Leads to [`Words`], once they are listened to.
-static LISTENER: Mutex<Option<UnboundedSender<Word>>> = Mutex::new(None);
+/// The sender for [`SignalReceiver`], set once it starts listening.
+static LISTENER: Mutex<Option<UnboundedSender<ProcessSignal>>> = Mutex::new(None);
 
-/// Passes on a request of the service manager. Returns whether the process listens.
-pub fn tell(word: Word) -> bool {
+/// Forwards a service manager request. Returns whether the process is listening.
+pub fn forward_signal(signal: ProcessSignal) -> bool {
     let listener = LISTENER.lock().unwrap_or_else(PoisonError::into_inner);
-    listener.as_ref().is_some_and(|listener| listener.send(word).is_ok())
+    listener.as_ref().is_some_and(|listener| listener.send(signal).is_ok())
 }
 
-/// Receives the requests.
-pub struct Words {
+/// Receives shutdown and reload requests.
+pub struct SignalReceiver {
     interrupt: CtrlC,
     terminate: CtrlBreak,
     close: CtrlClose,
     shutdown: CtrlShutdown,
-    manager: UnboundedReceiver<Word>,
+    manager: UnboundedReceiver<ProcessSignal>,
 }
 
-impl Words {
+impl SignalReceiver {
     pub fn listen() -> io::Result<Self> {
         let (sender, manager) = unbounded_channel();
         *LISTENER.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
@@ -45,14 +45,14 @@ impl Words {
         Ok(Self { interrupt, terminate, close: ctrl_close()?, shutdown: ctrl_shutdown()?, manager })
     }
 
-    pub async fn next(&mut self) -> Word {
+    pub async fn next(&mut self) -> ProcessSignal {
         tokio::select! {
-            _ = self.interrupt.recv() => Word::End { signal: INTERRUPT },
-            _ = self.terminate.recv() => Word::End { signal: TERMINATE },
-            _ = self.close.recv() => Word::End { signal: TERMINATE },
-            _ = self.shutdown.recv() => Word::End { signal: TERMINATE },
+            _ = self.interrupt.recv() => ProcessSignal::Terminate { signal: INTERRUPT },
+            _ = self.terminate.recv() => ProcessSignal::Terminate { signal: TERMINATE },
+            _ = self.close.recv() => ProcessSignal::Terminate { signal: TERMINATE },
+            _ = self.shutdown.recv() => ProcessSignal::Terminate { signal: TERMINATE },
             // The sender lives as long as the process.
-            Some(word) = self.manager.recv() => word,
+            Some(signal) = self.manager.recv() => signal,
         }
     }
 }

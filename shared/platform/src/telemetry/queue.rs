@@ -1,7 +1,7 @@
-//! A queue of log lines, written by a thread of its own.
+//! A bounded queue of log lines, written by a dedicated thread.
 //!
-//! A pipe that nobody reads, a journald that takes nothing or a disk that hangs must not hold up the process. Lines
-//! that find no room are dropped, and the log says in their place how many there were.
+//! A full pipe, a stalled journald or a hung disk must not block the process. When the queue is full, lines are dropped
+//! and a warning with their count is logged in their place.
 
 use std::{
     collections::VecDeque,
@@ -14,100 +14,107 @@ use std::{
 
 use super::{LogFormat, LogTarget, open};
 
-/// Holds minutes of a talkative process, and takes little memory.
+/// The queue's capacity: several minutes of verbose logging.
 const BYTES_MAX: usize = 4 << 20;
-/// How long the process waits for its last lines when it ends.
-const FLUSH_WITHIN: Duration = Duration::from_secs(2);
+/// How long the process waits at exit for the queue to drain.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The only queue of the process, whose log is set up once.
-pub(super) static QUEUE: Queue = Queue {
-    state: Mutex::new(State { lines: VecDeque::new(), bytes: 0, lost: 0, is_moved: false, format: LogFormat::Plain }),
+/// The process-wide log queue.
+pub(super) static QUEUE: LogQueue = LogQueue {
+    state: Mutex::new(LogQueueState {
+        lines: VecDeque::new(),
+        bytes: 0,
+        lost: 0,
+        needs_reopen: false,
+        format: LogFormat::Plain,
+    }),
     changed: Condvar::new(),
 };
 
-/// See the module.
-pub(super) struct Queue {
-    state: Mutex<State>,
+/// A non-blocking log writer that drops lines when full.
+pub(super) struct LogQueue {
+    state: Mutex<LogQueueState>,
     changed: Condvar,
 }
 
-struct State {
-    lines: VecDeque<Line>,
+struct LogQueueState {
+    lines: VecDeque<QueuedLogLine>,
     /// The size of all lines, including the one that is being written.
     bytes: usize,
-    /// Lines left out since the last that found room.
+    /// The number of lines dropped since the last one was queued.
     lost: u64,
-    /// The file may have been renamed, so it is to be opened again.
-    is_moved: bool,
+    /// The log file may have been rotated and must be reopened.
+    needs_reopen: bool,
     format: LogFormat,
 }
 
-struct Line {
+struct QueuedLogLine {
     text: Vec<u8>,
-    /// How many lines are lost if this one is. A line that reports lost lines counts for all of them.
-    stands_for: u64,
+    /// The number of log lines to count as lost if this entry is dropped. For a warning about dropped lines, it is the
+    /// number of lines that the warning reports.
+    line_count: u64,
 }
 
-impl State {
-    fn push(&mut self, text: Vec<u8>, stands_for: u64) {
+impl LogQueueState {
+    fn push(&mut self, text: Vec<u8>, line_count: u64) {
         self.bytes += text.len();
-        self.lines.push_back(Line { text, stands_for });
+        self.lines.push_back(QueuedLogLine { text, line_count });
     }
 }
 
-impl Queue {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl LogQueue {
+    fn lock(&self) -> MutexGuard<'_, LogQueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins to write into `file`, which is the target's. To be called once; lines that came before are kept until then.
-    pub(super) fn begin(&'static self, file: File, target: LogTarget, format: LogFormat) -> io::Result<()> {
+    /// Starts the writer thread on `file`, opened from `target`. Call it once; earlier lines are buffered until then.
+    pub(super) fn start(&'static self, file: File, target: LogTarget, format: LogFormat) -> io::Result<()> {
         self.lock().format = format;
         thread::Builder::new().name("log".to_owned()).spawn(move || self.write_all_to(file, &target))?;
         atexit(finish);
         Ok(())
     }
 
-    /// Opens the target again by its name before the next line is written.
+    /// Requests that the log file be reopened before the next line is written.
     pub(super) fn reopen(&self) {
-        self.lock().is_moved = true;
+        self.lock().needs_reopen = true;
         self.changed.notify_all();
     }
 
     fn write_all_to(&self, mut file: File, target: &LogTarget) {
         loop {
-            let waiting = self.changed.wait_while(self.lock(), |state| state.lines.is_empty() && !state.is_moved);
+            let waiting = self.changed.wait_while(self.lock(), |state| state.lines.is_empty() && !state.needs_reopen);
             let mut state = waiting.unwrap_or_else(PoisonError::into_inner);
-            if std::mem::take(&mut state.is_moved) {
+            if std::mem::take(&mut state.needs_reopen) {
                 drop(state);
                 match open(target) {
                     Ok((new, _)) => file = new,
-                    Err(error) => tracing::error!(%error, "the log goes on in its old file"),
+                    Err(error) => tracing::error!(%error, "cannot reopen the log file; continuing with the old one"),
                 }
                 continue;
             }
             let Some(line) = state.lines.pop_front() else { continue };
             drop(state);
-            // A line that the disk does not take is lost too.
+            // A failed write also counts as a lost line.
             let written = file.write_all(&line.text);
             let mut state = self.lock();
             state.bytes -= line.text.len();
             if written.is_err() {
-                state.lost += line.stands_for;
+                state.lost += line.line_count;
             }
             drop(state);
             self.changed.notify_all();
         }
     }
 
-    /// Waits until everything is written, or the time is up.
+    /// Waits until the queue is drained or the timeout expires.
     fn finish(&self) {
-        let _ = self.changed.wait_timeout_while(self.lock(), FLUSH_WITHIN, |state| state.bytes > 0);
+        let _ = self.changed.wait_timeout_while(self.lock(), FLUSH_TIMEOUT, |state| state.bytes > 0);
     }
 }
 
-/// One event a call, as the formatter makes it. Never waits, and never fails.
-impl Write for &Queue {
+/// Queues one log event per `write` call. Writing never blocks or fails.
+impl Write for &LogQueue {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
         let mut state = self.lock();
         if state.bytes + text.len() > BYTES_MAX {
@@ -116,7 +123,7 @@ impl Write for &Queue {
         }
         if state.lost > 0 {
             let lost = std::mem::take(&mut state.lost);
-            let gap = gap(state.format, lost);
+            let gap = dropped_lines_warning(state.format, lost);
             state.push(gap.into_bytes(), lost);
         }
         state.push(text.to_vec(), 1);
@@ -130,10 +137,10 @@ impl Write for &Queue {
     }
 }
 
-/// The line that reports lost lines. It is written whatever the filter says about warnings.
-fn gap(format: LogFormat, lost: u64) -> String {
+/// Formats the dropped-lines warning, which bypasses the log filter.
+fn dropped_lines_warning(format: LogFormat, lost: u64) -> String {
     let (at, target) = (jiff::Timestamp::now(), "baton_platform::telemetry");
-    let message = "lines of the log are missing here: they were not taken in time";
+    let message = "log lines were dropped because they could not be written in time";
     match format {
         LogFormat::Plain => format!("{at:.6}  WARN {target}: {lost} {message}\n"),
         LogFormat::Json => format!(
@@ -142,7 +149,7 @@ fn gap(format: LogFormat, lost: u64) -> String {
     }
 }
 
-/// The last lines often say why the process ends.
+/// Flushes at exit, because the last lines often explain why the process stopped.
 extern "C" fn finish() {
     QUEUE.finish();
 }
@@ -158,26 +165,27 @@ mod tests {
 
     use super::*;
 
-    fn queue() -> &'static Queue {
-        let state = State { lines: VecDeque::new(), bytes: 0, lost: 0, is_moved: false, format: LogFormat::Plain };
-        Box::leak(Box::new(Queue { state: Mutex::new(state), changed: Condvar::new() }))
+    fn queue() -> &'static LogQueue {
+        let state =
+            LogQueueState { lines: VecDeque::new(), bytes: 0, lost: 0, needs_reopen: false, format: LogFormat::Plain };
+        Box::leak(Box::new(LogQueue { state: Mutex::new(state), changed: Condvar::new() }))
     }
 
     #[test]
-    fn whoever_logs_goes_on_while_nobody_reads_and_the_gap_is_told_where_it_is() {
+    fn full_log_queue_drops_lines_and_reports_count() {
         let (reader, writer) = io::pipe().unwrap();
         let mut queue = queue();
-        let writer = crate::system::file_of(writer);
-        queue.begin(writer, LogTarget::Stderr, LogFormat::Plain).unwrap();
+        let writer = crate::os::file_of(writer);
+        queue.start(writer, LogTarget::Stderr, LogFormat::Plain).unwrap();
         let event = |number: usize| format!("{number:0>1022}\n");
-        // More than the pipe and the queue take together.
+        // Write more log lines than the pipe and the queue can hold together, so that some are dropped.
         let count = 2 * BYTES_MAX / event(0).len();
         for number in 0..count {
             queue.write_all(event(number).as_bytes()).unwrap();
         }
         let (mut expected, mut gaps) = (0, 0);
         for (read, line) in BufReader::new(reader).lines().map(Result::unwrap).enumerate() {
-            match line.split_once(" lines of the log are missing here") {
+            match line.split_once(" log lines were dropped") {
                 Some((before, _)) => {
                     expected += before.rsplit(' ').next().unwrap().parse::<usize>().unwrap();
                     gaps += 1;
@@ -187,7 +195,7 @@ mod tests {
                     expected += 1;
                 }
             }
-            // By now there is room for one more.
+            // The queue now has space for another line.
             if read == 1000 {
                 queue.write_all(event(count).as_bytes()).unwrap();
             }
@@ -195,6 +203,6 @@ mod tests {
                 break;
             }
         }
-        assert!(gaps > 0, "nothing was left out");
+        assert!(gaps > 0, "no lines were dropped");
     }
 }

@@ -1,7 +1,7 @@
-//! Makes gRPC channels to coordinators.
+//! Creates gRPC channels to coordinators.
 //!
-//! A channel connects when it is first used. It reconnects when it is used again, with the certificate that is current
-//! then. Which coordinator to call, and when to give up, is the caller's part.
+//! A channel connects lazily and reconnects on use with the current certificate. The caller chooses the coordinator and
+//! the retry policy.
 
 use std::io;
 use std::sync::Arc;
@@ -15,25 +15,25 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
-use super::ReloadableTls;
-use super::trusted::{Trusted, end_of};
-use crate::address::Address;
-use crate::dial::{BoxedIo, Dial};
-use crate::identity::{self, Identity, Name, Revoked};
+use super::ReloadableTlsIdentity;
+use super::trusted::{CertificateCheckedStream, watch_invalidation};
+use crate::address::HostPort;
+use crate::dial::{BoxedByteStream, Dialer};
+use crate::identity::{self, Identity, IdentityName, RevocationList};
 
-/// Bounds of an outgoing connection.
+/// Timeouts and verification options for outgoing connections.
 #[derive(Debug, Clone)]
 pub struct ConnectOptions {
-    /// How long the network and the handshake may take together.
+    /// The timeout for connecting and the TLS handshake together.
     pub connect_timeout: Duration,
-    /// The interval of keepalive pings on a silent connection, also while no call is open.
+    /// The keepalive ping interval on an idle connection, even with no open calls.
     pub keepalive_interval: Duration,
-    /// How long the answer to a ping may take.
+    /// The timeout for a keepalive ping response.
     pub keepalive_timeout: Duration,
-    /// The name to verify, where it is not the host that is dialled (a tunnel, an address translation).
+    /// The server name to verify, if it differs from the dialed host (tunnel or NAT).
     pub server_name: Option<String>,
-    /// The coordinator that must answer; any coordinator if absent.
-    pub coordinator: Option<Name>,
+    /// The expected coordinator, or `None` to accept any.
+    pub coordinator: Option<IdentityName>,
 }
 
 impl Default for ConnectOptions {
@@ -48,122 +48,129 @@ impl Default for ConnectOptions {
     }
 }
 
-/// Who a channel is connected to, as the certificate of its latest connection says.
+/// The coordinator that a channel is connected to, from the certificate of its latest connection.
 #[derive(Clone, Debug, Default)]
-pub struct Peer(Arc<ArcSwapOption<Name>>);
+pub struct ConnectedCoordinatorName(Arc<ArcSwapOption<IdentityName>>);
 
-impl Peer {
+impl ConnectedCoordinatorName {
     /// The coordinator's name; none before the first connection.
-    pub fn name(&self) -> Option<Arc<Name>> {
+    pub fn name(&self) -> Option<Arc<IdentityName>> {
         self.0.load_full()
     }
 }
 
-/// Makes channels over one network with one identity. Cheap to clone.
+/// Creates mTLS channels with one identity. Cheap to clone.
 #[derive(Clone)]
-pub struct Connector {
-    dial: Arc<dyn Dial>,
-    tls: Arc<ReloadableTls>,
+pub struct MtlsConnector {
+    dial: Arc<dyn Dialer>,
+    tls: Arc<ReloadableTlsIdentity>,
     options: ConnectOptions,
 }
 
-impl Connector {
-    /// A connector over this network.
-    pub fn new(dial: Arc<dyn Dial>, tls: Arc<ReloadableTls>, options: ConnectOptions) -> Self {
+impl MtlsConnector {
+    /// Creates a connector that uses this dialer and identity.
+    pub fn new(dial: Arc<dyn Dialer>, tls: Arc<ReloadableTlsIdentity>, options: ConnectOptions) -> Self {
         Self { dial, tls, options }
     }
 
-    /// The same, with other bounds.
+    /// Returns a copy with different options.
     pub fn with_options(&self, options: ConnectOptions) -> Self {
         Self { options, ..self.clone() }
     }
 
-    /// The bounds.
     pub fn options(&self) -> &ConnectOptions {
         &self.options
     }
 
-    /// As [`ReloadableTls::revoke`].
-    pub fn revoke(&self, revoked: Revoked) {
+    /// Sets the certificate revocation list and closes connections to revoked peers. See [`ReloadableTlsIdentity::revoke`].
+    pub fn revoke(&self, revoked: RevocationList) {
         self.tls.revoke(revoked);
     }
 
-    /// The identity that its connections show.
-    pub fn tls(&self) -> &Arc<ReloadableTls> {
+    /// The TLS identity that its connections present.
+    pub fn tls(&self) -> &Arc<ReloadableTlsIdentity> {
         &self.tls
     }
 
-    /// When the certificate ends that this side would show now, in seconds since 1970.
+    /// Returns the expiry time of this process's current certificate, in Unix seconds.
     pub fn certificate_ends_unix_s(&self) -> u64 {
         self.tls.certificate_ends_unix_s()
     }
 
-    /// Whole days until that certificate ends, where it is time to renew it.
+    /// Whole days until the certificate expires, if it is due for renewal.
     pub fn days_to_renew(&self) -> Option<u64> {
         self.tls.material().days_to_renew(SystemTime::now())
     }
 
-    /// A channel to this address. Returns at once; connects when it is first used, and reconnects, each time with the
-    /// certificate that is current then. Hold one for each peer: a channel per call would be a handshake per call.
-    pub fn channel(&self, address: &Address) -> Channel {
+    /// Returns a lazy channel to this address, which (re)connects with the current certificate. Keep one per peer: a
+    /// channel per call costs a handshake per call.
+    pub fn channel(&self, address: &HostPort) -> Channel {
         self.channel_and_peer(address).0
     }
 
-    /// As [`Connector::channel`], with the coordinator's name from its certificate.
-    pub fn channel_and_peer(&self, address: &Address) -> (Channel, Peer) {
-        // Plain http for tonic, because the encryption is inside the connection that it is given. No connect timeout
-        // for tonic either: `connect` has it, and two for the same thing would race for the error.
+    /// Like [`MtlsConnector::channel`], but also returns a handle to the name of the connected coordinator, taken from
+    /// its certificate.
+    pub fn channel_and_peer(&self, address: &HostPort) -> (Channel, ConnectedCoordinatorName) {
+        // Use the `http` scheme, because the connection handed to tonic is already encrypted. No connect timeout is set
+        // here, because it would race with the one in `connect`.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .expect("an Address has only characters that a URI may have")
             .http2_keep_alive_interval(self.options.keepalive_interval)
             .keep_alive_timeout(self.options.keepalive_timeout)
             .keep_alive_while_idle(true);
-        let (connector, address, peer) = (self.clone(), address.clone(), Peer::default());
-        let seen = peer.clone();
+        let (connector, address, peer) = (self.clone(), address.clone(), ConnectedCoordinatorName::default());
+        let peer_slot = peer.clone();
         let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |_: http::Uri| {
-            let (connector, address, seen) = (connector.clone(), address.clone(), seen.clone());
+            let (connector, address, peer_slot) = (connector.clone(), address.clone(), peer_slot.clone());
             async move {
                 let (connection, name) = connector.connect_named(&address).await?;
-                seen.0.store(Some(Arc::new(name)));
-                let end = end_of(connection.get_ref().1.peer_certificates(), connector.tls.revoked());
-                Ok::<_, io::Error>(TokioIo::new(Trusted::new(connection, end)))
+                peer_slot.0.store(Some(Arc::new(name)));
+                let end = watch_invalidation(connection.get_ref().1.peer_certificates(), connector.tls.revoked());
+                Ok::<_, io::Error>(TokioIo::new(CertificateCheckedStream::new(connection, end)))
             }
         }));
         (channel, peer)
     }
 
-    /// One connection, with the other side verified: its name, its authority, and that it is the coordinator asked for.
-    pub async fn connect(&self, address: &Address) -> io::Result<TlsStream<BoxedIo>> {
+    /// Opens one connection and verifies the server's name, CA and coordinator identity.
+    pub async fn connect(&self, address: &HostPort) -> io::Result<TlsStream<BoxedByteStream>> {
         self.connect_named(address).await.map(|(connection, _)| connection)
     }
 
     /// Connects, reads the coordinator's name from its certificate, and disconnects.
-    pub async fn who(&self, address: &Address) -> io::Result<Name> {
+    pub async fn fetch_peer_name(&self, address: &HostPort) -> io::Result<IdentityName> {
         self.connect_named(address).await.map(|(_, name)| name)
     }
 
-    async fn connect_named(&self, address: &Address) -> io::Result<(TlsStream<BoxedIo>, Name)> {
-        let patience = self.options.connect_timeout;
-        timeout(patience, self.connect_unbounded(address)).await.unwrap_or_else(|_| {
-            Err(io::Error::new(io::ErrorKind::TimedOut, format!("no connection to {address} within {patience:?}")))
+    async fn connect_named(&self, address: &HostPort) -> io::Result<(TlsStream<BoxedByteStream>, IdentityName)> {
+        let connect_timeout = self.options.connect_timeout;
+        timeout(connect_timeout, self.connect_unbounded(address)).await.unwrap_or_else(|_| {
+            Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("no connection to {address} within {connect_timeout:?}"),
+            ))
         })
     }
 
-    async fn connect_unbounded(&self, address: &Address) -> io::Result<(TlsStream<BoxedIo>, Name)> {
+    async fn connect_unbounded(&self, address: &HostPort) -> io::Result<(TlsStream<BoxedByteStream>, IdentityName)> {
         let name = self.options.server_name.as_deref().unwrap_or(address.host());
         let name = ServerName::try_from(name.to_owned())
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("`{name}` is no server name")))?;
+            .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("invalid TLS server name `{name}`")))?;
         let io = self.dial.dial(address).await?;
         let connection = TlsConnector::from(self.tls.client_config()).connect(name, io).await?;
         let coordinator = self.check_coordinator(address, &connection)?;
         Ok((connection, coordinator))
     }
 
-    fn check_coordinator(&self, address: &Address, connection: &TlsStream<BoxedIo>) -> io::Result<Name> {
+    fn check_coordinator(
+        &self,
+        address: &HostPort,
+        connection: &TlsStream<BoxedByteStream>,
+    ) -> io::Result<IdentityName> {
         let refuse = |reason: String| io::Error::new(io::ErrorKind::PermissionDenied, reason);
         let (_, session) = connection.get_ref();
         let own = session.peer_certificates().and_then(|certificates| certificates.first());
-        let own = own.ok_or_else(|| refuse(format!("{address} showed no certificate")))?;
+        let own = own.ok_or_else(|| refuse(format!("{address} presented no certificate")))?;
         let read = identity::read_certificate(own).map_err(|error| refuse(format!("{address}: {error}")));
         let (identity, validity) = read?;
         if self.tls.revoked().borrow().covers(&identity, validity) {
@@ -171,15 +178,15 @@ impl Connector {
         }
         match (&identity, &self.options.coordinator) {
             (Identity::Coordinator { name }, Some(wanted)) if name != wanted => {
-                Err(refuse(format!("{address} is {identity}, and baton://coordinator/{wanted} was expected there")))
+                Err(refuse(format!("{address} is {identity}, but baton://coordinator/{wanted} was expected")))
             }
             (Identity::Coordinator { name }, _) => Ok(name.clone()),
-            _ => Err(refuse(format!("{address} is {identity}, and not a coordinator"))),
+            _ => Err(refuse(format!("{address} is {identity}, which is not a coordinator"))),
         }
     }
 }
 
-impl std::fmt::Debug for Connector {
+impl std::fmt::Debug for MtlsConnector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Connector").field("options", &self.options).finish_non_exhaustive()
     }

@@ -1,6 +1,6 @@
-//! A certificate, its key and the trusted authorities, as they were read.
+//! A certificate, its key and the trusted CAs, in unverified PEM form.
 //!
-//! They come from an identity directory, from an invitation or from an answer of the authority, and are checked in the same way.
+//! They come from an identity directory, an invitation or a CA response, and are all verified the same way.
 
 use std::path::{Path, PathBuf};
 
@@ -11,10 +11,10 @@ use zeroize::Zeroizing;
 
 use super::TlsError;
 use crate::ca::{CA_CERTIFICATE_FILE, CERTIFICATE_FILE, KEY_FILE, NEXT_KEY_FILE};
-use crate::private;
+use crate::private_files;
 
-/// PEM texts that are not checked yet.
-pub struct Credentials {
+/// An unverified certificate, key and CA bundle in PEM form.
+pub struct PemCredentials {
     /// The identity directory, which may not exist yet; errors name its files.
     directory: PathBuf,
     ca: Vec<u8>,
@@ -23,21 +23,21 @@ pub struct Credentials {
     key_is_exposed: bool,
 }
 
-impl Credentials {
+impl PemCredentials {
     /// Reads an identity directory.
     pub fn read(directory: &Path) -> Result<Self, TlsError> {
         let ca = read(&directory.join(CA_CERTIFICATE_FILE))?;
         let certificate = read(&directory.join(CERTIFICATE_FILE))?;
-        // After an interrupted renewal, the new key is still beside the old one.
+        // After an interrupted renewal, the matching key is still in `next-key.pem`.
         let next = directory.join(NEXT_KEY_FILE);
-        let key_path = if belong_together(&certificate, &next) { next } else { directory.join(KEY_FILE) };
+        let key_path = if certificate_matches_key(&certificate, &next) { next } else { directory.join(KEY_FILE) };
         let key = Zeroizing::new(read(&key_path)?);
-        let is_exposed = private::is_exposed(&key_path);
+        let is_exposed = private_files::is_exposed(&key_path);
         let key_is_exposed = is_exposed.map_err(|source| TlsError::Read { path: key_path, source })?;
         Ok(Self { directory: directory.into(), ca, certificate, key, key_is_exposed })
     }
 
-    /// Takes texts that are in no file yet.
+    /// Builds credentials from in-memory PEM strings.
     pub(crate) fn new(directory: &Path, ca: &str, certificate: &str, key: &str) -> Self {
         Self {
             directory: directory.into(),
@@ -56,17 +56,17 @@ impl Credentials {
         self.key_is_exposed
     }
 
-    /// The authorities' certificates as they were written.
+    /// The CA bundle as PEM text.
     pub(crate) fn ca_pem(&self) -> String {
         String::from_utf8_lossy(&self.ca).into_owned()
     }
 
-    /// The certificates of the trusted authorities: at least one.
+    /// The trusted CA certificates. Never empty.
     pub(super) fn authorities(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         certificates(&self.directory.join(CA_CERTIFICATE_FILE), &self.ca)
     }
 
-    /// The identity's own certificate, and those of its issuers behind it.
+    /// The identity's certificate, followed by its issuers.
     pub fn chain(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         certificates(&self.directory.join(CERTIFICATE_FILE), &self.certificate)
     }
@@ -77,8 +77,8 @@ impl Credentials {
     }
 }
 
-/// Whether the certificate (PEM) was made for the key in this file; false if there is no such file.
-pub(crate) fn belong_together(certificate: &[u8], key: &Path) -> bool {
+/// Whether the PEM certificate matches the key in this file. False if the file does not exist.
+pub(crate) fn certificate_matches_key(certificate: &[u8], key: &Path) -> bool {
     let Ok(pem) = read(key).map(Zeroizing::new) else { return false };
     let Ok(key) = PrivateKeyDer::from_pem_slice(&pem) else { return false };
     let Ok(certificate) = CertificateDer::from_pem_slice(certificate) else { return false };

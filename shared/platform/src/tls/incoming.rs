@@ -1,7 +1,7 @@
 //! Turns a listener into a stream of authenticated connections.
 //!
-//! Any stranger can begin a handshake. So each handshake is a task with a deadline, and their number is limited: a slow
-//! caller does not hold up the others.
+//! Any unauthenticated client can start a handshake. Each handshake therefore runs in its own task with a timeout, and
+//! their number is limited, so that a slow client cannot block others.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,35 +20,35 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use super::ReloadableTls;
-use super::trusted::{Trusted, end_of};
-use crate::dial::BoxedIo;
-use crate::listen::Listen;
+use super::ReloadableTlsIdentity;
+use super::trusted::{CertificateCheckedStream, watch_invalidation};
+use crate::dial::BoxedByteStream;
+use crate::listen::ConnectionListener;
 
-/// The log reports at most this often that the system refuses connections.
-const REFUSED_TOLD_EVERY: Duration = Duration::from_secs(10);
+/// The minimum interval between log messages about accept errors.
+const ACCEPT_ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Bounds of the accept loop, and of the connections of the server behind it.
+/// Limits and timeouts for the accept loop and the server's connections.
 #[derive(Debug, Clone)]
-pub struct AcceptOptions {
-    /// How long a caller may take for its first byte, and again for its handshake.
+pub struct TlsAcceptOptions {
+    /// The timeout for a client's first byte, and separately for its handshake.
     pub handshake_timeout: Duration,
-    /// How many callers may be connected before their handshake is done; more wait in the kernel's queue. A silent
-    /// caller takes one file descriptor and nothing else, so a thousand of them keep nobody out.
+    /// The maximum number of connections that have not finished their handshake; more wait in the kernel's backlog. An
+    /// idle one costs only a file descriptor, so a thousand of them do not block other clients.
     pub callers_max: usize,
-    /// How many handshakes run at once. One begins with the caller's first byte, and takes some 20 kB.
+    /// The maximum number of concurrent handshakes. Each starts with the client's first byte and uses about 20 kB.
     pub handshakes_max: usize,
-    /// How long to wait after the system refused a connection (file descriptors used up), which passes by itself.
+    /// The pause after a transient accept error, such as running out of file descriptors.
     pub accept_pause: Duration,
-    /// The interval of keepalive pings on a silent connection.
+    /// The keepalive ping interval on an idle connection.
     pub keepalive_interval: Duration,
-    /// How long the answer to a ping may take.
+    /// The timeout for a keepalive ping response.
     pub keepalive_timeout: Duration,
-    /// How many calls one connection may have open.
+    /// The maximum number of concurrent calls per connection.
     pub streams_max: u32,
 }
 
-impl Default for AcceptOptions {
+impl Default for TlsAcceptOptions {
     fn default() -> Self {
         Self {
             handshake_timeout: Duration::from_secs(10),
@@ -62,8 +62,8 @@ impl Default for AcceptOptions {
     }
 }
 
-impl AcceptOptions {
-    /// A tonic server with these bounds; give it its services and `serve_with_incoming` an [`Incoming`].
+impl TlsAcceptOptions {
+    /// Builds a tonic server with these limits. Add services and pass an [`IncomingTlsConnections`] to `serve_with_incoming`.
     pub fn server(&self) -> tonic::transport::Server {
         tonic::transport::Server::builder()
             .http2_keepalive_interval(Some(self.keepalive_interval))
@@ -72,41 +72,41 @@ impl AcceptOptions {
     }
 }
 
-/// A connection whose caller has shown a certificate of the authority, for as long as that is valid.
-pub type TlsConnection = Trusted<TlsStream<PeerIo>>;
+/// An authenticated connection that stays open while the client's certificate is valid.
+pub type TlsConnection = CertificateCheckedStream<TlsStream<AcceptedStream>>;
 
-/// A stream of connections for `serve_with_incoming`. Never yields an error: what fails, fails for its caller alone.
-/// Ends when the token is cancelled; dropping it stops listening.
+/// A stream of connections for `serve_with_incoming`. Never yields an error: a failure affects only its client. Ends
+/// when the token is cancelled; dropping it stops listening.
 #[derive(Debug)]
-pub struct Incoming {
+pub struct IncomingTlsConnections {
     connections: mpsc::Receiver<TlsConnection>,
     local_addr: Option<SocketAddr>,
-    /// `None` once it has ended.
+    /// The accept task, or `None` once it has finished.
     accepting: Option<AbortOnDropHandle<()>>,
 }
 
-impl Incoming {
+impl IncomingTlsConnections {
     /// Starts to accept. Each handshake uses the certificate that is current when it begins.
     pub fn start(
-        listener: impl Listen,
-        tls: Arc<ReloadableTls>,
-        options: AcceptOptions,
+        listener: impl ConnectionListener,
+        tls: Arc<ReloadableTlsIdentity>,
+        options: TlsAcceptOptions,
         stop: CancellationToken,
     ) -> Self {
-        // Handshakes that are done wait here for the server, which takes them at once: one is enough.
+        // A capacity of one is enough, because the server takes completed handshakes immediately.
         let (sender, connections) = mpsc::channel(1);
         let local_addr = listener.local_addr().ok();
         let accepting = tokio::spawn(accept_all(Box::new(listener), tls, options, sender, stop));
         Self { connections, local_addr, accepting: Some(AbortOnDropHandle::new(accepting)) }
     }
 
-    /// Where it listens.
+    /// The listener's bound address.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         self.local_addr
     }
 }
 
-impl Stream for Incoming {
+impl Stream for IncomingTlsConnections {
     type Item = io::Result<TlsConnection>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -114,7 +114,8 @@ impl Stream for Incoming {
             && let Poll::Ready(ended) = Pin::new(accepting).poll(cx)
         {
             self.accepting = None;
-            // The server would take the end of the stream for a shutdown, and wait for its open connections.
+            // Propagate a panic. Otherwise the server would treat the end of the stream as a shutdown and wait for its
+            // open connections.
             if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
                 std::panic::resume_unwind(panic);
             }
@@ -127,15 +128,15 @@ impl Stream for Incoming {
 }
 
 async fn accept_all(
-    mut listener: Box<dyn Listen>,
-    tls: Arc<ReloadableTls>,
-    options: AcceptOptions,
+    mut listener: Box<dyn ConnectionListener>,
+    tls: Arc<ReloadableTlsIdentity>,
+    options: TlsAcceptOptions,
     sender: mpsc::Sender<TlsConnection>,
     stop: CancellationToken,
 ) {
     let callers = Arc::new(Semaphore::new(options.callers_max));
     let slots = Arc::new(Semaphore::new(options.handshakes_max));
-    let mut refused = Refused::default();
+    let mut refused = AcceptErrorLog::default();
     loop {
         let caller = tokio::select! {
             () = stop.cancelled() => return,
@@ -150,39 +151,47 @@ async fn accept_all(
         let (io, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                refused.tell(&error);
-                // The same error comes back at once while descriptors are used up; without a pause this loop would spin.
+                refused.record(&error);
+                // Pause before the next accept. While file descriptors are exhausted, accept fails immediately and the
+                // loop would spin.
                 tokio::select! {
                     () = stop.cancelled() => return,
                     () = tokio::time::sleep(options.accept_pause) => continue,
                 }
             }
         };
-        let mut io = PeerIo { io, first: None, local: listener.local_addr().ok(), peer };
+        let mut io = AcceptedStream { io, first: None, local: listener.local_addr().ok(), peer };
         let tls = tls.clone();
-        let (slots, sender, stop, patience) = (slots.clone(), sender.clone(), stop.clone(), options.handshake_timeout);
-        // Not joined: it ends by its deadlines, by the token, or because the receiver is gone.
+        let (slots, sender, stop, handshake_timeout) =
+            (slots.clone(), sender.clone(), stop.clone(), options.handshake_timeout);
+        // Not joined: the task ends on timeout, on cancellation, or when the receiver is dropped.
         tokio::spawn(async move {
             let handshake = async {
-                // Held until the server has taken the connection, so that a server which takes none is sent no more.
+                // Hold the permit until the server takes the connection, to apply backpressure.
                 let _caller = caller;
-                match timeout(patience, io.hear()).await {
+                match timeout(handshake_timeout, io.read_first_byte()).await {
                     Ok(Ok(())) => {}
-                    Ok(Err(error)) => return tracing::debug!(%peer, %error, "a caller left before it said anything"),
-                    Err(_) => return tracing::info!(%peer, ?patience, "connection dropped: nothing was said in time"),
+                    Ok(Err(error)) => {
+                        return tracing::debug!(%peer, %error, "client disconnected before sending any data");
+                    }
+                    Err(_) => {
+                        return tracing::info!(%peer, "patience" = ?handshake_timeout, "connection dropped: timed out waiting for the first byte");
+                    }
                 }
                 // This wait is bounded, because every running handshake has a deadline.
                 let _slot = slots.acquire_owned().await.expect("this semaphore is never closed");
                 let acceptor = TlsAcceptor::from(tls.server_config());
-                match timeout(patience, acceptor.accept(io)).await {
-                    // Sending fails only if the server has ended, and then nobody is left to answer.
+                match timeout(handshake_timeout, acceptor.accept(io)).await {
+                    // Sending fails only if the server has shut down.
                     Ok(Ok(connection)) => {
                         tls.record_client(connection.get_ref().1.peer_certificates());
-                        let end = end_of(connection.get_ref().1.peer_certificates(), tls.revoked());
-                        drop(sender.send(Trusted::new(connection, end)).await);
+                        let end = watch_invalidation(connection.get_ref().1.peer_certificates(), tls.revoked());
+                        drop(sender.send(CertificateCheckedStream::new(connection, end)).await);
                     }
-                    Ok(Err(error)) => tracing::info!(%peer, "connection refused in the handshake: {}", Told(&error)),
-                    Err(_) => tracing::info!(%peer, ?patience, "connection dropped: no handshake in time"),
+                    Ok(Err(error)) => tracing::info!(%peer, "TLS handshake failed: {}", HandshakeError(&error)),
+                    Err(_) => {
+                        tracing::info!(%peer, patience = ?handshake_timeout, "connection dropped: TLS handshake timed out")
+                    }
                 }
             };
             tokio::select! {
@@ -193,63 +202,64 @@ async fn accept_all(
     }
 }
 
-/// Why a handshake failed. A missing client certificate gets its code; for other faults, rustls names what is wrong.
-struct Told<'a>(&'a io::Error);
+/// Formats a handshake error. A missing client certificate gets its error code; other errors use the rustls message.
+struct HandshakeError<'a>(&'a io::Error);
 
-impl std::fmt::Display for Told<'_> {
+impl std::fmt::Display for HandshakeError<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let reason = self.0.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
         match reason {
             Some(rustls::Error::NoCertificatesPresented) => f.write_str(
-                "BTN-0301 the connection came without a client certificate. \"baton ca --help\" says how one is made; give its directory with --identity",
+                "BTN-0301 the connection has no client certificate. See \"baton ca --help\" to issue one, and pass its directory with --identity",
             ),
             _ => self.0.fmt(f),
         }
     }
 }
 
-/// Counts the connections that the system refused. While file descriptors are used up that happens again and again, so
-/// the log reports it once and then at intervals.
+/// Rate-limits the logging of accept errors, which repeat for as long as file descriptors are exhausted.
 #[derive(Default)]
-struct Refused {
-    told: Option<Instant>,
-    since: u64,
+struct AcceptErrorLog {
+    last_logged: Option<Instant>,
+    count: u64,
 }
 
-impl Refused {
-    fn tell(&mut self, error: &io::Error) {
-        self.since += 1;
-        if self.told.is_some_and(|told| told.elapsed() < REFUSED_TOLD_EVERY) {
+impl AcceptErrorLog {
+    fn record(&mut self, error: &io::Error) {
+        self.count += 1;
+        if self.last_logged.is_some_and(|logged_at| logged_at.elapsed() < ACCEPT_ERROR_LOG_INTERVAL) {
             return;
         }
         tracing::error!(
-            "BTN-0334 a connection cannot be accepted: {error} ({} times since this was last said). What is connected goes on. Where too \
-             many files are open, raise LimitNOFILE of this program's unit, or see who connects so often.",
-            self.since
+            "BTN-0334 cannot accept a connection: {error} ({} times since the last report). Existing \
+             connections are not affected. If too many files are open, raise LimitNOFILE in this program's \
+             unit, or find the client that connects so often.",
+            self.count
         );
-        (self.told, self.since) = (Some(Instant::now()), 0);
+        (self.last_logged, self.count) = (Some(Instant::now()), 0);
     }
 }
 
 /// A byte stream that knows the addresses of both sides.
-pub struct PeerIo {
-    io: BoxedIo,
+pub struct AcceptedStream {
+    io: BoxedByteStream,
     /// The first byte, which was read ahead and is returned by the next read.
     first: Option<u8>,
     local: Option<SocketAddr>,
     peer: SocketAddr,
 }
 
-impl PeerIo {
+impl AcceptedStream {
     /// Waits for the first byte.
-    async fn hear(&mut self) -> io::Result<()> {
+    async fn read_first_byte(&mut self) -> io::Result<()> {
         self.first = Some(self.io.read_u8().await?);
         Ok(())
     }
 }
 
-/// TCP's own information, whatever the network: `Request::peer_certs` and `Request::remote_addr` look for this type.
-impl Connected for PeerIo {
+/// Uses `TcpConnectInfo` for every transport, because `Request::peer_certs` and `Request::remote_addr` look for that
+/// type.
+impl Connected for AcceptedStream {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> TcpConnectInfo {
@@ -257,13 +267,13 @@ impl Connected for PeerIo {
     }
 }
 
-impl std::fmt::Debug for PeerIo {
+impl std::fmt::Debug for AcceptedStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PeerIo").field("peer", &self.peer).finish_non_exhaustive()
     }
 }
 
-impl AsyncRead for PeerIo {
+impl AsyncRead for AcceptedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if buf.remaining() > 0
             && let Some(first) = self.first.take()
@@ -275,7 +285,7 @@ impl AsyncRead for PeerIo {
     }
 }
 
-impl AsyncWrite for PeerIo {
+impl AsyncWrite for AcceptedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, buf)
     }

@@ -1,9 +1,10 @@
-//! The content of an identity directory, checked and turned into the TLS configurations of both sides.
+//! Validates an identity directory and builds the client and server TLS configurations from it.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use baton_encoding::to_hex;
 use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
@@ -14,31 +15,31 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use sha2::{Digest as _, Sha256};
 
-use super::credentials::{Credentials, read_chain};
+use super::credentials::{PemCredentials, read_chain};
 use super::{ALPN, TlsError};
 use crate::ca::{CA_CERTIFICATE_FILE, CERTIFICATE_FILE};
-use crate::identity::{self, Identity, IdentityError, Validity, unix_s};
+use crate::identity::{self, CertificateIdentityError, CertificateValidity, Identity, unix_s};
 
-/// One identity, ready to be used on both sides of a connection.
+/// A verified identity with its client and server TLS configurations.
 #[derive(Debug, Clone)]
-pub struct Material {
+pub struct TlsMaterial {
     identity: Identity,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    validity: Validity,
+    validity: CertificateValidity,
     authorities: Vec<String>,
     key_is_exposed: bool,
 }
 
-impl Material {
-    /// Reads and checks `ca.pem`, `cert.pem` and `key.pem`. The certificate must name an identity, belong to the key,
-    /// and be signed by the authority; whether it is valid today is for the caller to ask ([`Self::valid_at`]).
+impl TlsMaterial {
+    /// Reads and verifies `ca.pem`, `cert.pem` and `key.pem`. The certificate must contain an identity, match the key
+    /// and be signed by the CA. The caller checks expiry with [`Self::valid_at`].
     pub fn load(directory: &Path) -> Result<Self, TlsError> {
-        Self::of(&Credentials::read(directory)?)
+        Self::of(&PemCredentials::read(directory)?)
     }
 
-    /// The same for credentials that were read already.
-    pub(crate) fn of(credentials: &Credentials) -> Result<Self, TlsError> {
+    /// Verifies credentials that are already in memory.
+    pub(crate) fn of(credentials: &PemCredentials) -> Result<Self, TlsError> {
         let ca_path = credentials.directory().join(CA_CERTIFICATE_FILE);
         let certificate_path = credentials.directory().join(CERTIFICATE_FILE);
         let refuse = |source| TlsError::Refused { directory: credentials.directory().into(), source };
@@ -61,12 +62,12 @@ impl Material {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let client_verifier = client_verifier(&roots, &provider)
             .map_err(|error| TlsError::Unusable { path: ca_path.clone(), reason: error.to_string() })?;
-        // Checked at the moment when it began to be valid, so that an expired certificate is told apart from a
-        // foreign one: a host whose clock is wrong at boot must not be told that it has the wrong certificate.
+        // Verify the certificate as of its `notBefore` time rather than the current time. Otherwise an expired
+        // certificate or a wrong clock would be misreported as a certificate from another CA.
         let begin = UnixTime::since_unix_epoch(Duration::from_secs(validity.begins_unix_s.unsigned_abs()));
-        client_verifier
-            .verify_client_cert(own, issuers, begin)
-            .map_err(|error| unusable(format!("{} does not vouch for it: {error}", ca_path.display())))?;
+        client_verifier.verify_client_cert(own, issuers, begin).map_err(|error| {
+            unusable(format!("it cannot be verified against the CA in {}: {error}", ca_path.display()))
+        })?;
         let authorities = signer_first(&trusted, own, issuers, begin);
 
         let mut server = ServerConfig::builder_with_provider(provider.clone())
@@ -76,7 +77,7 @@ impl Material {
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(refuse)?;
         server.alpn_protocols = vec![ALPN.to_vec()];
-        // No session tickets: a client that resumes a session shows no certificate, and could go on with an expired one.
+        // Disable session tickets: a resumed session presents no certificate, so an expired one would go unnoticed.
         server.send_tls13_tickets = 0;
 
         let server_verifier = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
@@ -96,17 +97,17 @@ impl Material {
         Ok(Self { identity, server, client, validity, authorities, key_is_exposed })
     }
 
-    /// Reads whose certificate a directory has, and when it is valid. Its key may be elsewhere, and the
-    /// authority's signature is not checked.
-    pub fn read_certificate(directory: &Path) -> Result<(Identity, Validity), TlsError> {
+    /// Reads the identity and validity of a directory's certificate, without needing its key or verifying its
+    /// signature.
+    pub fn read_certificate(directory: &Path) -> Result<(Identity, CertificateValidity), TlsError> {
         let own = read_chain(directory)?.swap_remove(0);
         let path = directory.join(CERTIFICATE_FILE);
-        let unusable = |error: IdentityError| TlsError::Unusable { path, reason: error.to_string() };
+        let unusable = |error: CertificateIdentityError| TlsError::Unusable { path, reason: error.to_string() };
         identity::read_certificate(&own).map_err(unusable)
     }
 
-    /// Whether callers who dial this DNS name or IP address accept the certificate in a directory.
-    pub fn is_for(directory: &Path, host: &str) -> Result<bool, TlsError> {
+    /// Whether the directory's certificate is valid for this DNS name or IP address.
+    pub fn is_valid_for_host(directory: &Path, host: &str) -> Result<bool, TlsError> {
         let own = read_chain(directory)?.swap_remove(0);
         let (Ok(own), Ok(host)) = (ParsedCertificate::try_from(&own), ServerName::try_from(host)) else {
             return Ok(false);
@@ -114,59 +115,61 @@ impl Material {
         Ok(verify_server_name(&own, &host).is_ok())
     }
 
-    /// Who this is.
+    /// The identity in the certificate.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// For the side that is called.
+    /// The TLS configuration for accepting connections.
     pub fn server_config(&self) -> Arc<ServerConfig> {
         self.server.clone()
     }
 
-    /// For the side that calls.
+    /// The TLS configuration for outgoing connections.
     pub fn client_config(&self) -> Arc<ClientConfig> {
         self.client.clone()
     }
 
-    /// When the certificate is valid.
-    pub fn validity(&self) -> Validity {
+    /// The certificate's validity period.
+    pub fn validity(&self) -> CertificateValidity {
         self.validity
     }
 
-    /// When the certificate ends, in seconds since 1970.
+    /// The certificate's expiry time, in Unix seconds.
     pub fn not_after_unix_s(&self) -> i64 {
         self.validity.ends_unix_s
     }
 
-    /// The fingerprints of the trusted authorities. The first one has signed the certificate.
+    /// The fingerprints of the trusted CAs, starting with the certificate's issuer.
     pub fn authorities(&self) -> &[String] {
         &self.authorities
     }
 
-    /// Whether others than the owner may read or write `key.pem`, and so could use this identity.
+    /// Whether users other than the owner can access `key.pem` and so use this identity.
     pub fn key_is_exposed(&self) -> bool {
         self.key_is_exposed
     }
 
-    /// Whether a third of the validity has passed. The rest is time for the authority's machine to come back, if it is away.
-    pub fn is_due(&self, now: SystemTime) -> bool {
-        let Validity { begins_unix_s, ends_unix_s, .. } = self.validity;
+    /// Whether a third of the certificate's lifetime has passed. Renewing this early tolerates a long outage of the CA
+    /// host.
+    pub fn is_renewal_due(&self, now: SystemTime) -> bool {
+        let CertificateValidity { begins_unix_s, ends_unix_s, .. } = self.validity;
         unix_s(now) >= begins_unix_s.saturating_add(ends_unix_s.saturating_sub(begins_unix_s) / 3)
     }
 
-    /// Whole days until the certificate ends, where it is time to renew it; none before that.
+    /// Whole days until the certificate expires, or `None` if it is not yet close to expiry.
     pub fn days_to_renew(&self, now: SystemTime) -> Option<u64> {
         days_to_renew(self.validity.begins_unix_s, self.validity.ends_unix_s, unix_s(now))
     }
 
-    /// Whether the other side will accept the certificate at this time.
+    /// Whether peers will accept the certificate as valid at the time `now`.
     pub fn valid_at(&self, now: SystemTime) -> bool {
-        self.validity.holds_at(now)
+        self.validity.is_valid_at(now)
     }
 }
 
-/// Renewal is due in the last three weeks; for a short-lived certificate, only in the last quarter of its validity.
+/// Returns the whole days until expiry if the certificate is in its last three weeks. For a short-lived certificate,
+/// the threshold is the last quarter of its validity period.
 fn days_to_renew(begins: i64, ends: i64, now: i64) -> Option<u64> {
     const DAY: i64 = 86_400;
     let left = ends.saturating_sub(now).max(0);
@@ -174,8 +177,8 @@ fn days_to_renew(begins: i64, ends: i64, now: i64) -> Option<u64> {
     is_time.then(|| (left / DAY).unsigned_abs())
 }
 
-/// Checks that this authority (PEM) has signed a client's certificate, and that it is valid at this time. The error says why not.
-pub(crate) fn vouches(ca_pem: &str, certificate: &CertificateDer<'_>, at: UnixTime) -> Result<(), String> {
+/// Verifies that a client certificate is signed by this CA (PEM) and valid at the given time.
+pub(crate) fn verify_against_ca(ca_pem: &str, certificate: &CertificateDer<'_>, at: UnixTime) -> Result<(), String> {
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
         roots.add(root.map_err(|error| error.to_string())?).map_err(|error| error.to_string())?;
@@ -183,7 +186,7 @@ pub(crate) fn vouches(ca_pem: &str, certificate: &CertificateDer<'_>, at: UnixTi
     verify(roots, certificate, &[], at)
 }
 
-/// Checks a client's certificate, with those of its issuers, against these authorities.
+/// Verifies a client certificate chain against these root CAs.
 fn verify(
     roots: RootCertStore,
     own: &CertificateDer<'_>,
@@ -195,7 +198,7 @@ fn verify(
     verifier.verify_client_cert(own, issuers, at).map(drop).map_err(|error| error.to_string())
 }
 
-/// The fingerprints of these authorities, one of which has signed the certificate: that one comes first.
+/// Returns the CAs' fingerprints, with the certificate's issuer first.
 fn signer_first(
     authorities: &[CertificateDer<'_>],
     own: &CertificateDer<'_>,
@@ -214,16 +217,16 @@ fn signer_first(
     fingerprints
 }
 
-/// By which an authority is known: the SHA-256 of its certificate.
+/// A CA's fingerprint: the SHA-256 of its certificate.
 pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> String {
-    Sha256::digest(certificate).iter().map(|byte| format!("{byte:02x}")).collect()
+    to_hex(&Sha256::digest(certificate))
 }
 
 fn client_verifier(
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, rustls::server::VerifierBuilderError> {
-    // No `allow_unauthenticated`: a caller without a certificate does not get past the handshake.
+    // No `allow_unauthenticated`: a client without a certificate fails the handshake.
     WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()
 }
 
@@ -232,10 +235,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_time_to_renew_three_weeks_before_the_end_or_in_the_last_quarter() {
+    fn expiry_warning_starts_only_near_end_of_certificate_lifetime() {
         let left = |lasts: i64, days: i64| days_to_renew(0, lasts * 86_400, (lasts - days) * 86_400);
         assert_eq!([365, 90].map(|lasts| left(lasts, 21)), [None; 2]);
         assert_eq!([left(365, 20), left(365, 0), left(365, -9)], [Some(20), Some(0), Some(0)]);
-        assert_eq!([left(8, 2), left(8, 1)], [None, Some(1)], "made anew each week");
+        assert_eq!([left(8, 2), left(8, 1)], [None, Some(1)], "a certificate that is reissued weekly");
     }
 }

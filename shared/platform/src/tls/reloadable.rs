@@ -1,6 +1,6 @@
-//! An identity that can be renewed while connections are open.
+//! A TLS identity that can be reloaded while connections are open.
 //!
-//! If new files cannot be used, the old certificate stays in use, so that a bad file never takes a running process off the network.
+//! If the new files are unusable, the old certificate stays in use, so a bad file never disconnects a running process.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,81 +14,84 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
-use super::{Material, TlsError};
-use crate::atomic_file::{self, Version};
+use super::{TlsError, TlsMaterial};
+use crate::atomic_file::{self, FileVersion};
 use crate::ca::{CA_CERTIFICATE_FILE, CERTIFICATE_FILE, KEY_FILE};
-use crate::identity::{Bearer, Identity, RevocationId, Revoked, read_certificate, refuse_revoked};
-use crate::private;
+use crate::identity::{CertificateSubject, Identity, RevocationId, RevocationList, read_certificate, reject_revoked};
+use crate::private_files;
 
-/// How often the files are looked at: three `stat` calls.
+/// How often the files are polled for changes, at the cost of three `stat` calls.
 pub const RELOAD_PERIOD_DEFAULT: Duration = Duration::from_secs(30);
 
-/// What a reload did.
+/// The result of reloading the certificate files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reloaded {
-    /// New connections use what is in the files now.
+pub enum CertificateReloadOutcome {
+    /// New connections use the reloaded files.
     Renewed,
-    /// The files cannot be used; new connections use what was there before.
+    /// The files are unusable; new connections keep using the previous certificate.
     Kept,
 }
 
-/// The current [`Material`] of an identity directory, and the certificates that are revoked. An open connection keeps
-/// the certificates that it began with, until the other side's expires or is revoked.
+/// The current [`TlsMaterial`] of an identity directory, and the certificate revocation list. A reload affects only new
+/// connections. An open connection lasts until the peer's certificate expires or is revoked.
 #[derive(Debug)]
-pub struct ReloadableTls {
+pub struct ReloadableTlsIdentity {
     directory: PathBuf,
-    current: ArcSwap<Material>,
-    /// How the files looked just before they were last read.
-    seen: ArcSwap<FilesStamp>,
+    current: ArcSwap<TlsMaterial>,
+    /// The files' metadata just before they were last read.
+    last_stamp: ArcSwap<IdentityFileVersions>,
     problem: ArcSwapOption<String>,
-    revoked: watch::Sender<Arc<Revoked>>,
-    /// The revocation IDs in the certificates of clients. Only the authority can add an owner, so this is bounded.
-    presented: Mutex<BTreeMap<Bearer, RevocationId>>,
+    revoked: watch::Sender<Arc<RevocationList>>,
+    /// The revocation IDs seen in client certificates, by subject. The map cannot grow without bound, because only the
+    /// CA can create subjects.
+    presented: Mutex<BTreeMap<CertificateSubject, RevocationId>>,
 }
 
-impl ReloadableTls {
-    /// Reads an identity directory for the first time; here a bad file is an error. A certificate that is not valid
-    /// today is taken with a warning: the clock may be what is wrong, and may yet be set.
+impl ReloadableTlsIdentity {
+    /// Loads an identity directory, failing on a bad file. A certificate outside its validity period only causes a
+    /// warning, because the clock may be wrong and be corrected later.
     pub fn load(directory: impl Into<PathBuf>) -> Result<Arc<Self>, TlsError> {
         let directory = directory.into();
-        // Before reading: a change in between is then read twice, and not missed.
-        let seen = FilesStamp::of(&directory);
-        let material = Material::load(&directory)?;
+        // Record the files' metadata before reading them, so that a concurrent change triggers another reload instead
+        // of being missed.
+        let stamp = IdentityFileVersions::of(&directory);
+        let material = TlsMaterial::load(&directory)?;
         if !material.valid_at(SystemTime::now()) {
             tracing::warn!(
                 directory = %directory.display(),
                 identity = %material.identity(),
                 not_after_unix_s = material.not_after_unix_s(),
-                "the certificate is not valid today; nobody will accept it. Renew it, or set the clock"
+                "the certificate is expired or not yet valid, and peers will reject it. Renew it, or \
+                 correct the clock"
             );
         }
         warn_if_exposed(&directory, &material);
         Ok(Arc::new(Self {
             directory,
             current: ArcSwap::from_pointee(material),
-            seen: ArcSwap::from_pointee(seen),
+            last_stamp: ArcSwap::from_pointee(stamp),
             problem: ArcSwapOption::empty(),
             revoked: watch::Sender::default(),
             presented: Mutex::default(),
         }))
     }
 
-    /// An identity that is in no file and never changes.
-    pub(crate) fn fixed(material: Material) -> Arc<Self> {
+    /// Creates an in-memory identity that is never reloaded.
+    pub(crate) fn fixed(material: TlsMaterial) -> Arc<Self> {
         let directory = PathBuf::new();
-        let seen = ArcSwap::from_pointee(FilesStamp::of(&directory));
+        let stamp = ArcSwap::from_pointee(IdentityFileVersions::of(&directory));
         let current = ArcSwap::from_pointee(material);
         let (problem, revoked) = (ArcSwapOption::empty(), watch::Sender::default());
-        Arc::new(Self { directory, current, seen, problem, revoked, presented: Mutex::default() })
+        Arc::new(Self { directory, current, last_stamp: stamp, problem, revoked, presented: Mutex::default() })
     }
 
-    /// Where its files are.
+    /// The identity directory.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Refuses the certificates that this covers. Open connections with them end, whichever side began them.
-    pub fn revoke(&self, revoked: Revoked) {
+    /// Sets the revocation list. Open connections with a revoked peer are closed, in either direction.
+    pub fn revoke(&self, revoked: RevocationList) {
         self.revoked.send_if_modified(|known| {
             let is_new = **known != revoked;
             *known = Arc::new(revoked);
@@ -96,65 +99,65 @@ impl ReloadableTls {
         });
     }
 
-    /// Refuses a call with a revoked certificate: for a layer before every service.
+    /// Rejects a request with a revoked certificate. Used as an interceptor in front of every service.
     pub fn admit<T>(&self, request: Request<T>) -> Result<Request<T>, Status> {
-        refuse_revoked(&request, &self.revoked.borrow())?;
+        reject_revoked(&request, &self.revoked.borrow())?;
         Ok(request)
     }
 
     /// Remembers the revocation ID in the verified certificate of a client.
     pub(super) fn record_client(&self, chain: Option<&[CertificateDer<'_>]>) {
-        if let Some((who, validity)) = chain.and_then(|chain| read_certificate(chain.first()?).ok())
+        if let Some((identity, validity)) = chain.and_then(|chain| read_certificate(chain.first()?).ok())
             && let Some(id) = validity.after_revocation
         {
-            self.presented.lock().unwrap_or_else(PoisonError::into_inner).insert(who.bearer(), id);
+            self.presented.lock().unwrap_or_else(PoisonError::into_inner).insert(identity.subject(), id);
         }
     }
 
-    /// The latest revocation ID that this owner has presented to this process in a client certificate.
-    pub fn presented_revocation(&self, bearer: &Bearer) -> Option<RevocationId> {
-        self.presented.lock().unwrap_or_else(PoisonError::into_inner).get(bearer).copied()
+    /// The latest revocation ID that this subject has presented to this process in a client certificate.
+    pub fn presented_revocation(&self, subject: &CertificateSubject) -> Option<RevocationId> {
+        self.presented.lock().unwrap_or_else(PoisonError::into_inner).get(subject).copied()
     }
 
-    pub(super) fn revoked(&self) -> watch::Receiver<Arc<Revoked>> {
+    pub(super) fn revoked(&self) -> watch::Receiver<Arc<RevocationList>> {
         self.revoked.subscribe()
     }
 
-    /// What is used for new connections now.
-    pub fn material(&self) -> Arc<Material> {
+    /// The TLS material currently used for new connections.
+    pub fn material(&self) -> Arc<TlsMaterial> {
         self.current.load_full()
     }
 
-    /// When the certificate ends that is shown now, in seconds since 1970.
+    /// The expiry time of the current certificate, in Unix seconds.
     pub fn certificate_ends_unix_s(&self) -> u64 {
         u64::try_from(self.current.load().not_after_unix_s()).unwrap_or_default()
     }
 
-    /// Who this process is.
+    /// This process's identity.
     pub fn identity(&self) -> Identity {
         self.current.load().identity().clone()
     }
 
-    /// For the side that is called.
+    /// The TLS configuration for accepting connections.
     pub fn server_config(&self) -> Arc<ServerConfig> {
         self.current.load().server_config()
     }
 
-    /// For the side that calls.
+    /// The TLS configuration for outgoing connections.
     pub fn client_config(&self) -> Arc<ClientConfig> {
         self.current.load().client_config()
     }
 
-    /// Why the last reload kept the old certificate, if it did. It is for a status page: a renewal that fails unnoticed
-    /// becomes an outage on the day when the old certificate ends.
-    pub fn problem(&self) -> Option<Arc<String>> {
+    /// Why the last reload failed, if it did. Shown in status output, because an unnoticed renewal failure becomes an
+    /// outage when the old certificate expires.
+    pub fn reload_error(&self) -> Option<Arc<String>> {
         self.problem.load_full()
     }
 
-    /// Reads the files again, on demand (SIGHUP). Keeps the old ones, with a warning in the log, when the new ones
-    /// cannot be used, are not valid today, or name somebody else: a process does not become another by a file.
-    pub fn reload(&self) -> Reloaded {
-        self.seen.store(Arc::new(FilesStamp::of(&self.directory)));
+    /// Reloads the files on demand (SIGHUP). Logs a warning and keeps the old certificate if the new one is unusable,
+    /// not currently valid, or for a different identity.
+    pub fn reload(&self) -> CertificateReloadOutcome {
+        self.last_stamp.store(Arc::new(IdentityFileVersions::of(&self.directory)));
         match self.reload_checked() {
             Ok(material) => {
                 tracing::info!(
@@ -166,78 +169,79 @@ impl ReloadableTls {
                 warn_if_exposed(&self.directory, &material);
                 self.current.store(Arc::new(material));
                 self.problem.store(None);
-                Reloaded::Renewed
+                CertificateReloadOutcome::Renewed
             }
             Err(reason) => {
                 tracing::warn!(
                     directory = %self.directory.display(),
                     %reason,
-                    "certificate not reloaded; the one in use stays in use"
+                    "certificate reload failed; keeping the current certificate"
                 );
                 self.problem.store(Some(Arc::new(reason)));
-                Reloaded::Kept
+                CertificateReloadOutcome::Kept
             }
         }
     }
 
-    /// Reloads whenever a file changed, looking every `period`, until the token is cancelled. It warns once a day about
-    /// a certificate that ends soon.
+    /// Polls the files every `period` and reloads on change, until cancelled. Warns once a day if the certificate
+    /// expires soon.
     pub async fn watch(self: Arc<Self>, period: Duration, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut told = None;
+        let mut last_warned = None;
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            // Bad files are tried again only when they change: one warning a change, not one a period.
-            if FilesStamp::of(&self.directory) != **self.seen.load() {
+            // Retry bad files only when they change, to log one warning per change rather than per poll.
+            if IdentityFileVersions::of(&self.directory) != **self.last_stamp.load() {
                 self.reload();
             }
             let left = self.material().days_to_renew(SystemTime::now());
-            if let Some(days) = left.filter(|_| told != left) {
+            if let Some(days) = left.filter(|_| last_warned != left) {
                 tracing::warn!(
                     directory = %self.directory.display(),
                     identity = %self.identity(),
                     days,
-                    "the certificate ends soon, and nobody accepts it then: renew it, as \"baton ca --help\" says"
+                    "the certificate expires soon, and peers will then reject it. Renew it; see \"baton ca --help\""
                 );
             }
-            told = left;
+            last_warned = left;
         }
     }
 
-    fn reload_checked(&self) -> Result<Material, String> {
-        let material = Material::load(&self.directory).map_err(|error| error.to_string())?;
+    fn reload_checked(&self) -> Result<TlsMaterial, String> {
+        let material = TlsMaterial::load(&self.directory).map_err(|error| error.to_string())?;
         let identity = self.identity();
         if *material.identity() != identity {
-            return Err(format!("the new certificate names {}, and this is {identity}", material.identity()));
+            return Err(format!("the new certificate is for {}, but this process is {identity}", material.identity()));
         }
         if !material.valid_at(SystemTime::now()) {
-            return Err("the new certificate is not valid today".into());
+            return Err("the new certificate is expired or not yet valid".into());
         }
         Ok(material)
     }
 }
 
-/// A warning and no refusal: some installations hand keys to a group on purpose.
-fn warn_if_exposed(directory: &Path, material: &Material) {
+/// Logs a warning if other users can read the private key. This is not an error, because some installations
+/// deliberately share keys with a Unix group.
+fn warn_if_exposed(directory: &Path, material: &TlsMaterial) {
     if material.key_is_exposed() {
         tracing::warn!(
             key = %directory.join(KEY_FILE).display(),
             identity = %material.identity(),
-            "others than its owner may use this key; {}",
-            private::ADVICE
+            "the private key is accessible to users other than its owner; {}",
+            private_files::ADVICE
         );
     }
 }
 
-/// What can be seen of the three files without reading them.
+/// Metadata of the three identity files, used to detect changes without reading them.
 #[derive(Debug, PartialEq, Eq)]
-struct FilesStamp([Option<Version>; 3]);
+struct IdentityFileVersions([Option<FileVersion>; 3]);
 
-impl FilesStamp {
+impl IdentityFileVersions {
     fn of(directory: &Path) -> Self {
         let version = |file: &str| directory.join(file).metadata().ok().as_ref().map(atomic_file::version);
         Self([CA_CERTIFICATE_FILE, CERTIFICATE_FILE, KEY_FILE].map(version))

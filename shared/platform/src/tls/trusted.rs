@@ -1,7 +1,7 @@
-//! A connection that ends when the other side's certificate expires or is revoked.
+//! A connection that closes when the peer's certificate expires or is revoked.
 //!
-//! The handshake checks the certificate once, and a session may last for months after it. At the end, reading and
-//! writing fail as on a broken connection.
+//! The handshake checks the certificate only once, but a session may last for months. After expiry or revocation, reads
+//! and writes fail as on a broken connection.
 
 use std::future::pending;
 use std::io;
@@ -15,70 +15,74 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tonic::transport::server::Connected;
 
-use crate::identity::{Revoked, read_certificate, unix_s};
+use crate::identity::{RevocationList, read_certificate, unix_s};
 
-/// How often the wall clock is read again: it may be set while a connection is open.
-const LOOK_EVERY: Duration = Duration::from_secs(3_600);
+/// How often to recheck the wall clock, which may be changed while a connection is open.
+const CLOCK_RECHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// Completes with the reason when the other side's certificate is no longer accepted.
-pub(super) type End = Pin<Box<dyn Future<Output = String> + Send>>;
+/// Resolves with the reason when the peer's certificate expires or is revoked.
+pub(super) type CertificateInvalidationFuture = Pin<Box<dyn Future<Output = String> + Send>>;
 
-/// A connection, and when it ends at the latest.
-pub struct Trusted<Io> {
+/// A connection that fails once the peer's certificate is no longer valid.
+pub struct CertificateCheckedStream<Io> {
     io: Io,
-    /// None after the connection was ended.
-    end: Option<End>,
+    /// `None` after the connection has been closed.
+    end: Option<CertificateInvalidationFuture>,
 }
 
-impl<Io> Trusted<Io> {
-    pub(super) fn new(io: Io, end: End) -> Self {
+impl<Io> CertificateCheckedStream<Io> {
+    pub(super) fn new(io: Io, end: CertificateInvalidationFuture) -> Self {
         Self { io, end: Some(end) }
     }
 
-    /// Called by every read and write. Somebody always waits to read, so the end is noticed at once.
-    fn believe(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    /// Fails if the peer's certificate has expired or been revoked. It is called on every read and write, and a read is
+    /// always pending, so the failure is immediate.
+    fn check_still_valid(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let Some(end) = &mut self.end {
-            let Poll::Ready(why) = end.as_mut().poll(cx) else { return Ok(()) };
-            tracing::info!("a connection is ended: {why}");
+            let Poll::Ready(reason) = end.as_mut().poll(cx) else { return Ok(()) };
+            tracing::info!("closing connection: {reason}");
             self.end = None;
         }
-        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the other side is believed no more"))
+        Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer's certificate has expired or was revoked"))
     }
 }
 
-/// Completes when the certificate that the other side has shown, the first of its chain, expires or is revoked.
-pub(super) fn end_of(shown: Option<&[CertificateDer<'_>]>, mut revoked: watch::Receiver<Arc<Revoked>>) -> End {
-    let read = shown.and_then(|chain| read_certificate(chain.first()?).ok());
+/// Resolves when the peer's leaf certificate expires or is revoked.
+pub(super) fn watch_invalidation(
+    peer_chain: Option<&[CertificateDer<'_>]>,
+    mut revoked: watch::Receiver<Arc<RevocationList>>,
+) -> CertificateInvalidationFuture {
+    let read = peer_chain.and_then(|chain| read_certificate(chain.first()?).ok());
     Box::pin(async move {
-        // Every call with a certificate that cannot be read is refused anyway.
-        let Some((who, validity)) = read else { return pending().await };
-        // If the certificate was revoked before the connection began, the connection stays: each call is then refused
-        // with the reason, which a broken connection would not give.
-        let was_revoked = revoked.borrow_and_update().covers(&who, validity);
+        // Do not monitor an unreadable certificate, because every call made with it is rejected anyway.
+        let Some((identity, validity)) = read else { return pending().await };
+        // If the certificate was already revoked when the connection opened, keep the connection open. Each call is
+        // then rejected with an explanation, which the client would not get from a closed connection.
+        let was_revoked = revoked.borrow_and_update().covers(&identity, validity);
         let ended = async {
-            while let Some(left) = left(validity.ends_unix_s, unix_s(SystemTime::now())) {
-                tokio::time::sleep(left.min(LOOK_EVERY)).await;
+            while let Some(left) = time_until_expiry(validity.ends_unix_s, unix_s(SystemTime::now())) {
+                tokio::time::sleep(left.min(CLOCK_RECHECK_INTERVAL)).await;
             }
         };
         let is_revoked = async {
-            if was_revoked || revoked.wait_for(|revoked| revoked.covers(&who, validity)).await.is_err() {
+            if was_revoked || revoked.wait_for(|revoked| revoked.covers(&identity, validity)).await.is_err() {
                 pending::<()>().await;
             }
         };
         tokio::select! {
-            () = ended => format!("the certificate of {who} has ended"),
-            () = is_revoked => format!("the certificate of {who} was revoked"),
+            () = ended => format!("the certificate of {identity} has expired"),
+            () = is_revoked => format!("the certificate of {identity} was revoked"),
         }
     })
 }
 
-/// The time until a certificate ends, its last second included; none if it has ended.
-fn left(ends_unix_s: i64, now_unix_s: i64) -> Option<Duration> {
+/// The time until a certificate expires, including its last second, or `None` if it has expired.
+fn time_until_expiry(ends_unix_s: i64, now_unix_s: i64) -> Option<Duration> {
     let seconds = ends_unix_s.saturating_sub(now_unix_s).saturating_add(1);
     u64::try_from(seconds).ok().filter(|seconds| *seconds > 0).map(Duration::from_secs)
 }
 
-impl<Io: Connected> Connected for Trusted<Io> {
+impl<Io: Connected> Connected for CertificateCheckedStream<Io> {
     type ConnectInfo = Io::ConnectInfo;
 
     fn connect_info(&self) -> Io::ConnectInfo {
@@ -86,21 +90,21 @@ impl<Io: Connected> Connected for Trusted<Io> {
     }
 }
 
-impl<Io: AsyncRead + Unpin> AsyncRead for Trusted<Io> {
+impl<Io: AsyncRead + Unpin> AsyncRead for CertificateCheckedStream<Io> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.believe(cx)?;
+        self.check_still_valid(cx)?;
         Pin::new(&mut self.io).poll_read(cx, buf)
     }
 }
 
-impl<Io: AsyncWrite + Unpin> AsyncWrite for Trusted<Io> {
+impl<Io: AsyncWrite + Unpin> AsyncWrite for CertificateCheckedStream<Io> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.believe(cx)?;
+        self.check_still_valid(cx)?;
         Pin::new(&mut self.io).poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.believe(cx)?;
+        self.check_still_valid(cx)?;
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
@@ -117,7 +121,7 @@ impl<Io: AsyncWrite + Unpin> AsyncWrite for Trusted<Io> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.believe(cx)?;
+        self.check_still_valid(cx)?;
         Pin::new(&mut self.io).poll_write_vectored(cx, bufs)
     }
 }
@@ -130,17 +134,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_of_a_minute_has_its_last_second_and_none_after_it() {
-        let lasts = |now: i64| left(1_060, now).map(|left| left.as_secs());
+    fn certificate_remaining_time_includes_last_second() {
+        let lasts = |now: i64| time_until_expiry(1_060, now).map(|left| left.as_secs());
         assert_eq!([1_000, 1_060, 1_061, 9_999].map(lasts), [Some(61), Some(1), None, None]);
     }
 
     #[tokio::test]
-    async fn whoever_waits_for_the_other_side_hears_of_the_end_and_nothing_more_is_written() {
+    async fn certificate_invalidation_aborts_pending_read_and_later_writes() {
         let (ours, mut theirs) = duplex(64);
         let ended = CancellationToken::new();
         let end = ended.clone();
-        let mut ours = Trusted::new(
+        let mut ours = CertificateCheckedStream::new(
             ours,
             Box::pin(async move {
                 end.cancelled().await;
@@ -154,8 +158,8 @@ mod tests {
         assert_eq!(read.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
         assert_eq!(ours.write_all(b"c").await.unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
         drop(ours);
-        let mut heard = Vec::new();
-        theirs.read_to_end(&mut heard).await.unwrap();
-        assert_eq!(heard, b"b");
+        let mut received = Vec::new();
+        theirs.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, b"b");
     }
 }

@@ -1,48 +1,48 @@
-//! Names with several addresses, over real sockets on loopback.
+//! Tests for host names with several addresses, using real loopback sockets.
 
 use std::io;
 use std::net::SocketAddr;
 
 use async_trait::async_trait;
-use baton_platform::dial::{Resolve, Unreached, connect, reach};
+use baton_platform::dial::{DialError, HostResolver, connect, reach};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::installation::DEADLINE;
 
-/// The one name that there is.
+/// The only host name that the fake resolver knows.
 const NAME: &str = "listener";
 
-struct Names(Vec<SocketAddr>);
+struct StaticDnsResolver(Vec<SocketAddr>);
 
 #[async_trait]
-impl Resolve for Names {
+impl HostResolver for StaticDnsResolver {
     async fn resolve(&self, host: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
         if host == NAME { Ok(self.0.clone()) } else { Err(io::Error::other("no such name")) }
     }
 }
 
-/// A listener whose queue is full and never emptied, so that the kernel no longer answers.
-struct Silent {
+/// A listener whose backlog is full, so that new connection attempts hang.
+struct UnresponsiveListener {
     address: SocketAddr,
     _listener: TcpListener,
     _queued: TcpStream,
     _callers: JoinSet<io::Result<TcpStream>>,
 }
 
-impl Silent {
+impl UnresponsiveListener {
     async fn at(ip: [u8; 4]) -> Self {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::from((ip, 0))).unwrap();
         let listener = socket.listen(1).unwrap();
         let address = listener.local_addr().unwrap();
         let mut callers = JoinSet::new();
-        // Two have room; the others wait for it in vain.
+        // Two connections fit in the backlog; the others hang.
         for _ in 0..4 {
             callers.spawn(TcpStream::connect(address));
         }
-        let queued = timeout(DEADLINE, callers.join_next()).await.expect("somebody has room");
+        let queued = timeout(DEADLINE, callers.join_next()).await.expect("one connection fits in the backlog");
         let queued = queued.expect("there are callers").unwrap().unwrap();
         Self { address, _listener: listener, _queued: queued, _callers: callers }
     }
@@ -59,12 +59,12 @@ async fn closed(ip: [u8; 4]) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn a_service_is_found_on_whichever_address_of_its_name_answers() {
-    let silent = Silent::at([127, 0, 0, 1]).await;
+async fn connect_falls_back_to_reachable_address_of_host() {
+    let silent = UnresponsiveListener::at([127, 0, 0, 1]).await;
     let (_listener, serving) = open([127, 0, 0, 2]).await;
     let refusing = closed([127, 0, 0, 3]).await;
     for order in [vec![silent.address, serving], vec![refusing, silent.address, serving], vec![serving]] {
-        let names = Names(order);
+        let names = StaticDnsResolver(order);
         let connected = timeout(DEADLINE, connect(&names, NAME, 1)).await.expect("in time").unwrap();
         assert_eq!(connected.peer_addr().unwrap(), serving);
         let reached = reach(&names, NAME, 1, DEADLINE).await.unwrap();
@@ -73,20 +73,20 @@ async fn a_service_is_found_on_whichever_address_of_its_name_answers() {
 }
 
 #[tokio::test]
-async fn a_name_is_out_of_reach_when_each_of_its_addresses_was_tried_and_not_before() {
-    let silent = Silent::at([127, 0, 0, 1]).await;
+async fn host_is_unreachable_only_after_all_addresses_fail() {
+    let silent = UnresponsiveListener::at([127, 0, 0, 1]).await;
     let refusing = closed([127, 0, 0, 3]).await;
-    // A name may have an address twice.
-    let names = Names(vec![silent.address, refusing, silent.address]);
-    let patience = std::time::Duration::from_millis(300);
-    let Err(Unreached::Tried(attempts)) = reach(&names, NAME, 1, patience).await else { panic!("nobody listens") };
+    // DNS may return the same address twice for one host name.
+    let names = StaticDnsResolver(vec![silent.address, refusing, silent.address]);
+    let time_limit = std::time::Duration::from_millis(300);
+    let Err(DialError::Tried(attempts)) = reach(&names, NAME, 1, time_limit).await else { panic!("nobody listens") };
     let mut tried: Vec<&str> = attempts.iter().map(|attempt| attempt.address.as_str()).collect();
     tried.sort_unstable();
     assert_eq!(tried, ["127.0.0.1", "127.0.0.3"]);
-    let kind = |unreached: Unreached| io::Error::from(unreached).kind();
-    assert_ne!(kind(Unreached::Tried(attempts)), io::ErrorKind::ConnectionRefused, "one of them said nothing");
+    let kind = |unreached: DialError| io::Error::from(unreached).kind();
+    assert_ne!(kind(DialError::Tried(attempts)), io::ErrorKind::ConnectionRefused, "one address timed out");
 
-    let names = Names(vec![refusing, closed([127, 0, 0, 4]).await]);
+    let names = StaticDnsResolver(vec![refusing, closed([127, 0, 0, 4]).await]);
     let refused = connect(&names, NAME, 1).await.unwrap_err();
     assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     for address in ["127.0.0.3: ", "127.0.0.4: "] {
@@ -95,9 +95,9 @@ async fn a_name_is_out_of_reach_when_each_of_its_addresses_was_tried_and_not_bef
 }
 
 #[tokio::test]
-async fn a_name_without_an_address_says_nothing_of_who_listens() {
-    for (names, name) in [(Names(Vec::new()), NAME), (Names(Vec::new()), "another")] {
+async fn unresolvable_host_is_reported_as_resolution_failure() {
+    for (names, name) in [(StaticDnsResolver(Vec::new()), NAME), (StaticDnsResolver(Vec::new()), "another")] {
         let unreached = reach(&names, name, 1, DEADLINE).await.unwrap_err();
-        assert!(matches!(unreached, Unreached::Unresolved(_)), "{unreached:?}");
+        assert!(matches!(unreached, DialError::Unresolved(_)), "{unreached:?}");
     }
 }

@@ -1,27 +1,27 @@
-//! What the authority makes, as files and as certificates.
+//! Tests for the files and certificates that the CA creates.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 use std::time::Duration;
 
-use baton_platform::ca::{CaError, CertificateAuthority, CreateOptions, IssueOptions, Issued};
+use baton_platform::ca::{CaError, CaOptions, CertificateAuthority, CertificateOptions, IssuedCertificate};
 use baton_platform::clock::{ManualClock, SystemClock};
-use baton_platform::identity::{self, Identity, IdentityError, Name, Role};
+use baton_platform::identity::{self, CertificateIdentityError, Identity, IdentityName, OperatorRole};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
-use crate::installation::Installation;
+use crate::installation::TestPki;
 
 fn mode(path: &Path) -> u32 {
     path.metadata().unwrap().permissions().mode() & 0o7777
 }
 
-fn name(text: &str) -> Name {
+fn name(text: &str) -> IdentityName {
     text.parse().unwrap()
 }
 
-fn der(issued: &Issued) -> CertificateDer<'static> {
+fn der(issued: &IssuedCertificate) -> CertificateDer<'static> {
     CertificateDer::from_pem_slice(issued.certificate_pem().as_bytes()).unwrap()
 }
 
@@ -31,9 +31,9 @@ fn usages(certificate: &X509Certificate<'_>) -> (bool, bool) {
 }
 
 #[test]
-fn each_kind_of_certificate_says_who_it_is_and_what_it_is_for() {
-    let installation = Installation::new();
-    let (ca, options, clock) = (&installation.ca, IssueOptions::default(), SystemClock::new());
+fn issued_certificates_have_correct_identity_and_key_usage() {
+    let installation = TestPki::new();
+    let (ca, options, clock) = (&installation.ca, CertificateOptions::default(), SystemClock::new());
     let addresses = ["c1.example.org".to_owned(), "10.1.2.3".to_owned(), "::1".to_owned()];
     let made = [
         (
@@ -47,7 +47,7 @@ fn each_kind_of_certificate_says_who_it_is_and_what_it_is_for() {
             (false, true),
         ),
         (
-            ca.issue_operator(&name("ana"), Role::Approver, &options, &clock).unwrap(),
+            ca.issue_operator(&name("ana"), OperatorRole::Approver, &options, &clock).unwrap(),
             "baton://operator/ana?role=approver",
             (false, true),
         ),
@@ -87,22 +87,23 @@ fn each_kind_of_certificate_says_who_it_is_and_what_it_is_for() {
 }
 
 #[test]
-fn keys_are_for_their_owner_alone_and_nothing_is_overwritten() {
-    let installation = Installation::new();
+fn ca_writes_private_keys_with_owner_only_permissions() {
+    let installation = TestPki::new();
     let ca_directory = installation.path().join("ca");
     assert_eq!(mode(&ca_directory), 0o700);
     assert_eq!((mode(&ca_directory.join("ca-key.pem")), mode(&ca_directory.join("ca.pem"))), (0o600, 0o644));
     let before = std::fs::read(ca_directory.join("ca-key.pem")).unwrap();
-    let options = CreateOptions::named(name("again"));
+    let options = CaOptions::named(name("again"));
     let error = CertificateAuthority::create(&ca_directory, &options, &SystemClock::new()).unwrap_err();
     assert!(matches!(&error, CaError::Exists(path) if path.ends_with("ca-key.pem")), "{error}");
-    // Only the certificate is left: still an authority's directory.
+    // A directory with only the CA certificate must not be overwritten either.
     std::fs::remove_file(ca_directory.join("ca-key.pem")).unwrap();
     CertificateAuthority::create(&ca_directory, &options, &SystemClock::new()).unwrap_err();
     assert!(!ca_directory.join("ca-key.pem").exists());
     std::fs::write(ca_directory.join("ca-key.pem"), before).unwrap();
 
-    let issued = installation.ca.issue_agent(&name("db1"), &IssueOptions::default(), &SystemClock::new()).unwrap();
+    let issued =
+        installation.ca.issue_agent(&name("db1"), &CertificateOptions::default(), &SystemClock::new()).unwrap();
     let directory = installation.path().join("new/db1");
     issued.write(&directory).unwrap();
     assert_eq!(mode(&directory), 0o700);
@@ -112,54 +113,58 @@ fn keys_are_for_their_owner_alone_and_nothing_is_overwritten() {
 }
 
 #[test]
-fn what_root_makes_can_be_used_by_the_owner_of_the_directory() {
+fn ca_key_created_by_root_belongs_to_directory_owner() {
     const NOBODY: u32 = 65_534;
     let directory = tempfile::tempdir().unwrap();
-    // Only root can give the directory away.
+    // Only root can chown the directory.
     if chown(directory.path(), Some(NOBODY), Some(NOBODY)).is_err() {
         assert!(std::env::var_os("CI").is_none(), "to give a directory away needs root");
         eprintln!("NOT TRIED: to give a directory away needs root");
         return;
     }
-    let options = CreateOptions::named(name("test"));
+    let options = CaOptions::named(name("test"));
     CertificateAuthority::create(directory.path(), &options, &SystemClock::new()).unwrap();
     assert_eq!(directory.path().join("ca-key.pem").metadata().unwrap().uid(), NOBODY);
 }
 
 #[test]
-fn an_authority_opened_again_signs_what_the_first_one_signed() {
-    let installation = Installation::new();
+fn reopened_ca_issues_verifiable_certificates() {
+    let installation = TestPki::new();
     let again = CertificateAuthority::open(&installation.path().join("ca")).unwrap();
     assert_eq!(again.certificate_pem(), installation.ca.certificate_pem());
     let directory = installation.path().join("db1");
-    again.issue_agent(&name("db1"), &IssueOptions::default(), &SystemClock::new()).unwrap().write(&directory).unwrap();
+    again
+        .issue_agent(&name("db1"), &CertificateOptions::default(), &SystemClock::new())
+        .unwrap()
+        .write(&directory)
+        .unwrap();
     // Loading verifies the signature.
-    baton_platform::tls::Material::load(&directory).unwrap();
+    baton_platform::tls::TlsMaterial::load(&directory).unwrap();
 }
 
 #[test]
-fn an_authority_whose_files_do_not_belong_together_is_refused() {
-    let (one, other) = (Installation::new(), Installation::new());
+fn opening_ca_rejects_mismatched_key_or_leaf_certificate() {
+    let (one, other) = (TestPki::new(), TestPki::new());
     let directory = one.path().join("ca");
     std::fs::copy(other.path().join("ca/ca-key.pem"), directory.join("ca-key.pem")).unwrap();
     let error = CertificateAuthority::open(&directory).unwrap_err().to_string();
-    assert!(error.starts_with("BTN-0316") && error.contains("does not belong to"), "{error}");
+    assert!(error.starts_with("BTN-0316") && error.contains("does not match the key in"), "{error}");
     let agent = other.identity_directory("baton://agent/db1", &[]);
     std::fs::copy(agent.join("cert.pem"), directory.join("ca.pem")).unwrap();
     let error = CertificateAuthority::open(&directory).unwrap_err().to_string();
-    assert!(error.contains("not the certificate of an authority"), "{error}");
+    assert!(error.contains("not a CA certificate"), "{error}");
 }
 
 #[test]
-fn a_certificate_begins_an_hour_ago_and_ends_when_it_was_asked_to() {
+fn certificate_start_time_is_backdated_for_clock_skew() {
     let directory = tempfile::tempdir().unwrap();
     let clock = ManualClock::at_unix_ms(1_800_000_000_000);
     let day = Duration::from_secs(86_400);
-    let options = CreateOptions { name: name("short"), validity: day * 30 };
+    let options = CaOptions { name: name("short"), validity: day * 30 };
     let ca = CertificateAuthority::create(directory.path(), &options, &clock).unwrap();
     assert_eq!(ca.not_after_unix_s(), 1_800_000_000 + 30 * 86_400);
 
-    let issued = ca.issue_agent(&name("db1"), &IssueOptions { validity: day * 7 }, &clock).unwrap();
+    let issued = ca.issue_agent(&name("db1"), &CertificateOptions { validity: day * 7 }, &clock).unwrap();
     let der = der(&issued);
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).unwrap();
     let validity = certificate.validity();
@@ -167,20 +172,21 @@ fn a_certificate_begins_an_hour_ago_and_ends_when_it_was_asked_to() {
     assert_eq!(validity.not_after.timestamp(), 1_800_000_000 + 7 * 86_400);
     assert!(certificate.issuer().to_string().contains("CN=short"), "{}", certificate.issuer());
 
-    let error = ca.issue_agent(&name("db1"), &IssueOptions { validity: day * 31 }, &clock).unwrap_err().to_string();
+    let error =
+        ca.issue_agent(&name("db1"), &CertificateOptions { validity: day * 31 }, &clock).unwrap_err().to_string();
     assert!(error.contains("2027-02-15") && error.contains("2027-02-14"), "{error}");
     for impossible in [Duration::ZERO, Duration::MAX] {
-        let error = ca.issue_agent(&name("db1"), &IssueOptions { validity: impossible }, &clock).unwrap_err();
+        let error = ca.issue_agent(&name("db1"), &CertificateOptions { validity: impossible }, &clock).unwrap_err();
         assert!(matches!(error, CaError::Validity(_)), "{error}");
     }
 }
 
 #[test]
-fn an_address_that_no_client_could_verify_is_refused() {
-    let installation = Installation::new();
+fn coordinator_certificate_rejects_invalid_or_missing_address() {
+    let installation = TestPki::new();
     let issue = |addresses: &[&str]| {
         let addresses: Vec<String> = addresses.iter().map(|&text| text.to_owned()).collect();
-        installation.ca.issue_coordinator(&name("c1"), &addresses, &IssueOptions::default(), &SystemClock::new())
+        installation.ca.issue_coordinator(&name("c1"), &addresses, &CertificateOptions::default(), &SystemClock::new())
     };
     for bad in ["", "a b", "host:7400", "https://host", "-host", "*"] {
         assert!(matches!(issue(&[bad]).unwrap_err(), CaError::AlternativeName(text) if text == bad), "{bad:?}");
@@ -189,40 +195,40 @@ fn an_address_that_no_client_could_verify_is_refused() {
 }
 
 #[test]
-fn a_request_gets_the_name_that_the_authority_gives_and_not_the_one_it_asks_for() {
-    let installation = Installation::new();
+fn csr_signing_ignores_requested_names() {
+    let installation = TestPki::new();
     let key = rcgen::KeyPair::generate().unwrap();
-    let mut wish = rcgen::CertificateParams::new(vec!["c1.example.org".to_owned()]).unwrap();
-    wish.subject_alt_names.push(rcgen::SanType::URI("baton://operator/eve?role=admin".try_into().unwrap()));
-    let request = wish.serialize_request(&key).unwrap().pem().unwrap();
+    let mut params = rcgen::CertificateParams::new(vec!["c1.example.org".to_owned()]).unwrap();
+    params.subject_alt_names.push(rcgen::SanType::URI("baton://operator/eve?role=admin".try_into().unwrap()));
+    let request = params.serialize_request(&key).unwrap().pem().unwrap();
 
     let host = Identity::Agent { host: name("db1") };
     let sign = |request: &str| {
-        let options = IssueOptions::default();
+        let options = CertificateOptions::default();
         installation.ca.issue_for_request(request, host.clone(), &[], &options, &SystemClock::new())
     };
     let issued = sign(&request).unwrap();
     assert!(issued.key_pem().is_none());
     assert_eq!(identity::of_certificate(&der(&issued)).unwrap(), host);
-    // The key stays where it was made, and the directory is then complete.
+    // Adding the certificate to the directory with the key completes the identity.
     let directory = installation.path().join("joined");
     std::fs::create_dir(&directory).unwrap();
     std::fs::write(directory.join("key.pem"), key.serialize_pem()).unwrap();
     issued.replace(&directory).unwrap();
-    assert_eq!(*baton_platform::tls::Material::load(&directory).unwrap().identity(), host);
-    // Beside another key the certificate is refused: neither of them could be used.
+    assert_eq!(*baton_platform::tls::TlsMaterial::load(&directory).unwrap().identity(), host);
+    // The certificate is rejected if the directory has a different key.
     let other = installation.identity_directory("baton://agent/db2", &[]);
     let error = issued.replace(&other).unwrap_err();
-    assert!(matches!(&error, CaError::OtherKey(path) if path.ends_with("key.pem")), "{error}");
-    assert_eq!(baton_platform::tls::Material::load(&other).unwrap().identity().to_string(), "baton://agent/db2");
+    assert!(matches!(&error, CaError::KeyMismatch(path) if path.ends_with("key.pem")), "{error}");
+    assert_eq!(baton_platform::tls::TlsMaterial::load(&other).unwrap().identity().to_string(), "baton://agent/db2");
     // Without its key, a certificate can still be read.
     let signed = installation.path().join("signed");
     issued.replace(&signed).unwrap();
-    let (identity, validity) = baton_platform::tls::Material::read_certificate(&signed).unwrap();
+    let (identity, validity) = baton_platform::tls::TlsMaterial::read_certificate(&signed).unwrap();
     assert_eq!(identity, host);
-    assert_eq!(validity.ends_unix_s, baton_platform::tls::Material::load(&directory).unwrap().not_after_unix_s());
+    assert_eq!(validity.ends_unix_s, baton_platform::tls::TlsMaterial::load(&directory).unwrap().not_after_unix_s());
 
-    // A request that was changed on the way no longer carries a signature of its key.
+    // A tampered request no longer has a valid signature.
     assert!(matches!(sign("nonsense").unwrap_err(), CaError::Request(_)));
     let mut other =
         rcgen::CertificateParams::new(vec!["x".to_owned()]).unwrap().serialize_request(&key).unwrap().der().to_vec();
@@ -234,12 +240,12 @@ fn a_request_gets_the_name_that_the_authority_gives_and_not_the_one_it_asks_for(
 }
 
 #[test]
-fn a_certificate_that_is_renewed_with_the_same_key_has_another_serial_number() {
-    let installation = Installation::new();
+fn certificate_renewed_with_same_key_gets_new_serial() {
+    let installation = TestPki::new();
     let key = rcgen::KeyPair::generate().unwrap();
     let request = rcgen::CertificateParams::default().serialize_request(&key).unwrap().pem().unwrap();
     let serial = || {
-        let (host, options) = (Identity::Agent { host: name("db1") }, IssueOptions::default());
+        let (host, options) = (Identity::Agent { host: name("db1") }, CertificateOptions::default());
         let issued = installation.ca.issue_for_request(&request, host, &[], &options, &SystemClock::new()).unwrap();
         let der = der(&issued);
         let (_, certificate) = x509_parser::parse_x509_certificate(&der).unwrap();
@@ -247,11 +253,11 @@ fn a_certificate_that_is_renewed_with_the_same_key_has_another_serial_number() {
     };
     let (first, second) = (serial(), serial());
     assert_ne!(first, second);
-    // Positive, and no longer than RFC 5280 allows.
+    // Both serial numbers must be positive and at most 20 bytes long, as RFC 5280 requires.
     assert!([first, second].iter().all(|serial| serial[0] < 0x80 && serial.len() <= 20));
 }
 
-/// PEM's base64, which no dependency of this crate offers.
+/// Encodes base64 for PEM, because no dependency of this crate provides it.
 fn rustls_base64(bytes: &[u8]) -> String {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let group = |chunk: &[u8]| {
@@ -271,15 +277,15 @@ fn with_uris(uris: &[&str]) -> Vec<u8> {
 }
 
 #[test]
-fn a_certificate_with_no_name_or_several_is_nobodys() {
+fn certificate_needs_exactly_one_identity_uri() {
     let read = |uris: &[&str]| identity::of_certificate(&with_uris(uris));
-    assert!(matches!(read(&[]).unwrap_err(), IdentityError::Missing { .. }));
-    assert!(matches!(read(&["https://example.org"]).unwrap_err(), IdentityError::Missing { .. }));
+    assert!(matches!(read(&[]).unwrap_err(), CertificateIdentityError::Missing { .. }));
+    assert!(matches!(read(&["https://example.org"]).unwrap_err(), CertificateIdentityError::Missing { .. }));
     let two = ["baton://agent/db1", "baton://operator/eve?role=admin"];
-    assert_eq!(read(&two).unwrap_err(), IdentityError::Several { found: two.map(str::to_owned).to_vec() });
-    assert!(matches!(read(&["baton://agent/DB1"]).unwrap_err(), IdentityError::Unreadable(_)));
-    // Other URIs are ignored.
+    assert_eq!(read(&two).unwrap_err(), CertificateIdentityError::Several { found: two.map(str::to_owned).to_vec() });
+    assert!(matches!(read(&["baton://agent/DB1"]).unwrap_err(), CertificateIdentityError::Unreadable(_)));
+    // URIs with a scheme other than `baton://` are ignored.
     let mixed = read(&["https://example.org", "baton://agent/db1"]).unwrap();
     assert_eq!(mixed, Identity::Agent { host: name("db1") });
-    assert!(matches!(identity::of_certificate(b"no DER").unwrap_err(), IdentityError::Malformed(_)));
+    assert!(matches!(identity::of_certificate(b"no DER").unwrap_err(), CertificateIdentityError::Malformed(_)));
 }

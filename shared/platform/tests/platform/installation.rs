@@ -1,35 +1,37 @@
-//! An authority and its identity directories in a temporary place, and a gRPC server that answers to some.
+//! Test fixtures: a temporary CA with identity directories, and a gRPC server for agents.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use baton_platform::address::Address;
-use baton_platform::ca::{CertificateAuthority, CreateOptions, IssueOptions};
+use baton_platform::address::HostPort;
+use baton_platform::ca::{CaOptions, CertificateAuthority, CertificateOptions};
 use baton_platform::clock::SystemClock;
-use baton_platform::dial::TcpDial;
+use baton_platform::dial::TcpDialer;
 use baton_platform::identity::{self, Identity};
-use baton_platform::listen::{Listen, TcpListen};
-use baton_platform::tls::{AcceptOptions, ConnectOptions, Connector, Incoming, ReloadableTls};
+use baton_platform::listen::{ConnectionListener, TcpConnectionListener};
+use baton_platform::tls::{
+    ConnectOptions, IncomingTlsConnections, MtlsConnector, ReloadableTlsIdentity, TlsAcceptOptions,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic_health::pb::health_client::HealthClient;
 
-/// Nothing here takes this long unless it hangs.
+/// The timeout after which a test is considered hung.
 pub const DEADLINE: Duration = Duration::from_secs(20);
 
-pub struct Installation {
+pub struct TestPki {
     directory: tempfile::TempDir,
     pub ca: CertificateAuthority,
 }
 
-impl Installation {
+impl TestPki {
     pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let options = CreateOptions::named("test".parse().unwrap());
+        let options = CaOptions::named("test".parse().unwrap());
         let ca = CertificateAuthority::create(&directory.path().join("ca"), &options, &SystemClock::new()).unwrap();
         Self { directory, ca }
     }
@@ -38,52 +40,56 @@ impl Installation {
         self.directory.path()
     }
 
-    /// An identity directory for `baton://…`; the addresses are for coordinators.
+    /// Creates an identity directory for a `baton://…` URI. `addresses` is used only for coordinator certificates.
     pub fn identity_directory(&self, identity: &str, addresses: &[&str]) -> PathBuf {
         let identity: Identity = identity.parse().unwrap();
         let directory = self.path().join(format!("{}-{}", identity.kind(), identity.name()));
         let addresses: Vec<String> = addresses.iter().map(|&address| address.to_owned()).collect();
-        let issued = self.ca.issue(identity, &addresses, &IssueOptions::default(), &SystemClock::new()).unwrap();
+        let issued = self.ca.issue(identity, &addresses, &CertificateOptions::default(), &SystemClock::new()).unwrap();
         issued.replace(&directory).unwrap();
         directory
     }
 
-    pub fn tls(&self, identity: &str, addresses: &[&str]) -> Arc<ReloadableTls> {
-        ReloadableTls::load(self.identity_directory(identity, addresses)).unwrap()
+    pub fn tls(&self, identity: &str, addresses: &[&str]) -> Arc<ReloadableTlsIdentity> {
+        ReloadableTlsIdentity::load(self.identity_directory(identity, addresses)).unwrap()
     }
 
-    pub fn coordinator(&self) -> Arc<ReloadableTls> {
+    pub fn coordinator(&self) -> Arc<ReloadableTlsIdentity> {
         self.tls("baton://coordinator/c1", &["127.0.0.1"])
     }
 
-    pub fn agent(&self) -> Arc<ReloadableTls> {
+    pub fn agent(&self) -> Arc<ReloadableTlsIdentity> {
         self.tls("baton://agent/db1", &[])
     }
 }
 
-/// A server whose one service is for agents.
-pub struct RunningServer {
-    pub address: Address,
+/// A gRPC server whose only service requires an agent certificate.
+pub struct TestGrpcServer {
+    pub address: HostPort,
     pub stop: CancellationToken,
 }
 
-impl RunningServer {
-    pub async fn start(tls: Arc<ReloadableTls>, options: AcceptOptions) -> Self {
-        let listener = TcpListen::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
-        let address = Address::from(listener.local_addr().unwrap());
+impl TestGrpcServer {
+    pub async fn start(tls: Arc<ReloadableTlsIdentity>, options: TlsAcceptOptions) -> Self {
+        let listener = TcpConnectionListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
+        let address = HostPort::from(listener.local_addr().unwrap());
         Self { stop: serve(listener, tls, options), address }
     }
 }
 
-impl Drop for RunningServer {
+impl Drop for TestGrpcServer {
     fn drop(&mut self) {
         self.stop.cancel();
     }
 }
 
-pub fn serve(listener: impl Listen, tls: Arc<ReloadableTls>, options: AcceptOptions) -> CancellationToken {
+pub fn serve(
+    listener: impl ConnectionListener,
+    tls: Arc<ReloadableTlsIdentity>,
+    options: TlsAcceptOptions,
+) -> CancellationToken {
     let stop = CancellationToken::new();
-    let incoming = Incoming::start(listener, tls.clone(), options.clone(), stop.clone());
+    let incoming = IncomingTlsConnections::start(listener, tls.clone(), options.clone(), stop.clone());
     let (_, health) = tonic_health::server::health_reporter();
     let for_agents = InterceptedService::new(health, move |request: tonic::Request<()>| {
         let request = tls.admit(request)?;
@@ -96,18 +102,18 @@ pub fn serve(listener: impl Listen, tls: Arc<ReloadableTls>, options: AcceptOpti
     stop
 }
 
-pub fn connector(tls: Arc<ReloadableTls>) -> Connector {
-    Connector::new(Arc::new(TcpDial), tls, ConnectOptions::default())
+pub fn connector(tls: Arc<ReloadableTlsIdentity>) -> MtlsConnector {
+    MtlsConnector::new(Arc::new(TcpDialer), tls, ConnectOptions::default())
 }
 
-/// One call over a channel.
+/// Makes one health check call over the channel.
 pub async fn call(channel: tonic::transport::Channel) -> Result<(), tonic::Status> {
     let check = async { HealthClient::new(channel).check(tonic_health::pb::HealthCheckRequest::default()).await };
     tokio::time::timeout(DEADLINE, check).await.expect("a call that hangs").map(drop)
 }
 
-/// Everything that an error says, down to its first cause.
-pub fn whole(error: &dyn std::error::Error) -> String {
+/// Formats an error with its full source chain.
+pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
@@ -127,11 +133,11 @@ pub fn key(path: &Path) -> PrivateKeyDer<'static> {
 }
 
 /// Waits until the condition is true.
-pub async fn wait_until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let look = async {
-        while !is_so().await {
+pub async fn wait_until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let poll = async {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(DEADLINE, look).await.unwrap_or_else(|_| panic!("never came true: {what}"));
+    tokio::time::timeout(DEADLINE, poll).await.unwrap_or_else(|_| panic!("never came true: {description}"));
 }

@@ -1,4 +1,4 @@
-//! The accept loop under callers that misbehave, and over a network that is not TCP.
+//! Tests the accept loop with misbehaving clients and with an in-memory network.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use baton_platform::address::Address;
-use baton_platform::dial::{BoxedIo, Dial, TcpDial};
-use baton_platform::listen::{Listen, TcpListen};
-use baton_platform::tls::{AcceptOptions, ConnectOptions, Connector, Incoming};
+use baton_platform::address::HostPort;
+use baton_platform::dial::{BoxedByteStream, Dialer, TcpDialer};
+use baton_platform::listen::{ConnectionListener, TcpConnectionListener};
+use baton_platform::tls::{ConnectOptions, IncomingTlsConnections, MtlsConnector, TlsAcceptOptions};
 use futures::StreamExt;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -20,71 +20,71 @@ use tokio_util::sync::CancellationToken;
 
 use crate::installation::*;
 
-async fn silent(address: &Address) -> TcpStream {
+async fn connect_idle(address: &HostPort) -> TcpStream {
     TcpStream::connect((address.host(), address.port())).await.unwrap()
 }
 
 #[tokio::test]
-async fn callers_that_say_nothing_do_not_hold_up_the_others() {
-    let installation = Installation::new();
-    // So long that a loop which waited for a silent caller would miss the test's deadline.
-    let options = AcceptOptions { handshake_timeout: DEADLINE * 10, handshakes_max: 8, ..Default::default() };
-    let server = RunningServer::start(installation.coordinator(), options).await;
+async fn idle_clients_do_not_block_other_handshakes() {
+    let installation = TestPki::new();
+    // Long enough that waiting for an idle client would exceed the test's deadline.
+    let options = TlsAcceptOptions { handshake_timeout: DEADLINE * 10, handshakes_max: 8, ..Default::default() };
+    let server = TestGrpcServer::start(installation.coordinator(), options).await;
     let mut held = Vec::new();
     for _ in 0..7 {
-        held.push(silent(&server.address).await);
+        held.push(connect_idle(&server.address).await);
     }
     call(connector(installation.agent()).channel(&server.address)).await.unwrap();
 }
 
 #[tokio::test]
-async fn callers_that_say_nothing_take_no_slot() {
-    let installation = Installation::new();
-    let options = AcceptOptions { handshake_timeout: DEADLINE * 10, handshakes_max: 1, ..Default::default() };
-    let server = RunningServer::start(installation.coordinator(), options).await;
+async fn idle_clients_do_not_count_against_handshake_limit() {
+    let installation = TestPki::new();
+    let options = TlsAcceptOptions { handshake_timeout: DEADLINE * 10, handshakes_max: 1, ..Default::default() };
+    let server = TestGrpcServer::start(installation.coordinator(), options).await;
     let mut held = Vec::new();
     for _ in 0..50 {
-        held.push(silent(&server.address).await);
+        held.push(connect_idle(&server.address).await);
     }
     call(connector(installation.agent()).channel(&server.address)).await.unwrap();
 }
 
 #[tokio::test]
-async fn callers_that_take_every_place_lose_it_when_their_time_is_up() {
-    let installation = Installation::new();
-    let patience = Duration::from_secs(2);
-    let options = AcceptOptions { handshake_timeout: patience, callers_max: 2, ..Default::default() };
-    let server = RunningServer::start(installation.coordinator(), options).await;
+async fn idle_clients_at_connection_limit_are_dropped_on_timeout() {
+    let installation = TestPki::new();
+    let time_limit = Duration::from_secs(2);
+    let options = TlsAcceptOptions { handshake_timeout: time_limit, callers_max: 2, ..Default::default() };
+    let server = TestGrpcServer::start(installation.coordinator(), options).await;
     let began = Instant::now();
-    let mut first = silent(&server.address).await;
-    let _second = silent(&server.address).await;
+    let mut first = connect_idle(&server.address).await;
+    let _second = connect_idle(&server.address).await;
     call(connector(installation.agent()).channel(&server.address)).await.unwrap();
-    assert!(began.elapsed() >= patience, "both places were taken until then");
+    assert!(began.elapsed() >= time_limit, "both places were taken until then");
     let end = timeout(DEADLINE, first.read(&mut [0])).await.expect("the silent caller is dropped");
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
 }
 
 #[tokio::test]
-async fn a_server_that_says_nothing_costs_a_client_its_timeout_and_no_more() {
-    let installation = Installation::new();
-    let deaf = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = Address::from(deaf.local_addr().unwrap());
+async fn connect_to_unresponsive_server_times_out() {
+    let installation = TestPki::new();
+    let unresponsive = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = HostPort::from(unresponsive.local_addr().unwrap());
     let options = ConnectOptions { connect_timeout: Duration::from_millis(200), ..Default::default() };
-    let connector = Connector::new(Arc::new(TcpDial), installation.agent(), options);
+    let connector = MtlsConnector::new(Arc::new(TcpDialer), installation.agent(), options);
     let error = timeout(DEADLINE, connector.connect(&address)).await.expect("bounded").unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     assert_eq!(call(connector.channel(&address)).await.unwrap_err().code(), tonic::Code::Unavailable);
 }
 
-/// A listener whose process has no file descriptors left for a while.
-struct Exhausted {
-    inner: TcpListen,
+/// A listener that fails with `EMFILE` for the first few calls.
+struct FdExhaustedListener {
+    inner: TcpConnectionListener,
     refusals: Arc<AtomicUsize>,
 }
 
 #[async_trait]
-impl Listen for Exhausted {
-    async fn accept(&mut self) -> io::Result<(BoxedIo, SocketAddr)> {
+impl ConnectionListener for FdExhaustedListener {
+    async fn accept(&mut self) -> io::Result<(BoxedByteStream, SocketAddr)> {
         if self.refusals.fetch_add(1, Ordering::SeqCst) < 3 {
             return Err(io::Error::from_raw_os_error(24));
         }
@@ -97,35 +97,36 @@ impl Listen for Exhausted {
 }
 
 #[tokio::test]
-async fn a_shortage_of_file_descriptors_passes_without_spinning() {
-    let installation = Installation::new();
-    let inner = TcpListen::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
-    let address = Address::from(inner.local_addr().unwrap());
+async fn accept_loop_backs_off_when_file_descriptors_run_out() {
+    let installation = TestPki::new();
+    let inner = TcpConnectionListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+    let address = HostPort::from(inner.local_addr().unwrap());
     let refusals = Arc::new(AtomicUsize::new(0));
-    let options = AcceptOptions { accept_pause: Duration::from_millis(50), ..Default::default() };
+    let options = TlsAcceptOptions { accept_pause: Duration::from_millis(50), ..Default::default() };
     let began = Instant::now();
-    let stop = serve(Exhausted { inner, refusals: refusals.clone() }, installation.coordinator(), options);
+    let stop = serve(FdExhaustedListener { inner, refusals: refusals.clone() }, installation.coordinator(), options);
     call(connector(installation.agent()).channel(&address)).await.unwrap();
     assert!(began.elapsed() >= Duration::from_millis(150), "three refusals, three pauses");
     stop.cancel();
 }
 
 #[tokio::test]
-async fn a_port_that_another_program_has_is_named_with_the_cure() {
-    let first = TcpListen::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+async fn bind_error_names_address_already_in_use() {
+    let first = TcpConnectionListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let address = first.local_addr().unwrap();
-    let error = TcpListen::bind(address).await.unwrap_err();
+    let error = TcpConnectionListener::bind(address).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
-    let told = error.to_string();
-    assert!(told.starts_with("BTN-0822 ") && told.contains(&address.to_string()), "{told}");
+    let message = error.to_string();
+    assert!(message.starts_with("BTN-0822 ") && message.contains(&address.to_string()), "{message}");
 }
 
 #[tokio::test]
-async fn incoming_ends_with_its_token_and_stops_listening() {
-    let installation = Installation::new();
-    let listener = TcpListen::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+async fn cancelling_incoming_stream_closes_listener() {
+    let installation = TestPki::new();
+    let listener = TcpConnectionListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let stop = CancellationToken::new();
-    let mut incoming = Incoming::start(listener, installation.coordinator(), AcceptOptions::default(), stop.clone());
+    let mut incoming =
+        IncomingTlsConnections::start(listener, installation.coordinator(), TlsAcceptOptions::default(), stop.clone());
     let address = incoming.local_addr().unwrap();
     let _silent = TcpStream::connect(address).await.unwrap();
     stop.cancel();
@@ -133,13 +134,13 @@ async fn incoming_ends_with_its_token_and_stops_listening() {
     assert!(TcpStream::connect(address).await.is_err());
 }
 
-/// A network of one listener, in memory: what a simulation puts in the place of TCP.
-struct MemoryListen(mpsc::Receiver<BoxedIo>);
-struct MemoryDial(mpsc::Sender<BoxedIo>);
+/// An in-memory listener, as used by simulations instead of TCP.
+struct InMemoryListener(mpsc::Receiver<BoxedByteStream>);
+struct InMemoryDialer(mpsc::Sender<BoxedByteStream>);
 
 #[async_trait]
-impl Listen for MemoryListen {
-    async fn accept(&mut self) -> io::Result<(BoxedIo, SocketAddr)> {
+impl ConnectionListener for InMemoryListener {
+    async fn accept(&mut self) -> io::Result<(BoxedByteStream, SocketAddr)> {
         match self.0.recv().await {
             Some(io) => Ok((io, SocketAddr::from(([192, 0, 2, 1], 1)))),
             None => std::future::pending().await,
@@ -152,8 +153,8 @@ impl Listen for MemoryListen {
 }
 
 #[async_trait]
-impl Dial for MemoryDial {
-    async fn dial(&self, _: &Address) -> io::Result<BoxedIo> {
+impl Dialer for InMemoryDialer {
+    async fn dial(&self, _: &HostPort) -> io::Result<BoxedByteStream> {
         let (ours, theirs) = tokio::io::duplex(16 * 1024);
         self.0.send(Box::new(theirs)).await.map_err(|_| io::Error::from(io::ErrorKind::ConnectionRefused))?;
         Ok(Box::new(ours))
@@ -161,12 +162,13 @@ impl Dial for MemoryDial {
 }
 
 #[tokio::test]
-async fn the_same_server_and_client_work_over_a_network_that_is_handed_in() {
-    let installation = Installation::new();
+async fn grpc_over_mtls_works_on_in_memory_network() {
+    let installation = TestPki::new();
     let (sender, receiver) = mpsc::channel(1);
     let coordinator = installation.tls("baton://coordinator/c1", &["c1.simulated"]);
-    let stop = serve(MemoryListen(receiver), coordinator, AcceptOptions::default());
-    let connector = Connector::new(Arc::new(MemoryDial(sender)), installation.agent(), ConnectOptions::default());
+    let stop = serve(InMemoryListener(receiver), coordinator, TlsAcceptOptions::default());
+    let connector =
+        MtlsConnector::new(Arc::new(InMemoryDialer(sender)), installation.agent(), ConnectOptions::default());
     call(connector.channel(&"c1.simulated:7400".parse().unwrap())).await.unwrap();
     stop.cancel();
 }

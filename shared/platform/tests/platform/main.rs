@@ -1,4 +1,4 @@
-//! The platform as its users see it: files on disk, connections over loopback, signals to a process.
+//! Integration tests for the platform crate, using real files, loopback connections and signals.
 
 mod addresses;
 mod authority;
@@ -12,5 +12,5 @@ mod renewal;
 mod revocation;
 mod secrets;
 mod signals;
-mod succession;
+mod rotation;
 mod telemetry;

@@ -1,14 +1,14 @@
-//! What is told of the files that a configuration names.
+//! Tests the warnings about paths named in a configuration.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
 use baton_platform::{
-    named_files::{Named, Purpose, Unwritable, doubts, unwritable},
-    private::this_user,
+    path_checks::{ConfiguredPath, ConfiguredPathPurpose, UnwritableDirectory, check_data_directory, path_warnings},
+    private_files::this_user,
 };
 
-fn named(path: &Path, purpose: Purpose) -> Vec<Named> {
-    vec![Named { place: "c.toml:3:5".into(), path: path.into(), purpose }]
+fn named(path: &Path, purpose: ConfiguredPathPurpose) -> Vec<ConfiguredPath> {
+    vec![ConfiguredPath { location: "c.toml:3:5".into(), path: path.into(), purpose }]
 }
 
 fn put(path: &Path, text: &str, mode: u32) {
@@ -17,61 +17,71 @@ fn put(path: &Path, text: &str, mode: u32) {
 }
 
 #[test]
-fn what_is_missing_or_of_another_kind_or_mode_is_told_with_its_place() {
+fn unusable_configured_path_produces_warning_with_position() {
     let directory = tempfile::tempdir().expect("a directory");
     let (good, plain) = (directory.path().join("good"), directory.path().join("plain"));
     put(&good, "x\n", 0o755);
     put(&plain, "x\n", 0o644);
-    for (path, purpose, why) in [
-        (good.as_path(), Purpose::Program, ""),
-        (plain.as_path(), Purpose::Text, ""),
-        (directory.path(), Purpose::Folder, ""),
-        (Path::new("sh"), Purpose::Program, ""),
-        (plain.as_path(), Purpose::Program, "its mode is 0644"),
-        (directory.path(), Purpose::Program, "it is not a file"),
-        (plain.as_path(), Purpose::Secrets, "it is not a folder"),
-        (Path::new("/nowhere/notify"), Purpose::Program, "No such file"),
+    for (path, purpose, reason) in [
+        (good.as_path(), ConfiguredPathPurpose::Program, ""),
+        (plain.as_path(), ConfiguredPathPurpose::Text, ""),
+        (directory.path(), ConfiguredPathPurpose::Directory, ""),
+        (Path::new("sh"), ConfiguredPathPurpose::Program, ""),
+        (plain.as_path(), ConfiguredPathPurpose::Program, "its mode is 0644"),
+        (directory.path(), ConfiguredPathPurpose::Program, "it is not a file"),
+        (plain.as_path(), ConfiguredPathPurpose::Secrets, "it is not a directory"),
+        (Path::new("/nowhere/notify"), ConfiguredPathPurpose::Program, "No such file"),
     ] {
-        let told = doubts(named(path, purpose), this_user()).join("\n");
-        let expected = format!("BTN-0226 c.toml:3:5: {} cannot be used: {why}", path.display());
-        assert!(if why.is_empty() { told.is_empty() } else { told.starts_with(&expected) }, "{purpose:?} {told}");
+        let warnings = path_warnings(named(path, purpose), this_user()).join("\n");
+        let expected = format!("BTN-0226 c.toml:3:5: {} cannot be used: {reason}", path.display());
+        assert!(
+            if reason.is_empty() { warnings.is_empty() } else { warnings.starts_with(&expected) },
+            "{purpose:?} {warnings}"
+        );
     }
 }
 
 #[test]
-fn each_secret_that_would_be_refused_is_told_beforehand_without_its_value() {
+fn exposed_secret_file_produces_warning_without_value() {
     let directory = tempfile::tempdir().expect("a directory");
     for (name, mode) in [("closed", 0o600), ("open", 0o644), ("old~", 0o644)] {
         put(&directory.path().join(name), "hunter2", mode);
     }
     fs::create_dir(directory.path().join("lost+found")).expect("made");
-    let told = doubts(named(directory.path(), Purpose::Secrets), this_user()).join("\n");
-    assert!(told.starts_with("BTN-0422 the secret \"open\"") && told.lines().count() == 1, "{told}");
-    assert!(!told.contains("hunter2"), "{told}");
-    // Root looks at the secrets of a coordinator that runs as somebody else.
+    let warnings = path_warnings(named(directory.path(), ConfiguredPathPurpose::Secrets), this_user()).join("\n");
+    assert!(
+        warnings.starts_with("BTN-0422 cannot read the secret \"open\"") && warnings.lines().count() == 1,
+        "{warnings}"
+    );
+    assert!(!warnings.contains("hunter2"), "{warnings}");
+    // Simulate root checking the secrets of a coordinator that runs as another user.
     fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).expect("set");
-    let told = doubts(named(directory.path(), Purpose::Secrets), this_user() + 1);
-    assert!(told[0].starts_with("BTN-0422 the secret \"closed\"") && told[0].contains("belongs to user"), "{told:?}");
+    let warnings = path_warnings(named(directory.path(), ConfiguredPathPurpose::Secrets), this_user() + 1);
+    assert!(
+        warnings[0].starts_with("BTN-0422 cannot read the secret \"closed\"")
+            && warnings[0].contains("is owned by user"),
+        "{warnings:?}"
+    );
 }
 
 #[test]
-fn a_folder_in_which_a_program_could_not_write_is_told_before_its_start() {
+fn unwritable_data_directory_is_detected_before_startup() {
     let directory = tempfile::tempdir().expect("a directory");
     let at = |name: &str| directory.path().join(name);
     fs::create_dir(at("data")).expect("made");
     put(&at("plain"), "x\n", 0o644);
     for good in [at("data"), at("data/new/deep")] {
-        assert_eq!(unwritable(&good, "log", this_user()), None, "{}", good.display());
+        assert_eq!(check_data_directory(&good, "log", this_user()), None, "{}", good.display());
     }
     assert_eq!(fs::read_dir(at("data")).expect("listed").count(), 0, "nothing stays there");
-    let found = unwritable(&at("plain"), "log", this_user()).expect("a file is no folder");
-    assert_eq!(found, Unwritable { why: "it is not a folder".to_owned(), prevents_start: true });
+    let found = check_data_directory(&at("plain"), "log", this_user()).expect("a file is no folder");
+    assert_eq!(found, UnwritableDirectory { reason: "it is not a directory".to_owned(), prevents_start: true });
 
-    // Root looks for a program that runs as somebody else.
+    // Simulate root checking for a program that runs as another user.
     fs::set_permissions(at("data"), fs::Permissions::from_mode(0o755)).expect("set");
-    let prevents = |folder: &str| {
-        let found = unwritable(&at(folder), "log", this_user() + 1).expect("it belongs to this user");
-        assert!(found.why.contains("its mode is 0755, it belongs to user"), "{found:?}");
+    let prevents = |dir: &str| {
+        let found = check_data_directory(&at(dir), "log", this_user() + 1).expect("it belongs to this user");
+        assert!(found.reason.contains("its mode is 0755 and it is owned by user"), "{found:?}");
         found.prevents_start
     };
     assert_eq!([prevents("data"), prevents("data/new")], [true, false], "its service manager may make the new one");

@@ -1,4 +1,4 @@
-//! Where secrets are searched for, and which files are refused.
+//! Tests secret lookup and the checks on secret files.
 
 use std::{os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
@@ -14,7 +14,7 @@ fn put(path: &Path, text: &str, mode: u32) {
 }
 
 #[tokio::test]
-async fn a_file_that_others_can_read_is_refused_without_its_value() {
+async fn exposed_secret_file_is_rejected_without_leaking_value() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("fdb");
     for (mode, good) in [(0o600, true), (0o400, true), (0o640, false), (0o604, false), (0o700, false)] {
@@ -29,9 +29,9 @@ async fn a_file_that_others_can_read_is_refused_without_its_value() {
     }
 }
 
-/// systemd sets such a mode where the program does not run as root, and its file system has access lists.
+/// systemd makes credential files group-readable for non-root services on file systems with ACLs.
 #[tokio::test]
-async fn a_credential_of_systemd_may_be_readable_to_its_group() {
+async fn systemd_credential_may_be_group_readable() {
     let directory = tempfile::tempdir().expect("a directory");
     let credentials_directory = Some(directory.path().to_owned());
     let store = SecretStore::new(SecretStoreOptions { credentials_directory, ..Default::default() });
@@ -42,7 +42,7 @@ async fn a_credential_of_systemd_may_be_readable_to_its_group() {
 }
 
 #[tokio::test]
-async fn links_missing_files_and_names_that_leave_the_directory_are_refused() {
+async fn secret_lookup_rejects_symlinks_missing_files_and_path_traversal() {
     let directory = tempfile::tempdir().expect("a directory");
     put(&directory.path().join("real"), "x", 0o600);
     std::os::unix::fs::symlink(directory.path().join("real"), directory.path().join("link")).expect("a link");
@@ -52,7 +52,7 @@ async fn links_missing_files_and_names_that_leave_the_directory_are_refused() {
 }
 
 #[tokio::test]
-async fn a_refusal_says_what_helps() {
+async fn secret_file_error_includes_reason_and_remedy() {
     let directory = tempfile::tempdir().expect("a directory");
     let at = |name: &str| directory.path().join(name);
     put(&at("open"), "hunter2", 0o644);
@@ -61,7 +61,7 @@ async fn a_refusal_says_what_helps() {
     std::os::unix::fs::symlink(at("open"), at("link")).expect("a link");
     for (name, why, remedy) in [
         ("open", "its mode is 0644", "chmod 0600"),
-        ("empty", "it is empty", "Put its value into"),
+        ("empty", "the secret is empty", "Put its value into"),
         ("folder", "it is not a file", "Put its value into"),
         ("link", "it is a link", "Put its value into"),
     ] {
@@ -71,7 +71,7 @@ async fn a_refusal_says_what_helps() {
 }
 
 #[tokio::test]
-async fn a_command_gives_the_value_and_its_failure_does_not_show_it() {
+async fn failed_secret_command_does_not_leak_its_output() {
     let command = |script: &str| SecretStoreOptions {
         command: Some(SecretCommand {
             argv: vec!["/bin/sh".into(), "-c".into(), script.into()],
@@ -87,7 +87,7 @@ async fn a_command_gives_the_value_and_its_failure_does_not_show_it() {
 }
 
 #[tokio::test]
-async fn how_an_editor_saves_a_file_is_no_part_of_the_secret() {
+async fn secret_file_bom_and_trailing_newline_are_stripped() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("fdb");
     for text in ["hunter2", "hunter2\n", "\u{feff}hunter2\r\n"] {

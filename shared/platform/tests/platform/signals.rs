@@ -1,20 +1,20 @@
-//! How a process is told to end or to read its files again.
+//! Tests the shutdown and reload signals.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use baton_platform::shutdown::Signals;
+use baton_platform::shutdown::SignalHandler;
 use rustix::process::{Signal, getpid, kill_process};
 use tokio_util::sync::CancellationToken;
 
 use crate::installation::{DEADLINE, wait_until};
 
 #[tokio::test]
-async fn hangup_reloads_and_terminate_ends_the_whole_tree() {
+async fn sighup_triggers_reload_and_sigterm_triggers_shutdown() {
     let (stop, reloads) = (CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
     let counted = reloads.clone();
-    let signals = Signals::listen(stop.clone(), move || {
+    let signals = SignalHandler::listen(stop.clone(), move || {
         counted.fetch_add(1, Ordering::SeqCst);
     })
     .unwrap();
@@ -29,32 +29,32 @@ async fn hangup_reloads_and_terminate_ends_the_whole_tree() {
     drop(signals);
 }
 
-/// Set for the process that the next test starts: this test again, as its own victim.
-const VICTIM: &str = "BATON_TEST_VICTIM";
+/// The environment variable that is set when a test re-executes itself as a child process.
+const CHILD_MARKER: &str = "BATON_TEST_VICTIM";
 
 #[tokio::test]
-async fn a_second_request_to_end_ends_at_once() {
-    if std::env::var_os(VICTIM).is_some() {
+async fn second_sigint_exits_immediately() {
+    if std::env::var_os(CHILD_MARKER).is_some() {
         let stop = CancellationToken::new();
-        let _signals = Signals::listen(stop.clone(), || {}).unwrap();
+        let _signals = SignalHandler::listen(stop.clone(), || {}).unwrap();
         kill_process(getpid(), Signal::INT).unwrap();
         stop.cancelled().await;
         kill_process(getpid(), Signal::INT).unwrap();
-        // Bounded, so that a victim which survives is not left behind.
+        // Time out, so that a surviving child process is not left behind.
         tokio::time::timeout(DEADLINE, std::future::pending::<()>())
             .await
             .expect("the second request ends this process");
     }
-    let mut victim = Command::new(std::env::current_exe().unwrap())
-        .args(["signals::a_second_request_to_end_ends_at_once", "--exact"])
-        .env(VICTIM, "1")
+    let mut child = Command::new(std::env::current_exe().unwrap())
+        .args(["signals::second_sigint_exits_immediately", "--exact"])
+        .env(CHILD_MARKER, "1")
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
     let mut status = None;
-    wait_until("the victim ends", async || {
-        status = victim.try_wait().unwrap();
+    wait_until("the child process exits", async || {
+        status = child.try_wait().unwrap();
         status.is_some()
     })
     .await;

@@ -1,16 +1,18 @@
-//! The log of a process, set up as `main` does. Each test starts a process, because a log is set up only once.
+//! Tests logging setup. Each case runs in a child process, because logging can only be initialized once.
 
 use std::path::Path;
 use std::process::{Command, Output};
 
 use baton_platform::telemetry::{self, FILTER_VARIABLE, LogFormat, LogOptions, LogTarget};
 
-/// Marks a process as the child, and names its log.
+/// The environment variable that passes the log file path to the child process. Its presence identifies the child.
 const LOG: &str = "BATON_TEST_LOG";
 
 fn child(filter: Option<&str>, log: &str) -> Output {
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["telemetry::the_log_goes_where_and_as_it_was_asked_to", "--exact", "--nocapture"]).env(LOG, log);
+    command
+        .args(["telemetry::logging_respects_configured_target_format_and_filter", "--exact", "--nocapture"])
+        .env(LOG, log);
     match filter {
         Some(filter) => command.env(FILTER_VARIABLE, filter),
         None => command.env_remove(FILTER_VARIABLE),
@@ -18,7 +20,7 @@ fn child(filter: Option<&str>, log: &str) -> Output {
     command.output().unwrap()
 }
 
-fn speak(log: &str) {
+fn emit_log_events(log: &str) {
     let options = match log {
         "" => LogOptions::default(),
         path => LogOptions {
@@ -37,16 +39,17 @@ fn speak(log: &str) {
 }
 
 #[test]
-fn the_log_goes_where_and_as_it_was_asked_to() {
+fn logging_respects_configured_target_format_and_filter() {
     if let Ok(log) = std::env::var(LOG) {
-        return speak(&log);
+        return emit_log_events(&log);
     }
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     let plain = child(None, "");
     let stderr = text(plain.stderr);
     assert!(stderr.contains(" INFO ") && stderr.contains("said aloud") && stderr.contains("pom-17"), "{stderr}");
     assert!(!stderr.contains("whispered") && !stderr.contains('\u{1b}'), "{stderr}");
-    // Not "again: " too: the log has a thread of its own, and may write between the two.
+    // Match only the error code and not the "again: " prefix before it, because the log thread may write between the
+    // two.
     assert!(stderr.contains("BTN-0333"), "{stderr}");
     assert!(!text(plain.stdout).contains("said aloud"), "stdout belongs to data");
 

@@ -1,42 +1,44 @@
-//! The metrics that every process of Baton has.
+//! Metrics common to all Baton processes.
 
 use std::fs;
 
-use super::{Metric, Page};
+use super::{MetricDefinition, MetricsWriter};
 
-const BUILD: Metric<1> = Metric::gauge("baton_build_info", ["version"], "The version of this program, always 1.");
-const CERTIFICATE: Metric<1> = Metric::gauge(
+const BUILD: MetricDefinition<1> =
+    MetricDefinition::gauge("baton_build_info", ["version"], "Build version of this process. The value is always 1.");
+const CERTIFICATE: MetricDefinition<1> = MetricDefinition::gauge(
     "baton_certificate_expiry_timestamp_seconds",
     ["identity"],
-    "When the certificate ends that this process shows.",
+    "Expiry time of this process's TLS certificate.",
 );
-const STARTED: Metric<0> =
-    Metric::gauge("process_start_time_seconds", [], "When this process began to tell of itself.");
-const MEMORY: Metric<0> = Metric::gauge("process_resident_memory_bytes", [], "Memory that this process has in use.");
-const FILES: Metric<0> = Metric::gauge("process_open_fds", [], "Files and connections that this process has open.");
+const STARTED: MetricDefinition<0> =
+    MetricDefinition::gauge("process_start_time_seconds", [], "Start time of this process.");
+const MEMORY: MetricDefinition<0> =
+    MetricDefinition::gauge("process_resident_memory_bytes", [], "Resident memory size in bytes.");
+const FILES: MetricDefinition<0> = MetricDefinition::gauge("process_open_fds", [], "Number of open file descriptors.");
 
-/// A process and when it started.
+/// Collects the metrics of the current process.
 #[derive(Debug, Clone, Copy)]
-pub struct Process {
+pub struct ProcessMetrics {
     started_unix_ms: u64,
 }
 
-impl Process {
+impl ProcessMetrics {
     pub fn new(started_unix_ms: u64) -> Self {
         Self { started_unix_ms }
     }
 
-    /// Writes the metrics. `identity` is the one in the process's certificate, which ends at the given time.
-    pub fn tell(&self, page: &mut Page, identity: &str, certificate_ends_unix_s: u64) {
-        page.put(&BUILD, [([env!("CARGO_PKG_VERSION")], 1.0)]);
-        page.put(&CERTIFICATE, [([identity], certificate_ends_unix_s as f64)]);
-        page.one(&STARTED, Some(self.started_unix_ms as f64 / 1_000.0));
-        page.one(&MEMORY, memory_bytes().map(|bytes| bytes as f64));
-        page.one(&FILES, open_files().map(|files| files as f64));
+    /// Writes the metrics. `identity` and the expiry time are those of the process's certificate.
+    pub fn write_metrics(&self, page: &mut MetricsWriter, identity: &str, certificate_expiry_unix_s: u64) {
+        page.write_series(&BUILD, [([env!("CARGO_PKG_VERSION")], 1.0)]);
+        page.write_series(&CERTIFICATE, [([identity], certificate_expiry_unix_s as f64)]);
+        page.write_value(&STARTED, Some(self.started_unix_ms as f64 / 1_000.0));
+        page.write_value(&MEMORY, memory_bytes().map(|bytes| bytes as f64));
+        page.write_value(&FILES, open_files().map(|files| files as f64));
     }
 }
 
-/// Resident memory as Linux counts it; none elsewhere.
+/// Resident memory on Linux; `None` on other platforms.
 fn memory_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -45,6 +47,6 @@ fn memory_bytes() -> Option<u64> {
 }
 
 fn open_files() -> Option<usize> {
-    // The folder itself is open while it is read.
+    // Do not count the descriptor used to read the directory.
     fs::read_dir("/proc/self/fd").ok().map(|files| files.count().saturating_sub(1))
 }

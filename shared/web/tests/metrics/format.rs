@@ -1,37 +1,37 @@
-//! The rules of Prometheus' text format 0.0.4, for tests of every page that Baton writes.
+//! Validates the Prometheus text format 0.0.4. Shared by all tests of Baton's metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Every series of a page with its value. Panics if the page breaks a rule.
+/// Parses all series and their values. Panics if the text violates the format.
 pub fn series(page: &str) -> BTreeMap<&str, f64> {
     assert!(page.ends_with('\n') && !page.contains('\r') && !page.contains("\n\n"), "ends of lines: {page:?}");
     let (mut found, mut known) = (BTreeMap::new(), BTreeSet::new());
     let mut lines = page.lines().peekable();
     while let Some(line) = lines.next() {
-        let help = line.strip_prefix("# HELP ").unwrap_or_else(|| panic!("a metric begins with its help: {line}"));
-        let (name, help) = help.split_once(' ').expect("a help says something");
-        assert!(is_name(name) && known.insert(name), "{name} is no name, or stands there twice");
+        let help = line.strip_prefix("# HELP ").unwrap_or_else(|| panic!("expected a HELP line: {line}"));
+        let (name, help) = help.split_once(' ').expect("the HELP line has a description");
+        assert!(is_name(name) && known.insert(name), "metric name {name} is invalid or duplicated");
         assert!(help.ends_with('.') && !help.contains('\\'), "{name}: {help}");
         let kind = lines.next().and_then(|line| line.strip_prefix("# TYPE ")?.strip_prefix(name)).expect(name).trim();
         assert!(["gauge", "counter", "histogram"].contains(&kind), "{name} is a {kind}");
         assert_eq!(name.ends_with("_total"), kind == "counter", "{name} is a {kind}");
         let mut numbers = Vec::new();
         while let Some(line) = lines.next_if(|line| !line.starts_with('#')) {
-            let (series, number) = line.rsplit_once(' ').expect("a number stands behind its series");
+            let (series, number) = line.rsplit_once(' ').expect("the series is followed by a value");
             let number: f64 = number.parse().unwrap_or_else(|_| panic!("{line}"));
             let (base, labels) = series.split_once('{').map_or((series, None), |(base, labels)| (base, Some(labels)));
-            let part = base.strip_prefix(name).expect("series stand below their metric");
+            let part = base.strip_prefix(name).expect("the series name starts with the metric name");
             assert_eq!(!part.is_empty(), kind == "histogram", "{line}");
             if let Some(labels) = labels {
                 check_labels(labels, line);
             }
-            assert!(found.insert(series, number).is_none(), "{series} stands there twice");
+            assert!(found.insert(series, number).is_none(), "duplicate series {series}");
             numbers.push((part, number));
         }
         assert!(!numbers.is_empty(), "{name} has no series");
         if kind == "histogram" {
             let [buckets @ .., (_, all), ("_sum", _), ("_count", count)] = numbers.as_slice() else {
-                panic!("{name} is no histogram: {numbers:?}")
+                panic!("{name} is not a valid histogram: {numbers:?}")
             };
             assert!(buckets.is_sorted_by(|a, b| a.0 == b.0 && a.1 <= b.1) && all == count, "{name}: {numbers:?}");
         }
@@ -44,7 +44,7 @@ fn is_name(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_lowercase()) && text.chars().all(is_part)
 }
 
-/// `a="x",b="y\"z"}`
+/// Validates the label list of a metric line, starting after the opening brace, such as `a="x",b="y\"z"}`.
 fn check_labels(labels: &str, line: &str) {
     let mut rest = labels;
     loop {
@@ -59,7 +59,7 @@ fn check_labels(labels: &str, line: &str) {
                     assert!(matches!(escaped, Some('\\' | '"' | 'n')), "{line}");
                 }
                 Some(_) => {}
-                None => panic!("{label} has no end in {line}"),
+                None => panic!("unterminated value of label {label} in {line}"),
             }
         };
         match &value[end + 1..] {

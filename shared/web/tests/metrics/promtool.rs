@@ -1,4 +1,4 @@
-//! Checks a page with Prometheus' own tool, which prints only what is wrong.
+//! Checks metrics with Prometheus' `promtool`, which prints nothing unless there is a problem.
 
 use std::{
     env,
@@ -6,7 +6,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// `PROMTOOL` names the program if it is not installed.
+/// Checks the metrics text with `promtool`. Set `PROMTOOL` to the binary's path if it is not on `PATH`.
 pub fn accepts(page: &str) {
     let program = env::var("PROMTOOL").unwrap_or_else(|_| "promtool".to_owned());
     let mut command = Command::new(&program);
@@ -14,6 +14,6 @@ pub fn accepts(page: &str) {
     let mut promtool = command.spawn().unwrap_or_else(|error| panic!("{program}: {error}"));
     promtool.stdin.take().expect("it reads").write_all(page.as_bytes()).expect("it reads all of it");
     let output = promtool.wait_with_output().expect("it ends");
-    let told = [output.stdout, output.stderr].concat();
-    assert!(output.status.success() && told.is_empty(), "{}", String::from_utf8_lossy(&told));
+    let messages = [output.stdout, output.stderr].concat();
+    assert!(output.status.success() && messages.is_empty(), "{}", String::from_utf8_lossy(&messages));
 }

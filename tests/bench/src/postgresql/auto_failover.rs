@@ -1,9 +1,10 @@
-//! pg_auto_failover: a monitor, which is a PostgreSQL server itself, and a keeper on each host.
+//! pg_auto_failover: a monitor, which is itself a PostgreSQL server, and a keeper on each host.
 //!
-//! The monitor accepts any time from one millisecond (pg_auto_failover.c). Those used here are the shortest with which
-//! it still judges by more than one look, because keepers always report once a second. `primary_demote_timeout` is how
-//! long the monitor waits for a lost primary to stop. A primary that is only cut off always takes up to 20 s for that.
-//! So with 1 s two servers can accept writes, but commits on the old one wait for its standby, and hang.
+//! The monitor accepts timings down to one millisecond (pg_auto_failover.c). Those used here are the shortest at which
+//! it still decides on more than one health check, because keepers always report once per second.
+//! `primary_demote_timeout` is how long the monitor waits for a lost primary to stop. A primary that is merely
+//! partitioned always takes up to 20 s to stop. With 1 s, two servers can therefore accept writes, but commits on the
+//! old one hang in synchronous replication.
 
 use std::{
     fs,
@@ -14,19 +15,19 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use baton_lab::{
-    packages::Programs,
-    postgresql::{Server, World, servers},
+    packages::DatabaseBinaries,
+    postgresql::{PostgresServer, PostgresTestServers, servers},
     processes::registry,
 };
 
 use super::{
-    contender::{Contender, Event},
-    resident::{Call, Resident},
+    contender::{FailoverTool, OutageEvent},
+    external_process::{ExternalToolCommand, ExternalToolDaemon},
     until, with_logs,
 };
 use crate::installed;
 
-/// The monitor's settings: times in milliseconds, and the number of retries.
+/// The timing settings of the pg_auto_failover monitor: durations in milliseconds, and the number of retries.
 const TIMES: [(&str, u32); 7] = [
     ("health_check_period", 100),
     ("health_check_retry_delay", 100),
@@ -36,139 +37,142 @@ const TIMES: [(&str, u32); 7] = [
     ("primary_demote_timeout", 1_000),
     ("startup_grace_period", 1),
 ];
-/// This includes a copy of the first server.
-const TO_BEGIN: Duration = Duration::from_secs(120);
+/// The setup timeout. Setup includes a base backup of the first server.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
 
-pub struct AutoFailover {
-    // These are dropped in this order.
-    keepers: Vec<Resident>,
-    monitor: Resident,
-    world: World,
+pub struct PgAutoFailoverCluster {
+    // Field order determines drop order.
+    keepers: Vec<ExternalToolDaemon>,
+    monitor: ExternalToolDaemon,
+    world: PostgresTestServers,
     program: PathBuf,
     /// The monitor's address, for keepers and commands.
     uri: String,
     version: String,
 }
 
-impl AutoFailover {
-    pub async fn begin(directory: &Path, programs: &Programs) -> Result<Self> {
+impl PgAutoFailoverCluster {
+    pub async fn begin(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
         let extension = Path::new("/usr/share/postgresql/15/extension/pgautofailover.control");
         let Some(program) = installed::program("pg_autoctl").filter(|_| extension.is_file()) else {
             anyhow::bail!("not installed: apt-get install --no-install-recommends postgresql-15-auto-failover");
         };
-        let said = Call::new(&program, &["--version"]).answer()?;
-        let version = said.lines().next().unwrap_or_default().trim().to_owned();
-        let world = World::build(directory, programs).await?;
-        // From now on the keepers start the servers.
-        world.servers.iter().try_for_each(|server| server.script("stop"))?;
-        // It does not accept an existing server that has run as a standby.
+        let output = ExternalToolCommand::new(&program, &["--version"]).output()?;
+        let version = output.lines().next().unwrap_or_default().trim().to_owned();
+        let world = PostgresTestServers::build(directory, programs).await?;
+        // Stop the servers, because the pg_auto_failover keepers start them from now on.
+        world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
+        // pg_autoctl rejects an existing server that has run as a standby.
         fs::remove_dir_all(world.servers[1].data())?;
-        let place = world.network.address(3);
-        let port = TcpListener::bind((place, 0))?.local_addr()?.port();
+        let location = world.network.address(3);
+        let port = TcpListener::bind((location, 0))?.local_addr()?.port();
         let home = directory.join("monitor");
-        let uri = format!("postgres://autoctl_node@{place}:{port}/pg_auto_failover?sslmode=prefer");
-        let control = programs.of_postgres("pg_ctl").display().to_string();
+        let uri = format!("postgres://autoctl_node@{location}:{port}/pg_auto_failover?sslmode=prefer");
+        let control = programs.postgres_binary("pg_ctl").display().to_string();
         let data = home.join("data");
-        let (shown, own, at) = (data.display().to_string(), place.to_string(), port.to_string());
+        let (shown, own, at) = (data.display().to_string(), location.to_string(), port.to_string());
         let common = ["--pgctl", &control, "--skip-pg-hba", "--no-ssl"];
-        let place = ["--pgdata", &shown, "--pgport", &at, "--hostname", &own, "--listen", &own];
+        let location = ["--pgdata", &shown, "--pgport", &at, "--hostname", &own, "--listen", &own];
         world.registry.add_data(&data)?;
         make_home(&home)?;
-        call(&program, &[&["create", "monitor"][..], &place[..], &common[..]].concat(), &home)
-            .answer()
+        call(&program, &[&["create", "monitor"][..], &location[..], &common[..]].concat(), &home)
+            .output()
             .context("create the monitor")?;
         let times: String = TIMES.iter().map(|(name, value)| format!("pgautofailover.{name} = {value}\n")).collect();
         let file = data.join("postgresql.conf");
         fs::write(&file, fs::read_to_string(&file)? + &times)?;
         let run = call(&program, &["run", "--pgdata", &shown], &home);
-        let mut monitor = Resident::new("pg_autoctl", "monitor", run, directory);
+        let mut monitor = ExternalToolDaemon::new("pg_autoctl", "monitor", run, directory);
         monitor.start(&world.registry)?;
         let mut keepers = Vec::new();
         for server in &world.servers {
-            let Server { name, address, port, home, .. } = server;
+            let PostgresServer { name, address, port, home, .. } = server;
             let (data, at, socket) =
                 (server.data().display().to_string(), port.to_string(), home.display().to_string());
-            let place = ["--pgdata", &data, "--pgport", &at, "--hostname", address, "--listen", address];
+            let location = ["--pgdata", &data, "--pgport", &at, "--hostname", address, "--listen", address];
             let own = ["--pghost", &socket, "--name", name, "--monitor", &uri, "--run"];
             make_home(home)?;
-            // The same command starts it again later.
-            let call = call(&program, &[&["create", "postgres"][..], &place[..], &common[..], &own[..]].concat(), home);
-            keepers.push(Resident::new("pg_autoctl", name, call, directory));
+            // Keep this command, because it is also used to restart the keeper later.
+            let call =
+                call(&program, &[&["create", "postgres"][..], &location[..], &common[..], &own[..]].concat(), home);
+            keepers.push(ExternalToolDaemon::new("pg_autoctl", name, call, directory));
         }
-        let mut begun = Self { keepers, monitor, world, program, uri, version };
-        let done = begun.start_all().await;
-        with_logs(done, || begun.last_words())?;
-        Ok(begun)
+        let mut cluster = Self { keepers, monitor, world, program, uri, version };
+        let done = cluster.start_all().await;
+        with_logs(done, || cluster.log_tail())?;
+        Ok(cluster)
     }
 
     /// Starts both keepers. The first server becomes the primary.
     async fn start_all(&mut self) -> Result<()> {
         self.keepers[0].start(&self.world.registry)?;
-        until(TO_BEGIN, "primary", async || self.world.servers[0].writes().await).await?;
+        until(SETUP_TIMEOUT, "primary", async || self.world.servers[0].is_writable().await).await?;
         self.keepers[1].start(&self.world.registry)?;
-        until(TO_BEGIN, "standby", async || self.is_ready(0)).await
+        until(SETUP_TIMEOUT, "standby", async || self.is_ready(0)).await
     }
 }
 
-/// Creates the folders for files that it keeps outside of a server's data directory.
+/// Creates the directories for the files that pg_autoctl keeps outside the data directory.
 fn make_home(home: &Path) -> Result<()> {
-    for folder in [home.to_owned(), home.join("run")] {
-        fs::create_dir_all(&folder)?;
-        servers::give(&folder)?;
+    for subdirectory in [home.to_owned(), home.join("run")] {
+        fs::create_dir_all(&subdirectory)?;
+        servers::chown_to_postgres(&subdirectory)?;
     }
     Ok(())
 }
 
-/// A call that keeps all its files below `home`, and the server's socket too.
-fn call(program: &Path, words: &[&str], home: &Path) -> Call {
-    let below = |folder: &str| home.join(folder).display().to_string();
+/// Builds a command that keeps all its files, and the server's socket, under `home`.
+fn call(program: &Path, args: &[&str], home: &Path) -> ExternalToolCommand {
+    let below = |subdirectory: &str| home.join(subdirectory).display().to_string();
     let socket = home.display().to_string();
-    let call = Call::new(program, words).with("PGHOST", socket.clone()).with("PG_REGRESS_SOCK_DIR", socket);
-    let call = call.with("XDG_CONFIG_HOME", below("config")).with("XDG_DATA_HOME", below("share"));
-    call.with("XDG_RUNTIME_DIR", below("run"))
+    let call = ExternalToolCommand::new(program, args)
+        .with_env("PGHOST", socket.clone())
+        .with_env("PG_REGRESS_SOCK_DIR", socket);
+    let call = call.with_env("XDG_CONFIG_HOME", below("config")).with_env("XDG_DATA_HOME", below("share"));
+    call.with_env("XDG_RUNTIME_DIR", below("run"))
 }
 
-impl Contender for AutoFailover {
+impl FailoverTool for PgAutoFailoverCluster {
     fn name(&self) -> &'static str {
         "pg_auto_failover"
     }
 
-    fn about(&self) -> String {
+    fn description(&self) -> String {
         let times: Vec<String> = TIMES.iter().map(|(name, value)| format!("{name} {value}")).collect();
-        format!("{}; {}; commits wait for the standby", self.version, times.join(", "))
+        format!("{}; {}; synchronous replication", self.version, times.join(", "))
     }
 
-    fn world(&self) -> &World {
+    fn world(&self) -> &PostgresTestServers {
         &self.world
     }
 
-    fn switch(&mut self, _old: usize, _new: usize) -> Result<()> {
-        Call::new(&self.program, &["perform", "switchover", "--monitor", &self.uri]).answer().map(drop)
+    fn switch_over(&mut self, _old: usize, _new: usize) -> Result<()> {
+        ExternalToolCommand::new(&self.program, &["perform", "switchover", "--monitor", &self.uri]).output().map(drop)
     }
 
-    fn lose(&mut self, host: usize) -> Result<()> {
+    fn crash_host(&mut self, host: usize) -> Result<()> {
         self.keepers[host].kill();
-        self.world.servers[host].cut()
+        self.world.servers[host].power_off()
     }
 
-    fn restore(&mut self, event: Event, old: usize, _new: usize) -> Result<()> {
-        if event == Event::Lost {
-            registry::forget_dead_server(&self.world.servers[old].data());
+    fn rejoin_old_primary(&mut self, event: OutageEvent, old: usize, _new: usize) -> Result<()> {
+        if event == OutageEvent::HostLost {
+            registry::clean_up_dead_server(&self.world.servers[old].data());
         }
-        // It rewinds or copies the old primary by itself.
+        // The keeper rewinds or re-clones the old primary automatically.
         self.keepers[old].start(&self.world.registry)
     }
 
-    /// The monitor moves the primary only if both nodes are in these states.
+    /// Whether both nodes are in the states that the pg_auto_failover monitor requires for a switchover.
     fn is_ready(&self, _primary: usize) -> Result<bool> {
         let sql = "SELECT count(*) FROM pgautofailover.node WHERE reportedstate = goalstate AND health = 1
             AND reportedstate IN ('primary', 'secondary')";
-        let said = self.world.servers[0].postgres("psql", &["-X", "-A", "-t", "-d", &self.uri, "-c", sql])?;
-        Ok(said.trim() == "2")
+        let output = self.world.servers[0].postgres("psql", &["-X", "-A", "-t", "-d", &self.uri, "-c", sql])?;
+        Ok(output.trim() == "2")
     }
 
-    fn last_words(&self) -> String {
-        let all = self.keepers.iter().chain([&self.monitor]).map(Resident::last_words);
-        format!("{}\n{}", all.collect::<Vec<_>>().join("\n"), self.world.last_words())
+    fn log_tail(&self) -> String {
+        let all = self.keepers.iter().chain([&self.monitor]).map(ExternalToolDaemon::log_tail);
+        format!("{}\n{}", all.collect::<Vec<_>>().join("\n"), self.world.log_tails())
     }
 }

@@ -1,119 +1,133 @@
-//! Baton, installed by the lab beside a running pair.
+//! Benchmark driver for Baton, which the lab installs on a running PostgreSQL pair.
 
 use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 use baton_lab::{
-    packages::Programs,
-    postgresql::{Installation, LEASE, MEMBERS, NAME, World},
+    packages::DatabaseBinaries,
+    postgresql::{LEASE, MEMBERS, NAME, PostgresLabInstallation, PostgresTestServers},
     story::{
-        Teller,
-        command::{self, Show},
+        ScenarioReporter,
+        command::{self, RunOutputVerbosity},
     },
 };
 use serde_json::Value;
 
 use super::{
-    BENCHMARK, WITHIN,
-    contender::{Contender, Event},
+    BENCHMARK, FAILOVER_TIMEOUT,
+    contender::{FailoverTool, OutageEvent},
 };
 use crate::installation::binaries;
 
-/// After a run, failures do not count for 3 s in the lab's group.
+/// How long to wait after a run before injecting a failure. The test group ignores failures for 3 s after a run.
 const GRACE: Duration = Duration::from_secs(4);
 
-pub struct Baton {
-    lab: Installation,
-    teller: Teller,
-    /// Whether it fails over by itself.
-    is_on: bool,
-    /// The newest run before an accident.
-    before: Option<String>,
-    /// The run that has moved the primary in this round.
-    moved: Option<String>,
+pub struct BatonBenchmarkDriver {
+    lab: PostgresLabInstallation,
+    printer: ScenarioReporter,
+    /// Whether automatic failover is enabled.
+    auto_failover_enabled: bool,
+    /// The latest run before the injected fault.
+    previous_run: Option<String>,
+    /// The run that moved the primary in this round.
+    transfer_run: Option<String>,
 }
 
-impl Baton {
-    pub async fn begin(directory: &Path, programs: &Programs) -> Result<Self> {
+impl BatonBenchmarkDriver {
+    pub async fn start(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
         let binaries = binaries()?;
-        let world = World::build(directory, programs).await?;
-        let lab = Installation::take_over(world, directory, binaries, |line| eprintln!("{line}"))?;
-        Ok(Self { lab, teller: Teller::new(BENCHMARK), is_on: false, before: None, moved: None })
+        let world = PostgresTestServers::build(directory, programs).await?;
+        let lab = PostgresLabInstallation::take_over(world, directory, binaries, |line| eprintln!("{line}"))?;
+        Ok(Self {
+            lab,
+            printer: ScenarioReporter::new(BENCHMARK),
+            auto_failover_enabled: false,
+            previous_run: None,
+            transfer_run: None,
+        })
     }
 
-    fn run(&mut self, words: &[&str]) -> Result<String> {
-        let words = [words, &["--reason", "measured"][..]].concat();
-        command::run(&self.lab.cluster, &mut self.teller, Show::Quiet, &words)
+    fn run(&mut self, args: &[&str]) -> Result<String> {
+        let args = [args, &["--reason", "measured"][..]].concat();
+        command::run(&self.lab.cluster, &mut self.printer, RunOutputVerbosity::Quiet, &args)
     }
 }
 
-impl Contender for Baton {
+impl FailoverTool for BatonBenchmarkDriver {
     fn name(&self) -> &'static str {
         "Baton"
     }
 
-    fn about(&self) -> String {
-        format!("a lease of {} s; commits wait for the standby before a host is lost", LEASE.as_secs())
+    fn description(&self) -> String {
+        format!("lease {} s; synchronous replication enabled before host loss", LEASE.as_secs())
     }
 
-    fn world(&self) -> &World {
+    fn world(&self) -> &PostgresTestServers {
         &self.lab.world
     }
 
-    fn expect(&mut self, event: Event) -> Result<()> {
-        if event != Event::Planned && !std::mem::replace(&mut self.is_on, true) {
+    fn configure_for(&mut self, event: OutageEvent) -> Result<()> {
+        if event != OutageEvent::Switchover && !std::mem::replace(&mut self.auto_failover_enabled, true) {
             self.lab.apply("on", "measured")?;
         }
-        // If the primary's host is lost, only synchronous replication proves that the standby may be promoted.
-        if event == Event::Lost { self.run(&["run", NAME, "synchronous"]).map(drop) } else { Ok(()) }
+        // Enable synchronous replication before a host failure. Without it, Baton cannot prove that promoting the
+        // standby loses no data.
+        if event == OutageEvent::HostLost { self.run(&["run", NAME, "synchronous"]).map(drop) } else { Ok(()) }
     }
 
-    fn prepare(&mut self, event: Event) -> Result<Duration> {
-        self.moved = None;
-        if event == Event::Planned {
+    fn prepare(&mut self, event: OutageEvent) -> Result<Duration> {
+        self.transfer_run = None;
+        if event == OutageEvent::Switchover {
             return Ok(Duration::ZERO);
         }
-        self.before = command::newest_run(&self.lab.cluster, NAME)?;
+        self.previous_run = command::newest_run(&self.lab.cluster, NAME)?;
         Ok(GRACE)
     }
 
-    fn switch(&mut self, _old: usize, new: usize) -> Result<()> {
-        self.moved = Some(self.run(&["switchover", NAME, "--to", MEMBERS[new]])?);
+    fn switch_over(&mut self, _old: usize, new: usize) -> Result<()> {
+        self.transfer_run = Some(self.run(&["switchover", NAME, "--to", MEMBERS[new]])?);
         Ok(())
     }
 
-    fn lose(&mut self, host: usize) -> Result<()> {
+    fn crash_host(&mut self, host: usize) -> Result<()> {
         self.lab.crash(host)
     }
 
-    fn react(&mut self, _new: usize) -> Result<()> {
-        let before = self.before.as_deref();
-        let run = command::by_itself(&self.lab.cluster, &mut self.teller, Show::Quiet, NAME, before, WITHIN)?;
-        self.moved = Some(run);
+    fn complete_failover(&mut self, _new: usize) -> Result<()> {
+        let before = self.previous_run.as_deref();
+        let run = command::wait_for_automatic_run(
+            &self.lab.cluster,
+            &mut self.printer,
+            RunOutputVerbosity::Quiet,
+            NAME,
+            before,
+            FAILOVER_TIMEOUT,
+        )?;
+        self.transfer_run = Some(run);
         Ok(())
     }
 
-    fn restore(&mut self, event: Event, old: usize, _new: usize) -> Result<()> {
-        if event == Event::Lost {
+    fn rejoin_old_primary(&mut self, event: OutageEvent, old: usize, _new: usize) -> Result<()> {
+        if event == OutageEvent::HostLost {
             self.lab.boot(old)?;
         }
         let member = format!("member={}", MEMBERS[old]);
         self.run(&["run", NAME, "rejoin", "-i", &member]).map(drop)
     }
 
-    fn steps(&self) -> Option<String> {
-        let view = self.lab.cluster.json(&["show", self.moved.as_deref()?]).ok()?;
-        let took = |step: &Value| Some(step["ended"].as_u64()?.saturating_sub(step["began"].as_u64()?));
-        let told = |step: &Value| Some(format!("{} ms {}", took(step)?, step["name"].as_str()?));
-        let steps: Vec<String> = view["steps"].as_array()?.iter().filter_map(told).collect();
+    fn step_timings(&self) -> Option<String> {
+        let view = self.lab.cluster.json(&["show", self.transfer_run.as_deref()?]).ok()?;
+        let duration_ms = |step: &Value| Some(step["ended"].as_u64()?.saturating_sub(step["began"].as_u64()?));
+        let format_step = |step: &Value| Some(format!("{} ms {}", duration_ms(step)?, step["name"].as_str()?));
+        let steps: Vec<String> = view["steps"].as_array()?.iter().filter_map(format_step).collect();
         Some(steps.join("; "))
     }
 
-    fn last_words(&self) -> String {
+    fn log_tail(&self) -> String {
         let status = match self.lab.cluster.baton(&["status", NAME]) {
-            Ok(said) => String::from_utf8_lossy(&said.stdout).into_owned(),
+            Ok(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
             Err(error) => format!("no status: {error}"),
         };
-        format!("{}\n{status}", self.lab.world.last_words())
+        format!("{}\n{status}", self.lab.world.log_tails())
     }
 }

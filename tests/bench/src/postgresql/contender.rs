@@ -1,66 +1,66 @@
-//! What keeps a pair of servers available in this benchmark: Baton, a script, or another tool. All of them go through
-//! the same events, and the same clients measure them.
+//! The HA tools under comparison: Baton, a script, or another tool. All of them go through the same events and are
+//! measured by the same clients.
 
 use std::time::Duration;
 
 use anyhow::Result;
-use baton_lab::postgresql::World;
+use baton_lab::postgresql::PostgresTestServers;
 
-/// An event that keeps clients from writing for a while.
+/// An event that temporarily prevents clients from writing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Event {
-    /// The primary moves as planned.
-    Planned,
-    /// The primary's server is killed. Its host and the tool's agent there live on.
-    Killed,
-    /// The primary's host loses its power: the server and the agent die together.
-    Lost,
+pub enum OutageEvent {
+    /// A planned switchover.
+    Switchover,
+    /// The primary server is killed. Its host and the tool's agent keep running.
+    ServerKilled,
+    /// The primary's host loses power: the server and the agent die together.
+    HostLost,
 }
 
-/// Its calls block, like commands at a terminal. Servers are named by their index in the world.
-pub trait Contender {
-    /// Its name in the tables.
+/// An HA tool under test. All calls block. Servers are identified by their index in the test environment.
+pub trait FailoverTool {
+    /// The tool's name in the result tables.
     fn name(&self) -> &'static str;
 
-    /// Its version, and the settings that decide how long it takes.
-    fn about(&self) -> String;
+    /// The tool's version and the settings that affect failover time.
+    fn description(&self) -> String;
 
-    fn world(&self) -> &World;
+    fn world(&self) -> &PostgresTestServers;
 
-    /// Gets ready for rounds with events of this kind.
-    fn expect(&mut self, _event: Event) -> Result<()> {
+    /// Prepares for a series of rounds with this kind of event.
+    fn configure_for(&mut self, _event: OutageEvent) -> Result<()> {
         Ok(())
     }
 
-    /// Called right before each event. Returns how long the pair must be left alone before it.
-    fn prepare(&mut self, _event: Event) -> Result<Duration> {
+    /// Called right before each event. Returns how long to wait before triggering it.
+    fn prepare(&mut self, _event: OutageEvent) -> Result<Duration> {
         Ok(Duration::ZERO)
     }
 
-    /// Moves the primary to `new` with the tool's own command.
-    fn switch(&mut self, old: usize, new: usize) -> Result<()>;
+    /// Switches the primary over to `new` with the tool's own command.
+    fn switch_over(&mut self, old: usize, new: usize) -> Result<()>;
 
-    /// Kills everything on a host: the server, and the tool's processes.
-    fn lose(&mut self, host: usize) -> Result<()>;
+    /// Kills all processes on a host: the server and the tool's processes.
+    fn crash_host(&mut self, host: usize) -> Result<()>;
 
-    /// After an accident: does what the tool leaves to a person, or waits for what it does by itself.
-    fn react(&mut self, _new: usize) -> Result<()> {
+    /// After an injected fault, performs the manual failover steps or waits for the automatic failover.
+    fn complete_failover(&mut self, _new: usize) -> Result<()> {
         Ok(())
     }
 
-    /// After an accident that has moved the primary: lets the old one follow the new one.
-    fn restore(&mut self, event: Event, old: usize, new: usize) -> Result<()>;
+    /// After a failover, makes the old primary a standby of the new one.
+    fn rejoin_old_primary(&mut self, event: OutageEvent, old: usize, new: usize) -> Result<()>;
 
-    /// Whether the tool considers the pair healthy, and would move the primary.
+    /// Whether the tool considers the pair healthy and ready for a switchover.
     fn is_ready(&self, _primary: usize) -> Result<bool> {
         Ok(true)
     }
 
-    /// How long each step of its last move took, if it records that.
-    fn steps(&self) -> Option<String> {
+    /// The duration of each step of the last switchover or failover, if the tool records it.
+    fn step_timings(&self) -> Option<String> {
         None
     }
 
-    /// The last lines of its logs, which say why something failed.
-    fn last_words(&self) -> String;
+    /// The last lines of the tool's logs, for diagnosing a failure.
+    fn log_tail(&self) -> String;
 }

@@ -1,9 +1,9 @@
-//! Patroni with etcd, on a pair that ran before. The pair is converted as Patroni's manual describes.
+//! Benchmark driver for Patroni with etcd. An existing pair is converted as Patroni's manual describes.
 //!
 //! The settings are the shortest that the manual allows (docs/dynamic_configuration.rst): `ttl` 20, `loop_wait` 1,
-//! `retry_timeout` 3. With `primary_start_timeout` 0 it fails over at once, instead of first starting a killed server
-//! again. A single etcd answers faster than three. `synchronous_mode` is off, so a lost host loses the commits that the
-//! standby has not received.
+//! `retry_timeout` 3. With `primary_start_timeout` 0 Patroni fails over immediately instead of first restarting a
+//! killed server. A single etcd node responds faster than three. `synchronous_mode` is off, so losing a host loses the
+//! commits that the standby has not received.
 
 use std::{
     fs,
@@ -15,100 +15,102 @@ use std::{
 
 use anyhow::{Result, ensure};
 use baton_lab::{
-    packages::Programs,
-    postgresql::{Server, World, servers},
+    packages::DatabaseBinaries,
+    postgresql::{PostgresServer, PostgresTestServers, servers},
     processes::registry,
 };
 use serde_json::json;
 
 use super::{
-    contender::{Contender, Event},
-    resident::{Call, Resident},
+    contender::{FailoverTool, OutageEvent},
+    external_process::{ExternalToolCommand, ExternalToolDaemon},
     until, with_logs,
 };
 use crate::installed;
 
-const ETCD: u16 = 2379;
-const ETCD_PEERS: u16 = 2380;
-/// The port on which the agents answer.
-const API: u16 = 8008;
+const ETCD_CLIENT_PORT: u16 = 2379;
+const ETCD_PEER_PORT: u16 = 2380;
+/// The port of Patroni's REST API.
+const API_PORT: u16 = 8008;
 const TTL: u32 = 20;
 const LOOP_WAIT: u32 = 1;
 const RETRY_TIMEOUT: u32 = 3;
-/// In this time it starts the server as a standby, takes the lock, and promotes it.
-const TO_BEGIN: Duration = Duration::from_secs(90);
+/// Time allowed for Patroni to start the server as a standby, acquire the leader lock, and promote it.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(90);
 
-pub struct Patroni {
-    // These are dropped in this order.
-    agents: Vec<Resident>,
-    etcd: Resident,
-    world: World,
-    control: PathBuf,
+pub struct PatroniBenchmarkDriver {
+    // Field order determines drop order.
+    agents: Vec<ExternalToolDaemon>,
+    etcd: ExternalToolDaemon,
+    world: PostgresTestServers,
+    patronictl: PathBuf,
     configuration: PathBuf,
     version: String,
 }
 
-impl Patroni {
-    pub async fn begin(directory: &Path, programs: &Programs) -> Result<Self> {
+impl PatroniBenchmarkDriver {
+    pub async fn start(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
         let found = ["patroni", "patronictl", "etcd"].map(installed::program);
         let [Some(program), Some(control), Some(etcd)] = found else {
             anyhow::bail!("not installed: apt-get install --no-install-recommends patroni etcd-server");
         };
-        let version = Call::new(&program, &["--version"]).answer()?.trim().to_owned();
-        let world = World::build(directory, programs).await?;
+        let version = ExternalToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
+        let world = PostgresTestServers::build(directory, programs).await?;
         // From now on Patroni starts the servers.
-        world.servers.iter().try_for_each(|server| server.script("stop"))?;
-        let place = world.network.address(3).to_string();
-        let mut etcd = Resident::new("etcd", "etcd", store(directory, &etcd, &place)?, directory);
+        world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
+        let etcd_address = world.network.address(3).to_string();
+        let mut etcd =
+            ExternalToolDaemon::new("etcd", "etcd", etcd_command(directory, &etcd, &etcd_address)?, directory);
         etcd.start(&world.registry)?;
         let mut agents = Vec::new();
         for server in &world.servers {
             let file = directory.join(format!("{}.yml", server.name));
-            fs::write(&file, configuration(server, &place, programs))?;
-            let call = Call::new(&program, &[&file.display().to_string()]);
-            agents.push(Resident::new("patroni", &server.name, call, directory));
+            fs::write(&file, configuration(server, &etcd_address, programs))?;
+            let call = ExternalToolCommand::new(&program, &[&file.display().to_string()]);
+            agents.push(ExternalToolDaemon::new("patroni", &server.name, call, directory));
         }
-        // The first agent takes the common settings from this file. Later they are only in etcd.
+        // The first Patroni agent reads the cluster-wide settings from this file. Afterwards the settings are stored
+        // only in etcd.
         let common = world.servers[0].data().join("patroni.dynamic.json");
-        fs::write(&common, shared())?;
-        // A rewind replaces this file, and fails if it may not.
-        servers::give(&common)?;
+        fs::write(&common, dynamic_configuration())?;
+        // `pg_rewind` replaces this file, and fails without permission to do so.
+        servers::chown_to_postgres(&common)?;
         let configuration = directory.join(format!("{}.yml", world.servers[0].name));
-        let mut patroni = Self { agents, etcd, world, control, configuration, version };
-        let begun = patroni.start_all().await;
-        with_logs(begun, || patroni.last_words())?;
+        let mut patroni = Self { agents, etcd, world, patronictl: control, configuration, version };
+        let started = patroni.start_all().await;
+        with_logs(started, || patroni.log_tail())?;
         Ok(patroni)
     }
 
-    /// Starts both agents. The second one joins the one that has the lock.
+    /// Starts both agents. The second joins as a replica once the first holds the leader lock.
     async fn start_all(&mut self) -> Result<()> {
         self.agents[0].start(&self.world.registry)?;
-        until(TO_BEGIN, "primary", async || self.world.servers[0].writes().await).await?;
+        until(STARTUP_TIMEOUT, "primary", async || self.world.servers[0].is_writable().await).await?;
         self.agents[1].start(&self.world.registry)?;
-        until(TO_BEGIN, "standby", async || self.is_ready(0)).await
+        until(STARTUP_TIMEOUT, "standby", async || self.is_ready(0)).await
     }
 }
 
-/// One etcd without TLS.
-fn store(directory: &Path, program: &Path, address: &str) -> Result<Call> {
+/// Builds the command for a single etcd node without TLS.
+fn etcd_command(directory: &Path, program: &Path, address: &str) -> Result<ExternalToolCommand> {
     let data = directory.join("etcd");
     fs::create_dir_all(&data)?;
-    servers::give(&data)?;
+    servers::chown_to_postgres(&data)?;
     let url = |port: u16| format!("http://{address}:{port}");
     let options = [
         ("--name", "etcd".to_owned()),
         ("--data-dir", data.join("data").display().to_string()),
-        ("--listen-client-urls", url(ETCD)),
-        ("--advertise-client-urls", url(ETCD)),
-        ("--listen-peer-urls", url(ETCD_PEERS)),
-        ("--initial-advertise-peer-urls", url(ETCD_PEERS)),
-        ("--initial-cluster", format!("etcd={}", url(ETCD_PEERS))),
+        ("--listen-client-urls", url(ETCD_CLIENT_PORT)),
+        ("--advertise-client-urls", url(ETCD_CLIENT_PORT)),
+        ("--listen-peer-urls", url(ETCD_PEER_PORT)),
+        ("--initial-advertise-peer-urls", url(ETCD_PEER_PORT)),
+        ("--initial-cluster", format!("etcd={}", url(ETCD_PEER_PORT))),
     ];
-    let words: Vec<&str> = options.iter().flat_map(|(option, value)| [*option, value.as_str()]).collect();
-    Ok(Call::new(program, &words))
+    let args: Vec<&str> = options.iter().flat_map(|(option, value)| [*option, value.as_str()]).collect();
+    Ok(ExternalToolCommand::new(program, &args))
 }
 
-fn shared() -> String {
+fn dynamic_configuration() -> String {
     json!({
         "ttl": TTL, "loop_wait": LOOP_WAIT, "retry_timeout": RETRY_TIMEOUT, "primary_start_timeout": 0,
         "maximum_lag_on_failover": 1 << 20,
@@ -118,15 +120,15 @@ fn shared() -> String {
 }
 
 /// An agent's configuration. Patroni reads YAML, and JSON is valid YAML.
-fn configuration(server: &Server, etcd: &str, programs: &Programs) -> String {
-    let Server { name, address, port, home, .. } = server;
-    let (api, own) = (format!("{address}:{API}"), format!("{address}:{port}"));
+fn configuration(server: &PostgresServer, etcd: &str, programs: &DatabaseBinaries) -> String {
+    let PostgresServer { name, address, port, home, .. } = server;
+    let (api, own) = (format!("{address}:{API_PORT}"), format!("{address}:{port}"));
     let postgres = json!({ "username": "postgres" });
     json!({
         "scope": super::BENCHMARK,
         "name": name,
         "restapi": { "listen": api, "connect_address": api },
-        "etcd3": { "host": format!("{etcd}:{ETCD}") },
+        "etcd3": { "host": format!("{etcd}:{ETCD_CLIENT_PORT}") },
         "watchdog": { "mode": "off" },
         "postgresql": {
             "listen": own,
@@ -136,7 +138,7 @@ fn configuration(server: &Server, etcd: &str, programs: &Programs) -> String {
             "pgpass": home.join("pgpass"),
             "authentication": { "superuser": postgres, "replication": postgres, "rewind": postgres },
             "parameters": { "unix_socket_directories": home },
-            // If a rewind fails, Patroni makes a new copy, so that the next round need not wait.
+            // If `pg_rewind` fails, Patroni takes a new base backup, so the next round is not blocked.
             "remove_data_directory_on_rewind_failure": true,
             "remove_data_directory_on_diverged_timelines": true,
         },
@@ -144,63 +146,63 @@ fn configuration(server: &Server, etcd: &str, programs: &Programs) -> String {
     .to_string()
 }
 
-/// Whether the agent's health check `page` for load balancers succeeds.
-fn says(server: &Server, page: &str) -> Result<bool> {
-    let Ok(mut stream) = TcpStream::connect((server.address.as_str(), API)) else { return Ok(false) };
+/// Whether Patroni's load balancer health check endpoint `page` returns 200.
+fn health_check_passes(server: &PostgresServer, endpoint: &str) -> Result<bool> {
+    let Ok(mut stream) = TcpStream::connect((server.address.as_str(), API_PORT)) else { return Ok(false) };
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    write!(stream, "GET /{page} HTTP/1.0\r\n\r\n")?;
-    let mut answer = Vec::new();
-    // If the connection breaks, the first line decides all the same.
-    let _ = stream.read_to_end(&mut answer);
-    let first = String::from_utf8_lossy(&answer).lines().next().unwrap_or_default().to_owned();
+    write!(stream, "GET /{endpoint} HTTP/1.0\r\n\r\n")?;
+    let mut response = Vec::new();
+    // The status line is enough, even if the connection breaks afterwards.
+    let _ = stream.read_to_end(&mut response);
+    let first = String::from_utf8_lossy(&response).lines().next().unwrap_or_default().to_owned();
     Ok(first.contains(" 200 "))
 }
 
-impl Contender for Patroni {
+impl FailoverTool for PatroniBenchmarkDriver {
     fn name(&self) -> &'static str {
         "Patroni"
     }
 
-    fn about(&self) -> String {
+    fn description(&self) -> String {
         format!(
             "{}; ttl {TTL}, loop_wait {LOOP_WAIT}, retry_timeout {RETRY_TIMEOUT}, primary_start_timeout 0; one etcd",
             self.version
         )
     }
 
-    fn world(&self) -> &World {
+    fn world(&self) -> &PostgresTestServers {
         &self.world
     }
 
-    fn switch(&mut self, _old: usize, new: usize) -> Result<()> {
+    fn switch_over(&mut self, _old: usize, new: usize) -> Result<()> {
         let (file, to) = (self.configuration.display().to_string(), &self.world.servers[new].name);
-        let words = ["-c", &file, "switchover", super::BENCHMARK, "--candidate", to, "--force"];
-        // Its exit code is 0 even if the switchover was refused.
-        let said = Call::new(&self.control, &words).answer()?;
-        ensure!(said.contains("Successfully"), "patronictl switchover: {}", said.trim());
+        let args = ["-c", &file, "switchover", super::BENCHMARK, "--candidate", to, "--force"];
+        // `patronictl` exits with 0 even if the switchover was refused.
+        let output = ExternalToolCommand::new(&self.patronictl, &args).output()?;
+        ensure!(output.contains("Successfully"), "patronictl switchover: {}", output.trim());
         Ok(())
     }
 
-    fn lose(&mut self, host: usize) -> Result<()> {
+    fn crash_host(&mut self, host: usize) -> Result<()> {
         self.agents[host].kill();
-        self.world.servers[host].cut()
+        self.world.servers[host].power_off()
     }
 
-    fn restore(&mut self, event: Event, old: usize, _new: usize) -> Result<()> {
-        if event == Event::Lost {
-            registry::forget_dead_server(&self.world.servers[old].data());
+    fn rejoin_old_primary(&mut self, event: OutageEvent, old: usize, _new: usize) -> Result<()> {
+        if event == OutageEvent::HostLost {
+            registry::clean_up_dead_server(&self.world.servers[old].data());
         }
-        // Patroni rewinds the old primary by itself.
+        // Patroni rewinds the old primary automatically.
         self.agents[old].start(&self.world.registry)
     }
 
     fn is_ready(&self, primary: usize) -> Result<bool> {
         let servers = &self.world.servers;
-        Ok(says(&servers[primary], "primary")? && says(&servers[1 - primary], "replica")?)
+        Ok(health_check_passes(&servers[primary], "primary")? && health_check_passes(&servers[1 - primary], "replica")?)
     }
 
-    fn last_words(&self) -> String {
-        let agents: Vec<String> = self.agents.iter().map(Resident::last_words).collect();
-        format!("{}\n{}\n{}", agents.join("\n"), self.etcd.last_words(), self.world.last_words())
+    fn log_tail(&self) -> String {
+        let agents: Vec<String> = self.agents.iter().map(ExternalToolDaemon::log_tail).collect();
+        format!("{}\n{}\n{}", agents.join("\n"), self.etcd.log_tail(), self.world.log_tails())
     }
 }

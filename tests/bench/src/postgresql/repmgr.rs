@@ -1,8 +1,8 @@
-//! repmgr, with a `repmgrd` on each host.
+//! Benchmark driver for repmgr, with a `repmgrd` on each host.
 //!
-//! The settings are the shortest that it accepts (configdata.c): `monitor_interval_secs` 1, and one attempt to
-//! reconnect, without a wait before it. It has no quorum and no fence: the standby alone decides. Its commands reach
-//! the other host by `ssh`. Here both hosts are this machine, and a script named `ssh` runs the command without a
+//! The settings are the shortest that repmgr accepts (configdata.c): `monitor_interval_secs` 1, and one reconnect
+//! attempt with no delay before it. repmgr has no quorum and no fencing: the standby decides alone. Its commands reach
+//! the other host over `ssh`. Here both hosts are this machine, and a script named `ssh` runs the command without a
 //! login.
 
 use std::{
@@ -13,21 +13,22 @@ use std::{
 
 use anyhow::Result;
 use baton_lab::{
-    packages::Programs,
-    postgresql::{Server, World},
+    packages::DatabaseBinaries,
+    postgresql::{PostgresServer, PostgresTestServers},
 };
 
 use super::{
-    contender::{Contender, Event},
-    resident::{Call, Resident},
+    contender::{FailoverTool, OutageEvent},
+    external_process::{ExternalToolCommand, ExternalToolDaemon},
     with_logs,
 };
 
 const MONITOR_INTERVAL_SECS: u32 = 1;
 const RECONNECT_ATTEMPTS: u32 = 1;
-/// Waits until the standby has its own record. A daemon that starts earlier reads the old one, and ends.
-const ON_THE_STANDBY: &str = "--wait-sync=60";
-/// Runs its command like `ssh`, but on this machine.
+/// Waits until the node record has replicated to the standby. A daemon started earlier reads the stale record and
+/// exits.
+const WAIT_SYNC_FLAG: &str = "--wait-sync=60";
+/// A fake `ssh` that runs the command on this machine.
 const SSH: &str = "#!/bin/sh
 while :; do
     case $1 in
@@ -40,73 +41,79 @@ shift
 exec sh -c \"$*\"
 ";
 
-pub struct Repmgr {
-    // These are dropped in this order.
-    daemons: Vec<Resident>,
-    world: World,
-    /// The command `repmgr`. Each host calls it with its own configuration.
+pub struct RepmgrBenchmarkDriver {
+    // Field order determines drop order.
+    daemons: Vec<ExternalToolDaemon>,
+    world: PostgresTestServers,
+    /// The `repmgr` binary. Each host runs it with its own configuration.
     program: PathBuf,
     directory: PathBuf,
     version: String,
 }
 
-impl Repmgr {
-    pub async fn begin(directory: &Path, programs: &Programs) -> Result<Self> {
-        let (program, daemon) = (programs.of_postgres("repmgr"), programs.of_postgres("repmgrd"));
+impl RepmgrBenchmarkDriver {
+    pub async fn start(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
+        let (program, daemon) = (programs.postgres_binary("repmgr"), programs.postgres_binary("repmgrd"));
         if !program.is_file() || !daemon.is_file() {
             anyhow::bail!("not installed: apt-get install --no-install-recommends postgresql-15-repmgr");
         }
-        let version = Call::new(&program, &["--version"]).answer()?.trim().to_owned();
-        let folder = directory.join("bin");
-        fs::create_dir_all(&folder)?;
-        fs::write(folder.join("ssh"), SSH)?;
-        fs::set_permissions(folder.join("ssh"), fs::Permissions::from_mode(0o755))?;
-        let world = World::build(directory, programs).await?;
-        // The daemons keep their state in the servers' shared memory, which needs this library.
-        world.servers.iter().try_for_each(|server| server.script("stop"))?;
+        let version = ExternalToolCommand::new(&program, &["--version"]).output()?.trim().to_owned();
+        let bin_directory = directory.join("bin");
+        fs::create_dir_all(&bin_directory)?;
+        fs::write(bin_directory.join("ssh"), SSH)?;
+        fs::set_permissions(bin_directory.join("ssh"), fs::Permissions::from_mode(0o755))?;
+        let world = PostgresTestServers::build(directory, programs).await?;
+        // Stop the servers to preload the repmgr library, which `repmgrd` needs to keep its state in their shared
+        // memory.
+        world.servers.iter().try_for_each(|server| server.run_init_script("stop"))?;
         for server in &world.servers {
             let file = server.data().join("postgresql.conf");
             let text = fs::read_to_string(&file)? + "shared_preload_libraries = 'repmgr'\n";
             fs::write(&file, text)?;
-            server.script("start")?;
+            server.run_init_script("start")?;
         }
         world.servers[0].run("CREATE DATABASE repmgr").await?;
-        world.servers[0].is_followed_by(1).await?;
+        world.servers[0].wait_for_standbys(1).await?;
         let mut daemons = Vec::new();
         for (server, number) in world.servers.iter().zip(1..) {
-            let file = file_of(directory, server);
+            let file = config_path(directory, server);
             fs::write(&file, configuration(server, number, &program, &file))?;
-            let words = ["-f", &file.display().to_string(), "--daemonize=false", "--no-pid-file"];
-            daemons.push(Resident::new("repmgrd", &server.name, Call::new(&daemon, &words), directory));
+            let args = ["-f", &file.display().to_string(), "--daemonize=false", "--no-pid-file"];
+            daemons.push(ExternalToolDaemon::new(
+                "repmgrd",
+                &server.name,
+                ExternalToolCommand::new(&daemon, &args),
+                directory,
+            ));
         }
         let mut repmgr = Self { daemons, world, program, directory: directory.to_owned(), version };
-        let begun = repmgr.register();
-        with_logs(begun, || repmgr.last_words())?;
+        let registered = repmgr.register();
+        with_logs(registered, || repmgr.log_tail())?;
         Ok(repmgr)
     }
 
     fn register(&mut self) -> Result<()> {
-        self.call(0, &["primary", "register"])?;
-        self.call(1, &["standby", "register", ON_THE_STANDBY])?;
+        self.run_repmgr(0, &["primary", "register"])?;
+        self.run_repmgr(1, &["standby", "register", WAIT_SYNC_FLAG])?;
         self.daemons.iter_mut().try_for_each(|daemon| daemon.start(&self.world.registry))
     }
 
     /// Runs `repmgr` with this host's configuration.
-    fn call(&self, host: usize, words: &[&str]) -> Result<()> {
-        let file = file_of(&self.directory, &self.world.servers[host]).display().to_string();
+    fn run_repmgr(&self, host: usize, args: &[&str]) -> Result<()> {
+        let file = config_path(&self.directory, &self.world.servers[host]).display().to_string();
         let path = std::env::var("PATH").unwrap_or_default();
         let path = format!("{}:{path}", self.directory.join("bin").display());
-        let call = Call::new(&self.program, &[&["-f", &file][..], words].concat());
-        call.with("PATH", path).answer().map(drop)
+        let call = ExternalToolCommand::new(&self.program, &[&["-f", &file][..], args].concat());
+        call.with_env("PATH", path).output().map(drop)
     }
 }
 
-fn file_of(directory: &Path, server: &Server) -> PathBuf {
+fn config_path(directory: &Path, server: &PostgresServer) -> PathBuf {
     directory.join(format!("{}.conf", server.name))
 }
 
-fn configuration(server: &Server, number: u8, program: &Path, file: &Path) -> String {
-    let Server { name, address, port, home, .. } = server;
+fn configuration(server: &PostgresServer, number: u8, program: &Path, file: &Path) -> String {
+    let PostgresServer { name, address, port, home, .. } = server;
     let (data, home) = (server.data().display().to_string(), home.display());
     let programs = program.parent().unwrap_or(Path::new("/")).display();
     let standby = format!("{} -f {} standby", program.display(), file.display());
@@ -120,42 +127,42 @@ fn configuration(server: &Server, number: u8, program: &Path, file: &Path) -> St
     )
 }
 
-impl Contender for Repmgr {
+impl FailoverTool for RepmgrBenchmarkDriver {
     fn name(&self) -> &'static str {
         "repmgr"
     }
 
-    fn about(&self) -> String {
+    fn description(&self) -> String {
         format!(
-            "{}; monitor_interval_secs {MONITOR_INTERVAL_SECS}, reconnect_attempts {RECONNECT_ATTEMPTS}; no login by ssh",
+            "{}; monitor_interval_secs {MONITOR_INTERVAL_SECS}, reconnect_attempts {RECONNECT_ATTEMPTS}; no ssh login",
             self.version
         )
     }
 
-    fn world(&self) -> &World {
+    fn world(&self) -> &PostgresTestServers {
         &self.world
     }
 
-    fn switch(&mut self, _old: usize, new: usize) -> Result<()> {
-        self.call(new, &["standby", "switchover"])
+    fn switch_over(&mut self, _old: usize, new: usize) -> Result<()> {
+        self.run_repmgr(new, &["standby", "switchover"])
     }
 
-    fn lose(&mut self, host: usize) -> Result<()> {
+    fn crash_host(&mut self, host: usize) -> Result<()> {
         self.daemons[host].kill();
-        self.world.servers[host].cut()
+        self.world.servers[host].power_off()
     }
 
-    /// repmgr leaves this to a person. The surest way is a new copy.
-    fn restore(&mut self, _event: Event, old: usize, new: usize) -> Result<()> {
+    /// repmgr leaves rejoining to the operator. A new base backup is the most reliable method.
+    fn rejoin_old_primary(&mut self, _event: OutageEvent, old: usize, new: usize) -> Result<()> {
         let servers = &self.world.servers;
         self.daemons[old].kill();
         servers[old].copy_from(&servers[new], true)?;
-        self.call(old, &["standby", "register", "--force", ON_THE_STANDBY])?;
+        self.run_repmgr(old, &["standby", "register", "--force", WAIT_SYNC_FLAG])?;
         self.daemons[old].start(&self.world.registry)
     }
 
-    fn last_words(&self) -> String {
-        let daemons: Vec<String> = self.daemons.iter().map(Resident::last_words).collect();
-        format!("{}\n{}", daemons.join("\n"), self.world.last_words())
+    fn log_tail(&self) -> String {
+        let daemons: Vec<String> = self.daemons.iter().map(ExternalToolDaemon::log_tail).collect();
+        format!("{}\n{}", daemons.join("\n"), self.world.log_tails())
     }
 }

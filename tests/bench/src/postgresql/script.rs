@@ -1,54 +1,55 @@
-//! The move by a bare script, which does only what PostgreSQL needs and checks nothing.
+//! Switchover by a bare script that does only what PostgreSQL requires, with no checks.
 //!
-//! After an accident the script begins at once. No person is that fast, so this is a lower bound and not a competitor.
+//! After an injected fault the script starts immediately. No operator is that fast, so this is a lower bound and not a
+//! competitor.
 
 use std::path::Path;
 
 use anyhow::Result;
-use baton_lab::{packages::Programs, postgresql::World};
+use baton_lab::{packages::DatabaseBinaries, postgresql::PostgresTestServers};
 
-use super::contender::{Contender, Event};
+use super::contender::{FailoverTool, OutageEvent};
 
-pub struct Script {
-    world: World,
+pub struct ShellScriptBenchmarkDriver {
+    world: PostgresTestServers,
 }
 
-impl Script {
-    pub async fn begin(directory: &Path, programs: &Programs) -> Result<Self> {
-        Ok(Self { world: World::build(directory, programs).await? })
+impl ShellScriptBenchmarkDriver {
+    pub async fn start(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
+        Ok(Self { world: PostgresTestServers::build(directory, programs).await? })
     }
 }
 
-impl Contender for Script {
+impl FailoverTool for ShellScriptBenchmarkDriver {
     fn name(&self) -> &'static str {
         "bare script"
     }
 
-    fn about(&self) -> String {
-        "stop, pg_promote, follow; after an accident pg_promote alone, at once".to_owned()
+    fn description(&self) -> String {
+        "stop, pg_promote, follow; after a failure only pg_promote, immediately".to_owned()
     }
 
-    fn world(&self) -> &World {
+    fn world(&self) -> &PostgresTestServers {
         &self.world
     }
 
-    fn switch(&mut self, old: usize, new: usize) -> Result<()> {
-        self.world.move_by_script(old, new)
+    fn switch_over(&mut self, old: usize, new: usize) -> Result<()> {
+        self.world.switch_over_by_script(old, new)
     }
 
-    fn lose(&mut self, host: usize) -> Result<()> {
-        self.world.servers[host].cut()
+    fn crash_host(&mut self, host: usize) -> Result<()> {
+        self.world.servers[host].power_off()
     }
 
-    fn react(&mut self, new: usize) -> Result<()> {
+    fn complete_failover(&mut self, new: usize) -> Result<()> {
         self.world.promote(new)
     }
 
-    fn restore(&mut self, _event: Event, old: usize, new: usize) -> Result<()> {
+    fn rejoin_old_primary(&mut self, _event: OutageEvent, old: usize, new: usize) -> Result<()> {
         self.world.servers[old].copy_from(&self.world.servers[new], true)
     }
 
-    fn last_words(&self) -> String {
-        self.world.last_words()
+    fn log_tail(&self) -> String {
+        self.world.log_tails()
     }
 }

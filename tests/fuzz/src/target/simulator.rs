@@ -1,51 +1,64 @@
-//! The parsers of the simulated SQL Server: T-SQL, read and carried out, and what a client of TDS sends.
+//! Fuzz targets for the SQL Server simulator: T-SQL parsing and execution, and TDS client messages.
 
 use std::sync::LazyLock;
 
 use baton_sqlserver::{
-    control::{GroupPlan, ReplicaPlan, WorldBuilder, stage::Stage},
+    control::{
+        AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder, in_process::InProcessSqlServerSimulator,
+    },
     sql::{parse, value},
-    tds::{login::Login7, packet, prelogin::Prelogin, request},
-    world::{World, group::ClusterType},
+    tds::{login::Login7Message, packet, prelogin::PreloginRequest, request},
+    world::{SimulationState, group::ClusterType},
 };
 use bytes::BytesMut;
 
-use super::{Target, all_of, shape, shape_of, text};
+use super::{FuzzTarget, combine_shapes, shape, shape_of, text};
 use crate::corpus::literals;
 
-pub(super) const ALL: &[Target] = &[
-    Target { name: "t-sql", what: "the simulator's T-SQL, read", corpus: statements, feed: read },
-    Target { name: "t-sql-run", what: "the simulator's T-SQL, carried out in a world", corpus: statements, feed: run },
-    Target { name: "tds", what: "the simulator's packets, logins and requests", corpus: messages, feed: received },
+pub(super) const ALL: &[FuzzTarget] = &[
+    FuzzTarget { name: "t-sql", description: "the simulator's T-SQL parser", corpus: statements, feed: read },
+    FuzzTarget { name: "t-sql-run", description: "the simulator's T-SQL execution", corpus: statements, feed: run },
+    FuzzTarget {
+        name: "tds",
+        description: "the simulator's packets, logins and requests",
+        corpus: messages,
+        feed: received,
+    },
 ];
 
-/// What the agents, the labs and the simulator's own tests send.
+/// Returns the seed T-SQL statements: those sent by the agent, the test labs and the simulator's own tests.
 fn statements() -> Vec<Vec<u8>> {
     const WORDS: &[&str] = &[
         "SELECT ", "ALTER ", "BACKUP ", "RESTORE ", "EXEC ", "CREATE ", "INSERT ", "DROP ", "DECLARE ", "KILL ",
         "UPDATE ", "DELETE ", "SET ", "USE ", "BEGIN", "WAITFOR", "PRINT ", "IF ",
     ];
-    ["agent/actions/src/action/mssql", "agent/actions/src/host", "tests/sqlserver/tests", "tests/sqlserver/src"]
-        .iter()
-        .flat_map(|place| literals(place, WORDS))
-        .collect()
+    [
+        "agent/actions/src/action/mssql",
+        "agent/actions/src/host",
+        "tests/fakes/sqlserver/tests",
+        "tests/fakes/sqlserver/src",
+    ]
+    .iter()
+    .flat_map(|place| literals(place, WORDS))
+    .collect()
 }
 
 fn read(case: &[u8]) -> u64 {
     let text = text(case);
     let batch = parse::batch(&text).map_err(|(error, line)| format!("{} {line}", error.number));
-    all_of([shape_of(batch), shape_of(parse::declarations(&text).map_err(|error| error.number))])
+    combine_shapes([shape_of(batch), shape_of(parse::declarations(&text).map_err(|error| error.number))])
 }
 
-/// Two instances and a database in a group.
-fn world() -> World {
-    static WORLD: LazyLock<World> = LazyLock::new(|| {
-        let built = WorldBuilder::new().seed(1).instance("S1", "127.0.0.1:1", "p").instance("S2", "127.0.0.1:2", "p");
-        let group = GroupPlan {
+/// Builds a simulation of two SQL Server instances with one database in an availability group.
+fn world() -> SimulationState {
+    static WORLD: LazyLock<SimulationState> = LazyLock::new(|| {
+        let built =
+            SimulationBuilder::new().seed(1).instance("S1", "127.0.0.1:1", "p").instance("S2", "127.0.0.1:2", "p");
+        let group = AvailabilityGroupSpec {
             name: "AG".to_owned(),
             cluster: ClusterType::Wsfc,
             databases: vec!["db1".to_owned()],
-            replicas: vec![ReplicaPlan::synchronous("S1"), ReplicaPlan::synchronous("S2")],
+            replicas: vec![AvailabilityReplicaSpec::synchronous("S1"), AvailabilityReplicaSpec::synchronous("S2")],
             listener: None,
             required_synchronized: 0,
         };
@@ -56,23 +69,23 @@ fn world() -> World {
 
 fn run(case: &[u8]) -> u64 {
     let text = text(case);
-    // Statements that touch files are left out.
+    // Skip statements that access files.
     let touches_files =
         ["DISK", "xp_", "SHIPPING"].iter().any(|word| text.to_ascii_uppercase().contains(&word.to_ascii_uppercase()));
     if touches_files || parse::batch(&text).is_err() {
         return 0;
     }
-    let mut stage = Stage::new(world());
-    let outcome = stage.ask("S1", &text);
-    // The numbers of errors are what tells them apart.
+    let mut stage = InProcessSqlServerSimulator::new(world());
+    let outcome = stage.execute("S1", &text);
+    // Results are distinguished by their error numbers.
     let errors = outcome.errors().into_iter().map(|number| u64::try_from(number).unwrap_or(0));
-    all_of(errors.chain([u64::from(outcome.succeeded()), outcome.rows().len().min(5) as u64]))
+    combine_shapes(errors.chain([u64::from(outcome.succeeded()), outcome.rows().len().min(5) as u64]))
 }
 
 fn messages() -> Vec<Vec<u8>> {
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
     let batch = [&[4, 0, 0, 0][..], &utf16("SELECT @@SERVERNAME")].concat();
-    // sp_executesql by its number, with one text.
+    // A call to `sp_executesql` by procedure id, with one string argument.
     let statement = utf16("SELECT 1");
     let length = u16::try_from(statement.len()).unwrap_or(0).to_le_bytes();
     let call = [
@@ -98,14 +111,14 @@ fn received(case: &[u8]) -> u64 {
         packets.push(shape(&format!("{packet:?}")));
     }
     let text = text(case);
-    all_of([
-        all_of(packets),
-        shape_of(Prelogin::decode(case)),
-        shape_of(Login7::decode(case)),
+    combine_shapes([
+        combine_shapes(packets),
+        shape_of(PreloginRequest::decode(case)),
+        shape_of(Login7Message::decode(case)),
         shape_of(request::batch(case)),
         shape_of(request::calls(case)),
         shape_of(request::transaction(case)),
-        u64::from(value::read_time(&text).is_some()),
-        u64::from(value::read_guid(&text).is_some()),
+        u64::from(value::parse_time(&text).is_some()),
+        u64::from(value::parse_guid(&text).is_some()),
     ])
 }

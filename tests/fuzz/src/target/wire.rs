@@ -1,36 +1,51 @@
-//! What comes over the wire and from the disk: messages of agents and operators, what the log holds, faults in headers.
+//! Fuzz targets for wire and disk formats: agent and operator messages, log entries, and faults in gRPC metadata.
 
 use baton_engine::codec;
 use baton_model::{
-    fence::{Fence, LeaderTerm},
-    order::Order,
-    outcome::{Fault, Observation, Outcome, Output, Report},
-    plan::Plan,
-    time::{Moment, Span},
+    fence::{FencingToken, LeaderTerm},
+    order::TaskOrder,
+    outcome::{DryRunObservation, Fault, TaskOutcome, TaskOutput, TaskReport},
+    plan::ExecutionPlan,
+    time::{Moment, TimeSpan},
 };
 use baton_proto::v1 as pb;
 use baton_wire::{agent, fault};
 use prost::Message;
 use serde_json::{Value, json};
 
-use super::{Target, all_of, shape, shape_of, text};
+use super::{FuzzTarget, combine_shapes, shape, shape_of, text};
 use crate::corpus::texts;
 
-pub(super) const ALL: &[Target] = &[
-    Target { name: "agent-wire", what: "messages between coordinators and agents", corpus: spoken, feed: agents },
-    Target { name: "operator-wire", what: "what operators and coordinators ask", corpus: asked, feed: operators },
-    Target { name: "fault", what: "faults and redirects in a call's headers", corpus: headers, feed: faults },
-    Target { name: "log", what: "entries, answers and states of the log", corpus: golden, feed: log },
-    Target { name: "plan", what: "plans as they were shown", corpus: plans, feed: plan },
+pub(super) const ALL: &[FuzzTarget] = &[
+    FuzzTarget {
+        name: "agent-wire",
+        description: "messages between coordinators and agents",
+        corpus: agent_messages,
+        feed: agents,
+    },
+    FuzzTarget {
+        name: "operator-wire",
+        description: "operator and coordinator requests",
+        corpus: operator_requests,
+        feed: operators,
+    },
+    FuzzTarget {
+        name: "fault",
+        description: "faults and redirects in a call's headers",
+        corpus: headers,
+        feed: faults,
+    },
+    FuzzTarget { name: "log", description: "log entries, responses and snapshots", corpus: golden, feed: log },
+    FuzzTarget { name: "plan", description: "serialized plans", corpus: plans, feed: plan },
 ];
 
-fn order() -> Order {
-    Order {
+fn order() -> TaskOrder {
+    TaskOrder {
         task: task(),
-        fence: Fence { generation: 1, term: 2, index: 300 },
+        fence: FencingToken { generation: 1, term: 2, index: 300 },
         action: "service.stop".to_owned(),
         params: json!({ "name": "POM" }),
-        timeout: Span(60_000),
+        timeout: TimeSpan(60_000),
     }
 }
 
@@ -43,31 +58,31 @@ fn task() -> baton_model::ids::TaskId {
     }
 }
 
-fn spoken() -> Vec<Vec<u8>> {
+fn agent_messages() -> Vec<Vec<u8>> {
     use pb::{from_agent::Message as Up, to_agent::Message as Down};
     let (order, fault) = (order(), Fault::new("BTN-0507", "POM runs.", "Stop it."));
-    let report = Report {
-        outcome: Outcome::Failed,
+    let report = TaskReport {
+        outcome: TaskOutcome::Failed,
         summary: "it runs".to_owned(),
         fault: Some(fault.clone()),
-        output: Output::bounded("line\n"),
+        output: TaskOutput::bounded("line\n"),
         data: json!({ "rows": [1, "two", null] }),
         attachments: Vec::new(),
         started: Moment(1),
         ended: Moment(2),
     };
-    let accession = agent::Accession {
+    let announcement = agent::LeaderAnnouncement {
         cluster_id: "0f".repeat(16),
         request: 1,
         term: LeaderTerm { generation: 1, term: 2 },
         marks: vec![(order.task.run.clone(), 300)],
         floors: vec![(order.task.run.group.clone(), 16)],
     };
-    let raised = agent::Raised { request: 2, run: order.task.run.clone(), fence: order.fence };
-    let observed = agent::observed(3, &Ok(Observation::Differs { change: "stop POM".to_owned() }));
+    let raised = agent::AdvanceFenceRequest { request: 2, run: order.task.run.clone(), fence: order.fence };
+    let observed = agent::observed(3, &Ok(DryRunObservation::Differs { change: "stop POM".to_owned() }));
     let down = [
         Down::Execute(agent::execute(&order)),
-        Down::Reign(agent::reign(&accession)),
+        Down::Reign(agent::leader_announcement(&announcement)),
         Down::Raise(agent::raise(&raised)),
         Down::Observe(pb::Observe {
             request: 4,
@@ -100,7 +115,7 @@ fn agents(case: &[u8]) -> u64 {
             }
             shape_of(read)
         }
-        Ok(Some(Down::Reign(message))) => shape_of(agent::parse_reign(message)),
+        Ok(Some(Down::Reign(message))) => shape_of(agent::parse_leader_announcement(message)),
         Ok(Some(Down::Raise(message))) => shape_of(agent::parse_raise(message)),
         Ok(other) => shape(&format!("{other:?}")),
         Err(error) => shape(&error.to_string()),
@@ -122,11 +137,11 @@ fn agents(case: &[u8]) -> u64 {
         Ok(other) => shape(&format!("{other:?}")),
         Err(error) => shape(&error.to_string()),
     };
-    all_of([down, up])
+    combine_shapes([down, up])
 }
 
-fn asked() -> Vec<Vec<u8>> {
-    let wish = pb::PlanRequest {
+fn operator_requests() -> Vec<Vec<u8>> {
+    let plan_request = pb::PlanRequest {
         group: "pom".to_owned(),
         runbook: "switchover".to_owned(),
         to: "db2".to_owned(),
@@ -140,7 +155,7 @@ fn asked() -> Vec<Vec<u8>> {
     let shown = plans().into_iter().next().unwrap_or_default();
     let start = pb::StartRequest {
         request_id: "r".to_owned(),
-        plan: Some(wish.clone()),
+        plan: Some(plan_request.clone()),
         digest: "d".to_owned(),
         shown: shown.into(),
         accepted_data_loss: "pom".to_owned(),
@@ -153,18 +168,18 @@ fn asked() -> Vec<Vec<u8>> {
         host: "pomdb1".to_owned(),
         ..pb::ActRequest::default()
     };
-    vec![wish.encode_to_vec(), start.encode_to_vec(), act.encode_to_vec()]
+    vec![plan_request.encode_to_vec(), start.encode_to_vec(), act.encode_to_vec()]
 }
 
 fn operators(case: &[u8]) -> u64 {
     let start = pb::StartRequest::decode(case);
     let shown = start.as_ref().ok().map(|start| {
-        all_of([
-            shape_of(serde_json::from_slice::<Plan>(&start.shown).map(drop)),
-            shape_of(serde_json::from_slice::<baton_model::bill::Bill>(&start.shown_bill).map(drop)),
+        combine_shapes([
+            shape_of(serde_json::from_slice::<ExecutionPlan>(&start.shown).map(drop)),
+            shape_of(serde_json::from_slice::<baton_model::data_loss::DataLossEstimate>(&start.shown_bill).map(drop)),
         ])
     });
-    all_of([
+    combine_shapes([
         shape_of(start),
         shown.unwrap_or_default(),
         shape_of(pb::PlanRequest::decode(case)),
@@ -188,7 +203,8 @@ fn headers() -> Vec<Vec<u8>> {
 
 fn faults(case: &[u8]) -> u64 {
     let text = text(case);
-    // As a header of somebody else, as a message, and as a fault of ours.
+    // Use the fuzz input in three ways: as gRPC metadata from another program, as a gRPC status message, and as the
+    // text of a Baton error.
     let mut status = tonic::Status::failed_precondition(text.clone());
     if let Ok(value) = tonic::metadata::MetadataValue::try_from(case) {
         status.metadata_mut().insert(fault::FAULT_KEY, value.clone());
@@ -197,11 +213,11 @@ fn faults(case: &[u8]) -> u64 {
     let ours = Fault::new("BTN-0102", text.clone(), text.clone());
     let back = fault::from_status(&fault::to_status(&ours)).expect("a fault comes back");
     assert!(text.len() > 4096 || back == ours, "{back:?}");
-    let told = fault::not_leader(Some(&text));
-    all_of([
+    let not_leader = fault::not_leader(Some(&text));
+    combine_shapes([
         shape(&format!("{:?}", fault::from_status(&status))),
         shape(&format!("{:?}", fault::redirect(&status))),
-        shape(&format!("{:?}", fault::redirect(&told).is_some())),
+        shape(&format!("{:?}", fault::redirect(&not_leader).is_some())),
     ])
 }
 
@@ -214,15 +230,19 @@ fn log(case: &[u8]) -> u64 {
     if let Ok(proposal) = &proposal {
         let written = codec::encode_proposal(proposal);
         let back = codec::decode_proposal(&written).expect("an entry comes back");
-        assert_eq!(codec::encode_proposal(&back), written, "an entry is written as it was read");
+        assert_eq!(codec::encode_proposal(&back), written, "a log entry round-trips");
     }
     let state = codec::decode_state(case);
     if let Ok(state) = &state {
         let written = codec::encode_state(state);
         let back = codec::decode_state(&written).expect("a state comes back");
-        assert_eq!(codec::encode_state(&back), written, "a state is written as it was read");
+        assert_eq!(codec::encode_state(&back), written, "a state round-trips");
     }
-    all_of([shape_of(proposal.map(drop)), shape_of(state.map(drop)), shape_of(codec::decode_answer(case).map(drop))])
+    combine_shapes([
+        shape_of(proposal.map(drop)),
+        shape_of(state.map(drop)),
+        shape_of(codec::decode_answer(case).map(drop)),
+    ])
 }
 
 fn plans() -> Vec<Vec<u8>> {
@@ -234,7 +254,7 @@ fn plans() -> Vec<Vec<u8>> {
     found
 }
 
-/// Every plan, however deep.
+/// Collects every plan found at any depth of the JSON `value` into `found`.
 fn collect(value: &Value, found: &mut Vec<Vec<u8>>) {
     if value.get("runbook_digest").is_some() && value.get("stages").is_some() {
         found.push(value.to_string().into_bytes());
@@ -247,11 +267,11 @@ fn collect(value: &Value, found: &mut Vec<Vec<u8>>) {
 }
 
 fn plan(case: &[u8]) -> u64 {
-    let read = serde_json::from_slice::<Plan>(case);
+    let read = serde_json::from_slice::<ExecutionPlan>(case);
     if let Ok(plan) = &read {
-        let back: Plan =
+        let back: ExecutionPlan =
             serde_json::from_slice(&serde_json::to_vec(plan).expect("written")).expect("a plan comes back");
-        assert_eq!(back.digest(), plan.digest(), "a plan that was written and read is the same plan");
+        assert_eq!(back.digest(), plan.digest(), "a plan keeps its digest after a round trip");
         drop((plan.losing_hosts(), plan.transfer_stage()));
     }
     shape_of(read.map(|plan| plan.stages.len()))

@@ -1,174 +1,177 @@
-//! Faults of the hosts themselves: services that do not stop, services that start without a run,
-//! and machines that stand still with their clocks.
+//! Host-level faults: services that do not stop, services that start outside a runbook run, and machines that pause
+//! along with their clocks.
 //!
-//! A host has them only where the plan says so, and none once the world is healed.
+//! These faults occur only if the simulation plan injects them, and they end when all faults are healed.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Earth, Ground, Host};
-use crate::chance::Chance;
+use super::{SimulatedHostState, SimulatedHosts, SimulatedHostsState};
+use crate::chance::NamedRandomStream;
 
-/// In ticks: five times as long as a stop may take in any group of the product.
-pub(super) const HANGS: u64 = 1_000;
-/// In ticks: longer than a transfer waits for the usual leases of the product.
-pub(super) const WORKS_ON: u64 = 2_000;
+/// How long a hung service stop takes, in ticks. It is five times the longest stop timeout of any simulated group.
+pub(super) const HUNG_STOP_TICKS: u64 = 1_000;
+/// How many ticks a service keeps running after its stop falsely reported success. This is longer than a role transfer
+/// usually waits for a lease to expire.
+pub(super) const LINGER_TICKS: u64 = 2_000;
 
-/// How a service misbehaves when it is stopped. `Hangs` and `EndsEarly` apply only to the agent's own stops, because
-/// those that a run orders fail by chance already.
+/// How a service misbehaves when it is stopped. `Hangs` and `EndsEarly` apply only to stops that the agent initiates
+/// itself, because stops in a runbook run already fail at random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Habit {
-    /// The stop takes five times as long as it may.
+pub enum ServiceStopFault {
+    /// The stop takes five times its timeout.
     Hangs,
-    /// The stop reports success, and the service works on.
+    /// The stop reports success, but the service keeps running.
     EndsEarly,
-    /// The service stops, and something on the host starts it again, unless the host has a start condition.
+    /// The service stops, but the host restarts it unless a start condition blocks that.
     ComesBack,
 }
 
-impl Ground {
-    pub fn behave(&self, host: &str, service: &str, habit: Habit) {
-        self.on(host, |host| {
-            host.habits.insert(service.to_owned(), habit);
+impl SimulatedHosts {
+    pub fn inject_stop_fault(&self, host: &str, service: &str, fault: ServiceStopFault) {
+        self.with_host(host, |host| {
+            host.stop_faults.insert(service.to_owned(), fault);
         });
     }
 
     /// Removes the host's start condition: its exclusive services can then start without their agent's permission.
-    pub fn start_freely(&self, host: &str) {
-        self.on(host, |host| host.starts_freely = true);
+    pub fn remove_start_condition(&self, host: &str) {
+        self.with_host(host, |host| host.lacks_start_condition = true);
     }
 
-    /// Starts the service without a run, in so many ticks. A start condition prevents it.
-    pub fn come_up(&self, host: &str, service: &str, after: u64) {
+    /// Schedules the service to start on its own, `after` ticks from now. The start is blocked if the host has a start
+    /// condition.
+    pub fn schedule_unordered_start(&self, host: &str, service: &str, after: u64) {
         let at = self.tick() + after;
-        self.on(host, |host| {
-            if host.starts_freely {
-                host.turns.insert(service.to_owned(), (at, true));
+        self.with_host(host, |host| {
+            if host.lacks_start_condition {
+                host.scheduled_changes.insert(service.to_owned(), (at, true));
             }
         });
     }
 
-    /// Pauses the machine with everything on it, its watchdog included, or lets it go on.
-    pub fn stand_still(&self, host: &str, still: bool) {
-        self.on(host, |host| host.stands_still = still);
+    /// Pauses or resumes the whole machine, including its watchdog.
+    pub fn set_paused(&self, host: &str, paused: bool) {
+        self.with_host(host, |host| host.is_paused = paused);
     }
 
-    /// Kills the service at once. A start or stop of it that is under way has no effect any more.
+    /// Kills the service immediately, and cancels any start or stop in progress.
     pub fn kill(&self, host: &str, service: &str) {
         let mut earth = self.lock();
-        let Earth { tick, hosts, story, .. } = &mut *earth;
-        let Some(place) = hosts.get_mut(host) else { return };
-        story.tell(host, format!("{service} is killed"));
-        place.overtake(service, *tick);
-        place.stop(service, *tick);
+        let SimulatedHostsState { tick, hosts, trace, .. } = &mut *earth;
+        let Some(state) = hosts.get_mut(host) else { return };
+        trace.record(host, format!("{service} was killed"));
+        state.supersede_jobs(service, *tick);
+        state.stop(service, *tick);
     }
 
-    fn on(&self, host: &str, change: impl FnOnce(&mut Host)) {
+    fn with_host(&self, host: &str, change: impl FnOnce(&mut SimulatedHostState)) {
         if let Some(host) = self.lock().hosts.get_mut(host) {
             change(host);
         }
     }
 }
 
-impl Host {
-    /// Stops the service. One with the habit [`Habit::ComesBack`] starts again within five seconds.
+impl SimulatedHostState {
+    /// Stops the service. With the fault [`ServiceStopFault::ComesBack`], it restarts within five seconds.
     pub(super) fn stop(&mut self, service: &str, tick: u64) {
-        let comes_back = self.runs(service) && self.starts_freely;
+        let comes_back = self.runs(service) && self.lacks_start_condition;
         self.set(service, false, tick);
-        if comes_back && self.habits.get(service) == Some(&Habit::ComesBack) {
-            let after = Chance::of(tick, &["back", service]).between(20, 500);
-            self.turns.insert(service.to_owned(), (tick + after, true));
+        if comes_back && self.stop_faults.get(service) == Some(&ServiceStopFault::ComesBack) {
+            let after = NamedRandomStream::of(tick, &["back", service]).between(20, 500);
+            self.scheduled_changes.insert(service.to_owned(), (tick + after, true));
         }
     }
 
-    /// Carries out the changes that services make by themselves at this tick. Returns
-    /// them, with whether the service runs now.
-    pub(super) fn turn(&mut self, tick: u64) -> Vec<(String, bool)> {
-        let due = self.turns.iter().filter(|(_, (at, _))| *at <= tick);
+    /// Applies the spontaneous service changes that are due at this tick. Returns each changed service and whether it
+    /// now runs.
+    pub(super) fn apply_scheduled_changes(&mut self, tick: u64) -> Vec<(String, bool)> {
+        let due = self.scheduled_changes.iter().filter(|(_, (at, _))| *at <= tick);
         let due: Vec<(String, bool)> = due.map(|(service, (_, runs))| (service.clone(), *runs)).collect();
-        let mut turned = Vec::new();
+        let mut changed = Vec::new();
         for (service, runs) in due {
-            self.turns.remove(&service);
+            self.scheduled_changes.remove(&service);
             if self.runs(&service) != runs {
                 self.set(&service, runs, tick);
-                turned.push((service, runs));
+                changed.push((service, runs));
             }
         }
-        turned
+        changed
     }
 
-    /// Delays everything on the host by one tick, because the machine stands still.
-    pub(super) fn put_off(&mut self) {
+    /// Delays all pending events on the paused host by one tick.
+    pub(super) fn postpone_events(&mut self) {
         for job in &mut self.jobs {
             job.happens_at = job.happens_at.map(|at| at + 1);
             job.ends_at = job.ends_at.map(|at| at + 1);
         }
         self.resets_at = self.resets_at.map(|at| at + 1);
-        self.turns.values_mut().for_each(|(at, _)| *at += 1);
+        self.scheduled_changes.values_mut().for_each(|(at, _)| *at += 1);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ground::Work, life::Life, story::Story};
+    use crate::{ground::HostOperation, incarnation::SimulatedProcessInstance, trace::SimulationTrace};
 
-    /// A host on which the service `solo` runs.
-    fn ground() -> Ground {
-        let ground = Ground::new(1, &["e1"], Story::default());
-        ground.set_running("e1", "solo", true);
-        ground
+    /// Returns simulated hosts with the service `solo` running on one host.
+    fn running_host() -> SimulatedHosts {
+        let hosts = SimulatedHosts::new(1, &["e1"], SimulationTrace::default());
+        hosts.set_running("e1", "solo", true);
+        hosts
     }
 
-    /// The tick at which the service has stopped after its agent began to stop it; `None` if it outlasts every wait.
-    fn runs_until(ground: &Ground) -> Option<u64> {
-        ground.begin("e1", Work::Stop("solo".to_owned()), None, &Life::begin("e1"));
-        (1..HANGS + WORKS_ON).find(|tick| {
-            ground.step(*tick);
-            !ground.runs("e1", "solo")
+    /// Starts an agent-initiated stop, and returns the tick at which the service stopped. `None` if it never did.
+    fn runs_until(hosts: &SimulatedHosts) -> Option<u64> {
+        hosts.start_job("e1", HostOperation::Stop("solo".to_owned()), None, &SimulatedProcessInstance::start("e1"));
+        (1..HUNG_STOP_TICKS + LINGER_TICKS).find(|tick| {
+            hosts.step(*tick);
+            !hosts.runs("e1", "solo")
         })
     }
 
     #[test]
-    fn a_service_takes_a_stop_as_is_its_habit() {
-        for (habit, until) in [(Habit::Hangs, HANGS), (Habit::EndsEarly, WORKS_ON)] {
-            let ground = ground();
-            ground.behave("e1", "solo", habit);
-            assert_eq!(runs_until(&ground), Some(until), "{habit:?}");
+    fn injected_stop_fault_delays_service_shutdown() {
+        for (fault, until) in [(ServiceStopFault::Hangs, HUNG_STOP_TICKS), (ServiceStopFault::EndsEarly, LINGER_TICKS)]
+        {
+            let hosts = running_host();
+            hosts.inject_stop_fault("e1", "solo", fault);
+            assert_eq!(runs_until(&hosts), Some(until), "{fault:?}");
         }
     }
 
     #[test]
-    fn what_is_killed_is_gone_and_comes_back_only_where_it_may_start() {
+    fn killed_service_restarts_unless_start_condition_blocks_it() {
         for starts_freely in [false, true] {
-            let ground = ground();
-            ground.behave("e1", "solo", Habit::ComesBack);
+            let hosts = running_host();
+            hosts.inject_stop_fault("e1", "solo", ServiceStopFault::ComesBack);
             if starts_freely {
-                ground.start_freely("e1");
+                hosts.remove_start_condition("e1");
             }
-            ground.kill("e1", "solo");
-            assert!(!ground.runs("e1", "solo"));
-            let intruders: Vec<String> = (1..=500).flat_map(|tick| ground.step(tick).intruded).collect();
-            assert_eq!(intruders.len(), usize::from(starts_freely));
-            assert_eq!(ground.runs("e1", "solo"), starts_freely);
+            hosts.kill("e1", "solo");
+            assert!(!hosts.runs("e1", "solo"));
+            let unordered_starts: Vec<String> = (1..=500).flat_map(|tick| hosts.step(tick).unordered_starts).collect();
+            assert_eq!(unordered_starts.len(), usize::from(starts_freely));
+            assert_eq!(hosts.runs("e1", "solo"), starts_freely);
         }
     }
 
     #[test]
-    fn nothing_goes_on_while_a_machine_stands_still() {
-        let ground = ground();
-        ground.start_freely("e1");
-        ground.set_running("e1", "solo", false);
-        ground.come_up("e1", "solo", 10);
-        ground.stand_still("e1", true);
+    fn paused_machine_postpones_scheduled_service_start() {
+        let hosts = running_host();
+        hosts.remove_start_condition("e1");
+        hosts.set_running("e1", "solo", false);
+        hosts.schedule_unordered_start("e1", "solo", 10);
+        hosts.set_paused("e1", true);
         for tick in 1..=100 {
-            ground.step(tick);
+            hosts.step(tick);
         }
-        assert!(!ground.runs("e1", "solo"));
-        ground.stand_still("e1", false);
-        ground.step(109);
-        assert!(!ground.runs("e1", "solo"));
-        ground.step(110);
-        assert!(ground.runs("e1", "solo"));
+        assert!(!hosts.runs("e1", "solo"));
+        hosts.set_paused("e1", false);
+        hosts.step(109);
+        assert!(!hosts.runs("e1", "solo"));
+        hosts.step(110);
+        assert!(hosts.runs("e1", "solo"));
     }
 }

@@ -1,25 +1,32 @@
-//! All coordinators apply the same: at each index they have the same head of the
-//! audit trail, and in the end the same state.
+//! All coordinators apply the same entries: the same audit trail head at each index, and the same final state.
 
 use std::collections::BTreeMap;
 
-use baton_engine::state::State;
+use baton_engine::state::ReplicatedState;
 use baton_model::digest::Digest;
 
-use super::Violation;
+use super::InvariantViolation;
 
-pub type Chain = BTreeMap<u64, Digest>;
+pub type AuditDigestsByIndex = BTreeMap<u64, Digest>;
 
-pub fn check(chain: &mut Chain, who: &str, state: &State) -> Option<Violation> {
+pub fn check(
+    chain: &mut AuditDigestsByIndex,
+    coordinator: &str,
+    state: &ReplicatedState,
+) -> Option<InvariantViolation> {
     let known = chain.entry(state.index).or_insert_with(|| state.audit.digest.clone());
-    (*known != state.audit.digest)
-        .then(|| Violation::new("agreement", format!("{who} has applied something else at {}", state.index)))
+    (*known != state.audit.digest).then(|| {
+        InvariantViolation::new(
+            "agreement",
+            format!("{coordinator} applied a different entry at index {}", state.index),
+        )
+    })
 }
 
-/// Compares the states of all coordinators, when nothing changes any more.
-pub fn check_end(states: &BTreeMap<&String, &State>) -> Option<Violation> {
+/// Compares the final states of all coordinators.
+pub fn check_end(states: &BTreeMap<&String, &ReplicatedState>) -> Option<InvariantViolation> {
     let mut all = states.iter();
     let (first, state) = all.next()?;
     let other = all.find(|(_, other)| *other != state)?;
-    Some(Violation::new("agreement", format!("{first} and {} differ in the end", other.0)))
+    Some(InvariantViolation::new("agreement", format!("{first} and {} have different final states", other.0)))
 }

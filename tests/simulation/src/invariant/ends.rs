@@ -1,30 +1,35 @@
-//! Once no fault is left and an operator answers what is asked, every run ends, all
-//! coordinators reach the same entry, and it stays so.
+//! Liveness: once all faults are healed and an operator answers every prompt, every run finishes, and all coordinators
+//! converge on the same log index and stay there.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use baton_engine::state::State;
+use baton_engine::state::ReplicatedState;
 
-use super::Violation;
-use crate::world::TICK_MS;
+use super::InvariantViolation;
+use crate::simulator::TICK_MS;
 
-/// What has not come to its end yet; `None` if everything is at rest. `applied` has the last entry of each coordinator,
-/// `members` the coordinators of the cluster.
-pub fn unrest(state: &State, applied: &BTreeMap<String, u64>, members: &BTreeSet<String>) -> Option<String> {
-    open(state).or_else(|| apart(applied, members))
+/// Describes unfinished work, or returns `None` if the cluster is quiescent. `applied` has each coordinator's last
+/// applied index, and `members` the cluster's coordinators.
+pub fn pending_work(
+    state: &ReplicatedState,
+    applied: &BTreeMap<String, u64>,
+    members: &BTreeSet<String>,
+) -> Option<String> {
+    unfinished_run(state).or_else(|| unconverged_members(applied, members))
 }
 
-/// The world was not at rest for long enough. `last` is what was still open, so many ticks `ago`.
-pub fn violation(last: &str, ago: u64) -> Violation {
-    let what = match ago {
+/// Builds the violation for a cluster that did not stay idle for long enough. `last` describes the work that was last
+/// seen pending, `ago` ticks earlier.
+pub fn violation(last: &str, ago: u64) -> InvariantViolation {
+    let message = match ago {
         0 => last.to_owned(),
-        _ => format!("it is at rest now, and not for long enough: {} ms ago {last}", ago * TICK_MS),
+        _ => format!("the cluster became idle too late: {} ms ago {last}", ago * TICK_MS),
     };
-    Violation::new("ends", what)
+    InvariantViolation::new("ends", message)
 }
 
-fn open(state: &State) -> Option<String> {
-    let open = state.runs.values().find(|run| !run.phase.is_over())?;
+fn unfinished_run(state: &ReplicatedState) -> Option<String> {
+    let open = state.runs.values().find(|run| !run.phase.is_finished())?;
     let steps: Vec<String> = open
         .current_steps()
         .iter()
@@ -36,13 +41,13 @@ fn open(state: &State) -> Option<String> {
             ))
         })
         .collect();
-    Some(format!("{} does not end: {} at {}", open.id, open.phase.as_str(), steps.join("; ")))
+    Some(format!("{} has not finished: {} at {}", open.id, open.phase.as_str(), steps.join("; ")))
 }
 
-fn apart(applied: &BTreeMap<String, u64>, members: &BTreeSet<String>) -> Option<String> {
+fn unconverged_members(applied: &BTreeMap<String, u64>, members: &BTreeSet<String>) -> Option<String> {
     let theirs: Vec<Option<&u64>> = members.iter().map(|name| applied.get(name)).collect();
     let together = theirs.iter().all(|index| index.is_some() && *index == theirs[0]);
-    (!together).then(|| format!("the coordinators do not come together: {applied:?} of {members:?}"))
+    (!together).then(|| format!("the coordinators have not converged: applied {applied:?}, members {members:?}"))
 }
 
 #[cfg(test)]
@@ -55,24 +60,24 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_apart_is_called_apart() {
-        let judge = |indices: &[u64], members: &[&str]| {
+    fn convergence_check_ignores_coordinators_that_are_not_members() {
+        let check = |indices: &[u64], members: &[&str]| {
             let members = members.iter().map(|name| (*name).to_owned()).collect();
-            unrest(&State::default(), &applied(indices), &members)
+            pending_work(&ReplicatedState::default(), &applied(indices), &members)
         };
-        assert_eq!(judge(&[47, 47, 47], &NAMES), None);
-        for apart in [&[47, 47, 46][..], &[47, 47]] {
-            let told = judge(apart, &NAMES).expect("they are not together");
-            assert!(told.contains("\"c2\": 47"), "{told}");
+        assert_eq!(check(&[47, 47, 47], &NAMES), None);
+        for lagging in [&[47, 47, 46][..], &[47, 47]] {
+            let message = check(lagging, &NAMES).expect("the coordinators have not converged");
+            assert!(message.contains("\"c2\": 47"), "{message}");
         }
-        assert_eq!(judge(&[47, 47, 46], &NAMES[..2]), None, "the third one belongs to it no more");
-        assert!(judge(&[47, 47, 47], &["c1", "c4"]).is_some(), "the new one has nothing yet");
+        assert_eq!(check(&[47, 47, 46], &NAMES[..2]), None, "c3 is no longer a member");
+        assert!(check(&[47, 47, 47], &["c1", "c4"]).is_some(), "c4 has applied nothing yet");
     }
 
     #[test]
-    fn what_is_at_rest_too_late_is_not_called_open() {
+    fn liveness_error_distinguishes_late_run_from_unfinished_run() {
         assert_eq!(violation("pom-1 does not end", 0).what, "pom-1 does not end");
         let late = violation("pom-1 does not end", 3).what;
-        assert_eq!(late, "it is at rest now, and not for long enough: 30 ms ago pom-1 does not end");
+        assert_eq!(late, "the cluster became idle too late: 30 ms ago pom-1 does not end");
     }
 }

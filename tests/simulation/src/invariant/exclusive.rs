@@ -1,17 +1,17 @@
-//! An exclusive service of a group with a lease runs on the hosts of one member at a time, in true time. Hosts in
-//! [`Leave`] are exempt, because nothing is promised of them.
+//! In a group with a lease, an exclusive service never runs on the hosts of two members at once. Hosts in [`InvariantExemptions`] are
+//! exempt, because no guarantee applies to them.
 
-use super::{Violation, leave::Leave};
-use crate::{ground::Ground, product::EXCLUSIVE};
+use super::{InvariantViolation, leave::InvariantExemptions};
+use crate::{ground::SimulatedHosts, product::EXCLUSIVE};
 
-pub fn check(ground: &Ground, leave: &Leave) -> Option<Violation> {
-    let serves = |host: &str, service: &str| ground.runs(host, service) && !leave.covers(host);
+pub fn check(simulated_hosts: &SimulatedHosts, exemptions: &InvariantExemptions) -> Option<InvariantViolation> {
+    let serves = |host: &str, service: &str| simulated_hosts.runs(host, service) && !exemptions.is_exempt(host);
     for (group, service, members) in EXCLUSIVE {
         let serving = members.iter().filter(|hosts| hosts.iter().any(|host| serves(host, service))).count();
         if serving > 1 {
             let on: Vec<&str> =
                 members.iter().flat_map(|hosts| hosts.iter()).filter(|host| serves(host, service)).copied().collect();
-            return Some(Violation::new(
+            return Some(InvariantViolation::new(
                 "exclusive",
                 format!("{service} of {group} runs on {} at once", on.join(" and ")),
             ));

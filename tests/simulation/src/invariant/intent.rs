@@ -1,37 +1,46 @@
-//! Every effect has a committed order, and none happens after that order has certainly ended: its outcome is committed,
-//! or the host has acknowledged the fence that ended it. Without an order, an agent only stops services. A machine that
-//! stood still with its clock is exempt, because it may still carry out old orders.
+//! Invariant: every change on a host is authorized by a committed task order that has not ended yet. An order has ended
+//! once its outcome is committed, or once the host has acknowledged a fence that revokes it.
+//!
+//! There are two exceptions. An agent may stop services without an order. A machine that was paused along with its
+//! clock may still execute old orders.
 
 use super::{
-    Violation,
-    leave::{Lack, Leave},
+    InvariantViolation,
+    leave::{InvariantExemptions, MissingHostSafeguard},
 };
 use crate::{
-    ground::{Effect, Work},
-    record::Tasks,
+    ground::{HostOperation, RecordedHostChange},
+    record::OrdersByTask,
 };
 
-pub fn check(effect: &Effect, tasks: &Tasks, leave: &Leave) -> Option<Violation> {
+pub fn check(
+    effect: &RecordedHostChange,
+    tasks: &OrdersByTask,
+    exemptions: &InvariantExemptions,
+) -> Option<InvariantViolation> {
     let Some(task) = &effect.task else {
         return match &effect.work {
-            Work::Stop(_) => None,
-            work => Some(Violation::new("intent", format!("{work:?} on {}, which nobody ordered", effect.host))),
+            HostOperation::Stop(_) => None,
+            work => Some(InvariantViolation::new(
+                "intent",
+                format!("{work:?} happened on {} without an order", effect.host),
+            )),
         };
     };
     let Some(order) = tasks.get(task) else {
-        return Some(Violation::new(
+        return Some(InvariantViolation::new(
             "intent",
-            format!("{:?} on {} for {task}, which was never made due", effect.work, effect.host),
+            format!("{:?} happened on {} for {task}, which was never scheduled", effect.work, effect.host),
         ));
     };
     let (closed, how) = order.closed.as_ref()?;
-    if effect.tick <= *closed || leave.has(&effect.host, Lack::Clock) {
+    if effect.tick <= *closed || exemptions.has(&effect.host, MissingHostSafeguard::Clock) {
         return None;
     }
-    let ago = (effect.tick - closed) * crate::world::TICK_MS;
-    Some(Violation::new(
+    let ago = (effect.tick - closed) * crate::simulator::TICK_MS;
+    Some(InvariantViolation::new(
         "intent",
-        format!("{:?} on {} for {task}, {ago} ms after it was over: {how}", effect.work, effect.host),
+        format!("{:?} happened on {} for {task}, {ago} ms after the task had ended: {how}", effect.work, effect.host),
     ))
 }
 
@@ -40,12 +49,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_its_own_accord_an_agent_stops_and_never_starts() {
-        let effect = |work| Effect { tick: 1, host: "e1".to_owned(), work, task: None };
-        let judge = |work| check(&effect(work), &Tasks::new(), &Leave::default());
-        assert_eq!(judge(Work::Stop("solo".to_owned())), None);
-        for work in [Work::Start("solo".to_owned()), Work::Insert("key".to_owned()), Work::Once("key".to_owned())] {
-            assert!(judge(work).is_some_and(|found| found.invariant == "intent"));
+    fn only_service_stops_are_allowed_without_task_order() {
+        let effect = |work| RecordedHostChange { tick: 1, host: "e1".to_owned(), work, task: None };
+        let check_operation = |work| check(&effect(work), &OrdersByTask::new(), &InvariantExemptions::default());
+        assert_eq!(check_operation(HostOperation::Stop("solo".to_owned())), None);
+        for work in [
+            HostOperation::Start("solo".to_owned()),
+            HostOperation::Insert("key".to_owned()),
+            HostOperation::Once("key".to_owned()),
+        ] {
+            assert!(check_operation(work).is_some_and(|found| found.invariant == "intent"));
         }
     }
 }

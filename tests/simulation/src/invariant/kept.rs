@@ -1,40 +1,50 @@
-//! Every request that was acknowledged to an operator is in the record in the end, and the cluster has the coordinators
-//! that operators were told. If the cluster has begun anew, the record is that of the coordinator that went on.
+//! Durability: every request acknowledged to an operator is in the final history, and the membership matches the
+//! acknowledged changes. After a disaster recovery, the history is that of the surviving coordinator.
 
-use baton_engine::state::State;
+use baton_engine::state::ReplicatedState;
 
-use super::Violation;
-use crate::{operator::Desk, record::Words};
+use super::InvariantViolation;
+use crate::{operator::OperatorRequestLog, record::CommittedRequests};
 
-pub fn check(desk: &Desk, words: &Words, state: &State) -> Option<Violation> {
-    if let Some((name, belongs)) = desk.forgotten() {
-        let said = if belongs { "taken in" } else { "taken out" };
-        return Some(Violation::new("kept", format!("{name} was {said}, and that is forgotten")));
+pub fn check(
+    operator_log: &OperatorRequestLog,
+    commands: &CommittedRequests,
+    state: &ReplicatedState,
+) -> Option<InvariantViolation> {
+    if let Some((name, belongs)) = operator_log.lost_membership_change() {
+        let committed = if belongs { "added" } else { "removed" };
+        return Some(InvariantViolation::new(
+            "kept",
+            format!("{name} was {committed}, but that membership change was lost"),
+        ));
     }
-    for pressed in desk.all().into_iter().filter(|pressed| pressed.taken) {
-        let Some(said) = words.get(&pressed.token) else {
-            let what = format!(
-                "{} of {} ({}) was taken, and nobody has committed it",
-                pressed.verb, pressed.who, pressed.token
+    for request in operator_log.all().into_iter().filter(|request| request.acknowledged) {
+        let Some(committed) = commands.get(&request.token) else {
+            let message = format!(
+                "{} by {} ({}) was acknowledged but never committed",
+                request.verb, request.operator, request.token
             );
-            return Some(Violation::new("kept", what));
+            return Some(InvariantViolation::new("kept", message));
         };
-        let Some(run) = pressed.run.as_ref().filter(|_| !said.is_lost) else { continue };
-        let Some(kept) = state.runs.get(run) else {
-            // The state drops older runs, and never the newest ones.
+        let Some(run) = request.run.as_ref().filter(|_| !committed.is_lost) else { continue };
+        let Some(stored_run) = state.runs.get(run) else {
+            // The replicated state prunes old runs, so a missing run is acceptable if at least 25 newer ones exist.
             if state.groups.get(&run.group).is_some_and(|group| group.last_run >= run.number + 25) {
                 continue;
             }
-            return Some(Violation::new("kept", format!("{run} was started ({}), and nobody knows it", pressed.token)));
+            return Some(InvariantViolation::new(
+                "kept",
+                format!("{run} was started ({}), but is missing from the state", request.token),
+            ));
         };
-        let is_there =
-            kept.started.why == pressed.token || kept.history.iter().any(|line| line.author.why == pressed.token);
-        if said.changed && !is_there {
-            let what = format!(
-                "{} of {} on {run} ({}) was taken, and is not in its record",
-                pressed.verb, pressed.who, pressed.token
+        let is_recorded = stored_run.started.why == request.token
+            || stored_run.history.iter().any(|line| line.author.why == request.token);
+        if committed.changed && !is_recorded {
+            let message = format!(
+                "{} by {} on {run} ({}) was acknowledged but is missing from the run's history",
+                request.verb, request.operator, request.token
             );
-            return Some(Violation::new("kept", what));
+            return Some(InvariantViolation::new("kept", message));
         }
     }
     None

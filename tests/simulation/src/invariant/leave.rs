@@ -1,83 +1,83 @@
-//! The exceptions for hosts that lack a safeguard (docs/reliability.md, "What is not promised"), and how long each
-//! lasts. A host with every safeguard has none.
+//! Exemptions from the invariants for hosts that lack a safeguard (see docs/reliability.md), and how long each lasts. A
+//! host with all safeguards has none.
 //!
-//! Only ticks in which the host's agent is at work count, and the count begins anew when the agent was away, because
-//! nobody looks at the host meanwhile.
+//! Only ticks in which the host's agent is running count. The count restarts after the agent was down, because the host
+//! is unmonitored meanwhile.
 
 use std::collections::BTreeMap;
 
-/// In ticks, for an agent's first look and its stop. The agent looks every second for services that must not run, gives
-/// them two seconds to stop, and kills them at the next look.
-const LOOK_AND_STOP: u64 = 600;
-/// In ticks, for what may be left of the longest usual lease, and for the stop after it.
-const REST_OF_A_LEASE: u64 = 2_000;
-/// Every lease allows for an agent that dies once and is back a second later. An agent that
-/// is away for longer within some seconds hangs.
-const AWAY_MAX: u64 = 440;
-/// A tick in which an agent is away is forgotten after so many in which it is at work.
-const REMEMBERED: u64 = 4;
+/// The number of ticks that an agent needs to detect and stop a service that must not run. The agent checks every
+/// second, gives the service two seconds to stop, and kills it at the next check.
+const DETECT_AND_STOP_TICKS: u64 = 600;
+/// The number of ticks for the longest usual lease to expire and for its service to be stopped afterwards.
+const LEASE_REMAINDER_TICKS: u64 = 2_000;
+/// The downtime score above which an agent counts as hung. The limit allows one crash followed by a restart a second
+/// later, which every lease tolerates.
+const MAX_DOWNTIME_SCORE: u64 = 440;
+/// One tick of agent downtime is offset by this many ticks of uptime.
+const DOWNTIME_WEIGHT: u64 = 4;
 
 /// A safeguard that a host lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lack {
-    /// A service started without a run, and nothing prevented it.
+pub enum MissingHostSafeguard {
+    /// The host has no start condition, so nothing prevented a service from starting outside a runbook run.
     StartCondition,
-    /// Its agent hung, and nothing reset the host.
+    /// The agent hung, and no watchdog reset the host.
     Watchdog,
-    /// Its machine stood still, and so did the clock by which its agent counts.
+    /// The machine was paused along with the agent's clock.
     Clock,
 }
 
-impl Lack {
+impl MissingHostSafeguard {
     fn ticks(self) -> u64 {
         match self {
-            Lack::StartCondition | Lack::Watchdog => LOOK_AND_STOP,
-            Lack::Clock => REST_OF_A_LEASE,
+            MissingHostSafeguard::StartCondition | MissingHostSafeguard::Watchdog => DETECT_AND_STOP_TICKS,
+            MissingHostSafeguard::Clock => LEASE_REMAINDER_TICKS,
         }
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Leave {
-    /// How many more ticks each exception lasts.
-    left: BTreeMap<(String, Lack), u64>,
-    /// How much each host's agent was away lately.
-    away: BTreeMap<String, u64>,
+pub struct InvariantExemptions {
+    /// The remaining ticks of each exemption.
+    remaining: BTreeMap<(String, MissingHostSafeguard), u64>,
+    /// A score for each host that rises while its agent is down and falls while it runs.
+    downtime: BTreeMap<String, u64>,
 }
 
-impl Leave {
-    /// Begins an exception: the host has just shown that it lacks this safeguard.
-    pub fn grant(&mut self, host: &str, lack: Lack) {
-        self.left.insert((host.to_owned(), lack), lack.ticks());
+impl InvariantExemptions {
+    /// Starts an exemption, because the host has just shown that it lacks this safeguard.
+    pub fn grant(&mut self, host: &str, safeguard: MissingHostSafeguard) {
+        self.remaining.insert((host.to_owned(), safeguard), safeguard.ticks());
     }
 
-    pub fn has(&self, host: &str, lack: Lack) -> bool {
-        self.left.contains_key(&(host.to_owned(), lack))
+    pub fn has(&self, host: &str, safeguard: MissingHostSafeguard) -> bool {
+        self.remaining.contains_key(&(host.to_owned(), safeguard))
     }
 
-    /// Whether exclusive services may run on this host beside another.
-    pub fn covers(&self, host: &str) -> bool {
-        self.left.keys().any(|(of, _)| of == host)
+    /// Whether exclusive services may run on this host while they also run on another.
+    pub fn is_exempt(&self, host: &str) -> bool {
+        self.remaining.keys().any(|(of, _)| of == host)
     }
 
-    /// Counts a tick of a host that has power and does not stand still.
-    pub fn pass(&mut self, host: &str, at_work: bool, has_watchdog: bool) {
-        let away = self.away.entry(host.to_owned()).or_default();
-        if at_work {
-            *away = away.saturating_sub(1);
-            self.left.retain(|(of, _), left| {
-                *left -= u64::from(of == host);
-                *left > 0
+    /// Counts one tick for a host that is powered on and not paused.
+    pub fn record_tick(&mut self, host: &str, is_agent_running: bool, has_watchdog: bool) {
+        let downtime = self.downtime.entry(host.to_owned()).or_default();
+        if is_agent_running {
+            *downtime = downtime.saturating_sub(1);
+            self.remaining.retain(|(of, _), remaining| {
+                *remaining -= u64::from(of == host);
+                *remaining > 0
             });
             return;
         }
-        *away = (*away + REMEMBERED).min(AWAY_MAX + REMEMBERED);
-        let hangs = *away > AWAY_MAX;
-        for ((_, lack), left) in self.left.iter_mut().filter(|((of, _), _)| of == host) {
-            *left = lack.ticks();
+        *downtime = (*downtime + DOWNTIME_WEIGHT).min(MAX_DOWNTIME_SCORE + DOWNTIME_WEIGHT);
+        let hangs = *downtime > MAX_DOWNTIME_SCORE;
+        for ((_, safeguard), remaining) in self.remaining.iter_mut().filter(|((of, _), _)| of == host) {
+            *remaining = safeguard.ticks();
         }
         if hangs && !has_watchdog {
-            self.grant(host, Lack::Watchdog);
+            self.grant(host, MissingHostSafeguard::Watchdog);
         }
     }
 }
@@ -87,26 +87,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_that_came_up_may_run_until_its_agent_has_looked_and_stopped_it() {
-        let mut leave = Leave::default();
-        leave.grant("e1", Lack::StartCondition);
-        // The agent is not there yet.
-        (0..500).for_each(|_| leave.pass("e1", false, true));
-        (0..LOOK_AND_STOP - 1).for_each(|_| leave.pass("e1", true, true));
-        assert!(leave.covers("e1") && !leave.covers("w1"));
-        leave.pass("e1", true, true);
-        assert!(!leave.covers("e1"));
+    fn invariant_exemption_lasts_until_agent_can_stop_rogue_service() {
+        let mut exemptions = InvariantExemptions::default();
+        exemptions.grant("e1", MissingHostSafeguard::StartCondition);
+        // The agent is not running yet.
+        (0..500).for_each(|_| exemptions.record_tick("e1", false, true));
+        (0..DETECT_AND_STOP_TICKS - 1).for_each(|_| exemptions.record_tick("e1", true, true));
+        assert!(exemptions.is_exempt("e1") && !exemptions.is_exempt("w1"));
+        exemptions.record_tick("e1", true, true);
+        assert!(!exemptions.is_exempt("e1"));
     }
 
     #[test]
-    fn one_death_of_an_agent_is_reckoned_with_and_more_without_a_watchdog_is_not() {
+    fn repeated_agent_crashes_exempt_host_from_invariants_only_without_watchdog() {
         for has_watchdog in [false, true] {
-            let mut leave = Leave::default();
-            (0..101).for_each(|_| leave.pass("e1", false, has_watchdog));
-            assert!(!leave.covers("e1"));
-            (0..100).for_each(|_| leave.pass("e1", true, has_watchdog));
-            (0..101).for_each(|_| leave.pass("e1", false, has_watchdog));
-            assert_eq!(leave.has("e1", Lack::Watchdog), !has_watchdog);
+            let mut exemptions = InvariantExemptions::default();
+            (0..101).for_each(|_| exemptions.record_tick("e1", false, has_watchdog));
+            assert!(!exemptions.is_exempt("e1"));
+            (0..100).for_each(|_| exemptions.record_tick("e1", true, has_watchdog));
+            (0..101).for_each(|_| exemptions.record_tick("e1", false, has_watchdog));
+            assert_eq!(exemptions.has("e1", MissingHostSafeguard::Watchdog), !has_watchdog);
         }
     }
 }

@@ -1,56 +1,61 @@
-//! An effect that must not be repeated happens at most once for a task, and for a later attempt only if a person asked
-//! for one. What the agent can observe is never done twice.
+//! Invariant: a non-idempotent action takes effect at most once per task, and again in a later attempt only if an
+//! operator requested the retry. An action whose effect the agent can observe never takes effect twice.
 
 use std::collections::BTreeMap;
 
 use baton_model::ids::TaskId;
 
-use super::Violation;
+use super::InvariantViolation;
 use crate::{
-    ground::{Effect, Work},
-    operator::Desk,
+    ground::{HostOperation, RecordedHostChange},
+    operator::OperatorRequestLog,
 };
 
-/// How often effects have happened so far, by task and by step.
+/// The number of effects so far, per task and per step.
 #[derive(Default)]
-pub struct Counts {
+pub struct TaskEffectCounts {
     by_task: BTreeMap<TaskId, u64>,
     by_step: BTreeMap<(String, String, String), (u64, u32)>,
 }
 
-impl Counts {
-    pub fn check(&mut self, effect: &Effect, desk: &Desk) -> Option<Violation> {
-        let (Work::Insert(key) | Work::Once(key)) = &effect.work else { return None };
+impl TaskEffectCounts {
+    pub fn check(
+        &mut self,
+        effect: &RecordedHostChange,
+        operator_log: &OperatorRequestLog,
+    ) -> Option<InvariantViolation> {
+        let (HostOperation::Insert(key) | HostOperation::Once(key)) = &effect.work else { return None };
         let task = effect.task.as_ref()?;
-        // The runbook declares this step as repeatable.
+        // Keys that end in `-c` belong to steps that the runbook declares idempotent, so they may take effect more than
+        // once.
         if key.ends_with("-c") {
             return None;
         }
         let count = self.by_task.entry(task.clone()).or_default();
         *count += 1;
         if *count > 1 {
-            return Some(Violation::new(
+            return Some(InvariantViolation::new(
                 "once",
                 format!("{:?} on {} happened {count} times for {task}", effect.work, effect.host),
             ));
         }
-        let place = (task.run.to_string(), task.step.0.clone(), effect.host.clone());
-        let before = self.by_step.insert(place, (effect.tick, task.attempt));
+        let step_key = (task.run.to_string(), task.step.0.clone(), effect.host.clone());
+        let before = self.by_step.insert(step_key, (effect.tick, task.attempt));
         let (tick, attempt) = before?;
         let observable = ["-first", "-b", "-3"].iter().any(|end| key.ends_with(end));
         if observable {
-            let what = format!(
-                "{:?} on {} can be seen, and happened again for {task}, after attempt {attempt}",
+            let message = format!(
+                "{:?} on {} is observable, but happened again for {task} after attempt {attempt}",
                 effect.work, effect.host
             );
-            return Some(Violation::new("once", what));
+            return Some(InvariantViolation::new("once", message));
         }
-        if !desk.wanted_again(&task.run, tick, effect.tick) {
-            let what = format!(
-                "{:?} on {} happened again for {task}, after attempt {attempt}, and nobody asked for it",
+        if !operator_log.retry_requested(&task.run, tick, effect.tick) {
+            let message = format!(
+                "{:?} on {} happened again for {task} after attempt {attempt}, without an operator's retry",
                 effect.work, effect.host
             );
-            return Some(Violation::new("once", what));
+            return Some(InvariantViolation::new("once", message));
         }
         None
     }

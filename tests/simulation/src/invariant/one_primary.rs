@@ -1,33 +1,41 @@
-//! Each epoch of a group has one primary in everything that any coordinator ever applied. A new epoch begins only with
-//! a run that moves the role, one epoch for each move.
+//! Each epoch of a group has one primary, across all entries that any coordinator ever applied. A new epoch starts only
+//! with a run that moves the role, one epoch per move.
 
 use std::collections::BTreeMap;
 
-use baton_engine::state::State;
+use baton_engine::state::ReplicatedState;
 use baton_model::ids::{GroupName, MemberName};
 
-use super::Violation;
+use super::InvariantViolation;
 
-pub type Primaries = BTreeMap<(GroupName, u64), MemberName>;
+pub type PrimariesByEpoch = BTreeMap<(GroupName, u64), MemberName>;
 
-pub fn check(primaries: &mut Primaries, before: &State, after: &State) -> Option<Violation> {
+pub fn check(
+    primaries: &mut PrimariesByEpoch,
+    before: &ReplicatedState,
+    after: &ReplicatedState,
+) -> Option<InvariantViolation> {
     for (name, group) in &after.groups {
         let key = (name.clone(), group.epoch.0);
         let known = primaries.entry(key).or_insert_with(|| group.primary.clone());
         if *known != group.primary {
-            let what = format!("epoch {} of {name} has two primaries: {known} and {}", group.epoch, group.primary);
-            return Some(Violation::new("one primary", what));
+            let message = format!("epoch {} of {name} has two primaries: {known} and {}", group.epoch, group.primary);
+            return Some(InvariantViolation::new("one primary", message));
         }
-        let Some(was) = before.groups.get(name) else { continue };
-        // After the cluster has begun anew, a person confirms the primary, which also begins an epoch.
-        if was.epoch == group.epoch || was.unsettled.is_some() || after.begun > before.begun {
+        let Some(previous) = before.groups.get(name) else { continue };
+        // After a disaster recovery, an operator confirms the primary, which also starts an epoch.
+        if previous.epoch == group.epoch || previous.unsettled.is_some() || after.begun > before.begun {
             continue;
         }
-        let moved = |state: &State| state.runs.values().filter(|run| run.id.group == *name && run.transferred).count();
-        if group.epoch.0 != was.epoch.0 + 1 || moved(after) != moved(before) + 1 {
-            let what =
-                format!("{name} went from epoch {} to {} without a run that moved the role", was.epoch, group.epoch);
-            return Some(Violation::new("one primary", what));
+        let moved = |state: &ReplicatedState| {
+            state.runs.values().filter(|run| run.id.group == *name && run.transferred).count()
+        };
+        if group.epoch.0 != previous.epoch.0 + 1 || moved(after) != moved(before) + 1 {
+            let message = format!(
+                "{name} went from epoch {} to {} without a run that moved the role",
+                previous.epoch, group.epoch
+            );
+            return Some(InvariantViolation::new("one primary", message));
         }
     }
     None

@@ -1,17 +1,20 @@
-//! A group has one open run at most.
+//! A group has at most one open run.
 
-use baton_engine::state::State;
+use baton_engine::state::ReplicatedState;
 
-use super::Violation;
+use super::InvariantViolation;
 
-pub fn check(state: &State) -> Option<Violation> {
+pub fn check(state: &ReplicatedState) -> Option<InvariantViolation> {
     for name in state.groups.keys() {
         let open: Vec<String> = (state.runs.values())
-            .filter(|run| run.id.group == *name && !run.phase.is_over())
+            .filter(|run| run.id.group == *name && !run.phase.is_finished())
             .map(|run| run.id.to_string())
             .collect();
         if open.len() > 1 {
-            return Some(Violation::new("one run", format!("{name} has {} open at once", open.join(" and "))));
+            return Some(InvariantViolation::new(
+                "one run",
+                format!("{name} has several open runs: {}", open.join(" and ")),
+            ));
         }
     }
     None

@@ -1,54 +1,59 @@
-//! No step has an effect before the end of every task of the earlier stages is committed.
+//! No step takes effect before the outcome of every task in the earlier stages is committed.
 
-use baton_engine::state::{State, StepState, TaskStatus, run::Verdict};
-use baton_model::outcome::Outcome;
+use baton_engine::state::{ReplicatedState, StepState, TaskStatus, run::StepVerdict};
+use baton_model::outcome::TaskOutcome;
 
-use super::Violation;
-use crate::ground::Effect;
+use super::InvariantViolation;
+use crate::ground::RecordedHostChange;
 
-pub fn check(effect: &Effect, state: &State) -> Option<Violation> {
+pub fn check(effect: &RecordedHostChange, state: &ReplicatedState) -> Option<InvariantViolation> {
     let task = effect.task.as_ref()?;
-    // Undo steps run in the opposite order.
+    // Undo steps run in reverse order, so the normal stage ordering does not apply to them.
     if task.step.0.contains("/undo") {
         return None;
     }
     let run = state.runs.get(&task.run)?;
     let stage = run.plan.stages.iter().position(|stage| stage.steps.iter().any(|step| step.id == task.step))?;
     for earlier in run.plan.stages[..stage].iter().flat_map(|stage| &stage.steps) {
-        let over = run.steps.get(&earlier.id).is_some_and(is_over);
-        if !over {
-            let what =
-                format!("{:?} on {} for {task}, and step {} is not over", effect.work, effect.host, earlier.id.0);
-            return Some(Violation::new("order", what));
+        let is_done = run.steps.get(&earlier.id).is_some_and(is_finished);
+        if !is_done {
+            let message = format!(
+                "{:?} happened on {} for {task} before step {} had finished",
+                effect.work, effect.host, earlier.id.0
+            );
+            return Some(InvariantViolation::new("order", message));
         }
     }
     None
 }
 
-/// Judged by the committed outcome of each host. The engine's own function is not asked,
-/// because it may have the fault that is looked for.
-fn is_over(step: &StepState) -> bool {
+/// Whether a step has finished, judging by each host's committed outcome. This deliberately avoids the engine's own
+/// function, which may contain the bug under test.
+fn is_finished(step: &StepState) -> bool {
     let settled = match step.verdict {
-        Verdict::Open => false,
-        Verdict::Done { .. } | Verdict::Skipped { .. } | Verdict::Failed { .. } => true,
-        Verdict::Waiting | Verdict::AwaitsWindow | Verdict::Probing { .. } | Verdict::AwaitsLease { .. } => {
+        StepVerdict::Open => false,
+        StepVerdict::Done { .. } | StepVerdict::Skipped { .. } | StepVerdict::Failed { .. } => true,
+        StepVerdict::Waiting
+        | StepVerdict::AwaitsWindow
+        | StepVerdict::Probing { .. }
+        | StepVerdict::AwaitsLease { .. } => {
             return false;
         }
     };
-    let over = |status: &TaskStatus| match status {
-        // A task whose outcome is unknown may still be running. A person decides about it before the next step.
-        TaskStatus::Ended { outcome } => *outcome != Outcome::Unknown,
+    let is_done = |status: &TaskStatus| match status {
+        // A task with an unknown outcome may still be running. An operator must resolve it before the next step.
+        TaskStatus::Ended { outcome } => *outcome != TaskOutcome::Unknown,
         TaskStatus::Skipped { .. } => true,
         TaskStatus::Pending => settled,
         TaskStatus::Due { .. } | TaskStatus::Fencing { .. } => false,
     };
-    (settled || !step.tasks.is_empty()) && step.tasks.iter().all(|task| over(&task.status))
+    (settled || !step.tasks.is_empty()) && step.tasks.iter().all(|task| is_done(&task.status))
 }
 
 #[cfg(test)]
 mod tests {
     use baton_engine::state::TaskState;
-    use baton_model::time::{Moment, Span};
+    use baton_model::time::{Moment, TimeSpan};
 
     use super::*;
 
@@ -57,7 +62,7 @@ mod tests {
             host: "e1".parse().expect("a name"),
             action: "service.stop".to_owned(),
             params: serde_json::Value::Null,
-            timeout: Span::from_secs(10),
+            timeout: TimeSpan::from_secs(10),
             attempt: 1,
             spent: 0,
             status: status.clone(),
@@ -68,23 +73,23 @@ mod tests {
     }
 
     #[test]
-    fn a_step_is_over_where_every_host_has_a_known_end() {
+    fn step_is_finished_only_when_every_host_outcome_is_known() {
         let ended = |outcome| TaskStatus::Ended { outcome };
         let due = TaskStatus::Due { index: 1, since: Moment(0), not_before: Moment(0) };
         let skipped = TaskStatus::Skipped { why: "left out".to_owned() };
-        assert!(is_over(&step(&[ended(Outcome::Changed), ended(Outcome::Failed), skipped])));
-        assert!(!is_over(&step(&[])));
-        for open in [ended(Outcome::Unknown), due, TaskStatus::Pending] {
-            assert!(!is_over(&step(&[ended(Outcome::Changed), open.clone()])), "{open:?}");
+        assert!(is_finished(&step(&[ended(TaskOutcome::Changed), ended(TaskOutcome::Failed), skipped])));
+        assert!(!is_finished(&step(&[])));
+        for open in [ended(TaskOutcome::Unknown), due, TaskStatus::Pending] {
+            assert!(!is_finished(&step(&[ended(TaskOutcome::Changed), open.clone()])), "{open:?}");
         }
-        let left_out = Verdict::Skipped { why: "when: x is false".to_owned() };
-        assert!(is_over(&StepState { verdict: left_out, ..step(&[TaskStatus::Pending]) }));
-        assert!(!is_over(&StepState { verdict: Verdict::Waiting, ..step(&[]) }));
+        let skipped_step = StepVerdict::Skipped { why: "when: x is false".to_owned() };
+        assert!(is_finished(&StepState { verdict: skipped_step, ..step(&[TaskStatus::Pending]) }));
+        assert!(!is_finished(&StepState { verdict: StepVerdict::Waiting, ..step(&[]) }));
     }
 
     #[test]
-    fn what_ended_unknown_is_not_over_whatever_the_engine_says() {
-        let unknown = step(&[TaskStatus::Ended { outcome: Outcome::Unknown }]);
-        assert!(unknown.is_over() && !is_over(&unknown));
+    fn ordering_invariant_treats_unknown_outcome_as_unfinished() {
+        let unknown = step(&[TaskStatus::Ended { outcome: TaskOutcome::Unknown }]);
+        assert!(unknown.is_finished() && !is_finished(&unknown));
     }
 }

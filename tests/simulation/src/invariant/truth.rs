@@ -1,36 +1,50 @@
-//! Committed outcomes are true: what is reported as failed or refused has not happened, and what is
-//! reported as done has. Unknown may be either. A service that is reported as started (or stopped) has run
-//! (or been down) at some moment since its task was due.
+//! Committed outcomes are accurate: a task reported as failed or refused had no effect, and one reported as done did.
+//! An unknown outcome may be either. A service reported as started (or stopped) was running (or down) at some time
+//! since its task became due.
 
-use baton_engine::state::State;
-use baton_model::{ids::TaskId, outcome::Outcome};
+use baton_engine::state::ReplicatedState;
+use baton_model::{ids::TaskId, outcome::TaskOutcome};
 use serde_json::Value;
 
-use super::Violation;
-use crate::ground::Ground;
+use super::InvariantViolation;
+use crate::ground::SimulatedHosts;
 
-/// `due`: the tick at which the task became due.
-pub fn check(task: &TaskId, outcome: Outcome, due: u64, state: &State, ground: &Ground) -> Option<Violation> {
+/// Checks a task's committed outcome against what really happened on its host. `due` is the tick at which the task
+/// became due.
+pub fn check(
+    task: &TaskId,
+    outcome: TaskOutcome,
+    due: u64,
+    state: &ReplicatedState,
+    hosts: &SimulatedHosts,
+) -> Option<InvariantViolation> {
     let ordered = state.runs.get(&task.run)?.task(task)?;
-    if let Some((service, runs)) = wished(&ordered.action, &ordered.params) {
-        return of_service(task, outcome, due, service, runs, ground);
+    if let Some((service, runs)) = desired_service_state(&ordered.action, &ordered.params) {
+        return check_service_outcome(task, outcome, due, service, runs, hosts);
     }
     let key = key(&ordered.action, &ordered.params)?;
-    let happened = ground.happened_for(task);
+    let happened = hosts.effect_count(task);
     match outcome {
-        // The runbook declares these steps as repeatable: a second attempt may fail after a first one that succeeded.
-        Outcome::Failed | Outcome::Refused if happened > 0 && !key.ends_with("-c") => {
-            Some(Violation::new("truth", format!("{task} is called {}, and {key} has happened", outcome.as_str())))
+        // A failed or refused task must have had no effect. Idempotent steps (keys ending in `-c`) are exempt, because
+        // a second attempt may fail after the first one succeeded.
+        TaskOutcome::Failed | TaskOutcome::Refused if happened > 0 && !key.ends_with("-c") => {
+            Some(InvariantViolation::new(
+                "truth",
+                format!("{task} is reported as {}, but {key} took effect", outcome.as_str()),
+            ))
         }
-        Outcome::Changed | Outcome::Unchanged if !ground.is_marked(task.host.as_str(), key) => {
-            Some(Violation::new("truth", format!("{task} is called {}, and {key} has not happened", outcome.as_str())))
+        TaskOutcome::Changed | TaskOutcome::Unchanged if !hosts.is_marked(task.host.as_str(), key) => {
+            Some(InvariantViolation::new(
+                "truth",
+                format!("{task} is reported as {}, but {key} did not take effect", outcome.as_str()),
+            ))
         }
         _ => None,
     }
 }
 
-/// The service of a service action, and whether it is to run.
-fn wished<'a>(action: &str, params: &'a Value) -> Option<(&'a str, bool)> {
+/// Returns a service action's service, and whether it should be running.
+fn desired_service_state<'a>(action: &str, params: &'a Value) -> Option<(&'a str, bool)> {
     let runs = match action {
         "service.start" | "service.running" => true,
         "service.stop" | "service.stopped" => false,
@@ -39,21 +53,25 @@ fn wished<'a>(action: &str, params: &'a Value) -> Option<(&'a str, bool)> {
     Some((params.get("name")?.as_str()?, runs))
 }
 
-/// Judges only what is reported as done. A failure proves nothing: after a crash a second attempt may fail where the
-/// first one succeeded, and something else may have undone the change at once.
-fn of_service(
+/// Checks that a service task reported as successful really started or stopped its service. Failed tasks are not
+/// checked, because the first attempt may have succeeded before a crash, or the change may have been undone
+/// immediately.
+fn check_service_outcome(
     task: &TaskId,
-    outcome: Outcome,
+    outcome: TaskOutcome,
     due: u64,
     service: &str,
     runs: bool,
-    ground: &Ground,
-) -> Option<Violation> {
-    if !outcome.is_success() || ground.has_been(task.host.as_str(), service, runs, due) {
+    hosts: &SimulatedHosts,
+) -> Option<InvariantViolation> {
+    if !outcome.is_success() || hosts.has_been(task.host.as_str(), service, runs, due) {
         return None;
     }
-    let never = if runs { "has not run" } else { "has run all the time" };
-    Some(Violation::new("truth", format!("{task} is called {}, and {service} {never} since", outcome.as_str())))
+    let never = if runs { "has not been running" } else { "has been running continuously" };
+    Some(InvariantViolation::new(
+        "truth",
+        format!("{task} is reported as {}, but {service} {never} since the task became due", outcome.as_str()),
+    ))
 }
 
 /// The key under which the task's effect is counted; `None` for services.
@@ -68,25 +86,31 @@ fn key<'a>(action: &str, params: &'a Value) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::story::Story;
+    use crate::trace::SimulationTrace;
 
     #[test]
-    fn a_start_that_is_called_done_was_seen_to_run_since_it_was_due() {
-        let ground = Ground::new(1, &["e1"], Story::default());
+    fn reported_service_start_is_valid_only_if_service_actually_ran() {
+        let hosts = SimulatedHosts::new(1, &["e1"], SimulationTrace::default());
         let task: TaskId =
             serde_json::from_value(serde_json::json!({ "run": "g-1", "step": "1", "host": "e1", "attempt": 1 }))
                 .expect("a task");
-        let judge = |outcome, due, runs| of_service(&task, outcome, due, "solo", runs, &ground);
-        assert!(judge(Outcome::Changed, 0, true).is_some() && judge(Outcome::Unchanged, 0, true).is_some());
-        assert_eq!(judge(Outcome::Unknown, 0, true), None);
-        assert_eq!(judge(Outcome::Failed, 0, true), None);
-        assert_eq!(judge(Outcome::Changed, 0, false), None);
-        ground.step(5);
-        ground.set_running("e1", "solo", true);
-        assert_eq!(judge(Outcome::Changed, 0, true), None);
-        ground.step(9);
-        ground.power_off("e1");
-        assert_eq!(judge(Outcome::Changed, 8, true), None, "it ran when it was wanted");
-        assert!(judge(Outcome::Changed, 10, true).is_some(), "it was down before that");
+        let check_outcome = |outcome, due, runs| check_service_outcome(&task, outcome, due, "solo", runs, &hosts);
+        assert!(
+            check_outcome(TaskOutcome::Changed, 0, true).is_some()
+                && check_outcome(TaskOutcome::Unchanged, 0, true).is_some()
+        );
+        assert_eq!(check_outcome(TaskOutcome::Unknown, 0, true), None);
+        assert_eq!(check_outcome(TaskOutcome::Failed, 0, true), None);
+        assert_eq!(check_outcome(TaskOutcome::Changed, 0, false), None);
+        hosts.step(5);
+        hosts.set_running("e1", "solo", true);
+        assert_eq!(check_outcome(TaskOutcome::Changed, 0, true), None);
+        hosts.step(9);
+        hosts.power_off("e1");
+        assert_eq!(check_outcome(TaskOutcome::Changed, 8, true), None, "the service ran after the task became due");
+        assert!(
+            check_outcome(TaskOutcome::Changed, 10, true).is_some(),
+            "the service stopped before the task became due"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! One end of a connection, as a process holds it. Nothing leaves it once its process is dead.
+//! One end of a simulated connection. It sends nothing after its process has died.
 
 use std::{
     io,
@@ -9,50 +9,50 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{End, Network};
-use crate::life::Life;
+use super::{ConnectionCloseReason, SimulatedNetwork};
+use crate::incarnation::SimulatedProcessInstance;
 
-pub(super) struct Connection {
-    /// `None` until a process has received the connection.
-    network: Option<Network>,
+pub(super) struct SimulatedConnection {
+    /// The network that this connection belongs to. `None` until the connection has been handed to a process.
+    network: Option<SimulatedNetwork>,
     out: u64,
     back: u64,
-    life: Arc<Life>,
+    life: Arc<SimulatedProcessInstance>,
     shut: bool,
 }
 
-impl Connection {
-    pub(super) fn half(out: u64, back: u64, life: Arc<Life>) -> Self {
+impl SimulatedConnection {
+    pub(super) fn half(out: u64, back: u64, life: Arc<SimulatedProcessInstance>) -> Self {
         Self { network: None, out, back, life, shut: false }
     }
 
-    pub(super) fn over(mut self, network: Network) -> Self {
+    pub(super) fn over(mut self, network: SimulatedNetwork) -> Self {
         self.network = Some(network);
         self
     }
 
-    /// The pipe that it writes to, and the one that it reads.
+    /// Returns the outgoing and incoming pipe ids.
     pub(super) fn ends(&self) -> (u64, u64) {
         (self.out, self.back)
     }
 
-    fn network(&self) -> io::Result<&Network> {
-        if self.life.is_over() {
+    fn network(&self) -> io::Result<&SimulatedNetwork> {
+        if self.life.is_dead() {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         self.network.as_ref().ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for SimulatedConnection {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let mut state = self.network()?.lock();
         let Some(pipe) = state.pipes.get_mut(&self.back) else { return Poll::Ready(Ok(())) };
-        if pipe.ended == Some(End::Reset) {
+        if pipe.ended == Some(ConnectionCloseReason::Reset) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         if pipe.arrived.is_empty() {
-            if pipe.ended == Some(End::Eof) {
+            if pipe.ended == Some(ConnectionCloseReason::Eof) {
                 return Poll::Ready(Ok(()));
             }
             pipe.reader = Some(context.waker().clone());
@@ -71,10 +71,10 @@ impl AsyncRead for Connection {
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for SimulatedConnection {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let mut state = self.network()?.lock();
-        let over = state.pipes.get(&self.back).is_none_or(|back| back.ended == Some(End::Reset));
+        let over = state.pipes.get(&self.back).is_none_or(|back| back.ended == Some(ConnectionCloseReason::Reset));
         if over || self.shut {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
@@ -88,15 +88,15 @@ impl AsyncWrite for Connection {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !std::mem::replace(&mut self.shut, true) {
-            self.network()?.lock().end(self.out, End::Eof);
+            self.network()?.lock().end(self.out, ConnectionCloseReason::Eof);
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl Drop for Connection {
+impl Drop for SimulatedConnection {
     fn drop(&mut self) {
-        if self.life.is_over() {
+        if self.life.is_dead() {
             return;
         }
         let Some(network) = &self.network else { return };
@@ -105,7 +105,7 @@ impl Drop for Connection {
             back.reader_gone = true;
         }
         if !self.shut {
-            state.end(self.out, End::Eof);
+            state.end(self.out, ConnectionCloseReason::Eof);
         }
     }
 }

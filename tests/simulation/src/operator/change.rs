@@ -1,24 +1,24 @@
-//! What operators do to the coordinators themselves, and after the cluster has begun anew.
+//! Operator commands for membership changes and disaster recovery.
 //!
-//! No entry of the log carries the reason of such a change. So the operators' records say
-//! who should belong to the cluster afterwards.
+//! The Raft log does not record which request caused a membership change. The expected membership therefore comes from
+//! the simulated operators' own records.
 
 use std::time::Duration;
 
-use baton_cli::failure::Failure;
-use baton_model::view::{ClusterView, GroupView, MembersChangeView, StatusView};
+use baton_cli::failure::CliError;
+use baton_model::view::{ClusterView, GroupView, MembershipChangeView, SystemStatusView};
 use baton_proto::v1::{ActRequest, ClusterRequest};
 use tokio::time::{Instant, sleep};
 
-use super::Operator;
+use super::SimulatedOperator;
 use crate::{coordinator, product};
 
-/// How long an operator repeats a command.
-const PATIENCE: Duration = Duration::from_secs(60);
-const AGAIN: Duration = Duration::from_millis(500);
+/// How long an operator retries a command.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-impl Operator {
-    pub(super) async fn change(&mut self, verb: &str, names: &[String]) -> Result<(), Failure> {
+impl SimulatedOperator {
+    pub(super) async fn change(&mut self, verb: &str, names: &[String]) -> Result<(), CliError> {
         let request = ClusterRequest {
             verb: verb.to_owned(),
             names: names.to_vec(),
@@ -27,64 +27,70 @@ impl Operator {
             request_id: self.client.request_id(),
             ..ClusterRequest::default()
         };
-        let said = format!("{verb} {}", names.join(" "));
-        self.story.tell(&self.name, format!("wants the coordinators changed: {said}"));
-        let begun = Instant::now();
+        let description = format!("{verb} {}", names.join(" "));
+        self.trace.record(&self.name, format!("requests a membership change: {description}"));
+        let started = Instant::now();
         loop {
-            let answer: Result<MembersChangeView, Failure> = self.client.cluster(request.clone()).await;
-            match answer {
+            let response: Result<MembershipChangeView, CliError> = self.client.cluster(request.clone()).await;
+            match response {
                 Ok(view) if view.done => {
-                    self.see(&view.cluster);
-                    let mut staff = self.desk.staff();
-                    staff.changes += 1;
-                    // `replace` names the coordinator that leaves and the one that comes, or
-                    // only one that gets its own place back.
+                    self.record_members(&view.cluster);
+                    let mut cluster_view = self.log.cluster_view();
+                    cluster_view.changes += 1;
+                    // Determine which of the named coordinators leave the cluster. For `replace`, the last name is the
+                    // incoming coordinator, and any name before it is the outgoing one.
                     let leaves = |at: usize| verb == "remove" || verb == "replace" && at + 1 < names.len();
-                    staff.wanted.extend(names.iter().enumerate().map(|(at, name)| (name.clone(), !leaves(at))));
-                    drop(staff);
-                    self.story.tell(&self.name, format!("is told that it is done: {said}"));
+                    cluster_view
+                        .expected_membership
+                        .extend(names.iter().enumerate().map(|(at, name)| (name.clone(), !leaves(at))));
+                    drop(cluster_view);
+                    self.trace.record(&self.name, format!("membership change completed: {description}"));
                     return Ok(());
                 }
-                Err(failure) if begun.elapsed() >= PATIENCE => return Err(failure),
-                Ok(_) if begun.elapsed() >= PATIENCE => return Ok(()),
-                Ok(_) | Err(_) => sleep(AGAIN).await,
+                Err(failure) if started.elapsed() >= RETRY_TIMEOUT => return Err(failure),
+                Ok(_) if started.elapsed() >= RETRY_TIMEOUT => return Ok(()),
+                Ok(_) | Err(_) => sleep(RETRY_INTERVAL).await,
             }
         }
     }
 
-    pub(super) async fn go_on_alone(&mut self, who: &str, gone: &[String]) -> Result<(), Failure> {
+    pub(super) async fn force_quorum(&mut self, survivor: &str, lost: &[String]) -> Result<(), CliError> {
         let request = ClusterRequest {
             verb: "force-quorum".to_owned(),
-            to: who.to_owned(),
-            names: gone.to_vec(),
+            to: survivor.to_owned(),
+            names: lost.to_vec(),
             reason: self.token(),
             typed: coordinator::CLUSTER.to_owned(),
             ..ClusterRequest::default()
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            // Two coordinators that are switched off would use up the whole timeout.
-            while self.client.asking().to_string() != format!("{who}:{}", coordinator::PORT) {
-                self.client.give_up_preferred();
+            // Contact the surviving coordinator directly. Trying the two powered-off coordinators first would use up
+            // the whole timeout.
+            while self.client.current_address().to_string() != format!("{survivor}:{}", coordinator::PORT) {
+                self.client.try_next_coordinator();
             }
-            let answer: Result<MembersChangeView, Failure> = self.client.cluster(request.clone()).await;
-            match answer {
+            let response: Result<MembershipChangeView, CliError> = self.client.cluster(request.clone()).await;
+            match response {
                 Ok(_) => {
-                    self.story.tell(&self.name, format!("is told that {who} goes on without {}", gone.join(" and ")));
+                    self.trace.record(
+                        &self.name,
+                        format!("force-quorum succeeded: {survivor} continues without {}", lost.join(" and ")),
+                    );
                     return Ok(());
                 }
-                Err(failure) if begun.elapsed() >= PATIENCE => return Err(failure),
-                Err(_) => sleep(AGAIN).await,
+                Err(failure) if started.elapsed() >= RETRY_TIMEOUT => return Err(failure),
+                Err(_) => sleep(RETRY_INTERVAL).await,
             }
-            // It may have been done, and the answer was lost.
-            let now: Result<ClusterView, Failure> = self.client.list("members", "").await;
+            // List the members to find out whether the request succeeded and only its response was lost.
+            let now: Result<ClusterView, CliError> = self.client.list("members", "").await;
             if now.is_ok_and(|view| view.members.len() == 1) {
                 return Ok(());
             }
         }
     }
 
-    pub(super) async fn recover(&mut self) -> Result<(), Failure> {
+    pub(super) async fn recover(&mut self) -> Result<(), CliError> {
         let request = ClusterRequest {
             verb: "recover".to_owned(),
             reason: self.token(),
@@ -92,44 +98,45 @@ impl Operator {
             request_id: self.client.request_id(),
             ..ClusterRequest::default()
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
-            let answer: Result<MembersChangeView, Failure> = self.client.cluster(request.clone()).await;
-            if answer.is_ok() || begun.elapsed() >= PATIENCE {
-                return answer.map(drop);
+            let response: Result<MembershipChangeView, CliError> = self.client.cluster(request.clone()).await;
+            if response.is_ok() || started.elapsed() >= RETRY_TIMEOUT {
+                return response.map(drop);
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    pub(super) async fn status(&mut self) -> Result<(), Failure> {
-        let status: StatusView = self.client.get("status", "").await?;
-        self.see(&status.cluster);
-        self.desk.staff().status = Some(status);
+    pub(super) async fn status(&mut self) -> Result<(), CliError> {
+        let status: SystemStatusView = self.client.get("status", "").await?;
+        self.record_members(&status.cluster);
+        self.log.cluster_view().status = Some(status);
         Ok(())
     }
 
-    pub(super) async fn back_up(&mut self) -> Result<(), Failure> {
+    pub(super) async fn back_up(&mut self) -> Result<(), CliError> {
         let tick = self.ground.tick();
         let backup = self.client.backup().await?;
-        let mut staff = self.desk.staff();
-        (staff.backup, staff.backup_tick) = (Some(backup), tick);
-        self.story.tell(&self.name, "has a backup");
+        let mut cluster_view = self.log.cluster_view();
+        (cluster_view.backup, cluster_view.backup_tick) = (Some(backup), tick);
+        self.trace.record(&self.name, "took a backup");
         Ok(())
     }
 
-    pub(super) async fn count(&mut self) -> Result<(), Failure> {
+    pub(super) async fn list_members(&mut self) -> Result<(), CliError> {
         let view: ClusterView = self.client.list("members", "").await?;
-        self.see(&view);
+        self.record_members(&view);
         Ok(())
     }
 
-    fn see(&self, view: &ClusterView) {
-        self.desk.staff().members = view.members.iter().map(|member| member.name.clone()).collect();
+    fn record_members(&self, view: &ClusterView) {
+        self.log.cluster_view().members = view.members.iter().map(|member| member.name.clone()).collect();
     }
 
-    /// Confirms as primary the member whose services run; if none do, the first one that the coordinators accept.
-    pub(super) async fn say_who_is_primary(&mut self, view: &GroupView) -> Result<(), Failure> {
+    /// Confirms as primary the member whose services are running or, if there is none, the first member that the
+    /// coordinators accept.
+    pub(super) async fn confirm_actual_primary(&mut self, view: &GroupView) -> Result<(), CliError> {
         let exclusive = product::EXCLUSIVE.into_iter().find(|(group, ..)| *group == view.name.as_str());
         let serves = exclusive.and_then(|(_, service, members)| {
             let serving = members.iter().position(|hosts| hosts.iter().any(|host| self.ground.runs(host, service)))?;
@@ -137,7 +144,7 @@ impl Operator {
         });
         let first = serves.unwrap_or(view.primary.as_str());
         let result = self.confirm_primary(view, first).await;
-        // The agents may report that the other member was the last primary.
+        // Try the other member, because the agents may report that it was the last primary.
         match product::MEMBERS.into_iter().find(|other| *other != first) {
             Some(other)
                 if serves.is_none() && result.as_ref().is_err_and(|failure| failure.fault.code == "BTN-0294") =>
@@ -148,7 +155,7 @@ impl Operator {
         }
     }
 
-    async fn confirm_primary(&mut self, view: &GroupView, member: &str) -> Result<(), Failure> {
+    async fn confirm_primary(&mut self, view: &GroupView, member: &str) -> Result<(), CliError> {
         let request = ActRequest { group: view.name.to_string(), member: member.to_owned(), ..self.request("primary") };
         self.act(request, None).await
     }

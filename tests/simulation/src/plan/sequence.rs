@@ -1,12 +1,12 @@
-//! Random sequences of recovery operations, with switchovers in between. Seeds from [`FIRST_SEED`] on give these.
+//! Random sequences of recovery operations, interleaved with switchovers. Generated for seeds from [`FIRST_SEED`] up.
 //!
-//! An operation names coordinators by their position among the members at that time, so that a sequence stays valid
-//! when an operation is taken out.
+//! An operation refers to coordinators by their position in the current membership, so a sequence stays valid when an
+//! operation is removed.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, Plan, What};
-use crate::chance::Chance;
+use super::{PlannedEventKind, PlannedSimulationEvent, SimulationPlan};
+use crate::chance::NamedRandomStream;
 
 pub const FIRST_SEED: u64 = 1_000_000;
 const DAY_MS: i64 = 86_400_000;
@@ -14,14 +14,14 @@ const DAY_MS: i64 = 86_400_000;
 /// A failure, together with the documented procedure that repairs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Operation {
+pub enum RecoveryOperation {
     Switchover,
     BackUp,
     /// Grows the cluster from three members to five, or shrinks it to three.
     Resize {
         member: usize,
     },
-    /// Another machine takes the member's place.
+    /// Replaces the member with another machine.
     Replace {
         member: usize,
     },
@@ -38,38 +38,43 @@ pub enum Operation {
     ForceQuorum {
         member: usize,
     },
-    /// All disks are lost, and the member restores the last backup, however old it is.
+    /// All disks are lost, and the member restores the last backup, regardless of its age.
     Restore {
         member: usize,
     },
-    /// The member's clock is wrong from now on, and all others are right.
+    /// Offsets this member's clock from now on, and resets all other clocks.
     SkewClock {
         member: usize,
         ms: i64,
     },
 }
 
-pub(super) fn plan(seed: u64) -> Plan {
-    let mut chance = Chance::of(seed, &["sequence"]);
-    let mut operations = vec![Operation::BackUp];
+pub(super) fn plan(seed: u64) -> SimulationPlan {
+    let mut chance = NamedRandomStream::of(seed, &["sequence"]);
+    let mut operations = vec![RecoveryOperation::BackUp];
     for _ in 0..chance.between(3, 5) {
         if chance.one_in(2) {
-            operations.push(Operation::Switchover);
+            operations.push(RecoveryOperation::Switchover);
         }
         let member = chance.up_to(14) as usize;
         operations.push(match chance.up_to(11) {
-            0 => Operation::BackUp,
-            1 => Operation::Resize { member },
-            2 => Operation::Replace { member },
-            3 | 4 => Operation::LoseDisk { member },
-            5 => Operation::RollBackDisk { member },
-            6 => Operation::RollBackCluster,
-            7 | 8 => Operation::ForceQuorum { member },
-            9 | 10 => Operation::Restore { member },
-            _ => Operation::SkewClock { member, ms: *chance.pick(&[-30 * DAY_MS, -600_000, 600_000, 30 * DAY_MS]) },
+            0 => RecoveryOperation::BackUp,
+            1 => RecoveryOperation::Resize { member },
+            2 => RecoveryOperation::Replace { member },
+            3 | 4 => RecoveryOperation::LoseDisk { member },
+            5 => RecoveryOperation::RollBackDisk { member },
+            6 => RecoveryOperation::RollBackCluster,
+            7 | 8 => RecoveryOperation::ForceQuorum { member },
+            9 | 10 => RecoveryOperation::Restore { member },
+            _ => RecoveryOperation::SkewClock {
+                member,
+                ms: *chance.pick(&[-30 * DAY_MS, -600_000, 600_000, 30 * DAY_MS]),
+            },
         });
     }
-    operations.push(Operation::Switchover);
-    let events = operations.into_iter().map(|operation| Event { tick: 0, what: What::Operation(operation) });
-    Plan { seed, ticks: 1, events: events.collect() }
+    operations.push(RecoveryOperation::Switchover);
+    let events = operations
+        .into_iter()
+        .map(|operation| PlannedSimulationEvent { tick: 0, what: PlannedEventKind::Operation(operation) });
+    SimulationPlan { seed, ticks: 1, events: events.collect() }
 }

@@ -1,133 +1,139 @@
-//! `exec.check`: runs a program that only looks, and compares its output with an expectation. `wait.until` does the
-//! same repeatedly. It has no effect on the host, so dry runs and prechecks run it too.
+//! `exec.check`: runs a read-only command and compares its output with an expectation. `wait.until` does the same
+//! repeatedly. It does not change the host, so dry runs and prechecks run it too.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::exec::Check,
-    outcome::{Fault, Observation},
+    action::exec::ExecCheckParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
-use super::{check_argv, expectation::Expectation};
+use super::{check_argv, expectation::ProgramOutputExpectation};
 use crate::{
-    action::{Context, Effect, Failure, Perform},
-    host::program::{Capture, Ended, Program, ProgramError, line},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    host::program::{OutputCaptureMode, ProgramError, ProgramOutput, ProgramSpec, line},
 };
 
-/// How much of the output is registered, measured as JSON. A task's data then stays below its limit.
+/// Maximum size of the command output that is saved for later steps, measured as JSON. It keeps the task's result data
+/// below its size limit.
 const REGISTERED_BYTES_MAX: usize = 8 * 1024;
 
-/// A program to run, with the expected answer.
-pub struct Question {
-    check: Check,
-    expect: Option<Expectation>,
+/// A read-only command and its expected result.
+pub struct CheckCommand {
+    check: ExecCheckParams,
+    expect: Option<ProgramOutputExpectation>,
 }
 
-/// The answer in words.
-pub enum Said {
-    /// As expected. `data` is for later steps.
+/// The result of a check command, with a description.
+pub enum CheckCommandOutcome {
+    /// The result met the expectation. `data` is registered for later steps.
     Expected {
-        seen: String,
+        description: String,
         data: Value,
     },
-    Otherwise(String),
-    /// The program could not be run: it or one of its secrets is missing.
-    Unasked(Fault),
+    Unexpected(String),
+    /// The command could not run: the program or one of its secrets is missing.
+    NotRun(Fault),
 }
 
-impl Question {
-    /// Fails if the parameters make no sense. `whose` is the action's name.
-    pub fn new(whose: &str, check: Check) -> Result<Self, Fault> {
-        check_argv(whose, &check.argv)?;
-        let read = |text: &str| Expectation::parse(&format!("expect of {whose}"), text);
+impl CheckCommand {
+    /// Creates the check command, or fails if its parameters are invalid. `action_name` identifies the action in error
+    /// messages.
+    pub fn new(action_name: &str, check: ExecCheckParams) -> Result<Self, Fault> {
+        check_argv(action_name, &check.argv)?;
+        let read = |text: &str| ProgramOutputExpectation::parse(&format!("expect of {action_name}"), text);
         let expect = check.expect.as_deref().map(read).transpose()?;
         Ok(Self { check, expect })
     }
 
-    /// The command line, for a person.
-    pub fn described(&self) -> String {
+    /// The command line, for display.
+    pub fn describe(&self) -> String {
         line::short(&self.check.argv)
     }
 
-    /// Runs the program once, until it ends or the task does.
-    pub async fn ask(&self, context: &Context) -> Said {
+    /// Runs the command once, until it exits or the task is cancelled or times out.
+    pub async fn run_once(&self, context: &ActionContext) -> CheckCommandOutcome {
         let program = match self.program(context).await {
             Ok(program) => program,
-            Err(fault) => return Said::Unasked(fault),
+            Err(fault) => return CheckCommandOutcome::NotRun(fault),
         };
         match program.run(context).await {
-            Ok(ended) => self.judge(&ended, context),
-            Err(ProgramError::Ended(fault)) if context.is_overdue() => Said::Otherwise(fault.to_string()),
-            Err(error) => Said::Unasked(error.fault()),
+            Ok(result) => self.evaluate(&result, context),
+            Err(ProgramError::Killed(fault)) if context.is_overdue() => {
+                CheckCommandOutcome::Unexpected(fault.to_string())
+            }
+            Err(error) => CheckCommandOutcome::NotRun(error.fault()),
         }
     }
 
-    async fn program(&self, context: &Context) -> Result<Program, Fault> {
-        let mut program = Program::from_command(&self.check.command(), context).await?;
+    async fn program(&self, context: &ActionContext) -> Result<ProgramSpec, Fault> {
+        let mut program = ProgramSpec::from_command(&self.check.command(), context).await?;
         if let Some(text) = &self.check.stdin {
             program.stdin = Some(context.resolve(text).await?);
         }
-        program.capture = Capture::Answer;
+        program.capture = OutputCaptureMode::Response;
         Ok(program)
     }
 
-    fn judge(&self, ended: &Ended, context: &Context) -> Said {
-        let seen = format!("{}: {}{}", self.described(), ended.how(), ended.quoted(context));
-        match self.wrong(ended, context) {
-            Some(wrong) => Said::Otherwise(format!("{seen}{wrong}")),
-            None => Said::Expected { seen, data: registered(ended, context) },
+    fn evaluate(&self, result: &ProgramOutput, context: &ActionContext) -> CheckCommandOutcome {
+        let description =
+            format!("{}: {}{}", self.describe(), result.format_status(), result.quoted_last_line(context));
+        match self.mismatch(result, context) {
+            Some(mismatch) => CheckCommandOutcome::Unexpected(format!("{description}{mismatch}")),
+            None => CheckCommandOutcome::Expected { description, data: registered_data(result, context) },
         }
     }
 
-    /// Why the answer is not as expected, to be appended to the answer; `None` if it is.
-    fn wrong(&self, ended: &Ended, context: &Context) -> Option<String> {
-        let Some((expect, code)) = self.expect.as_ref().zip(ended.code()) else {
-            return (!ended.is_success()).then(String::new);
+    /// Describes how the command's result differs from the expected result, as a suffix for an error message. Returns
+    /// `None` if the result is as expected.
+    fn mismatch(&self, result: &ProgramOutput, context: &ActionContext) -> Option<String> {
+        let Some((expect, code)) = self.expect.as_ref().zip(result.code()) else {
+            return (!result.is_success()).then(String::new);
         };
-        if !ended.is_success() && !expect.reads_code() {
+        if !result.is_success() && !expect.uses_exit_code() {
             return Some(String::new());
         }
-        expect.wrong(ended, code, context)
+        expect.mismatch(result, code, context)
     }
 }
 
-fn registered(ended: &Ended, context: &Context) -> Value {
-    let output = String::from_utf8_lossy(&ended.stdout);
-    // Secrets are replaced first, because one that is cut in two would not be found.
+fn registered_data(result: &ProgramOutput, context: &ActionContext) -> Value {
+    let output = String::from_utf8_lossy(&result.stdout);
+    // Redact before truncating, because a truncated secret would not be recognized.
     let clean = context.redact(output.trim());
-    let kept = beginning(&clean, REGISTERED_BYTES_MAX);
-    json!({ "exit_code": ended.code(), "output": kept, "left_out": clean.len() - kept.len() })
+    let prefix = truncate_to_json_size(&clean, REGISTERED_BYTES_MAX);
+    json!({ "exit_code": result.code(), "output": prefix, "left_out": clean.len() - prefix.len() })
 }
 
-/// The longest beginning of the text that fits into this many bytes of JSON.
-fn beginning(text: &str, bytes_max: usize) -> &str {
-    let mut room = bytes_max;
+/// The longest prefix of the text that fits into this many bytes of JSON.
+fn truncate_to_json_size(text: &str, bytes_max: usize) -> &str {
+    let mut remaining = bytes_max;
     let fits = |(_, character): &(usize, char)| {
         let bytes = match character {
             '"' | '\\' | '\n' | '\r' | '\t' => 2,
             character if character.is_ascii_control() => 6,
             character => character.len_utf8(),
         };
-        let left = room.checked_sub(bytes);
-        room = left.unwrap_or(0);
+        let left = remaining.checked_sub(bytes);
+        remaining = left.unwrap_or(0);
         left.is_some()
     };
     let end = text.char_indices().skip_while(fits).map(|(at, _)| at).next();
     &text[..end.unwrap_or(text.len())]
 }
 
-/// Creates the action from its parameters, or returns what is wrong with them.
-pub fn bind(check: &Check) -> Result<Box<dyn Perform>, Fault> {
-    Ok(Box::new(Question::new("exec.check", check.clone())?))
+/// Validates the parameters and creates the action.
+pub fn bind(check: &ExecCheckParams) -> Result<Box<dyn HostAction>, Fault> {
+    Ok(Box::new(CheckCommand::new("exec.check", check.clone())?))
 }
 
 #[async_trait]
-impl Perform for Question {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        Ok(match self.ask(context).await {
-            Said::Expected { seen, .. } => Observation::InPlace { note: seen },
-            Said::Otherwise(seen) => Observation::Differs { change: seen },
-            Said::Unasked(fault) => Observation::CannotTell { why: fault.to_string() },
+impl HostAction for CheckCommand {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        Ok(match self.run_once(context).await {
+            CheckCommandOutcome::Expected { description, .. } => DryRunObservation::InPlace { note: description },
+            CheckCommandOutcome::Unexpected(description) => DryRunObservation::Differs { change: description },
+            CheckCommandOutcome::NotRun(fault) => DryRunObservation::CannotTell { why: fault.to_string() },
         })
     }
 
@@ -135,14 +141,17 @@ impl Perform for Question {
         self.check.argv.first().map(String::as_str)
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        match self.ask(context).await {
-            Said::Expected { seen, data } => Ok(Effect { summary: seen, data, changed: Some(false) }),
-            Said::Otherwise(seen) => {
-                let remedy = "Put right what it says, or what the step expects; then retry the step.";
-                Err(Fault::new("BTN-0555", seen, remedy).into())
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        match self.run_once(context).await {
+            CheckCommandOutcome::Expected { description, data } => {
+                Ok(ActionEffect { summary: description, data, changed: Some(false) })
             }
-            Said::Unasked(fault) => Err(fault.into()),
+            CheckCommandOutcome::Unexpected(description) => {
+                let remedy =
+                    "Fix the problem shown in the output or correct the step's \"expect\", then retry the step.";
+                Err(Fault::new("BTN-0555", description, remedy).into())
+            }
+            CheckCommandOutcome::NotRun(fault) => Err(fault.into()),
         }
     }
 
@@ -150,7 +159,7 @@ impl Perform for Question {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
@@ -160,74 +169,83 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::action::trial::{Trial, action};
+    use crate::action::test_support::{ActionTestFixture, action};
 
-    const LONG: Duration = Duration::from_secs(20);
+    const TIMEOUT: Duration = Duration::from_secs(20);
 
-    async fn asked(trial: &Trial, script: &str, more: Value) -> Result<Effect, Fault> {
+    async fn run_check(fixture: &ActionTestFixture, script: &str, more: Value) -> Result<ActionEffect, Fault> {
         let mut params = json!({ "argv": ["/bin/bash", "-c", script] });
         params.as_object_mut().expect("a map").extend(more.as_object().expect("a map").clone());
-        match action("exec.check", params).act(&trial.context("1", LONG)).await {
+        match action("exec.check", params).act(&fixture.context("1", TIMEOUT)).await {
             Ok(effect) => Ok(effect),
-            Err(Failure::Failed(fault) | Failure::Unclear(fault)) => Err(fault),
+            Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault)) => Err(fault),
         }
     }
 
     #[tokio::test]
-    async fn what_a_program_says_is_held_against_what_is_expected() {
-        let trial = Trial::new();
-        for (script, expect, wrong) in [
+    async fn exec_check_compares_output_with_expect_expression() {
+        let fixture = ActionTestFixture::new();
+        for (script, expect, mismatch) in [
             ("exit 0", None, None),
             ("echo ERR no replica is online; exit 3", None, Some("exit code 3, \"ERR no replica is online\"")),
             ("echo '  7 '", Some("int(output) < 10"), None),
             ("printf 'role:master\\r\\nlag:0\\r\\n'", Some("'role:master' in lines && size(lines) == 2"), None),
-            ("echo role:slave", Some("output == 'role:master'"), Some("which is not output == 'role:master'")),
-            // The client could not connect, so it has asked nothing.
+            (
+                "echo role:slave",
+                Some("output == 'role:master'"),
+                Some("which does not satisfy output == 'role:master'"),
+            ),
+            // This case simulates a database client that could not connect, so its output proves nothing.
             (
                 "echo refused >&2; echo '  ^' >&2; exit 1",
                 Some("!output.contains('ERR')"),
                 Some("exit code 1, \"refused\" on standard error"),
             ),
-            ("echo ready; echo old >&2", Some("output == 'set'"), Some("exit code 0, \"ready\", which is not output")),
+            (
+                "echo ready; echo old >&2",
+                Some("output == 'set'"),
+                Some("exit code 0, \"ready\", which does not satisfy output"),
+            ),
             ("echo refused >&2; exit 1", Some("exit_code == 1 && stderr == 'refused' && output == ''"), None),
             ("exit 1", Some("exit_code == 1"), None),
-            ("exit 0", Some("lines[0] == 'x'"), Some("has no value")),
+            ("exit 0", Some("lines[0] == 'x'"), Some("cannot be evaluated")),
             ("kill -9 $$", Some("exit_code != 1"), Some("signal 9")),
         ] {
             let more = expect.map_or_else(|| json!({}), |expect| json!({ "expect": expect }));
-            match (asked(&trial, script, more).await, wrong) {
+            match (run_check(&fixture, script, more).await, mismatch) {
                 (Ok(effect), None) => assert_eq!(effect.changed, Some(false), "{script}"),
-                (Err(fault), Some(wrong)) => {
-                    assert!(fault.code == "BTN-0555" && fault.message.contains(wrong), "{script}: {fault}");
+                (Err(fault), Some(mismatch)) => {
+                    assert!(fault.code == "BTN-0555" && fault.message.contains(mismatch), "{script}: {fault}");
                 }
-                (told, _) => panic!("{script}: {told:?}"),
+                (result, _) => panic!("{script}: {result:?}"),
             }
         }
     }
 
     #[tokio::test]
-    async fn it_takes_what_exec_run_takes_and_registers_what_it_said_without_secrets() {
-        let mut trial = Trial::new();
-        trial.secrets.insert("db".into(), "hunter2".into());
+    async fn exec_check_registers_output_with_secrets_redacted() {
+        let mut fixture = ActionTestFixture::new();
+        fixture.secrets.insert("db".into(), "hunter2".into());
         let secret = json!({ "pieces": [{ "secret": "db" }] });
         let more = json!({
             "environment": { "PASSWORD": secret }, "stdin": secret, "directory": "/usr",
             "expect": "lines[0] == 'hunter2 /usr' && lines[1] == 'hunter2'",
         });
-        let effect = asked(&trial, "echo \"$PASSWORD $PWD\"; cat", more).await.expect("as expected");
+        let effect = run_check(&fixture, "echo \"$PASSWORD $PWD\"; cat", more).await.expect("as expected");
         let data = json!({ "exit_code": 0, "output": "[secret db] /usr\n[secret db]", "left_out": 0 });
         assert_eq!(effect.data, data);
         assert!(!effect.summary.contains("hunter2"), "{}", effect.summary);
 
-        let much = asked(&trial, "head -c 100000 /dev/zero | tr '\\0' '\"'", json!({})).await.expect("it ended well");
-        assert_eq!(much.data["left_out"], 100_000 - REGISTERED_BYTES_MAX / 2);
-        assert!(much.data.to_string().len() < baton_model::outcome::DATA_BYTES_MAX);
+        let large =
+            run_check(&fixture, "head -c 100000 /dev/zero | tr '\\0' '\"'", json!({})).await.expect("it ended well");
+        assert_eq!(large.data["left_out"], 100_000 - REGISTERED_BYTES_MAX / 2);
+        assert!(large.data.to_string().len() < baton_model::outcome::DATA_BYTES_MAX);
     }
 
-    /// This also holds for the program of a wait.
+    /// This test also covers `wait.until`, which runs its command in the same way.
     #[tokio::test]
-    async fn a_program_that_only_looks_is_asked_as_the_step_says() {
-        let trial = Trial::new();
+    async fn check_command_runs_with_configured_user_environment_and_input() {
+        let fixture = ActionTestFixture::new();
         // Only root can run programs as another user.
         let user = rustix::process::geteuid().is_root().then_some("nobody");
         let uid = match user {
@@ -240,13 +258,13 @@ mod tests {
             "expect": format!("lines[0] == 'set /usr {uid}' && lines[1] == 'given'"),
         });
         for name in ["exec.check", "wait.until"] {
-            let asked = action(name, params.clone()).act(&trial.context("1", LONG)).await;
-            assert!(asked.is_ok(), "{name}: {asked:?}");
+            let result = action(name, params.clone()).act(&fixture.context("1", TIMEOUT)).await;
+            assert!(result.is_ok(), "{name}: {result:?}");
         }
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_before_anything_is_run() {
+    fn exec_check_rejects_invalid_parameters_before_running() {
         for (params, code) in [
             (json!({ "argv": ["ask"] }), "BTN-0531"),
             (json!({ "argv": ["/bin/ask"], "expect": "output ==" }), "BTN-0556"),

@@ -1,5 +1,5 @@
-//! The escapes of a `.properties` file, in both directions. Decoding accepts any input: an invalid escape stands for
-//! itself.
+//! Encodes and decodes the escapes of a `.properties` file. Decoding accepts any input: an invalid escape is taken
+//! literally.
 
 use std::borrow::Cow;
 
@@ -9,24 +9,24 @@ pub fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | 0x0c)
 }
 
-/// The length of the white space at the beginning, within the line.
-pub fn leading_blank(bytes: &[u8]) -> usize {
+/// The length of the leading white space within the line.
+pub fn leading_blank_len(bytes: &[u8]) -> usize {
     bytes.iter().take_while(|byte| is_blank(**byte)).count()
 }
 
-/// The text that a program reads. Bytes beyond ASCII count as UTF-8 if they are valid, and otherwise as Latin-1, which
-/// is the format's original rule.
+/// Unescapes a key or value. Non-ASCII bytes are decoded as UTF-8 if valid, and otherwise as Latin-1, the format's
+/// original encoding.
 pub fn decode(raw: &[u8]) -> String {
-    decode_in(raw, std::str::from_utf8(raw).is_ok())
+    decode_with_charset(raw, std::str::from_utf8(raw).is_ok())
 }
 
-/// The text that a program reads, with the file taken as UTF-8 or, by the format's rule, as Latin-1.
-pub fn decode_in(raw: &[u8], utf8: bool) -> String {
-    let letters = letters(raw, utf8);
+/// Unescapes a key or value, decoding the bytes as UTF-8 or as Latin-1.
+pub fn decode_with_charset(raw: &[u8], utf8: bool) -> String {
+    let letters = raw_text(raw, utf8);
     if !letters.contains('\\') {
         return letters.into_owned();
     }
-    let text = joined(&letters);
+    let text = join_continuation_lines(&letters);
     let mut units: Vec<u16> = Vec::with_capacity(text.len());
     let mut rest = &*text;
     while let Some(c) = rest.chars().next() {
@@ -42,7 +42,7 @@ pub fn decode_in(raw: &[u8], utf8: bool) -> String {
             't' => units.push(b'\t'.into()),
             'r' => units.push(b'\r'.into()),
             'f' => units.push(0x0c),
-            'u' => match rest.get(..4).and_then(unit) {
+            'u' => match rest.get(..4).and_then(parse_hex_code_unit) {
                 Some(unit) => {
                     units.push(unit);
                     rest = &rest[4..];
@@ -55,13 +55,13 @@ pub fn decode_in(raw: &[u8], utf8: bool) -> String {
     String::from_utf16_lossy(&units)
 }
 
-/// The text as written, with its escapes.
-pub fn letters(raw: &[u8], utf8: bool) -> Cow<'_, str> {
+/// Decodes the bytes without processing escapes.
+pub fn raw_text(raw: &[u8], utf8: bool) -> Cow<'_, str> {
     if utf8 { String::from_utf8_lossy(raw) } else { mem::decode_latin1(raw) }
 }
 
-/// Joins a logical line: removes each line end after a backslash, and the white space that follows it.
-fn joined(text: &str) -> Cow<'_, str> {
+/// Joins continuation lines: removes each backslash-newline and the white space after it.
+fn join_continuation_lines(text: &str) -> Cow<'_, str> {
     if !text.contains(['\n', '\r']) {
         return text.into();
     }
@@ -82,13 +82,13 @@ fn joined(text: &str) -> Cow<'_, str> {
     joined.into()
 }
 
-fn unit(digits: &str) -> Option<u16> {
+fn parse_hex_code_unit(digits: &str) -> Option<u16> {
     let are_digits = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     u16::from_str_radix(digits, 16).ok().filter(|_| are_digits)
 }
 
-/// Encodes a value with as few escapes as possible, so that a URL stays readable. `after_blank` is true if only white
-/// space separates it from the key.
+/// Escapes a property value with as few escapes as possible, so that a URL stays readable. `after_blank` is true if
+/// only white space separates the value from its key.
 pub fn encode_value(value: &str, after_blank: bool) -> Vec<u8> {
     let mut raw = Vec::new();
     for (at, c) in value.chars().enumerate() {
@@ -121,7 +121,8 @@ fn encode_char(c: char, raw: &mut Vec<u8>) {
         '\t' => raw.extend(b"\\t"),
         '\x0c' => raw.extend(b"\\f"),
         ' '..='~' => raw.push(c as u8),
-        // This form means the same to programs that read Latin-1 and to those that read UTF-8.
+        // Write the character as a `\uXXXX` escape, which programs decode identically whether they read the file as
+        // Latin-1 or as UTF-8.
         _ => c.encode_utf16(&mut [0; 2]).iter().for_each(|unit| raw.extend(format!("\\u{unit:04X}").bytes())),
     }
 }

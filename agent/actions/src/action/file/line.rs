@@ -1,81 +1,84 @@
-//! `file.line`: makes sure that one line is present or absent, whatever the file's line ends and
-//! encoding.
+//! `file.line`: ensures that a line is present or absent, preserving the file's line endings and encoding.
 
 use async_trait::async_trait;
-use baton_model::action::file::Line;
+use baton_model::action::file::FileLineParams;
 use baton_model::outcome::Fault;
 use regex::bytes::Regex;
 
-use super::edits::{senseless, wanted};
-use super::encoding::{Saved, encoding_of};
-use super::lines::{content_and_end, lines, own_end};
-use super::{Desk, Edit, Given, Original, Wanted};
+use super::edits::{desired_file, invalid_params_error};
+use super::encoding::{DecodedFile, lookup_encoding};
+use super::lines::{dominant_line_ending, lines, split_line_ending};
+use super::{DesiredFile, FileEdit, FileOperationWorker, FileSnapshot, ResolvedEditInputs};
 
-/// The parameters, with the expression compiled.
+/// The `file.line` edit: its parameters and its compiled regular expression.
 #[derive(Clone)]
 pub struct LineEdit {
-    parameters: Line,
+    parameters: FileLineParams,
     matching: Option<Regex>,
 }
 
 impl LineEdit {
-    pub fn new(parameters: &Line) -> Result<Self, Fault> {
+    pub fn new(parameters: &FileLineParams) -> Result<Self, Fault> {
         if parameters.line.contains(['\n', '\r']) {
-            let message = format!("file.line of {} has a line end in its line.", parameters.path);
-            return Err(senseless(message, "Give one line, or use file.replace."));
+            let message = format!("file.line for {}: \"line\" contains a line break.", parameters.path);
+            return Err(invalid_params_error(message, "Specify a single line, or use file.replace."));
         }
         if let Some(name) = &parameters.encoding {
-            encoding_of(&parameters.path, name)?;
+            lookup_encoding(&parameters.path, name)?;
         }
         let compile = |text: &String| {
             Regex::new(text).map_err(|error| {
-                let message =
-                    format!("file.line of {}: matching {text:?} is no regular expression: {error}.", parameters.path);
-                senseless(message, "Correct the expression.")
+                let message = format!(
+                    "file.line for {}: \"matching\" value {text:?} is not a valid regular expression: {error}.",
+                    parameters.path
+                );
+                invalid_params_error(message, "Correct the expression.")
             })
         };
         let matching = parameters.matching.as_ref().map(compile).transpose()?;
         Ok(Self { parameters: parameters.clone(), matching })
     }
 
-    /// The new text, and what was done.
-    fn edited(&self, text: &str) -> Result<(String, String), Fault> {
-        let Line { path, line, absent, .. } = &self.parameters;
+    /// Returns the new text and a summary of the edit.
+    fn apply(&self, text: &str) -> Result<(String, String), Fault> {
+        let FileLineParams { path, line, absent, .. } = &self.parameters;
         let lines = lines(text);
         let matches = |whole: &str| {
-            let (content, _) = content_and_end(whole);
+            let (content, _) = split_line_ending(whole);
             self.matching.as_ref().is_some_and(|matching| matching.is_match(content.as_bytes()))
         };
-        let is_it = |whole: &str| content_and_end(whole).0 == line;
+        let is_target_line = |whole: &str| split_line_ending(whole).0 == line;
         if *absent {
-            // With an expression, an empty `line` names no line to remove.
+            // If a `matching` expression is given and `line` is empty, remove only the lines that match the expression,
+            // not all blank lines.
             let named = self.matching.is_none() || !line.is_empty();
-            let goes = |whole: &str| matches(whole) || (named && is_it(whole));
-            let left: Vec<&str> = lines.iter().copied().filter(|whole| !goes(whole)).collect();
-            return Ok((left.concat(), format!("took out {} line(s)", lines.len() - left.len())));
+            let should_remove = |whole: &str| matches(whole) || (named && is_target_line(whole));
+            let remaining: Vec<&str> = lines.iter().copied().filter(|whole| !should_remove(whole)).collect();
+            return Ok((remaining.concat(), format!("removed {} line(s)", lines.len() - remaining.len())));
         }
         let found: Vec<usize> = (0..lines.len()).filter(|at| matches(lines[*at])).collect();
-        if found.len() > 1 && !found.iter().all(|at| is_it(lines[*at])) {
+        if found.len() > 1 && !found.iter().all(|at| is_target_line(lines[*at])) {
             let numbers = found.iter().take(8).map(|at| (at + 1).to_string()).collect::<Vec<_>>().join(", ");
             return Err(Fault::new(
                 "BTN-0526",
-                format!("the expression matches {} lines of {path}: {numbers}.", found.len()),
+                format!("the regular expression matches {} lines of {path} instead of one: {numbers}.", found.len()),
                 "Make the expression match one line, or use a step for each.",
             ));
         }
-        // The same line elsewhere does not count: in another section it has another meaning.
-        if let Some(at) = found.first().filter(|at| !is_it(lines[**at])) {
-            let (_, end) = content_and_end(lines[*at]);
+        // Replace the matched line even if the desired line already exists elsewhere in the file, because that other
+        // line may be in a different section.
+        if let Some(at) = found.first().filter(|at| !is_target_line(lines[**at])) {
+            let (_, end) = split_line_ending(lines[*at]);
             let (before, after) = (lines[..*at].concat(), lines[at + 1..].concat());
             return Ok((format!("{before}{line}{end}{after}"), format!("replaced line {}", at + 1)));
         }
-        if !found.is_empty() || lines.iter().any(|whole| is_it(whole)) {
-            return Ok((text.to_owned(), "the line was there".to_owned()));
+        if !found.is_empty() || lines.iter().any(|whole| is_target_line(whole)) {
+            return Ok((text.to_owned(), "the line was already present".to_owned()));
         }
-        let end = own_end(text);
-        // If the last line has no line end, the new last line gets none either.
+        let end = dominant_line_ending(text);
+        // If the file has no trailing newline, do not add one.
         let added = match lines.last() {
-            Some(last) if content_and_end(last).1.is_empty() => [text, end, line].concat(),
+            Some(last) if split_line_ending(last).1.is_empty() => [text, end, line].concat(),
             _ => [text, line, end].concat(),
         };
         Ok((added, "added a line at the end".to_owned()))
@@ -83,23 +86,31 @@ impl LineEdit {
 }
 
 #[async_trait]
-impl Edit for LineEdit {
+impl FileEdit for LineEdit {
     fn path(&self) -> &str {
         &self.parameters.path
     }
 
-    fn wanted(&self, original: &Original, _: &Given, _: &Desk<'_>) -> Result<Wanted, Fault> {
-        let Line { path, line, matching, absent, encoding } = &self.parameters;
+    fn desired_content(
+        &self,
+        original: &FileSnapshot,
+        _: &ResolvedEditInputs,
+        _: &FileOperationWorker<'_>,
+    ) -> Result<DesiredFile, Fault> {
+        let FileLineParams { path, line, matching, absent, encoding } = &self.parameters;
         if *absent && !original.exists() {
-            return Ok(Wanted { in_place: Some("there is no such file".to_owned()), ..Wanted::default() });
+            return Ok(DesiredFile {
+                unchanged_reason: Some("the file does not exist".to_owned()),
+                ..DesiredFile::default()
+            });
         }
         let bytes = original.required(path)?;
         let matching = matching.as_deref().unwrap_or_default();
         let texts = [matching, line.as_str()];
-        let (sought, written) = if *absent { (&texts[..], &texts[..0]) } else { texts.split_at(1) };
-        let saved = Saved::read(path, bytes, encoding.as_deref(), sought, written)?;
-        let (text, summary) = self.edited(saved.text())?;
-        Ok(wanted(saved.with(path, &text)?, summary))
+        let (searched, written) = if *absent { (&texts[..], &texts[..0]) } else { texts.split_at(1) };
+        let decoded = DecodedFile::read(path, bytes, encoding.as_deref(), searched, written)?;
+        let (text, summary) = self.apply(decoded.text())?;
+        Ok(desired_file(decoded.encode_file(path, &text)?, summary))
     }
 }
 
@@ -109,11 +120,11 @@ mod tests {
 
     fn edit(line: &str, matching: Option<&str>, absent: bool) -> LineEdit {
         let (path, matching) = ("f".to_owned(), matching.map(str::to_owned));
-        LineEdit::new(&Line { path, line: line.to_owned(), matching, absent, encoding: None }).unwrap()
+        LineEdit::new(&FileLineParams { path, line: line.to_owned(), matching, absent, encoding: None }).unwrap()
     }
 
     #[test]
-    fn a_line_that_is_added_or_replaced_ends_as_the_others_do() {
+    fn added_or_replaced_line_uses_existing_line_ending() {
         let first = Some("^first=");
         for (text, line, matching, after) in [
             ("first=1\rsecond=2\r", "first=2", first, "first=2\rsecond=2\r"),
@@ -124,13 +135,13 @@ mod tests {
             ("", "one", None, "one\n"),
         ] {
             let edit = edit(line, matching, false);
-            assert_eq!(edit.edited(text).unwrap().0, after, "{text:?}");
-            assert_eq!(edit.edited(after).unwrap().0, after, "again: {text:?}");
+            assert_eq!(edit.apply(text).unwrap().0, after, "{text:?}");
+            assert_eq!(edit.apply(after).unwrap().0, after, "again: {text:?}");
         }
     }
 
     #[test]
-    fn a_line_is_absent_when_neither_it_nor_what_the_expression_means_is_there() {
+    fn absent_option_removes_lines_matching_text_or_regex() {
         for (line, matching, after) in [
             ("one", Some("^nomatch"), "two\n\ntwo\n"),
             ("one", Some("^two"), "\n"),
@@ -139,7 +150,7 @@ mod tests {
             ("", None, "one\ntwo\ntwo\n"),
         ] {
             assert_eq!(
-                edit(line, matching, true).edited("one\ntwo\n\ntwo\n").unwrap().0,
+                edit(line, matching, true).apply("one\ntwo\n\ntwo\n").unwrap().0,
                 after,
                 "{line:?} {matching:?}"
             );
@@ -147,8 +158,8 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_set_in_its_section_though_it_stands_in_another_one() {
+    fn matching_line_is_replaced_despite_duplicate_in_other_section() {
         let text = "[a]\nport=1\n[b]\nport=2\n";
-        assert_eq!(edit("port=2", Some("^port=1$"), false).edited(text).unwrap().0, "[a]\nport=2\n[b]\nport=2\n");
+        assert_eq!(edit("port=2", Some("^port=1$"), false).apply(text).unwrap().0, "[a]\nport=2\n[b]\nport=2\n");
     }
 }

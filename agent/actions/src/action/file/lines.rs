@@ -1,7 +1,6 @@
-//! The lines of a text with their line ends. There are four kinds, and an edited file keeps its own.
+//! Splits text into lines with their line endings. Four kinds are supported, and an edited file keeps its own.
 
-/// "Next line", the line end of IBM's mainframes. It counts only if a file has no other line end; elsewhere
-/// it is an ordinary character.
+/// NEL, the line ending of IBM mainframes. It is a line ending only in files that have no other kind.
 const NEXT_LINE: char = '\u{85}';
 
 /// Splits the text after each line end.
@@ -24,13 +23,13 @@ pub fn lines(text: &str) -> Vec<&str> {
 }
 
 /// Splits a line into its content and its line end.
-pub fn content_and_end(line: &str) -> (&str, &str) {
+pub fn split_line_ending(line: &str) -> (&str, &str) {
     let end = ["\r\n", "\n", "\r", "\u{85}"].into_iter().find(|end| line.ends_with(*end)).unwrap_or_default();
     line.split_at(line.len() - end.len())
 }
 
-/// The line end that is most frequent in the text; a line feed for a text without any.
-pub fn own_end(text: &str) -> &'static str {
+/// The most frequent line ending in the text, or LF if there is none.
+pub fn dominant_line_ending(text: &str) -> &'static str {
     let both = text.matches("\r\n").count();
     let one = |end: char| text.matches(end).count();
     let counted = [("\n", one('\n') - both), ("\r\n", both), ("\r", one('\r') - both)];
@@ -47,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_cut_after_the_ends_that_the_text_has() {
+    fn line_splitting_handles_lf_crlf_cr_and_nel() {
         for (text, wanted, end) in [
             ("", vec![], "\n"),
             ("a", vec!["a"], "\n"),
@@ -58,10 +57,10 @@ mod tests {
             ("a\u{85}b\n", vec!["a\u{85}b\n"], "\n"),
             ("a\nb\r\n", vec!["a\n", "b\r\n"], "\n"),
         ] {
-            assert_eq!((lines(text), own_end(text)), (wanted, end), "{text:?}");
+            assert_eq!((lines(text), dominant_line_ending(text)), (wanted, end), "{text:?}");
         }
-        assert_eq!(content_and_end("a\r\n"), ("a", "\r\n"));
-        assert_eq!(content_and_end("ä\u{85}"), ("ä", "\u{85}"));
-        assert_eq!(content_and_end("a"), ("a", ""));
+        assert_eq!(split_line_ending("a\r\n"), ("a", "\r\n"));
+        assert_eq!(split_line_ending("ä\u{85}"), ("ä", "\u{85}"));
+        assert_eq!(split_line_ending("a"), ("a", ""));
     }
 }

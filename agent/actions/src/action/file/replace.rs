@@ -1,217 +1,230 @@
-//! `file.replace`: replaces one text by another. If the text is not in the file, either it was replaced before, or this
-//! is not the file that the runbook was written for. The new text in the file shows which. If that is not conclusive,
-//! the files that this group's runs have kept decide.
+//! `file.replace`: replaces one text with another. If the old text is absent, either it was already replaced or this is
+//! not the file that the runbook was written for. The presence of the new text shows which. If that is inconclusive,
+//! the originals saved by this group's runs decide.
 
 use std::borrow::Cow;
 
 use async_trait::async_trait;
-use baton_model::action::file::Replace;
+use baton_model::action::file::FileReplaceParams;
 use baton_model::outcome::Fault;
 
-use super::edits::{senseless, wanted};
-use super::encoding::{Saved, encoding_of};
-use super::lines::{content_and_end, lines, own_end};
-use super::{Desk, Edit, Given, Original, Wanted, kept};
+use super::edits::{desired_file, invalid_params_error};
+use super::encoding::{DecodedFile, lookup_encoding};
+use super::lines::{dominant_line_ending, lines, split_line_ending};
+use super::{DesiredFile, FileEdit, FileOperationWorker, FileSnapshot, ResolvedEditInputs, undo_store};
 
-pub fn check(replace: &Replace) -> Result<(), Fault> {
+pub fn validate(replace: &FileReplaceParams) -> Result<(), Fault> {
     if replace.find.is_empty() {
-        return Err(senseless(
-            format!("file.replace of {} looks for nothing.", replace.path),
-            "Give the text to find.",
+        return Err(invalid_params_error(
+            format!("file.replace for {}: \"find\" is empty.", replace.path),
+            "Specify the text to find.",
         ));
     }
     if let Some(name) = &replace.encoding {
-        encoding_of(&replace.path, name)?;
+        lookup_encoding(&replace.path, name)?;
     }
     Ok(())
 }
 
-/// A text with the line ends of a runbook. A runbook writes line feeds and means the file's own line ends.
-struct AsWritten<'a> {
+/// File text with line endings normalized to LF. An LF in a runbook stands for the file's own line ending.
+struct NormalizedText<'a> {
     text: Cow<'a, str>,
-    /// Where each line begins, in this text and in the file's own, and where the last one ends. Empty if both are the
-    /// same.
-    begins: Vec<(usize, usize)>,
-    /// The line end that replaces a line feed of the runbook.
+    /// For each line start and for the end of the text, the offset in the normalized text and the offset in the
+    /// original. Empty if the two texts are identical.
+    line_offsets: Vec<(usize, usize)>,
+    /// The file's own line ending, which is written wherever the runbook's text has an LF.
     end: &'static str,
 }
 
-impl<'a> AsWritten<'a> {
-    fn of(own: &'a str, Replace { find, with, .. }: &Replace) -> Self {
+impl<'a> NormalizedText<'a> {
+    fn of(original_text: &'a str, FileReplaceParams { find, with, .. }: &FileReplaceParams) -> Self {
         let has = |end: char| find.contains(end) || with.contains(end);
         if !has('\n') || has('\r') {
-            return Self { text: own.into(), begins: Vec::new(), end: "\n" };
+            return Self { text: original_text.into(), line_offsets: Vec::new(), end: "\n" };
         }
-        let mut text = String::with_capacity(own.len());
-        let (mut begins, mut at) = (vec![(0, 0)], 0);
-        for line in lines(own) {
-            let (content, end) = content_and_end(line);
+        let mut text = String::with_capacity(original_text.len());
+        let (mut line_offsets, mut at) = (vec![(0, 0)], 0);
+        for line in lines(original_text) {
+            let (content, end) = split_line_ending(line);
             text.push_str(content);
             if !end.is_empty() {
                 text.push('\n');
             }
             at += line.len();
-            begins.push((text.len(), at));
+            line_offsets.push((text.len(), at));
         }
-        Self { text: text.into(), begins, end: own_end(own) }
+        Self { text: text.into(), line_offsets, end: dominant_line_ending(original_text) }
     }
 
-    /// Converts a position to the file's own text.
-    fn own(&self, at: usize) -> usize {
-        let next = self.begins.partition_point(|(here, _)| *here <= at);
-        match next.checked_sub(1).map(|line| self.begins[line]) {
-            Some((here, own)) => own + at - here,
+    /// Converts an offset in the normalized text to an offset in the original.
+    fn original_offset(&self, at: usize) -> usize {
+        let next = self.line_offsets.partition_point(|(here, _)| *here <= at);
+        match next.checked_sub(1).map(|line| self.line_offsets[line]) {
+            Some((here, original_text)) => original_text + at - here,
             None => at,
         }
     }
 }
 
-/// Where the old and the new text are in a file.
+/// The occurrences of the old and the new text in a file.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Seen {
-    /// The positions of `find`, except where it is part of `with` and so has been replaced.
+struct TextMatches {
+    /// The offsets of the search text (`find`). Matches inside the replacement text (`with`) are left out, because they
+    /// are already replaced.
     found: Vec<usize>,
-    /// How often `with` is there.
-    standing: usize,
+    /// The number of occurrences of the replacement text (`with`).
+    replacement_count: usize,
 }
 
-impl Seen {
-    fn of(text: &str, Replace { find, with, .. }: &Replace) -> Self {
+impl TextMatches {
+    fn of(text: &str, FileReplaceParams { find, with, .. }: &FileReplaceParams) -> Self {
         if !with.contains(find.as_str()) {
             let found = text.match_indices(find.as_str()).map(|(at, _)| at).collect();
-            let standing = if with.is_empty() { 0 } else { text.matches(with.as_str()).count() };
-            return Self { found, standing };
+            let replacement_count = if with.is_empty() { 0 } else { text.matches(with.as_str()).count() };
+            return Self { found, replacement_count };
         }
-        let (mut seen, mut at) = (Self::default(), 0);
+        let (mut matches, mut at) = (Self::default(), 0);
         while at < text.len() {
             let rest = &text.as_bytes()[at..];
             if rest.starts_with(with.as_bytes()) {
-                seen.standing += 1;
+                matches.replacement_count += 1;
                 at += with.len();
             } else if rest.starts_with(find.as_bytes()) {
-                seen.found.push(at);
+                matches.found.push(at);
                 at += find.len();
             } else {
                 at += 1;
             }
         }
-        seen
+        matches
     }
 }
 
 /// The result of a replacement.
 #[derive(Debug, PartialEq, Eq)]
-enum Outcome {
+enum ReplaceOutcome {
     Replaced {
         bytes: Vec<u8>,
         times: usize,
     },
-    /// There is nothing to replace. The new text is there `standing` times.
-    Nothing {
-        standing: usize,
+    /// The search text was not found. The replacement text occurs `replacement_count` times.
+    NoMatch {
+        replacement_count: usize,
     },
 }
 
-fn replaced(replace: &Replace, bytes: &[u8]) -> Result<Outcome, Fault> {
-    let Replace { path, find, with, count, encoding } = replace;
-    let saved = Saved::read(path, bytes, encoding.as_deref(), &[find], &[with])?;
-    let own = saved.text();
-    let written = AsWritten::of(own, replace);
-    let Seen { found, standing } = Seen::of(&written.text, replace);
+fn apply_replacement(replace: &FileReplaceParams, bytes: &[u8]) -> Result<ReplaceOutcome, Fault> {
+    let FileReplaceParams { path, find, with, count, encoding } = replace;
+    let decoded = DecodedFile::read(path, bytes, encoding.as_deref(), &[find], &[with])?;
+    let original_text = decoded.text();
+    let normalized = NormalizedText::of(original_text, replace);
+    let TextMatches { found, replacement_count } = TextMatches::of(&normalized.text, replace);
     if found.is_empty() {
-        return Ok(Outcome::Nothing { standing });
+        return Ok(ReplaceOutcome::NoMatch { replacement_count });
     }
     if count.is_some_and(|count| count as usize != found.len()) {
-        return Err(another_file(replace, found.len(), standing));
+        return Err(match_count_error(replace, found.len(), replacement_count));
     }
-    let instead = with.replace('\n', written.end);
-    let (mut text, mut from) = (String::with_capacity(own.len()), 0);
+    let replacement = with.replace('\n', normalized.end);
+    let (mut text, mut from) = (String::with_capacity(original_text.len()), 0);
     for at in &found {
-        text.push_str(&own[from..written.own(*at)]);
-        text.push_str(&instead);
-        from = written.own(at + find.len());
+        text.push_str(&original_text[from..normalized.original_offset(*at)]);
+        text.push_str(&replacement);
+        from = normalized.original_offset(at + find.len());
     }
-    text.push_str(&own[from..]);
-    if !Seen::of(&AsWritten::of(&text, replace).text, replace).found.is_empty() {
-        let message = format!("file.replace of {path}: with {with:?} in its place, {find:?} would stand there again.");
-        return Err(senseless(message, "Give more of the text around it."));
+    text.push_str(&original_text[from..]);
+    if !TextMatches::of(&NormalizedText::of(&text, replace).text, replace).found.is_empty() {
+        let message = format!("file.replace for {path}: replacing {find:?} with {with:?} would create a new match.");
+        return Err(invalid_params_error(message, "Include more of the surrounding text in \"find\"."));
     }
-    Ok(Outcome::Replaced { bytes: saved.with(path, &text)?, times: found.len() })
+    Ok(ReplaceOutcome::Replaced { bytes: decoded.encode_file(path, &text)?, times: found.len() })
 }
 
-fn another_file(replace: &Replace, found: usize, standing: usize) -> Fault {
-    let wished = replace.count.map_or("at least once".to_owned(), |count| format!("{count} times"));
-    let instead = match standing {
+fn match_count_error(replace: &FileReplaceParams, found: usize, replacement_count: usize) -> Fault {
+    let expected = replace.count.map_or("at least once".to_owned(), |count| format!("{count} times"));
+    let replacement = match replacement_count {
         0 => String::new(),
-        times => format!(" What should stand there instead does so {times} times."),
+        times => format!(" The replacement text occurs {times} times."),
     };
-    let message = format!("the text to replace stands {found} times in {}, expected {wished}.{instead}", replace.path);
-    Fault::new("BTN-0525", message, "Look at the file: it is not the one that the runbook was written for.")
+    let message =
+        format!("the text to replace occurs {found} times in {}, expected {expected}.{replacement}", replace.path);
+    Fault::new("BTN-0525", message, "Inspect the file: its content is not what the runbook expects.")
 }
 
-/// What a file without the old text shows about an earlier replacement.
+/// Evidence of an earlier replacement, in a file that lacks the old text.
 #[derive(Debug, PartialEq, Eq)]
-enum Trace {
+enum ReplacementEvidence {
     Done,
-    /// The text was to be removed and leaves no trace, or the new text is also in other places.
+    /// It is unknown whether the replacement was made: either the replacement text is empty, or it occurs more often
+    /// than expected.
     Unclear,
     None,
 }
 
-fn trace(replace: &Replace, standing: usize) -> Trace {
-    let takes_out = replace.with.is_empty();
+fn replacement_evidence(replace: &FileReplaceParams, replacement_count: usize) -> ReplacementEvidence {
+    let is_removal = replace.with.is_empty();
     match replace.count.map(|count| count as usize) {
-        Some(0) => Trace::Done,
-        None if takes_out || standing > 0 => Trace::Done,
-        Some(count) if !takes_out && standing == count => Trace::Done,
-        Some(count) if takes_out || standing > count => Trace::Unclear,
-        _ => Trace::None,
+        Some(0) => ReplacementEvidence::Done,
+        None if is_removal || replacement_count > 0 => ReplacementEvidence::Done,
+        Some(count) if !is_removal && replacement_count == count => ReplacementEvidence::Done,
+        Some(count) if is_removal || replacement_count > count => ReplacementEvidence::Unclear,
+        _ => ReplacementEvidence::None,
     }
 }
 
-/// Whether a run of this group has made exactly this replacement here.
-fn was_made(replace: &Replace, desk: &Desk<'_>) -> Result<bool, Fault> {
-    let make = |before: &[u8]| match replaced(replace, before) {
-        Ok(Outcome::Replaced { bytes, .. }) => Some(bytes),
-        Ok(Outcome::Nothing { .. }) | Err(_) => None,
+/// Whether a run of this group has already made exactly this replacement in the file.
+fn was_already_applied(replace: &FileReplaceParams, worker: &FileOperationWorker<'_>) -> Result<bool, Fault> {
+    let make = |before: &[u8]| match apply_replacement(replace, before) {
+        Ok(ReplaceOutcome::Replaced { bytes, .. }) => Some(bytes),
+        Ok(ReplaceOutcome::NoMatch { .. }) | Err(_) => None,
     };
-    kept::was_made(&desk.originals, &desk.path(&replace.path)?, make)
+    undo_store::was_edit_applied(&worker.originals, &worker.allowed_path(&replace.path)?, make)
 }
 
 #[async_trait]
-impl Edit for Replace {
+impl FileEdit for FileReplaceParams {
     fn path(&self) -> &str {
         &self.path
     }
 
-    fn wanted(&self, original: &Original, _: &Given, desk: &Desk<'_>) -> Result<Wanted, Fault> {
+    fn desired_content(
+        &self,
+        original: &FileSnapshot,
+        _: &ResolvedEditInputs,
+        worker: &FileOperationWorker<'_>,
+    ) -> Result<DesiredFile, Fault> {
         let before = original.required(&self.path)?;
-        let standing = match replaced(self, before)? {
-            Outcome::Replaced { bytes, times } => return Ok(wanted(bytes, format!("replaced {times} times"))),
-            Outcome::Nothing { standing } => standing,
-        };
-        let as_it_is = || wanted(before.to_vec(), "it was replaced already");
-        let instead = match standing {
-            0 => String::new(),
-            times => format!(", and {times} times what should stand there instead"),
-        };
-        match trace(self, standing) {
-            Trace::Done => {
-                let in_place = format!("it holds nothing to replace{instead}");
-                Ok(Wanted { in_place: Some(in_place), ..as_it_is() })
+        let replacement_count = match apply_replacement(self, before)? {
+            ReplaceOutcome::Replaced { bytes, times } => {
+                return Ok(desired_file(bytes, format!("replaced {times} times")));
             }
-            Trace::Unclear if desk.originals.is_dry_run() => {
-                let doubt = format!(
-                    "{} holds nothing to replace{instead}. Whether an earlier run has replaced it, or it is another file than the \
-                     runbook was written for, is seen when the step runs",
+            ReplaceOutcome::NoMatch { replacement_count } => replacement_count,
+        };
+        let unchanged = || desired_file(before.to_vec(), "the text was already replaced");
+        let replacement = match replacement_count {
+            0 => String::new(),
+            times => format!(", and the replacement text occurs {times} times"),
+        };
+        match replacement_evidence(self, replacement_count) {
+            ReplacementEvidence::Done => {
+                let in_place = format!("it contains nothing to replace{replacement}");
+                Ok(DesiredFile { unchanged_reason: Some(in_place), ..unchanged() })
+            }
+            ReplacementEvidence::Unclear if worker.originals.is_dry_run() => {
+                let unknown_reason = format!(
+                    "{} contains nothing to replace{replacement}. A dry run cannot determine whether an earlier \
+                     run replaced the text or the file differs from what the runbook expects",
                     self.path
                 );
-                Ok(Wanted { doubt: Some(doubt), ..as_it_is() })
+                Ok(DesiredFile { unknown_reason: Some(unknown_reason), ..unchanged() })
             }
-            Trace::Unclear if was_made(self, desk)? => {
-                Ok(Wanted { in_place: Some("a run of this group has replaced it".to_owned()), ..as_it_is() })
+            ReplacementEvidence::Unclear if was_already_applied(self, worker)? => Ok(DesiredFile {
+                unchanged_reason: Some("a run of this group already replaced the text".to_owned()),
+                ..unchanged()
+            }),
+            ReplacementEvidence::Unclear | ReplacementEvidence::None => {
+                Err(match_count_error(self, 0, replacement_count))
             }
-            Trace::Unclear | Trace::None => Err(another_file(self, 0, standing)),
         }
     }
 }
@@ -220,12 +233,12 @@ impl Edit for Replace {
 mod tests {
     use super::*;
 
-    fn replace(find: &str, with: &str, count: Option<u32>) -> Replace {
-        Replace { path: "f".into(), find: find.into(), with: with.into(), count, encoding: None }
+    fn replace(find: &str, with: &str, count: Option<u32>) -> FileReplaceParams {
+        FileReplaceParams { path: "f".into(), find: find.into(), with: with.into(), count, encoding: None }
     }
 
     #[test]
-    fn text_is_replaced_whatever_the_two_have_in_common_and_not_a_second_time() {
+    fn replace_is_idempotent_when_old_and_new_text_overlap() {
         for (before, find, with, after) in [
             ("level=debug_all\n", "level=debug_all", "level=debug", "level=debug\n"),
             ("url=http://db:8080/x\n", "http://db:8080/", "http://db/", "url=http://db/x\n"),
@@ -241,51 +254,60 @@ mod tests {
             ("a\r\nb\r\n", "\r\n", "\n", "a\nb\n"),
         ] {
             let replace = replace(find, with, None);
-            let Outcome::Replaced { bytes, .. } = replaced(&replace, before.as_bytes()).unwrap() else {
+            let ReplaceOutcome::Replaced { bytes, .. } = apply_replacement(&replace, before.as_bytes()).unwrap() else {
                 panic!("{find:?} was not replaced in {before:?}")
             };
             assert_eq!(String::from_utf8(bytes).unwrap(), after, "{find:?} by {with:?}");
-            let Outcome::Nothing { standing } = replaced(&replace, after.as_bytes()).unwrap() else {
+            let ReplaceOutcome::NoMatch { replacement_count } = apply_replacement(&replace, after.as_bytes()).unwrap()
+            else {
                 panic!("{find:?} was replaced twice in {before:?}")
             };
-            assert_eq!(trace(&replace, standing), Trace::Done, "{find:?} by {with:?}");
+            assert_eq!(
+                replacement_evidence(&replace, replacement_count),
+                ReplacementEvidence::Done,
+                "{find:?} by {with:?}"
+            );
         }
     }
 
     #[test]
-    fn in_a_file_of_several_encodings_text_that_stands_as_utf_8_is_replaced_once() {
+    fn utf8_text_in_mixed_encoding_file_is_replaced_once() {
         let replace = replace("Köln", "Bonn", None);
-        let done = replaced(&replace, b"# Gr\xf6\xdfe\ncity=K\xc3\xb6ln\n").unwrap();
+        let done = apply_replacement(&replace, b"# Gr\xf6\xdfe\ncity=K\xc3\xb6ln\n").unwrap();
         let after = b"# Gr\xf6\xdfe\ncity=Bonn\n";
-        assert_eq!(done, Outcome::Replaced { bytes: after.to_vec(), times: 1 });
-        assert_eq!(replaced(&replace, after).unwrap(), Outcome::Nothing { standing: 1 });
-        assert_eq!(replaced(&replace, b"city=K\xf6ln\n").unwrap_err().code, "BTN-0529");
+        assert_eq!(done, ReplaceOutcome::Replaced { bytes: after.to_vec(), times: 1 });
+        assert_eq!(apply_replacement(&replace, after).unwrap(), ReplaceOutcome::NoMatch { replacement_count: 1 });
+        assert_eq!(apply_replacement(&replace, b"city=K\xf6ln\n").unwrap_err().code, "BTN-0529");
     }
 
     #[test]
-    fn lines_that_were_put_in_with_other_ends_are_not_put_in_again() {
-        let done = replaced(&replace("a", "a\nb", None), b"a\nb\r\nc\r\nd\r\n").unwrap();
-        assert_eq!(done, Outcome::Nothing { standing: 1 });
+    fn replacement_with_different_line_endings_is_not_repeated() {
+        let done = apply_replacement(&replace("a", "a\nb", None), b"a\nb\r\nc\r\nd\r\n").unwrap();
+        assert_eq!(done, ReplaceOutcome::NoMatch { replacement_count: 1 });
     }
 
     #[test]
-    fn a_text_that_would_stand_there_again_is_refused_before_anything_changes() {
-        assert_eq!(replaced(&replace("//", "/", None), b"a///b").unwrap_err().code, "BTN-0524");
+    fn replacement_that_creates_new_match_is_rejected() {
+        assert_eq!(apply_replacement(&replace("//", "/", None), b"a///b").unwrap_err().code, "BTN-0524");
     }
 
     #[test]
-    fn only_what_certainly_stands_in_the_place_of_a_text_shows_that_it_was_replaced() {
-        for (with, count, standing, wanted) in [
-            ("mode", None, 1, Trace::Done),
-            ("mode", None, 0, Trace::None),
-            ("mode", Some(2), 2, Trace::Done),
-            ("mode", Some(2), 3, Trace::Unclear),
-            ("mode", Some(2), 1, Trace::None),
-            ("mode", Some(0), 0, Trace::Done),
-            ("", None, 0, Trace::Done),
-            ("", Some(2), 0, Trace::Unclear),
+    fn replacement_is_considered_done_when_new_text_count_matches() {
+        for (with, count, replacement_count, wanted) in [
+            ("mode", None, 1, ReplacementEvidence::Done),
+            ("mode", None, 0, ReplacementEvidence::None),
+            ("mode", Some(2), 2, ReplacementEvidence::Done),
+            ("mode", Some(2), 3, ReplacementEvidence::Unclear),
+            ("mode", Some(2), 1, ReplacementEvidence::None),
+            ("mode", Some(0), 0, ReplacementEvidence::Done),
+            ("", None, 0, ReplacementEvidence::Done),
+            ("", Some(2), 0, ReplacementEvidence::Unclear),
         ] {
-            assert_eq!(trace(&replace("port=5432", with, count), standing), wanted, "{with:?} {count:?} {standing}");
+            assert_eq!(
+                replacement_evidence(&replace("port=5432", with, count), replacement_count),
+                wanted,
+                "{with:?} {count:?} {replacement_count}"
+            );
         }
     }
 }

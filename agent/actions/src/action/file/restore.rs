@@ -1,52 +1,55 @@
-//! `file.backup` keeps a copy of a file; `file.restore` puts back what a step of the run had replaced. If somebody else
-//! has changed the file in the meantime, that version is kept too.
+//! `file.backup` saves a copy of a file; `file.restore` restores a file that a step of the run replaced. If the file
+//! was modified externally in the meantime, that version is saved too.
 
 use std::path::Path;
 
 use async_trait::async_trait;
-use baton_model::action::file::{Backup as BackupParameters, Restore as RestoreParameters};
-use baton_model::outcome::{Fault, Observation};
+use baton_model::action::file::{FileBackupParams as BackupParameters, FileRestoreParams as RestoreParameters};
+use baton_model::outcome::{DryRunObservation, Fault};
 use serde_json::json;
 
-use super::LOOKS_MAX;
-use super::desk::{self, Desk, work};
-use super::diff::{self, Hidden};
-use super::encoding::shown;
-use super::kept::{self, Kept};
-use super::original::{Original, sha256};
-use super::place::{self, Manner, Place, Put};
-use crate::action::{Context, Effect, Failure, Perform};
+use super::EDIT_ATTEMPTS_MAX;
+use super::diff::{self, DiffRedactions};
+use super::encoding::to_display_utf8;
+use super::original::{FileSnapshot, sha256};
+use super::replace_file::{self, DirEntryHandle, FileAttributes, FileWriteResult};
+use super::undo_store::{self, SavedOriginal};
+use super::worker::{self, FileOperationWorker, run_file_operation};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
-pub struct Backup(pub BackupParameters);
+pub struct FileBackupAction(pub BackupParameters);
 
 #[async_trait]
-impl Perform for Backup {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let asked = self.0.path.clone();
-        work(context, move |desk| {
-            let path = desk.path(&asked)?;
-            let original = desk.read(&path)?;
-            let bytes = original.required(&asked)?;
-            if !desk.originals.is_dry_run()
-                && kept::find(&desk.originals, &path)?.is_some_and(|(kept, _)| kept.original_sha256 == sha256(bytes))
+impl HostAction for FileBackupAction {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let requested_path = self.0.path.clone();
+        run_file_operation(context, move |worker| {
+            let path = worker.allowed_path(&requested_path)?;
+            let original = worker.read(&path)?;
+            let bytes = original.required(&requested_path)?;
+            if !worker.originals.is_dry_run()
+                && undo_store::find_original(&worker.originals, &path)?
+                    .is_some_and(|(saved, _)| saved.original_sha256 == sha256(bytes))
             {
-                return Ok(Observation::InPlace { note: format!("a copy of {} is kept", path.display()) });
+                return Ok(DryRunObservation::InPlace {
+                    note: format!("a backup of {} already exists", path.display()),
+                });
             }
-            Ok(Observation::Differs { change: format!("keep a copy of {} ({} bytes)", path.display(), bytes.len()) })
+            Ok(DryRunObservation::Differs { change: format!("back up {} ({} bytes)", path.display(), bytes.len()) })
         })
         .await
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let asked = self.0.path.clone();
-        let effect = work(context, move |desk| {
-            let path = desk.path(&asked)?;
-            let original = desk.read(&path)?;
-            let bytes = original.required(&asked)?;
-            let kept_at = kept::keep(&desk.originals, &path, &original, bytes)?;
-            Ok(Effect {
-                summary: format!("kept a copy of {} as {}", path.display(), kept_at.display()),
-                data: json!({ "path": path, "copy": kept_at, "bytes": bytes.len() }),
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let requested_path = self.0.path.clone();
+        let effect = run_file_operation(context, move |worker| {
+            let path = worker.allowed_path(&requested_path)?;
+            let original = worker.read(&path)?;
+            let bytes = original.required(&requested_path)?;
+            let saved_path = undo_store::save_original(&worker.originals, &path, &original, bytes)?;
+            Ok(ActionEffect {
+                summary: format!("backed up {} to {}", path.display(), saved_path.display()),
+                data: json!({ "path": path, "copy": saved_path, "bytes": bytes.len() }),
                 changed: Some(true),
             })
         });
@@ -58,25 +61,25 @@ impl Perform for Backup {
     }
 }
 
-pub struct Restore(pub RestoreParameters);
+pub struct FileRestoreAction(pub RestoreParameters);
 
-fn is_back(current: &Original, kept: &Kept, bytes: &[u8]) -> bool {
+fn is_restored(current: &FileSnapshot, saved: &SavedOriginal, bytes: &[u8]) -> bool {
     match &current.bytes {
-        None => !kept.existed,
-        Some(now) => kept.existed && now == bytes && current.mode == kept.mode,
+        None => !saved.existed,
+        Some(now) => saved.existed && now == bytes && current.mode == saved.mode,
     }
 }
 
 #[async_trait]
-impl Perform for Restore {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let asked = self.0.path.clone();
-        work(context, move |desk| look(&desk.path(&asked)?, desk)).await
+impl HostAction for FileRestoreAction {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let requested_path = self.0.path.clone();
+        run_file_operation(context, move |worker| observe_restore(&worker.allowed_path(&requested_path)?, worker)).await
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let asked = self.0.path.clone();
-        Ok(work(context, move |desk| restore(&desk.path(&asked)?, desk)).await?)
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let requested_path = self.0.path.clone();
+        Ok(run_file_operation(context, move |worker| restore(&worker.allowed_path(&requested_path)?, worker)).await?)
     }
 
     fn repeatable(&self) -> bool {
@@ -84,83 +87,89 @@ impl Perform for Restore {
     }
 }
 
-fn look(path: &Path, desk: &Desk<'_>) -> Result<Observation, Fault> {
-    if desk.originals.is_dry_run() {
-        let why = format!("what {} should be again is known once the run has changed it", path.display());
-        return Ok(Observation::CannotTell { why });
+fn observe_restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<DryRunObservation, Fault> {
+    if worker.originals.is_dry_run() {
+        let reason =
+            format!("the content to restore to {} is known only after the run has changed the file", path.display());
+        return Ok(DryRunObservation::CannotTell { why: reason });
     }
-    let Some((kept, bytes)) = kept::find(&desk.originals, path)? else {
-        return Ok(Observation::InPlace { note: format!("this run has not changed {}", path.display()) });
+    let Some((saved, bytes)) = undo_store::find_original(&worker.originals, path)? else {
+        return Ok(DryRunObservation::InPlace { note: format!("this run has not changed {}", path.display()) });
     };
-    let current = desk.read(path)?;
-    if is_back(&current, &kept, &bytes) {
-        return Ok(Observation::InPlace { note: format!("{} is as it was before", path.display()) });
+    let current = worker.read(path)?;
+    if is_restored(&current, &saved, &bytes) {
+        return Ok(DryRunObservation::InPlace { note: format!("{} already has its original content", path.display()) });
     }
     let now = current.bytes.unwrap_or_default();
-    // The present content may contain a secret of the step that is undone, and this task does not know that secret.
-    let hidden = Hidden { everything: sha256(&now) != kept.original_sha256, ..Hidden::default() };
-    let change = match kept.existed {
-        true => diff::unified(path, &shown(&now), &shown(&bytes), &hidden, &desk.redactor)
-            .replace("it holds a secret", "it may hold a secret"),
-        false => format!("remove {}, which was not there before", path.display()),
+    // Hide the whole diff if the file differs from the saved original. It may contain a secret written by the step
+    // being undone, and this task cannot redact that secret.
+    let hidden = DiffRedactions { whole_file: sha256(&now) != saved.original_sha256, ..DiffRedactions::default() };
+    let change = match saved.existed {
+        true => diff::unified_diff(path, &to_display_utf8(&now), &to_display_utf8(&bytes), &hidden, &worker.redactor),
+        false => format!("remove {}, which did not exist before", path.display()),
     };
-    Ok(Observation::Differs { change })
+    Ok(DryRunObservation::Differs { change })
 }
 
-fn restore(path: &Path, desk: &Desk<'_>) -> Result<Effect, Fault> {
-    let nothing = |summary: String| Effect { summary, changed: Some(false), ..Effect::default() };
-    let Some((kept, bytes)) = kept::find(&desk.originals, path)? else {
-        return Ok(nothing(format!("this run had not changed {}", path.display())));
+fn restore(path: &Path, worker: &FileOperationWorker<'_>) -> Result<ActionEffect, Fault> {
+    let unchanged = |summary: String| ActionEffect { summary, changed: Some(false), ..ActionEffect::default() };
+    let Some((saved, bytes)) = undo_store::find_original(&worker.originals, path)? else {
+        return Ok(unchanged(format!("this run did not change {}", path.display())));
     };
-    let mut before: Option<Original> = None;
-    for _ in 0..LOOKS_MAX {
-        let current = desk.read(path)?;
-        if is_back(&current, &kept, &bytes) {
-            return Ok(nothing(format!("{} was as before", path.display())));
+    let mut before: Option<FileSnapshot> = None;
+    for _ in 0..EDIT_ATTEMPTS_MAX {
+        let current = worker.read(path)?;
+        if is_restored(&current, &saved, &bytes) {
+            return Ok(unchanged(format!("{} already had its original content", path.display())));
         }
-        let mut summary = format!("put {} back as it was", path.display());
+        let mut summary = format!("restored {}", path.display());
         if let Some(now) = &current.bytes
-            && !kept::is_known(&desk.originals, path, &sha256(now))?
+            && !undo_store::is_known_content(&worker.originals, path, &sha256(now))?
         {
-            let at = kept::keep_overwritten(&desk.originals, path, now)?;
-            summary.push_str(&format!("; somebody had changed it since, and that is kept as {}", at.display()));
+            let at = undo_store::save_overwritten(&worker.originals, path, now)?;
+            summary.push_str(&format!(
+                "; it had been modified externally, and that version was saved as {}",
+                at.display()
+            ));
         }
-        let is_steady = before.as_ref().is_some_and(|before| before.is_same(&current));
-        match put_back(path, &kept, &bytes, &current, is_steady, desk)? {
-            Put::Done { doubt } => {
-                summary.extend(doubt.map(|why| format!("; it may not outlive a power cut: {why}")));
-                return Ok(Effect { summary, changed: Some(true), ..Effect::default() });
+        let is_unchanged = before.as_ref().is_some_and(|before| before.is_same(&current));
+        match write_original(path, &saved, &bytes, &current, is_unchanged, worker)? {
+            FileWriteResult::Done { sync_error: doubt } => {
+                summary.extend(doubt.map(|reason| format!("; the change may not survive a power failure: {reason}")));
+                return Ok(ActionEffect { summary, changed: Some(true), ..ActionEffect::default() });
             }
-            Put::Overtaken => before = Some(current),
+            FileWriteResult::ConcurrentlyModified => before = Some(current),
         }
     }
-    Err(desk::restless(path))
+    Err(worker::concurrent_write_error(path))
 }
 
-/// `is_steady` means that the file need not be checked again before the write.
-fn put_back(
+/// Restores the saved original of a file. If `is_unchanged` is true, the file is not checked for concurrent changes
+/// again before the write.
+fn write_original(
     path: &Path,
-    kept: &Kept,
+    saved: &SavedOriginal,
     bytes: &[u8],
-    current: &Original,
-    is_steady: bool,
-    desk: &Desk<'_>,
-) -> Result<Put, Fault> {
-    if kept.existed && current.bytes.as_deref() != Some(bytes) {
+    current: &FileSnapshot,
+    is_unchanged: bool,
+    worker: &FileOperationWorker<'_>,
+) -> Result<FileWriteResult, Fault> {
+    if saved.existed && current.bytes.as_deref() != Some(bytes) {
         let attributes = current.exists().then_some(current.attributes.as_slice());
-        let manner = Manner { mode: kept.mode, owner: place::again(kept.uid, kept.gid), attributes };
-        return desk.put(path, bytes, &manner, (!is_steady).then_some(current));
+        let manner =
+            FileAttributes { mode: saved.mode, owner: replace_file::restored_owner(saved.uid, saved.gid), attributes };
+        return worker.write(path, bytes, &manner, (!is_unchanged).then_some(current));
     }
-    desk.may_write(path)?;
-    let change = |place: Place| {
-        if !is_steady && !current.still_stands(&place)? {
-            return Ok(Put::Overtaken);
+    worker.check_task_active(path)?;
+    let change = |place: DirEntryHandle| {
+        if !is_unchanged && !current.is_unmodified(&place)? {
+            return Ok(FileWriteResult::ConcurrentlyModified);
         }
-        match kept.existed {
-            true => place.set_mode(kept.mode)?,
+        match saved.existed {
+            true => place.set_mode(saved.mode)?,
             false => place.remove()?,
         }
-        Ok(Put::Done { doubt: None })
+        Ok(FileWriteResult::Done { sync_error: None })
     };
-    Place::of(path).and_then(change).map_err(|error| desk::refused(path, &error.to_string()))
+    DirEntryHandle::of(path).and_then(change).map_err(|error| worker::write_refused_error(path, &error.to_string()))
 }

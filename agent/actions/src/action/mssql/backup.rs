@@ -1,88 +1,93 @@
 //! `mssql.backup`: writes a backup file that the server can read back.
 //!
-//! The run and the step are written into the BackupName. A repeated attempt recognises its own backup by that, and
-//! never mistakes another for it. Other files at the path are never overwritten or appended to.
+//! The run and step are written into the BackupName, so a retry recognizes its own backup and never mistakes another
+//! for it. Other files at the path are never overwritten or appended to.
 
 use std::path::PathBuf;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::{Backup, BackupKind},
-    outcome::{Fault, Observation},
+    action::mssql::{MssqlBackupKind, MssqlBackupParams},
+    outcome::{DryRunObservation, Fault},
 };
-use baton_platform::atomic_file::settle;
+use baton_platform::atomic_file::fsync_path;
 use serde_json::{Value, json};
 
 use super::{
-    chain::{Header, Seen, SetKind},
-    database_copy::{existing, settled},
-    instance::{Instance, Part},
-    sessions::{Ended, make_way},
+    chain::{BackupFileContents, BackupSetHeader, BackupSetKind},
+    database_copy::{require_database, wait_until_recovered},
+    instance::{SqlServerInstanceSession, StatementSeriesPosition},
+    sessions::{KilledSessions, kill_for_exclusive_access},
 };
 use crate::{
-    action::{Context, Effect, Failure, Perform, sql::sqlserver::fault},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::sqlserver::fault},
     host::sqlserver::text::{literal, name},
 };
 
-/// The server's limit, `nvarchar(128)`.
+/// Maximum length of a backup name. SQL Server stores the name as `nvarchar(128)`.
 const NAME_MAX: usize = 128;
 
 /// Creates the action from its parameters.
-pub fn bind(backup: &Backup) -> Result<Box<dyn Perform>, Fault> {
-    Ok(Box::new(BackingUp(backup.clone())))
+pub fn bind(backup: &MssqlBackupParams) -> Result<Box<dyn HostAction>, Fault> {
+    Ok(Box::new(SqlServerBackupAction(backup.clone())))
 }
 
-struct BackingUp(Backup);
+struct SqlServerBackupAction(MssqlBackupParams);
 
-impl std::ops::Deref for BackingUp {
-    type Target = Backup;
-    fn deref(&self) -> &Backup {
+impl std::ops::Deref for SqlServerBackupAction {
+    type Target = MssqlBackupParams;
+    fn deref(&self) -> &MssqlBackupParams {
         &self.0
     }
 }
 
-/// What the file at the path contains.
-enum There {
-    Nothing,
-    /// A backup that this task has made.
-    Own(Box<Header>),
-    /// A backup that somebody else has made, or one that does not match the parameters.
+/// The contents of the file at the backup path.
+enum ExistingBackupFile {
+    Absent,
+    /// A backup written by this step.
+    Own(Box<BackupSetHeader>),
+    /// A backup from another source, or one that does not match the parameters.
     Other(String),
     Unreadable(String),
 }
 
-fn kind_words(kind: BackupKind) -> &'static str {
+fn describe_kind(kind: MssqlBackupKind) -> &'static str {
     match kind {
-        BackupKind::Full => "full backup",
-        BackupKind::Log => "log backup",
-        BackupKind::Tail => "tail of the log",
+        MssqlBackupKind::Full => "full backup",
+        MssqlBackupKind::Log => "log backup",
+        MssqlBackupKind::Tail => "tail-log backup",
     }
 }
 
-async fn there(backup: &Backup, instance: &mut Instance<'_>) -> Result<There, Fault> {
-    let seen = instance.headers(&backup.path, &backup.path).await?;
-    let sets = match seen {
-        None => return Ok(There::Nothing),
-        Some(Seen::Unreadable { why, .. }) => return Ok(There::Unreadable(why)),
-        Some(Seen::Sets(sets)) => sets,
+async fn inspect_backup_file(
+    backup: &MssqlBackupParams,
+    instance: &mut SqlServerInstanceSession<'_>,
+) -> Result<ExistingBackupFile, Fault> {
+    let contents = instance.headers(&backup.path, &backup.path).await?;
+    let sets = match contents {
+        None => return Ok(ExistingBackupFile::Absent),
+        Some(BackupFileContents::Unreadable { reason, .. }) => return Ok(ExistingBackupFile::Unreadable(reason)),
+        Some(BackupFileContents::Sets(sets)) => sets,
     };
-    let Some(last) = sets.last() else { return Ok(There::Unreadable("there is no backup in it".to_owned())) };
-    let wished = match backup.kind {
-        BackupKind::Full => last.kind == SetKind::Full,
-        BackupKind::Log => last.kind == SetKind::Log,
-        BackupKind::Tail => last.kind == SetKind::Log && last.tail,
+    let Some(last) = sets.last() else {
+        return Ok(ExistingBackupFile::Unreadable("it contains no backup set".to_owned()));
     };
-    let mark = mark(instance.context());
-    let own = mark.is_some_and(|mark| mark == last.name);
-    if own && wished && !last.damaged && last.database.eq_ignore_ascii_case(&backup.database) {
-        return Ok(There::Own(Box::new(last.clone())));
+    let kind_matches = match backup.kind {
+        MssqlBackupKind::Full => last.kind == BackupSetKind::Full,
+        MssqlBackupKind::Log => last.kind == BackupSetKind::Log,
+        MssqlBackupKind::Tail => last.kind == BackupSetKind::Log && last.tail,
+    };
+    let tag = backup_name(instance.context());
+    let own = tag.is_some_and(|tag| tag == last.name);
+    if own && kind_matches && !last.damaged && last.database.eq_ignore_ascii_case(&backup.database) {
+        return Ok(ExistingBackupFile::Own(Box::new(last.clone())));
     }
     let named = if last.name.is_empty() { "without a name".to_owned() } else { format!("named {:?}", last.name) };
-    Ok(There::Other(format!("a backup of {} {named}, of {}", last.database, last.finished)))
+    Ok(ExistingBackupFile::Other(format!("a backup of {} {named}, finished at {}", last.database, last.finished)))
 }
 
-/// The mark in the BackupName: run and step; `None` in a dry run.
-fn mark(context: &Context) -> Option<String> {
+/// Returns the name for this step's backup set, built from the run id and the step. Returns `None` in a dry run.
+fn backup_name(context: &ActionContext) -> Option<String> {
     let task = context.task()?;
     let mut text = format!("baton {} {}", task.run, task.step);
     if text.len() > NAME_MAX {
@@ -91,219 +96,251 @@ fn mark(context: &Context) -> Option<String> {
     Some(text)
 }
 
-/// The path of a note that this run has begun or verified the backup. The note counts only together with the backup
-/// file.
-fn note(context: &Context, path: &str, what: &str) -> Option<PathBuf> {
+/// The path of a marker file recording that this run has started or verified the backup. A marker is valid only
+/// together with the backup file.
+fn marker_path(context: &ActionContext, path: &str, what: &str) -> Option<PathBuf> {
     let digest = baton_model::digest::Digest::of(&path).0;
     Some(context.run_directory()?.join("backups").join(format!("{}.{what}", &digest[..16])))
 }
 
-fn write_note(context: &Context, path: &str, what: &str, text: &str) -> Result<(), Fault> {
-    let Some(note) = note(context, path, what) else { return Ok(()) };
+fn write_marker(context: &ActionContext, path: &str, what: &str, text: &str) -> Result<(), Fault> {
+    let Some(note) = marker_path(context, path, what) else { return Ok(()) };
     let parent = note.parent().expect("it is in a directory").to_owned();
     let written = std::fs::create_dir_all(&parent).and_then(|()| {
         std::fs::write(&note, text)?;
-        settle(&note)?;
-        settle(&parent)
+        fsync_path(&note)?;
+        fsync_path(&parent)
     });
     written.map_err(|error| {
-        Fault::new("BTN-0664", format!("cannot write {}: {error}", note.display()), "Make room on the disk.")
+        Fault::new("BTN-0664", format!("cannot write {}: {error}", note.display()), "Free up disk space.")
     })
 }
 
-fn has_note(context: &Context, path: &str, what: &str, text: &str) -> bool {
-    note(context, path, what).and_then(|note| std::fs::read_to_string(note).ok()).is_some_and(|found| found == text)
+fn has_marker(context: &ActionContext, path: &str, what: &str, text: &str) -> bool {
+    marker_path(context, path, what)
+        .and_then(|note| std::fs::read_to_string(note).ok())
+        .is_some_and(|found| found == text)
 }
 
-/// Identifies the backup that a note is about.
-fn identity(header: &Header) -> String {
+/// Identifies the backup set that a marker refers to.
+fn backup_set_id(header: &BackupSetHeader) -> String {
     format!("{} {} {} {}", header.set.as_deref().unwrap_or("-"), header.first, header.last, header.finished)
 }
 
-fn data(backup: &Backup, header: &Header) -> Value {
+fn result_data(backup: &MssqlBackupParams, header: &BackupSetHeader) -> Value {
     json!({
         "path": backup.path, "database": backup.database, "first_lsn": header.first, "last_lsn": header.last,
         "finished": header.finished, "set": header.set, "position": header.position,
     })
 }
 
-impl BackingUp {
-    fn statement(&self, mark: Option<&str>, anew: bool) -> String {
-        let what = if self.kind == BackupKind::Full { "DATABASE" } else { "LOG" };
+impl SqlServerBackupAction {
+    fn statement(&self, tag: Option<&str>, overwrite: bool) -> String {
+        let what = if self.kind == MssqlBackupKind::Full { "DATABASE" } else { "LOG" };
         let mut options = vec!["CHECKSUM".to_owned()];
-        if let Some(mark) = mark {
-            options.push(format!("NAME = {}", literal(mark)));
+        if let Some(tag) = tag {
+            options.push(format!("NAME = {}", literal(tag)));
         }
         if self.copy_only {
             options.push("COPY_ONLY".to_owned());
         }
-        if self.kind == BackupKind::Tail {
+        if self.kind == MssqlBackupKind::Tail {
             options.push("NORECOVERY".to_owned());
         }
-        if anew {
+        if overwrite {
             options.push("FORMAT".to_owned());
         }
         format!("BACKUP {what} {} TO DISK = {} WITH {}", name(&self.database), literal(&self.path), options.join(", "))
     }
 
-    /// `before` is an older backup of this task that does not suffice. Success needs a different one in the file.
+    /// Runs the BACKUP statement and returns the header of the new backup set. `before` is an earlier backup by this
+    /// step that is no longer sufficient. If it is given, the file must end up with a different backup set.
     async fn write(
         &self,
-        instance: &mut Instance<'_>,
-        anew: bool,
-        before: Option<&Header>,
-        ended: &mut Ended,
-    ) -> Result<Box<Header>, Failure> {
-        let sql = self.statement(mark(instance.context()).as_deref(), anew);
-        let what = format!("{}: {}", self.database, kind_words(self.kind));
+        instance: &mut SqlServerInstanceSession<'_>,
+        overwrite: bool,
+        before: Option<&BackupSetHeader>,
+        killed: &mut KilledSessions,
+    ) -> Result<Box<BackupSetHeader>, ActionFailure> {
+        let sql = self.statement(backup_name(instance.context()).as_deref(), overwrite);
+        let what = format!("{}: {}", self.database, describe_kind(self.kind));
         let mut refused = 0;
         instance.context().progress(&what, Some(0));
         loop {
-            let said = instance.long(&sql, &what, Part::default()).await;
-            match (there(self, instance).await, said) {
-                (Ok(There::Own(header)), _) if before.is_none_or(|before| identity(before) != identity(&header)) => {
+            let result = instance.execute_with_progress(&sql, &what, StatementSeriesPosition::default()).await;
+            match (inspect_backup_file(self, instance).await, result) {
+                (Ok(ExistingBackupFile::Own(header)), _)
+                    if before.is_none_or(|before| backup_set_id(before) != backup_set_id(&header)) =>
+                {
                     return Ok(header);
                 }
-                (_, Err(error)) if error.number() == Some(3101) && self.kind == BackupKind::Tail => {
+                (_, Err(error)) if error.number() == Some(3101) && self.kind == MssqlBackupKind::Tail => {
                     // The tail backup needs exclusive access to the database.
-                    make_way(instance, &self.database, refused, ended).await?;
+                    kill_for_exclusive_access(instance, &self.database, refused, killed).await?;
                     refused += 1;
                 }
-                (Ok(_), Err(error)) if !error.is_uncertain() => return Err(Failure::Failed(fault(&error))),
-                (_, Err(error)) => return Err(Failure::Unclear(fault(&error))),
-                (Err(unreadable), Ok(())) => return Err(Failure::Unclear(unreadable)),
+                (Ok(_), Err(error)) if !error.is_uncertain() => return Err(ActionFailure::Failed(fault(&error))),
+                (_, Err(error)) => return Err(ActionFailure::UnknownOutcome(fault(&error))),
+                (Err(unreadable), Ok(())) => return Err(ActionFailure::UnknownOutcome(unreadable)),
                 (Ok(found), Ok(())) => {
                     let found = match found {
-                        There::Nothing => "the server cannot open the file".to_owned(),
-                        There::Other(what) => format!("the last backup in the file is {what}"),
-                        There::Unreadable(why) => why,
-                        There::Own(_) => "the last backup in the file is the one that was there before".to_owned(),
+                        ExistingBackupFile::Absent => "the server cannot open the file".to_owned(),
+                        ExistingBackupFile::Other(what) => format!("the last backup in the file is {what}"),
+                        ExistingBackupFile::Unreadable(reason) => reason,
+                        ExistingBackupFile::Own(_) => {
+                            "the last backup in the file is still the previous one".to_owned()
+                        }
                     };
-                    let message = format!("{}: BACKUP ended without an error, and {found}", instance.label());
-                    return Err(Fault::new("BTN-0681", message, "Look at the file with RESTORE HEADERONLY.").into());
+                    let message = format!("{}: BACKUP reported success, but {found}", instance.label());
+                    return Err(Fault::new("BTN-0681", message, "Inspect the file with RESTORE HEADERONLY.").into());
                 }
             }
         }
     }
 
-    async fn prove(&self, instance: &mut Instance<'_>, header: &Header) -> Result<(), Failure> {
+    async fn verify_backup(
+        &self,
+        instance: &mut SqlServerInstanceSession<'_>,
+        header: &BackupSetHeader,
+    ) -> Result<(), ActionFailure> {
         let context = instance.context();
         let sql =
             format!("RESTORE VERIFYONLY FROM DISK = {} WITH FILE = {}, CHECKSUM", literal(&self.path), header.position);
         let what = format!("{}: verify {}", self.database, self.path);
-        instance.long(&sql, &what, Part::default()).await.map_err(|error| {
+        instance.execute_with_progress(&sql, &what, StatementSeriesPosition::default()).await.map_err(|error| {
             if error.is_uncertain() {
-                return Failure::Unclear(fault(&error));
+                return ActionFailure::UnknownOutcome(fault(&error));
             }
-            let message = format!("the backup {} does not verify: {error}", self.path);
-            Failure::Failed(Fault::new(
+            let message = format!("verification of backup {} failed: {error}", self.path);
+            ActionFailure::Failed(Fault::new(
                 "BTN-0682",
                 message,
-                "It is no backup: see the disk, then make another under another path.",
+                "Do not use this backup. Check the disk, then take a new backup to a different path.",
             ))
         })?;
-        Ok(write_note(context, &self.path, "verified", &identity(header))?)
+        Ok(write_marker(context, &self.path, "verified", &backup_set_id(header))?)
     }
 
-    /// Whether the database is restoring after a tail backup, as it must be. Other backups do not change its state.
-    async fn left_as_wished(&self, instance: &mut Instance<'_>) -> Result<bool, Fault> {
-        Ok(self.kind != BackupKind::Tail || existing(instance, &self.database).await?.state == "RESTORING")
+    /// Whether the database is in the state that this backup should leave it in. A tail-log backup must leave it
+    /// RESTORING; other backups do not change its state.
+    async fn is_in_expected_state(&self, instance: &mut SqlServerInstanceSession<'_>) -> Result<bool, Fault> {
+        Ok(self.kind != MssqlBackupKind::Tail || require_database(instance, &self.database).await?.state == "RESTORING")
     }
 }
 
 #[async_trait]
-impl Perform for BackingUp {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        let copy = existing(&mut instance, &self.database).await?;
-        let make = format!("{} of {} ({}) to {}", kind_words(self.kind), self.database, copy.words(), self.path);
-        Ok(match there(self, &mut instance).await? {
-            There::Own(header) if !self.left_as_wished(&mut instance).await? => Observation::Differs {
-                change: format!("{make}; the file of {} is there, and the database is not restoring", header.finished),
-            },
-            There::Own(header) if !self.verify || has_note(context, &self.path, "verified", &identity(&header)) => {
-                Observation::InPlace {
-                    note: format!("{} holds this step's {} of {}", self.path, kind_words(self.kind), header.finished),
+impl HostAction for SqlServerBackupAction {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        let copy = require_database(&mut instance, &self.database).await?;
+        let planned =
+            format!("{} of {} ({}) to {}", describe_kind(self.kind), self.database, copy.format_state(), self.path);
+        Ok(match inspect_backup_file(self, &mut instance).await? {
+            ExistingBackupFile::Own(header) if !self.is_in_expected_state(&mut instance).await? => {
+                DryRunObservation::Differs {
+                    change: format!(
+                        "{planned}; the backup from {} exists, but the database is not RESTORING",
+                        header.finished
+                    ),
                 }
             }
-            There::Own(_) => Observation::Differs { change: format!("verify {}", self.path) },
-            There::Nothing => Observation::Differs { change: make },
-            There::Other(what) => {
-                Observation::Differs { change: format!("{make}: it will be refused, the file holds {what}") }
+            ExistingBackupFile::Own(header)
+                if !self.verify || has_marker(context, &self.path, "verified", &backup_set_id(&header)) =>
+            {
+                DryRunObservation::InPlace {
+                    note: format!(
+                        "{} contains this step's {} from {}",
+                        self.path,
+                        describe_kind(self.kind),
+                        header.finished
+                    ),
+                }
             }
-            There::Unreadable(why) => Observation::Differs { change: format!("{make}: there is a file, and {why}") },
+            ExistingBackupFile::Own(_) => DryRunObservation::Differs { change: format!("verify {}", self.path) },
+            ExistingBackupFile::Absent => DryRunObservation::Differs { change: planned },
+            ExistingBackupFile::Other(what) => DryRunObservation::Differs {
+                change: format!("{planned}: will be refused, because the file contains {what}"),
+            },
+            ExistingBackupFile::Unreadable(reason) => {
+                DryRunObservation::Differs { change: format!("{planned}: the file already exists, and {reason}") }
+            }
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        settled(&mut instance, &self.database).await?;
-        let mut ended = Ended::default();
-        let begun = mark(context).unwrap_or_default();
-        let found = there(self, &mut instance).await?;
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        wait_until_recovered(&mut instance, &self.database).await?;
+        let mut killed = KilledSessions::default();
+        let started_marker = backup_name(context).unwrap_or_default();
+        let found = inspect_backup_file(self, &mut instance).await?;
         let mut changed = true;
         let header = match found {
-            There::Own(header) if self.left_as_wished(&mut instance).await? => {
+            ExistingBackupFile::Own(header) if self.is_in_expected_state(&mut instance).await? => {
                 changed = false;
                 header
             }
-            There::Nothing => {
-                write_note(context, &self.path, "begun", &begun)?;
-                self.write(&mut instance, false, None, &mut ended).await?
+            ExistingBackupFile::Absent => {
+                write_marker(context, &self.path, "begun", &started_marker)?;
+                self.write(&mut instance, false, None, &mut killed).await?
             }
-            // The database of an earlier tail backup is open again. That backup has the only copy of its log, so the
-            // new one is appended.
-            There::Own(before) => self.write(&mut instance, false, Some(&before), &mut ended).await?,
-            // This run began the file and did not finish it, so nobody needs it.
-            There::Unreadable(_) if has_note(context, &self.path, "begun", &begun) => {
-                self.write(&mut instance, true, None, &mut ended).await?
+            // This step took a tail-log backup earlier, but the database was brought online again. That backup is the
+            // only copy of its log records, so append the new backup instead of overwriting it.
+            ExistingBackupFile::Own(before) => self.write(&mut instance, false, Some(&before), &mut killed).await?,
+            // This run started the file but did not finish it, so it is safe to overwrite.
+            ExistingBackupFile::Unreadable(_) if has_marker(context, &self.path, "begun", &started_marker) => {
+                self.write(&mut instance, true, None, &mut killed).await?
             }
-            There::Unreadable(what) | There::Other(what) => {
-                let message = format!("{}: {} exists, and it is not this run's: {what}", instance.label(), self.path);
+            ExistingBackupFile::Unreadable(what) | ExistingBackupFile::Other(what) => {
+                let message = format!(
+                    "{}: {} already exists and was not written by this run: {what}",
+                    instance.label(),
+                    self.path
+                );
                 return Err(Fault::new(
                     "BTN-0680",
                     message,
-                    "Give another path, or move that file away: nothing is overwritten.",
+                    "Specify another path or move the file away. Existing files are never overwritten.",
                 )
                 .into());
             }
         };
-        if self.verify && !has_note(context, &self.path, "verified", &identity(&header)) {
-            self.prove(&mut instance, &header).await?;
+        if self.verify && !has_marker(context, &self.path, "verified", &backup_set_id(&header)) {
+            self.verify_backup(&mut instance, &header).await?;
         }
-        if !self.left_as_wished(&mut instance).await? {
+        if !self.is_in_expected_state(&mut instance).await? {
             let message = format!(
-                "{}: the tail of {} was backed up, and the database is not restoring",
+                "{}: the tail-log backup of {} finished, but the database is not RESTORING",
                 instance.label(),
                 self.database
             );
-            return Err(Fault::new("BTN-0681", message, "See its state before anything else.").into());
+            return Err(Fault::new("BTN-0681", message, "Check the state of the database before you continue.").into());
         }
         let verified = if self.verify { ", verified" } else { "" };
-        let sessions = if ended.count() > 0 { format!("; sessions ended: {}", ended.words()) } else { String::new() };
-        Ok(Effect {
+        let sessions =
+            if killed.count() > 0 { format!("; sessions killed: {}", killed.describe()) } else { String::new() };
+        Ok(ActionEffect {
             summary: format!(
                 "{} of {} in {}{verified}, LSN {} to {}{sessions}",
-                kind_words(self.kind),
+                describe_kind(self.kind),
                 self.database,
                 self.path,
                 header.first,
                 header.last
             ),
-            data: data(self, &header),
+            data: result_data(self, &header),
             changed: Some(changed),
         })
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        Ok(match there(self, &mut instance).await? {
-            There::Own(header) => data(self, &header),
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        Ok(match inspect_backup_file(self, &mut instance).await? {
+            ExistingBackupFile::Own(header) => result_data(self, &header),
             _ => Value::Null,
         })
     }
 
-    /// A task recognises its own backup by its name.
+    /// The action is safe to retry, because a retry recognizes the backup of an earlier attempt by its name.
     fn repeatable(&self) -> bool {
         true
     }

@@ -1,62 +1,72 @@
-//! Commits that wait for secondaries which are not there. The group's own setting
-//! (REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT) can cause this after a forced failover to the last survivor: the
-//! primary is ONLINE with every database open, and yet no write ever finishes.
+//! Handles commits that block on unavailable synchronous secondaries. REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT can
+//! cause this after a forced failover to the last surviving replica: the primary and its databases are ONLINE, but no
+//! write ever completes.
 
 use baton_model::outcome::Fault;
 
 use super::{
     replica_sessions::ReplicaSessions,
-    send::{Answer, Sent, alter, answer, next_look, send},
-    state::{Movement, Replica, same},
+    send::{StatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send, wait_for_next_poll},
+    state::{DatabaseSynchronizationState, ReplicaState, same_name},
 };
-use crate::action::{Context, Failure};
+use crate::action::{ActionContext, ActionFailure};
 
-/// Makes commits wait for this number of synchronized secondaries.
-pub fn wait_for(secondaries: u8) -> String {
+/// Builds the clause that requires this many synchronized secondaries to commit.
+pub fn required_secondaries_clause(secondaries: u8) -> String {
     format!("SET (REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT = {secondaries})")
 }
 
-/// The number of secondaries that a commit on this primary waits for; `None` unless one of its databases has fewer.
-pub fn held_up(primary: &Replica) -> Option<i64> {
-    let required = primary.required.filter(|required| *required > 0)?;
-    let with = |database: &String| {
-        let of = primary.copies.iter().filter(|copy| !copy.local && same(&copy.database, database));
-        of.filter(|copy| copy.movement == Some(Movement::Synchronized)).count()
+/// Checks whether commits on this primary are blocked because a database has too few synchronized secondaries. If so,
+/// returns the required number of secondaries.
+pub fn blocking_requirement(primary: &ReplicaState) -> Option<i64> {
+    let required = primary.required_secondaries.filter(|required| *required > 0)?;
+    let synchronized_count = |database: &String| {
+        let of = primary.copies.iter().filter(|copy| !copy.local && same_name(&copy.database, database));
+        of.filter(|copy| copy.synchronization == Some(DatabaseSynchronizationState::Synchronized)).count()
     };
-    primary.databases.iter().any(|database| with(database) < required as usize).then_some(required)
+    primary.databases.iter().any(|database| synchronized_count(database) < required as usize).then_some(required)
 }
 
-/// Stops commits on the primary from waiting. Returns the number of secondaries that they waited for.
-pub async fn release(group: &str, sessions: &mut ReplicaSessions, context: &Context) -> Result<Option<i64>, Failure> {
-    let statement = alter(group, &wait_for(0));
-    let (mut before, mut said) = (None, Sent::default());
+/// Unblocks commits by setting the required number of synchronized secondaries to 0. Returns the previous value.
+pub async fn unblock_commits(
+    group: &str,
+    sessions: &mut ReplicaSessions,
+    context: &ActionContext,
+) -> Result<Option<i64>, ActionFailure> {
+    let statement = alter_group_sql(group, &required_secondaries_clause(0));
+    let (mut before, mut sent) = (None, StatementResendThrottle::default());
     let mut last: Option<Fault> = None;
     loop {
-        let state = sessions.look().await?;
-        let required = state.primary().map(held_up);
+        let state = sessions.read_state().await?;
+        let required = state.primary().map(blocking_requirement);
         match required {
             Some(None) => return Ok(before),
             Some(Some(required)) => {
                 before = before.or(Some(required));
-                let primary = state.primary().and_then(|one| sessions.target_of(&state, &one.name)).cloned();
-                if let Some(primary) = primary.filter(|_| said.may(&statement)) {
-                    match answer(&send(&primary, &statement, context).await) {
-                        Answer::Accepted | Answer::Awaited => {}
-                        Answer::Perhaps(fault) => last = Some(fault),
-                        Answer::Refused(fault) => return Err(fault.into()),
+                let primary = state.primary().and_then(|replica| sessions.target_of(&state, &replica.name)).cloned();
+                if let Some(primary) = primary.filter(|_| sent.try_send(&statement)) {
+                    match classify_result(&send(&primary, &statement, context).await) {
+                        StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway => {}
+                        StatementOutcome::Uncertain(fault) => last = Some(fault),
+                        StatementOutcome::Refused(fault) => return Err(fault.into()),
                     }
                 }
             }
-            // The primary restarts or has moved. It is looked for until the step ends.
+            // The primary is restarting or has moved. Keep polling until the step times out.
             None => {}
         }
-        if !next_look(context).await {
-            let words = last.map(|fault| format!(" The instance had said: {}", fault.message)).unwrap_or_default();
+        if !wait_for_next_poll(context).await {
+            let last_error =
+                last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
             let message = format!(
-                "{group}: commits still wait for secondaries that are not there ({}).{words}",
-                state.sentence()
+                "{group}: commits are still blocked waiting for unavailable secondaries ({}).{last_error}",
+                state.summary()
             );
-            return Err(Failure::Unclear(Fault::new("BTN-0643", message, "See mssql.ag.role; retry looks first.")));
+            return Err(ActionFailure::UnknownOutcome(Fault::new(
+                "BTN-0643",
+                message,
+                "Check the replica roles with mssql.ag.role. \"baton retry\" checks them before it acts.",
+            )));
         }
     }
 }

@@ -1,193 +1,227 @@
-//! Decides what to do from the state that every replica reports. These functions are pure: a state goes in, a verdict
-//! comes out, so that tables can test them.
+//! Decides what to do from the state that the replicas report. These functions are pure, so that they can be tested
+//! with tables.
 //!
-//! A replica that does not answer never counts as agreeing, and a statement that returned never counts as an effect.
-//! The rules come from Microsoft's pages on planned and forced manual failover.
+//! An unreachable replica never counts as agreeing, and a successful statement never counts as proof of its effect. The
+//! rules come from Microsoft's documentation on planned and forced manual failover.
 
 use baton_model::outcome::Fault;
 
-use super::state::{Availability, Cluster, Copy, GroupState, Movement, Operation, Replica, Role, Told, same};
+use super::state::{
+    AgClusterType, AvailabilityGroupState, AvailabilityReplicaRole, DatabaseReplicaState, DatabaseSynchronizationState,
+    ReplicaAvailabilityMode, ReplicaOperationalState, ReplicaState, SqlServerInstanceReport, same_name,
+};
 
 mod lag;
 mod suspension;
 
-pub use lag::{Progress, synchronized};
-pub use suspension::{Paused, Thrown, copies, has_diverged, paused};
+pub use lag::{ReplicaSynchronizationProgress, check_synchronization};
+pub use suspension::{DiscardedTransactionLog, SuspendedDatabase, has_diverged, select_databases, suspended_databases};
 
-/// The code of a group without a primary that can be asked.
+/// Error code for an availability group without a reachable primary.
 pub const NO_PRIMARY: &str = "BTN-0632";
 
-/// Two instances report PRIMARY at the same time: no statement may be sent to either.
-pub fn two_primaries(state: &GroupState) -> Option<Fault> {
+/// Detects split brain: if two instances report PRIMARY, no statement may be sent to either.
+pub fn split_brain_error(state: &AvailabilityGroupState) -> Option<Fault> {
     let primaries = state.primaries();
     if primaries.len() < 2 {
         return None;
     }
-    let names = primaries.iter().map(|one| one.name.as_str()).collect::<Vec<_>>().join(" and ");
-    let message =
-        format!("{}: {names} both say that they are PRIMARY ({}); nothing was sent", state.group, state.sentence());
+    let names = primaries.iter().map(|replica| replica.name.as_str()).collect::<Vec<_>>().join(" and ");
+    let message = format!(
+        "{}: split brain: {names} both report the PRIMARY role ({}); no statement was sent",
+        state.group,
+        state.summary()
+    );
     Some(Fault::new(
         "BTN-0630",
         message,
-        "Keep clients away from the one that is not to be primary, then demote it there by hand: ALTER AVAILABILITY GROUP … SET (ROLE = SECONDARY) for cluster types NONE and EXTERNAL, OFFLINE first where that is refused. What it took in since then is lost: copy it first.",
+        "Keep clients away from the replica that should not be primary, and save the data written to it \
+         since the split, which will be lost. Then demote it manually: ALTER AVAILABILITY GROUP … SET (ROLE \
+         = SECONDARY) for cluster types NONE and EXTERNAL, preceded by OFFLINE if that is refused.",
     ))
 }
 
-/// The state of the instance that the action is about.
-pub fn own(state: &GroupState) -> Result<&Replica, Fault> {
-    match state.told.first() {
-        Some((_, Told::Said(replica))) => Ok(replica),
-        Some((name, Told::Absent)) => {
-            let message =
-                format!("{name} has no replica of availability group {}, or the login may not see it", state.group);
+/// The state of the replica that the action targets.
+pub fn target_replica(state: &AvailabilityGroupState) -> Result<&ReplicaState, Fault> {
+    match state.reports.first() {
+        Some((_, SqlServerInstanceReport::Reported(replica))) => Ok(replica),
+        Some((name, SqlServerInstanceReport::Absent)) => {
+            let message = format!(
+                "{name} has no replica of availability group {}, or the login lacks permission to see it",
+                state.group
+            );
             Err(Fault::new(
                 "BTN-0631",
                 message,
-                "Correct the group's name or the connection; else give the login VIEW ANY DEFINITION and VIEW SERVER STATE.",
+                "Correct the availability group name or the connection, or grant the login VIEW ANY \
+                 DEFINITION and VIEW SERVER STATE.",
             ))
         }
-        Some((_, Told::Silent(fault))) => Err(fault.clone()),
-        None => Err(Fault::new("BTN-0631", format!("{}: no instance was named", state.group), "")),
+        Some((_, SqlServerInstanceReport::Unreachable(fault))) => Err(fault.clone()),
+        None => Err(Fault::new(
+            "BTN-0631",
+            format!("cannot read availability group {}: no SQL Server instance was specified", state.group),
+            "",
+        )),
     }
 }
 
-/// The replica that reports PRIMARY. Configuration statements go there.
-pub fn primary(state: &GroupState) -> Result<&Replica, Fault> {
+/// Returns the replica that reports the PRIMARY role. Configuration statements must be sent to that replica.
+pub fn primary(state: &AvailabilityGroupState) -> Result<&ReplicaState, Fault> {
     state.primary().ok_or_else(|| {
-        let message = format!("{}: no instance that can be asked says PRIMARY ({})", state.group, state.sentence());
+        let message = format!("{}: no reachable instance reports the PRIMARY role ({})", state.group, state.summary());
         Fault::new(
             NO_PRIMARY,
             message,
-            "Name every replica's instance in `replicas`; see mssql.ag.role for each one's word.",
+            "List the instance of every replica in `replicas`. Use mssql.ag.role to see the role that each reports.",
         )
     })
 }
 
-/// The group's databases. An empty list is an error, because every check would pass on it.
-fn named<'a>(state: &GroupState, catalogue: &'a Replica) -> Result<&'a [String], Fault> {
-    if catalogue.nameless > 0 {
+/// Returns the names of the availability group's databases. An empty list is an error, because per-database checks
+/// would pass without checking anything.
+fn database_names<'a>(state: &AvailabilityGroupState, catalog: &'a ReplicaState) -> Result<&'a [String], Fault> {
+    if catalog.hidden_name_count > 0 {
         let message = format!(
-            "{} does not name the databases of {} copies in {}",
-            catalogue.name, catalogue.nameless, state.group
+            "{} does not report the database names of {} database replicas in {}",
+            catalog.name, catalog.hidden_name_count, state.group
         );
         return Err(Fault::new(
             "BTN-0631",
             message,
-            "Give the login VIEW ANY DATABASE. Without quorum the cluster names none either.",
+            "Grant the login VIEW ANY DATABASE. The names are also unavailable while the cluster has no quorum.",
         ));
     }
-    if catalogue.databases.is_empty() {
-        let message = format!("{} has no database on {}", state.group, catalogue.name);
-        return Err(Fault::new("BTN-0617", message, "See who took them out; mssql.ag.add adds one."));
+    if catalog.databases.is_empty() {
+        let message = format!("availability group {} has no databases on {}", state.group, catalog.name);
+        return Err(Fault::new(
+            "BTN-0617",
+            message,
+            "Find out why the databases were removed. Add one with mssql.ag.add.",
+        ));
     }
-    Ok(&catalogue.databases)
+    Ok(&catalog.databases)
 }
 
-/// The start of a change of role.
+/// The old and new primary of a failover.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Start {
-    /// The replica's name in the group.
+pub struct FailoverEndpoints {
+    /// The name of the replica that is to become primary, as the availability group lists it.
     pub target: String,
     pub from: Option<String>,
 }
 
-/// The progress of a change of role.
+/// The progress of a failover.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Way {
-    /// The target is primary, and its databases are open.
-    There(String),
-    /// A change is under way.
-    Between(String),
-    /// The statement may be sent.
-    Ready(Start),
-    /// The target only lacks log that is on its way to it.
+pub enum RoleChangeProgress {
+    /// The target is primary and its databases are online.
+    Complete(String),
+    /// A failover is in progress.
+    InProgress(String),
+    /// The failover statement may be sent now.
+    Ready(FailoverEndpoints),
+    /// The target replica is only missing transaction log that the primary is still sending to it.
     Behind(Fault),
-    /// The statement may not be sent now. Another step, or time, may change that.
+    /// The failover statement may not be sent yet. It may become possible later, or after another runbook step.
     NotReady(Fault),
 }
 
-/// Decides on a failover without data loss.
-pub fn planned(state: &GroupState) -> Result<Way, Fault> {
-    if let Some(fault) = two_primaries(state) {
+/// Decides whether a planned failover, which must not lose data, can proceed.
+pub fn decide_planned_failover(state: &AvailabilityGroupState) -> Result<RoleChangeProgress, Fault> {
+    if let Some(fault) = split_brain_error(state) {
         return Err(fault);
     }
-    let target = own(state)?;
-    if let Some(way) = arrived(state, target) {
-        return Ok(way);
+    let target = target_replica(state)?;
+    if let Some(progress) = promotion_progress(state, target) {
+        return Ok(progress);
     }
-    if target.cluster == Cluster::External {
-        return Err(pacemakers(state));
+    if target.cluster == AgClusterType::External {
+        return Err(pacemaker_managed_error(state));
     }
-    if target.cluster == Cluster::None {
+    if target.cluster == AgClusterType::None {
         let message = format!(
-            "{} has CLUSTER_TYPE = NONE: SQL Server refuses a planned failover there (47122), and this action never forces one",
+            "{} has CLUSTER_TYPE = NONE, for which SQL Server refuses a planned failover (47122); this action never forces one",
             state.group
         );
         return Err(Fault::new(
             "BTN-0634",
             message,
-            "Make the target synchronous, wait (mssql.ag.synchronized), then mssql.ag.force_failover with the operator's acceptance: it demotes the old primary first, and then nothing is lost.",
+            "Set the target to synchronous commit, wait with mssql.ag.synchronized, then run \
+             mssql.ag.force_failover with data loss accepted. It demotes the old primary first, so no data \
+             is lost.",
         ));
     }
-    if let Err(fault) = named(state, state.primary().unwrap_or(target)) {
-        return Ok(Way::NotReady(fault));
+    if let Err(fault) = database_names(state, state.primary().unwrap_or(target)) {
+        return Ok(RoleChangeProgress::NotReady(fault));
     }
-    let unfit = unfit(state, target);
-    if !unfit.is_empty() {
-        let behind = unfit.iter().all(|reason| reason.passes);
-        let reasons: Vec<String> = unfit.into_iter().map(|reason| reason.text).collect();
+    let blockers = failover_blockers(state, target);
+    if !blockers.is_empty() {
+        let behind = blockers.iter().all(|reason| reason.is_transient);
+        let reasons: Vec<String> = blockers.into_iter().map(|reason| reason.text).collect();
         let message =
-            format!("{} on {} cannot take over without loss: {}", state.group, target.name, reasons.join("; "));
+            format!("cannot fail over {} to {} without data loss: {}", state.group, target.name, reasons.join("; "));
         let remedy = match state.primary() {
             Some(_) => {
-                "Make primary and target synchronous (mssql.ag.set_mode), resume what is suspended, wait (mssql.ag.synchronized), then retry."
+                "Set the primary and the target to synchronous commit (mssql.ag.set_mode), resume suspended \
+                 databases, wait with mssql.ag.synchronized, then retry."
             }
-            None => "Bring the primary back. Where that is not possible, the forced runbook shows what would be lost.",
+            None => {
+                "Bring the primary back online. If that is not possible, the forced failover runbook shows the \
+             data that would be lost."
+            }
         };
         let fault = Fault::new("BTN-0633", message, remedy);
-        return Ok(if behind { Way::Behind(fault) } else { Way::NotReady(fault) });
+        return Ok(if behind { RoleChangeProgress::Behind(fault) } else { RoleChangeProgress::NotReady(fault) });
     }
-    Ok(Way::Ready(Start { target: target.name.clone(), from: state.primary().map(|primary| primary.name.clone()) }))
+    Ok(RoleChangeProgress::Ready(FailoverEndpoints {
+        target: target.name.clone(),
+        from: state.primary().map(|primary| primary.name.clone()),
+    }))
 }
 
-/// SQL may not move a group that Pacemaker manages. Its next monitor takes a primary offline that it did not promote,
-/// so the failover would end in an outage after it was reported as done. A replica also cannot tell there whether it is
-/// current; only Pacemaker compares.
-fn pacemakers(state: &GroupState) -> Fault {
+/// Returns the error that refuses a SQL failover of a Pacemaker-managed availability group.
+///
+/// Pacemaker takes a primary offline if it did not promote it, so such a failover would report success and then cause
+/// an outage. Also, only Pacemaker can determine whether a replica of such a group is up to date.
+fn pacemaker_managed_error(state: &AvailabilityGroupState) -> Fault {
     let message = format!(
-        "{} is Pacemaker's (CLUSTER_TYPE = EXTERNAL), which takes a primary offline that it did not promote; nothing was sent ({})",
+        "cannot fail over {}: it is managed by Pacemaker (CLUSTER_TYPE = EXTERNAL), which takes offline any \
+         primary that it did not promote; no statement was sent ({})",
         state.group,
-        state.sentence()
+        state.summary()
     );
     Fault::new(
         "BTN-0641",
         message,
-        "Let the cluster move it: pcs resource move RESOURCE NODE --master, and pcs resource clear RESOURCE once it has moved; then retry, which looks first. If the cluster's tools do not answer, see Microsoft's page on operating availability groups on Linux: pcs resource unmanage comes before any SQL.",
+        "Fail over with Pacemaker: pcs resource move RESOURCE NODE --master, then pcs resource clear \
+         RESOURCE once it has moved. Then retry the step, which checks the roles first. If the cluster \
+         tools do not respond, see Microsoft's documentation on operating availability groups on Linux, and \
+         run pcs resource unmanage before any SQL.",
     )
 }
 
-/// Decides on a failover that accepts data loss.
-pub fn forced(state: &GroupState) -> Result<Way, Fault> {
-    if let Some(fault) = two_primaries(state) {
+/// Decides whether a forced failover, which may lose data, can proceed.
+pub fn decide_forced_failover(state: &AvailabilityGroupState) -> Result<RoleChangeProgress, Fault> {
+    if let Some(fault) = split_brain_error(state) {
         return Err(fault);
     }
-    let target = own(state)?;
-    if let Some(way) = arrived(state, target) {
-        return Ok(way);
+    let target = target_replica(state)?;
+    if let Some(progress) = promotion_progress(state, target) {
+        return Ok(progress);
     }
-    if target.cluster == Cluster::External {
-        return Err(pacemakers(state));
+    if target.cluster == AgClusterType::External {
+        return Err(pacemaker_managed_error(state));
     }
-    let planned_works = target.cluster != Cluster::None && unfit(state, target).is_empty();
+    let planned_works = target.cluster != AgClusterType::None && failover_blockers(state, target).is_empty();
     if let Some(primary) = state.primary() {
-        return Err(still_there(state, target, &primary.name, planned_works));
+        return Err(primary_alive_error(state, target, &primary.name, planned_works));
     }
-    if target.own_copies().next().is_none() && target.unjoined().next().is_some() {
+    if target.local_databases().next().is_none() && target.unjoined().next().is_some() {
         let message = format!(
             "cannot fail over {} to {}: it has joined none of the databases ({})",
             state.group,
             target.name,
-            databases(target)
+            format_databases(target)
         );
         return Err(Fault::new(
             "BTN-0649",
@@ -196,96 +230,128 @@ pub fn forced(state: &GroupState) -> Result<Way, Fault> {
         ));
     }
     let broken: Vec<String> = target
-        .own_copies()
-        .filter(|copy| matches!(copy.movement, Some(Movement::Initializing | Movement::Reverting)) || copy.is_broken())
-        .map(Copy::describe)
+        .local_databases()
+        .filter(|copy| {
+            matches!(
+                copy.synchronization,
+                Some(DatabaseSynchronizationState::Initializing | DatabaseSynchronizationState::Reverting)
+            ) || copy.is_broken()
+        })
+        .map(DatabaseReplicaState::describe)
         .collect();
     if !broken.is_empty() {
-        let message =
-            format!("{} on {} has copies that cannot become primary: {}", state.group, target.name, broken.join("; "));
+        let message = format!(
+            "cannot fail over {} to {}: some database replicas cannot become primary: {}",
+            state.group,
+            target.name,
+            broken.join("; ")
+        );
         return Err(Fault::new(
             "BTN-0640",
             message,
-            "Choose another replica, or remove these copies from the group (ALTER DATABASE … SET HADR OFF) and retry: the failover then proceeds without their databases.",
+            "Choose another replica, or remove these database replicas from the availability group (ALTER DATABASE … SET HADR OFF) and retry to fail over without them.",
         ));
     }
-    if let Some((witness, name)) = witness(state, target) {
-        // The primary may have died within the session timeout, or it lives and only this host cannot reach it.
-        let planned_works = planned_works && same(&witness.name, &target.name);
-        return Ok(Way::NotReady(still_there(state, witness, name, planned_works)));
+    if let Some((observer, name)) = connected_secondary(state, target) {
+        // A secondary still reports a connection to the primary. Either the primary died less than a session timeout
+        // ago, or it is up and only this host cannot reach it.
+        let planned_works = planned_works && same_name(&observer.name, &target.name);
+        return Ok(RoleChangeProgress::NotReady(primary_alive_error(state, observer, name, planned_works)));
     }
-    Ok(Way::Ready(Start { target: target.name.clone(), from: None }))
+    Ok(RoleChangeProgress::Ready(FailoverEndpoints { target: target.name.clone(), from: None }))
 }
 
-/// The primary of a group without a cluster, if the target has everything that it acknowledged. It can then be demoted
-/// first, and nothing is lost.
-pub fn gives_way(state: &GroupState) -> Option<&Replica> {
-    let target = own(state).ok().filter(|own| own.cluster == Cluster::None && own.role == Role::Secondary)?;
+/// For an availability group without a cluster manager, returns the primary if the target replica has all of its
+/// acknowledged commits. That primary can be demoted before the failover, so that no data is lost.
+pub fn demotable_primary(state: &AvailabilityGroupState) -> Option<&ReplicaState> {
+    let target = target_replica(state)
+        .ok()
+        .filter(|own| own.cluster == AgClusterType::None && own.role == AvailabilityReplicaRole::Secondary)?;
     let primary = state.primary()?;
-    (named(state, primary).is_ok() && unfit(state, target).is_empty()).then_some(primary)
+    (database_names(state, primary).is_ok() && failover_blockers(state, target).is_empty()).then_some(primary)
 }
 
-/// A secondary that is connected to its primary, and that primary's name. The primary then still serves, even if it
-/// does not answer this host.
-fn witness<'a>(state: &'a GroupState, target: &Replica) -> Option<(&'a Replica, &'a str)> {
-    state.said().filter(|replica| replica.role == Role::Secondary && replica.connected == Some(true)).find_map(
-        |replica| match replica.primary.as_deref().filter(|name| !same(name, &replica.name)) {
-            Some(name) if same(name, &target.name) => None,
+/// Finds a secondary that is connected to its primary, and that primary's name. Such a primary is still serving, even
+/// if this host cannot reach it.
+fn connected_secondary<'a>(
+    state: &'a AvailabilityGroupState,
+    target: &ReplicaState,
+) -> Option<(&'a ReplicaState, &'a str)> {
+    state
+        .reporting_replicas()
+        .filter(|replica| replica.role == AvailabilityReplicaRole::Secondary && replica.connected == Some(true))
+        .find_map(|replica| match replica.primary.as_deref().filter(|name| !same_name(name, &replica.name)) {
+            Some(name) if same_name(name, &target.name) => None,
             Some(name) => Some((replica, name)),
             None => Some((replica, "its primary")),
-        },
-    )
+        })
 }
 
-fn still_there(state: &GroupState, witness: &Replica, primary: &str, planned_works: bool) -> Fault {
+fn primary_alive_error(
+    state: &AvailabilityGroupState,
+    observer: &ReplicaState,
+    primary: &str,
+    planned_works: bool,
+) -> Fault {
     if planned_works {
         let message = format!(
-            "{}: {} is connected to {primary} and synchronized, so that a planned failover to it loses nothing: no need to force ({})",
+            "{}: a forced failover is not needed: {} is connected to {primary} and synchronized, so a \
+             planned failover loses no data ({})",
             state.group,
-            witness.name,
-            state.sentence()
+            observer.name,
+            state.summary()
         );
         return Fault::new("BTN-0638", message, "Use the planned runbook (mssql.ag.failover).");
     }
     let message = format!(
-        "{}: {primary} still serves as primary as far as {} can tell ({}): forced now, both would take writes",
+        "{}: {primary} is still the primary according to {} ({}); a forced failover would cause split brain",
         state.group,
-        witness.name,
-        state.sentence()
+        observer.name,
+        state.summary()
     );
     Fault::new(
         "BTN-0639",
         message,
-        "Stop the old primary's instance, or cut it off, first. A dead primary is noticed after the session timeout (10 s by default): then retry. With cluster type NONE a synchronized target needs no such thing: see mssql.ag.synchronized.",
+        "Stop or isolate the old primary's instance first. If it is already down, retry after the session timeout (10 s by default). With cluster type NONE this is not needed for a synchronized target: see mssql.ag.synchronized.",
     )
 }
 
-/// Whether the target is primary already, or is becoming it.
-fn arrived(state: &GroupState, target: &Replica) -> Option<Way> {
+/// Returns the failover's progress if the target replica is already primary or is becoming primary.
+fn promotion_progress(state: &AvailabilityGroupState, target: &ReplicaState) -> Option<RoleChangeProgress> {
     match target.role {
-        Role::Primary => Some(match closed(target).as_slice() {
-            [] if target.operation.is_none_or(|operation| operation == Operation::Online) => {
-                Way::There(primary_summary(target))
+        AvailabilityReplicaRole::Primary => Some(match pending_databases(target).as_slice() {
+            [] if target.operation.is_none_or(|operation| operation == ReplicaOperationalState::Online) => {
+                RoleChangeProgress::Complete(primary_summary(target))
             }
-            closed => Way::Between(format!("{} {}; {}", target.name, target.standing(), closed.join("; "))),
+            closed => RoleChangeProgress::InProgress(format!(
+                "{} {}; {}",
+                target.name,
+                target.describe_role(),
+                closed.join("; ")
+            )),
         }),
-        Role::Resolving if target.operation == Some(Operation::PendingFailover) => {
-            Some(Way::Between(format!("{} {} ({})", target.name, target.standing(), state.sentence())))
+        AvailabilityReplicaRole::Resolving if target.operation == Some(ReplicaOperationalState::PendingFailover) => {
+            Some(RoleChangeProgress::InProgress(format!(
+                "{} {} ({})",
+                target.name,
+                target.describe_role(),
+                state.summary()
+            )))
         }
-        Role::Resolving | Role::Secondary => None,
+        AvailabilityReplicaRole::Resolving | AvailabilityReplicaRole::Secondary => None,
     }
 }
 
-fn databases(replica: &Replica) -> String {
+fn format_databases(replica: &ReplicaState) -> String {
     match replica.databases.as_slice() {
         [] => "no database".to_owned(),
         names => names.join(", "),
     }
 }
 
-/// `S2 is primary, with db1 open; not joined, and so unavailable: db2`.
-fn primary_summary(replica: &Replica) -> String {
-    let open: Vec<&str> = replica.own_copies().map(|copy| copy.database.as_str()).collect();
+/// Formats a summary such as `S2 is primary, with db1 open; not joined, and so unavailable: db2`.
+fn primary_summary(replica: &ReplicaState) -> String {
+    let open: Vec<&str> = replica.local_databases().map(|copy| copy.database.as_str()).collect();
     let open = if open.is_empty() { "no database".to_owned() } else { open.join(", ") };
     let mut summary = format!("{} is primary, with {open} open", replica.name);
     let unjoined: Vec<&str> = replica.unjoined().collect();
@@ -295,105 +361,132 @@ fn primary_summary(replica: &Replica) -> String {
     summary
 }
 
-/// The databases that a new primary has yet to open. A database that it has not joined never opens, so it is left out.
-fn closed(replica: &Replica) -> Vec<String> {
-    let unknown = (replica.nameless > 0).then(|| format!("{} databases without a name", replica.nameless));
-    replica.own_copies().filter(|copy| copy.state != Some("ONLINE")).map(Copy::describe).chain(unknown).collect()
+/// The databases that a new primary has yet to bring online. Unjoined databases never come online, so they are skipped.
+fn pending_databases(replica: &ReplicaState) -> Vec<String> {
+    let unknown =
+        (replica.hidden_name_count > 0).then(|| format!("{} databases without a name", replica.hidden_name_count));
+    replica
+        .local_databases()
+        .filter(|copy| copy.state != Some("ONLINE"))
+        .map(DatabaseReplicaState::describe)
+        .chain(unknown)
+        .collect()
 }
 
-/// Why a replica cannot take over without loss.
-struct Unfit {
+/// A reason why failing over to a replica would lose data.
+struct FailoverBlocker {
     text: String,
-    /// Whether this passes by itself: the primary is there, and is sending the log that the copy lacks.
-    passes: bool,
+    /// Whether the blocker clears automatically: the primary is up and is sending the missing log.
+    is_transient: bool,
 }
 
-impl Unfit {
-    fn for_good(text: String) -> Self {
-        Self { text, passes: false }
+impl FailoverBlocker {
+    fn permanent(text: String) -> Self {
+        Self { text, is_transient: false }
     }
 }
 
-/// Why the target cannot take over without loss; empty if it can.
-fn unfit(state: &GroupState, target: &Replica) -> Vec<Unfit> {
+/// Returns the reasons why failing over to the target would lose data; empty if there are none.
+fn failover_blockers(state: &AvailabilityGroupState, target: &ReplicaState) -> Vec<FailoverBlocker> {
     let mut reasons = Vec::new();
     let primary = state.primary();
-    // The primary's catalogue counts. A secondary that was cut off has an old one.
-    let catalogue = primary.unwrap_or(target);
+    // Read the configuration from the primary's catalog if possible, because the catalog of a disconnected secondary is
+    // stale.
+    let catalog = primary.unwrap_or(target);
     for name in primary.map(|primary| primary.name.as_str()).into_iter().chain([target.name.as_str()]) {
-        match catalogue.mode(name).and_then(|mode| mode.availability) {
-            Some(Availability::Synchronous) | None => {}
-            Some(other) => reasons.push(Unfit::for_good(format!("{name} is in {} mode", other.word()))),
+        match catalog.mode(name).and_then(|mode| mode.availability) {
+            Some(ReplicaAvailabilityMode::Synchronous) | None => {}
+            Some(other) => {
+                reasons.push(FailoverBlocker::permanent(format!("{name} is in {} mode", other.description())))
+            }
         }
     }
-    for database in &catalogue.databases {
-        if let Some(reason) = unfit_copy(primary, target, database) {
+    for database in &catalog.databases {
+        if let Some(reason) = database_blocker(primary, target, database) {
             reasons.push(reason);
         }
     }
     reasons
 }
 
-fn unfit_copy(primary: Option<&Replica>, target: &Replica, database: &str) -> Option<Unfit> {
-    let Some(copy) = target.own_copy(database) else {
-        return Some(Unfit::for_good(format!("{database} has not joined")));
+fn database_blocker(primary: Option<&ReplicaState>, target: &ReplicaState, database: &str) -> Option<FailoverBlocker> {
+    let Some(copy) = target.local_database(database) else {
+        return Some(FailoverBlocker::permanent(format!("{database} has not joined")));
     };
-    let reported = primary.and_then(|primary| primary.copy_on(&target.name, database));
-    let words = || [Some(copy), reported].into_iter().flatten();
-    if let Some(stuck) = words().find(|copy| copy.is_suspended() || copy.is_broken()) {
-        return Some(Unfit::for_good(stuck.describe()));
+    let reported = primary.and_then(|primary| primary.database_on(&target.name, database));
+    let reports = || [Some(copy), reported].into_iter().flatten();
+    if let Some(stuck) = reports().find(|copy| copy.is_suspended() || copy.is_broken()) {
+        return Some(FailoverBlocker::permanent(stuck.describe()));
     }
     match primary {
         Some(primary) => {
-            let behind = words().find(|copy| copy.movement != Some(Movement::Synchronized));
-            // The cluster learns this a moment after the copies. Until then the server refuses a failover (41142).
+            let behind =
+                reports().find(|copy| copy.synchronization != Some(DatabaseSynchronizationState::Synchronized));
+            // Also check that the Windows failover cluster considers the database ready. The cluster learns of the
+            // synchronization slightly after the replicas do, and until then SQL Server refuses a failover (error
+            // 41142).
             let unready = || {
-                let one = primary.membership(&target.name, database)?;
-                (target.cluster == Cluster::Wsfc && one.ready == Some(false))
+                let replica = primary.membership(&target.name, database)?;
+                (target.cluster == AgClusterType::Wsfc && replica.ready == Some(false))
                     .then(|| format!("{database} is not ready for a failover yet"))
             };
-            behind.map(Copy::describe).or_else(unready).map(|text| Unfit { text, passes: true })
+            behind
+                .map(DatabaseReplicaState::describe)
+                .or_else(unready)
+                .map(|text| FailoverBlocker { text, is_transient: true })
         }
-        // Without a primary every copy is NOT SYNCHRONIZING, so the cluster's record counts. If it has none, the server
-        // decides.
-        None => match target.membership(&target.name, database).and_then(|one| one.ready) {
-            Some(false) => {
-                Some(Unfit::for_good(format!("{database} was not synchronized when the primary was last heard of")))
-            }
+        // Without a primary, every database replica reports NOT SYNCHRONIZING, so use the failover readiness that the
+        // cluster recorded. If the cluster has no record, leave the decision to SQL Server.
+        None => match target.membership(&target.name, database).and_then(|replica| replica.ready) {
+            Some(false) => Some(FailoverBlocker::permanent(format!(
+                "{database} was not synchronized at the last contact with the primary"
+            ))),
             Some(true) | None => None,
         },
     }
 }
 
-/// The state after the statement was sent.
+/// The failover's state after its statement was sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum After {
-    There(String),
-    Coming(String),
-    /// Everything is as it was before the statement.
-    Untouched(String),
+pub enum FailoverStatementEffect {
+    Complete(String),
+    InProgress(String),
+    /// The statement has had no visible effect.
+    Unchanged(String),
 }
 
-/// The change counts as done when the target is primary and no other replica objects: `old` must be a secondary or
-/// unreachable.
-pub fn after(state: &GroupState, target: &str, old: Option<&str>) -> After {
-    let sentence = state.sentence();
-    let Some(replica) = state.of(target) else { return After::Coming(sentence) };
-    let before = old.and_then(|old| state.of(old));
-    match arrived(state, replica) {
-        Some(Way::There(note)) => {
-            let other = state.primaries().into_iter().find(|one| !same(&one.name, target));
+/// Determines the effect of a failover statement. The failover is complete when `target` is the only primary, and the
+/// old primary is a secondary or is unreachable.
+pub fn state_after_statement(
+    state: &AvailabilityGroupState,
+    target: &str,
+    old: Option<&str>,
+) -> FailoverStatementEffect {
+    let summary = state.summary();
+    let Some(replica) = state.replica(target) else { return FailoverStatementEffect::InProgress(summary) };
+    let before = old.and_then(|old| state.replica(old));
+    match promotion_progress(state, replica) {
+        Some(RoleChangeProgress::Complete(note)) => {
+            let other = state.primaries().into_iter().find(|candidate| !same_name(&candidate.name, target));
             match (other, before) {
-                (Some(other), _) => After::Coming(format!("{} still says PRIMARY too", other.name)),
-                (None, Some(before)) if before.role != Role::Secondary => After::Coming(sentence),
-                (None, _) => After::There(note),
+                (Some(other), _) => {
+                    FailoverStatementEffect::InProgress(format!("{} also still reports PRIMARY", other.name))
+                }
+                (None, Some(before)) if before.role != AvailabilityReplicaRole::Secondary => {
+                    FailoverStatementEffect::InProgress(summary)
+                }
+                (None, _) => FailoverStatementEffect::Complete(note),
             }
         }
-        Some(Way::Between(why)) if replica.role == Role::Primary => After::Coming(format!("{why} ({sentence})")),
-        Some(_) => After::Coming(sentence),
+        Some(RoleChangeProgress::InProgress(reason)) if replica.role == AvailabilityReplicaRole::Primary => {
+            FailoverStatementEffect::InProgress(format!("{reason} ({summary})"))
+        }
+        Some(_) => FailoverStatementEffect::InProgress(summary),
         None => match before {
-            Some(before) if before.role != Role::Primary => After::Coming(sentence),
-            _ => After::Untouched(sentence),
+            Some(before) if before.role != AvailabilityReplicaRole::Primary => {
+                FailoverStatementEffect::InProgress(summary)
+            }
+            _ => FailoverStatementEffect::Unchanged(summary),
         },
     }
 }

@@ -1,126 +1,147 @@
-//! Demotes a primary that answers, in a group without a cluster (CLUSTER_TYPE = NONE).
+//! Demotes a reachable primary in a clusterless availability group (CLUSTER_TYPE = NONE).
 //!
-//! The steps follow Microsoft's page on read-scale groups. First, commits are made to wait for a secondary, so that the
-//! next primary lacks nothing; if the demotion fails, that setting is taken back. Then the old primary is taken offline.
-//! It becomes a secondary only after the new one has the role: on a primary, SQL Server 2019 refuses SET (ROLE =
-//! SECONDARY) with 41104.
+//! The steps follow Microsoft's documentation on read-scale groups. First a synchronized secondary is required for
+//! commits, so that the next primary has them all; this is reverted if the demotion fails. Then the old primary is
+//! taken offline. It becomes a secondary only after the failover, because SQL Server 2019 refuses SET (ROLE =
+//! SECONDARY) on a primary with 41104.
 
 use std::time::Duration;
 
 use baton_model::outcome::Fault;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::{
-    commits::wait_for,
-    decide::{forced, gives_way},
+    commits::required_secondaries_clause,
+    decide::{decide_forced_failover, demotable_primary},
     replica_sessions::ReplicaSessions,
-    send::{Answer, Sent, alter, answer, next_look, send},
-    state::{Cluster, GroupState, Role},
+    send::{StatementOutcome, StatementResendThrottle, alter_group_sql, classify_result, send, wait_for_next_poll},
+    state::{AgClusterType, AvailabilityGroupState, AvailabilityReplicaRole},
 };
 use crate::{
-    action::{Context, Failure},
-    host::sqlserver::{Error, Limits, Session, Target},
+    action::{ActionContext, ActionFailure},
+    host::{
+        deadline::DatabaseOperationLimits,
+        sqlserver::{SqlServerConnectionTarget, SqlServerError, SqlServerSession},
+    },
 };
 
 const OFFLINE: &str = "OFFLINE";
-/// The limit for a statement on which the new primary does not depend. It is sent even if the task has ended.
-const TOLD_WITHIN: Duration = Duration::from_secs(5);
-/// How long replicas that are offline may take to follow. The new primary already serves, and its users wait.
-const FOLLOW_WITHIN: Duration = Duration::from_secs(15);
+/// Timeout for a cleanup statement whose failure does not affect the new primary. Such a statement is sent even if the
+/// task was cancelled.
+const BEST_EFFORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for offline replicas to become secondaries. The new primary is already online, and its users are waiting.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Afterwards `old` is offline or a secondary, or cannot be reached any more. Returns whether its commits already waited
-/// for secondaries before, by the group's own setting.
+/// Demotes the primary named `old`. On success it is offline, a secondary or unreachable. Returns whether the
+/// availability group already required synchronized secondaries for commits.
 pub async fn demote(
     group: &str,
     old: &str,
     sessions: &mut ReplicaSessions,
-    context: &Context,
-) -> Result<bool, Failure> {
-    let state = sessions.look().await?;
+    context: &ActionContext,
+) -> Result<bool, ActionFailure> {
+    let state = sessions.read_state().await?;
     let target = sessions.target_of(&state, old).cloned();
-    let waited = state.of(old).and_then(|primary| primary.required).unwrap_or(0) > 0;
-    let Some(target) = target else { return Ok(waited) };
-    let demoted = step_by_step(group, old, &target, sessions, context).await;
-    if demoted.is_err() && !waited {
-        // Otherwise its commits would wait for a secondary that falls behind.
-        if let Err(error) = tell(&target, &alter(group, &wait_for(0))).await {
-            context.output().line(format!("{old} was not told that commits wait for nobody: {error}"));
+    let already_required = state.replica(old).and_then(|primary| primary.required_secondaries).unwrap_or(0) > 0;
+    let Some(target) = target else { return Ok(already_required) };
+    let demoted = take_primary_offline(group, old, &target, sessions, context).await;
+    if demoted.is_err() && !already_required {
+        // The demotion failed, so reset the required number of synchronized secondaries to 0. Otherwise commits on the
+        // primary would block on a lagging secondary.
+        if let Err(error) = send_best_effort(&target, &alter_group_sql(group, &required_secondaries_clause(0))).await {
+            context
+                .output()
+                .line(format!("cannot reset REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT to 0 on {old}: {error}"));
         }
     }
-    demoted.map(|()| waited)
+    demoted.map(|()| already_required)
 }
 
-async fn tell(target: &Target, sql: &str) -> Result<(), Error> {
-    let limits = Limits { cancel: CancellationToken::new(), deadline: Instant::now() + TOLD_WITHIN };
-    Session::open(target, &limits).await?.batch(sql).await
+async fn send_best_effort(target: &SqlServerConnectionTarget, sql: &str) -> Result<(), SqlServerError> {
+    let limits = DatabaseOperationLimits::detached(BEST_EFFORT_TIMEOUT);
+    SqlServerSession::open(target, &limits).await?.batch(sql).await
 }
 
-/// Makes the replicas that are offline secondaries of the new primary. Without a cluster nobody else does. One that does
-/// not follow in time stays as it is, and the group's state shows it.
-pub async fn follow(group: &str, sessions: &mut ReplicaSessions, context: &Context) {
-    let statement = alter(group, "SET (ROLE = SECONDARY)");
-    let end = Instant::now() + FOLLOW_WITHIN;
-    let mut said = Sent::default();
+/// Makes offline replicas secondaries of the new primary, which does not happen automatically without a cluster. A
+/// replica that does not follow in time is left as it is, and shows in the group's state.
+pub async fn rejoin_offline_replicas(group: &str, sessions: &mut ReplicaSessions, context: &ActionContext) {
+    let statement = alter_group_sql(group, "SET (ROLE = SECONDARY)");
+    let end = Instant::now() + REJOIN_TIMEOUT;
+    let mut sent_statements = StatementResendThrottle::default();
     loop {
-        let state = sessions.glance().await;
-        let left = left_behind(&state);
-        for name in &left {
-            let Some(target) = sessions.target_of(&state, name).filter(|_| said.may(name)) else { continue };
+        let state = sessions.read_state_unchecked().await;
+        let resolving = resolving_replicas(&state);
+        for name in &resolving {
+            let Some(target) = sessions.target_of(&state, name).filter(|_| sent_statements.try_send(name)) else {
+                continue;
+            };
             context.output().line(format!("{target}: {statement}"));
-            if let Err(error) = tell(target, &statement).await {
+            if let Err(error) = send_best_effort(target, &statement).await {
                 context.output().line(error.to_string());
             }
         }
-        if left.is_empty() || Instant::now() >= end || !next_look(context).await {
+        if resolving.is_empty() || Instant::now() >= end || !wait_for_next_poll(context).await {
             return;
         }
     }
 }
 
-fn left_behind(state: &GroupState) -> Vec<String> {
-    if state.primary().is_none_or(|primary| primary.cluster != Cluster::None) {
+fn resolving_replicas(state: &AvailabilityGroupState) -> Vec<String> {
+    if state.primary().is_none_or(|primary| primary.cluster != AgClusterType::None) {
         return Vec::new();
     }
-    state.said().filter(|replica| replica.role == Role::Resolving).map(|replica| replica.name.clone()).collect()
+    state
+        .reporting_replicas()
+        .filter(|replica| replica.role == AvailabilityReplicaRole::Resolving)
+        .map(|replica| replica.name.clone())
+        .collect()
 }
 
-async fn step_by_step(
+async fn take_primary_offline(
     group: &str,
     old: &str,
-    target: &Target,
+    target: &SqlServerConnectionTarget,
     sessions: &mut ReplicaSessions,
-    context: &Context,
-) -> Result<(), Failure> {
-    let mut said = Sent::default();
-    // An instance that restarts is RESOLVING too, and then primary again. Only OFFLINE keeps it from that.
+    context: &ActionContext,
+) -> Result<(), ActionFailure> {
+    let mut sent_statements = StatementResendThrottle::default();
+    // Track whether the OFFLINE statement was sent and accepted. The RESOLVING role alone proves nothing, because a
+    // restarting instance also reports it and then becomes primary again.
     let (mut sent, mut accepted) = (false, false);
     loop {
-        let state = sessions.look().await?;
-        let Some(primary) = state.of(old).filter(|replica| replica.role != Role::Secondary) else { return Ok(()) };
-        let leads = primary.role == Role::Primary;
-        if accepted && !leads {
+        let state = sessions.read_state().await?;
+        let Some(primary) = state.replica(old).filter(|replica| replica.role != AvailabilityReplicaRole::Secondary)
+        else {
+            return Ok(());
+        };
+        let is_primary = primary.role == AvailabilityReplicaRole::Primary;
+        if accepted && !is_primary {
             return Ok(());
         }
-        if leads && gives_way(&state).is_none() {
-            // The target has fallen behind in the meantime, and this returns the reason.
-            forced(&state)?;
-        } else if leads || sent {
-            let is_safe = !leads || primary.required.is_some_and(|required| required > 0);
-            let what = if is_safe { OFFLINE.to_owned() } else { wait_for(1) };
-            if said.may(&what) {
+        if is_primary && demotable_primary(&state).is_none() {
+            // The target replica has fallen behind, so the primary can no longer be demoted safely. Repeat the failover
+            // decision to get the reason as an error.
+            decide_forced_failover(&state)?;
+        } else if is_primary || sent {
+            let is_safe = !is_primary || primary.required_secondaries.is_some_and(|required| required > 0);
+            let clause = if is_safe { OFFLINE.to_owned() } else { required_secondaries_clause(1) };
+            if sent_statements.try_send(&clause) {
                 sent |= is_safe;
-                match answer(&send(target, &alter(group, &what), context).await) {
-                    Answer::Accepted | Answer::Awaited => accepted |= is_safe,
-                    Answer::Perhaps(fault) => context.progress(&fault.message, None),
-                    Answer::Refused(fault) => return Err(fault.into()),
+                match classify_result(&send(target, &alter_group_sql(group, &clause), context).await) {
+                    StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway => accepted |= is_safe,
+                    StatementOutcome::Uncertain(fault) => context.progress(&fault.message, None),
+                    StatementOutcome::Refused(fault) => return Err(fault.into()),
                 }
             }
         }
-        context.progress(format!("{old} gives up the role ({})", state.sentence()), None);
-        if !next_look(context).await {
-            let message = format!("{group}: {old} was not seen to give up the role ({})", state.sentence());
-            return Err(Failure::Unclear(Fault::new("BTN-0643", message, "See mssql.ag.role; retry looks first.")));
+        context.progress(format!("demoting {old} ({})", state.summary()), None);
+        if !wait_for_next_poll(context).await {
+            let message = format!("{group}: could not confirm that {old} was demoted ({})", state.summary());
+            return Err(ActionFailure::UnknownOutcome(Fault::new(
+                "BTN-0643",
+                message,
+                "Check the replica roles with mssql.ag.role. \"baton retry\" checks them before it acts.",
+            )));
         }
     }
 }

@@ -1,114 +1,128 @@
-//! `mssql.ag.failover`: makes the instance primary without data loss. Nothing in this file, or in what it calls, can
-//! send the forced statement. SQL Server itself refuses FAILOVER if data would be lost (41142); the checks here find
-//! that out first and name the reason.
+//! `mssql.ag.failover`: makes the instance primary without data loss. No code path from this file can send the forced
+//! failover statement. SQL Server itself refuses FAILOVER if data would be lost (41142); the checks here detect that
+//! earlier and give the reason.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::AgFailover,
-    outcome::{Fault, Observation},
+    action::mssql::AgFailoverParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    decide::{Way, planned},
+    decide::{RoleChangeProgress, decide_planned_failover},
     replica_sessions::ReplicaSessions,
-    role_change::RoleChange,
-    send::next_look,
-    state::GroupState,
+    role_change::ReplicaRoleChange,
+    send::wait_for_next_poll,
+    state::AvailabilityGroupState,
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
-const WORDS: &str = "FAILOVER";
-/// Services are stopped by now. A replica whose session broke, or that was primary a moment ago, catches up within
-/// seconds. One that takes longer was not ready.
-const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(30);
+const FAILOVER_CLAUSE: &str = "FAILOVER";
+/// How long to wait for the target replica to catch up. Applications are already stopped, so a healthy replica needs
+/// only seconds; one that takes longer was not ready for a failover.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[async_trait]
-impl Perform for AgFailover {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for AgFailoverParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.look().await?;
-        Ok(match planned(&state)? {
-            Way::There(note) => Observation::InPlace { note },
-            Way::Between(why) => Observation::CannotTell { why: format!("a change of role is under way: {why}") },
-            Way::Ready(start) => Observation::Differs {
+        let state = sessions.read_state().await?;
+        Ok(match decide_planned_failover(&state)? {
+            RoleChangeProgress::Complete(note) => DryRunObservation::InPlace { note },
+            RoleChangeProgress::InProgress(reason) => {
+                DryRunObservation::CannotTell { why: format!("a failover is in progress: {reason}") }
+            }
+            RoleChangeProgress::Ready(start) => DryRunObservation::Differs {
                 change: match &start.from {
                     Some(from) => {
-                        format!("{}: {from} hands the primary role to {}, without loss", self.group, start.target)
+                        format!("{}: fail over from {from} to {} without data loss", self.group, start.target)
                     }
-                    None => format!("{}: {} becomes primary without loss; nobody is now", self.group, start.target),
+                    None => format!(
+                        "{}: make {} primary without data loss; there is currently no primary",
+                        self.group, start.target
+                    ),
                 },
             },
-            Way::Behind(fault) => Observation::Differs {
-                change: format!("the primary role moves once the target has caught up: {}", fault.message),
+            RoleChangeProgress::Behind(fault) => DryRunObservation::Differs {
+                change: format!("fail over once the target has caught up: {}", fault.message),
             },
-            Way::NotReady(fault) => Observation::Differs {
-                change: format!("the primary role moves; refused as it is now: {}", fault.message),
+            RoleChangeProgress::NotReady(fault) => DryRunObservation::Differs {
+                change: format!("fail over; this would currently be refused: {}", fault.message),
             },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let mut patience = None;
+        let mut deadline = None;
         loop {
-            let state = sessions.look().await?;
-            let start = match planned(&state)? {
-                Way::There(note) => return Ok(Effect { changed: Some(false), ..done(&state, note, None) }),
-                Way::NotReady(fault) => return Err(fault.into()),
-                Way::Behind(fault) => {
-                    let end = *patience.get_or_insert_with(|| Instant::now() + CAUGHT_UP_WITHIN);
-                    if Instant::now() >= end || !next_look(context).await {
+            let state = sessions.read_state().await?;
+            let start = match decide_planned_failover(&state)? {
+                RoleChangeProgress::Complete(note) => {
+                    return Ok(ActionEffect { changed: Some(false), ..failover_effect(&state, note, None) });
+                }
+                RoleChangeProgress::NotReady(fault) => return Err(fault.into()),
+                RoleChangeProgress::Behind(fault) => {
+                    let end = *deadline.get_or_insert_with(|| Instant::now() + CATCH_UP_TIMEOUT);
+                    if Instant::now() >= end || !wait_for_next_poll(context).await {
                         return Err(fault.into());
                     }
                     context.progress(fault.message, None);
                     continue;
                 }
-                Way::Between(_) => {
+                RoleChangeProgress::InProgress(_) => {
                     if let Some((state, note)) = self.role_change(&state).watch(&mut sessions, context).await? {
-                        return Ok(done(&state, note, None));
+                        return Ok(failover_effect(&state, note, None));
                     }
                     continue;
                 }
-                Way::Ready(start) => start,
+                RoleChangeProgress::Ready(start) => start,
             };
             let from = start.from.clone();
-            let role_change = RoleChange { group: &self.group, start, words: WORDS, verdict: planned };
+            let role_change = ReplicaRoleChange {
+                group: &self.group,
+                start,
+                keyword: FAILOVER_CLAUSE,
+                decide: decide_planned_failover,
+            };
             let (state, note) = role_change.run(&mut sessions, context).await?;
-            return Ok(done(&state, note, from));
+            return Ok(failover_effect(&state, note, from));
         }
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.look().await?;
-        Ok(done(&state, String::new(), None).data)
+        let state = sessions.read_state().await?;
+        Ok(failover_effect(&state, String::new(), None).data)
     }
 
     fn repeatable(&self) -> bool {
         true
     }
 
-    /// It reads every replica first, and sends nothing that has happened or is under way.
-    fn repeatable_blind(&self) -> bool {
+    /// Rerunning is always safe, because the action first reads all replicas and does not resend a failover that is
+    /// complete or in progress.
+    fn repeatable_without_check(&self) -> bool {
         true
     }
 }
 
-trait Watched {
-    fn role_change(&self, state: &GroupState) -> RoleChange<'_>;
+trait RoleChangeMonitoring {
+    fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_>;
 }
 
-impl Watched for AgFailover {
-    fn role_change(&self, state: &GroupState) -> RoleChange<'_> {
-        super::watching(&self.group, state, WORDS, planned)
+impl RoleChangeMonitoring for AgFailoverParams {
+    fn role_change(&self, state: &AvailabilityGroupState) -> ReplicaRoleChange<'_> {
+        super::monitor_role_change(&self.group, state, FAILOVER_CLAUSE, decide_planned_failover)
     }
 }
 
-fn done(state: &GroupState, note: String, from: Option<String>) -> Effect {
-    let data = json!({ "primary": state.primary().map(|one| &one.name), "from": from, "paused": state.paused_json() });
-    Effect { summary: format!("{note} ({})", state.sentence()), data, changed: None }
+fn failover_effect(state: &AvailabilityGroupState, note: String, from: Option<String>) -> ActionEffect {
+    let data =
+        json!({ "primary": state.primary().map(|one| &one.name), "from": from, "paused": state.suspended_json() });
+    ActionEffect { summary: format!("{note} ({})", state.summary()), data, changed: None }
 }

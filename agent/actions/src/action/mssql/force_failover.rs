@@ -1,176 +1,217 @@
-//! `mssql.ag.force_failover`: makes the instance primary even if it lacks data.
+//! `mssql.ag.force_failover`: makes the instance primary even if data is lost.
 //!
-//! This is the only place that can send the forced statement. It needs an operator's acceptance for this run, and is
-//! refused if a planned failover can work or the old primary is known to serve. In a group without a cluster it is the
-//! only way to move the role. There, a primary that answers is demoted first, and nothing is lost.
+//! Only this file can send the forced failover statement. It requires an operator to accept data loss for this run, and
+//! is refused if a planned failover is possible or the old primary is known to be serving. In a clusterless group it is
+//! the only way to fail over; a reachable primary is then demoted first, so no data is lost.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::AgForceFailover,
-    outcome::{Fault, Observation},
+    action::mssql::AgForceFailoverParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    commits::{held_up, release},
-    decide::{Way, forced, gives_way, own},
-    demotion::{demote, follow},
+    commits::{blocking_requirement, unblock_commits},
+    decide::{RoleChangeProgress, decide_forced_failover, demotable_primary, target_replica},
+    demotion::{demote, rejoin_offline_replicas},
     replica_sessions::ReplicaSessions,
-    role_change::RoleChange,
-    send::next_look,
-    state::{GroupState, Replica},
+    role_change::ReplicaRoleChange,
+    send::wait_for_next_poll,
+    state::{AvailabilityGroupState, ReplicaState},
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
-const WORDS: &str = "FORCE_FAILOVER_ALLOW_DATA_LOSS";
-/// After its primary has died, a secondary reports CONNECTED until its session times out, by default for 10 s.
-const LAST_CONTACT: Duration = Duration::from_secs(15);
+const FORCED_FAILOVER_CLAUSE: &str = "FORCE_FAILOVER_ALLOW_DATA_LOSS";
+/// How long to wait for a secondary to notice that its primary has died. It reports CONNECTED until its session times
+/// out, by default after 10 s.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[async_trait]
-impl Perform for AgForceFailover {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for AgForceFailoverParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.look().await?;
-        if let Some(old) = gives_way(&state) {
+        let state = sessions.read_state().await?;
+        if let Some(old) = demotable_primary(&state) {
             let change = format!(
-                "{}: {} is demoted, then {} made primary; nothing is lost",
+                "{}: demote {}, then make {} primary; no data is lost",
                 self.group,
                 old.name,
-                own(&state)?.name
+                target_replica(&state)?.name
             );
-            return Ok(Observation::Differs { change });
+            return Ok(DryRunObservation::Differs { change });
         }
-        Ok(match forced(&state)? {
-            Way::There(note) => match state.primary().and_then(held_up) {
-                None => Observation::InPlace { note },
-                Some(required) => Observation::Differs {
+        Ok(match decide_forced_failover(&state)? {
+            RoleChangeProgress::Complete(note) => match state.primary().and_then(blocking_requirement) {
+                None => DryRunObservation::InPlace { note },
+                Some(required) => DryRunObservation::Differs {
                     change: format!(
-                        "{note}, and its commits no longer wait for {required} synchronized secondaries, which are not there"
+                        "{note}; stop requiring {required} synchronized secondaries to commit, because they are unavailable"
                     ),
                 },
             },
-            Way::Between(why) => Observation::CannotTell { why: format!("a change of role is under way: {why}") },
-            Way::Ready(start) => Observation::Differs {
+            RoleChangeProgress::InProgress(reason) => {
+                DryRunObservation::CannotTell { why: format!("a failover is in progress: {reason}") }
+            }
+            RoleChangeProgress::Ready(start) => DryRunObservation::Differs {
                 change: format!(
-                    "{}: {} is made primary by force; what it lacks is lost, and the other copies are suspended{}",
+                    "{}: force failover to {}; data that it has not received is lost, and the other \
+                     database replicas are suspended{}",
                     self.group,
                     start.target,
-                    pending(&state)
+                    describe_recovery_pending(&state)
                 ),
             },
-            Way::Behind(fault) | Way::NotReady(fault) => {
-                Observation::Differs { change: format!("a forced failover; refused as it is now: {}", fault.message) }
-            }
+            RoleChangeProgress::Behind(fault) | RoleChangeProgress::NotReady(fault) => DryRunObservation::Differs {
+                change: format!("force a failover; this would currently be refused: {}", fault.message),
+            },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let mut patience = Instant::now() + LAST_CONTACT;
-        // Whether the demotion made commits wait for a secondary, rather than the group's own setting.
-        let mut made_wait = false;
+        let mut deadline = Instant::now() + DISCONNECT_TIMEOUT;
+        // Records whether this action raised the required number of synchronized secondaries while demoting the old
+        // primary, as opposed to the site having configured it.
+        let mut required_by_demotion = false;
         loop {
-            let state = sessions.look().await?;
-            if let Some(old) = gives_way(&state) {
-                self.accepted()?;
-                made_wait |= !demote(&self.group, &old.name, &mut sessions, context).await?;
-                patience = Instant::now() + LAST_CONTACT;
+            let state = sessions.read_state().await?;
+            if let Some(old) = demotable_primary(&state) {
+                self.require_acceptance()?;
+                required_by_demotion |= !demote(&self.group, &old.name, &mut sessions, context).await?;
+                deadline = Instant::now() + DISCONNECT_TIMEOUT;
                 continue;
             }
-            let start = match forced(&state)? {
-                Way::There(note) if state.primary().and_then(held_up).is_none() => {
-                    return Ok(Effect { changed: Some(false), ..done(&state, note, Value::Null, None) });
+            let start = match decide_forced_failover(&state)? {
+                RoleChangeProgress::Complete(note) if state.primary().and_then(blocking_requirement).is_none() => {
+                    return Ok(ActionEffect {
+                        changed: Some(false),
+                        ..forced_failover_effect(&state, note, Value::Null, None)
+                    });
                 }
-                Way::There(note) => {
-                    self.accepted()?;
-                    let released = settle(&self.group, &mut sessions, context).await?;
-                    return Ok(done(&sessions.glance().await, note, Value::Null, released));
+                RoleChangeProgress::Complete(note) => {
+                    self.require_acceptance()?;
+                    let previous_requirement = finish_failover(&self.group, &mut sessions, context).await?;
+                    return Ok(forced_failover_effect(
+                        &sessions.read_state_unchecked().await,
+                        note,
+                        Value::Null,
+                        previous_requirement,
+                    ));
                 }
-                Way::Behind(fault) | Way::NotReady(fault) => {
-                    if Instant::now() >= patience || !next_look(context).await {
+                RoleChangeProgress::Behind(fault) | RoleChangeProgress::NotReady(fault) => {
+                    if Instant::now() >= deadline || !wait_for_next_poll(context).await {
                         return Err(fault.into());
                     }
                     context.progress(fault.message, None);
                     continue;
                 }
-                Way::Between(_) => {
-                    let watching = super::watching(&self.group, &state, WORDS, forced);
+                RoleChangeProgress::InProgress(_) => {
+                    let watching =
+                        super::monitor_role_change(&self.group, &state, FORCED_FAILOVER_CLAUSE, decide_forced_failover);
                     let Some((_, note)) = watching.watch(&mut sessions, context).await? else { continue };
-                    let released = settle(&self.group, &mut sessions, context).await?;
-                    return Ok(done(&sessions.glance().await, note, Value::Null, released));
+                    let previous_requirement = finish_failover(&self.group, &mut sessions, context).await?;
+                    return Ok(forced_failover_effect(
+                        &sessions.read_state_unchecked().await,
+                        note,
+                        Value::Null,
+                        previous_requirement,
+                    ));
                 }
-                Way::Ready(start) => start,
+                RoleChangeProgress::Ready(start) => start,
             };
-            self.accepted()?;
-            context.output().line(format!("{}{}", state.sentence(), pending(&state)));
-            let had = state.of(&start.target).map(had).unwrap_or_default();
-            let role_change = RoleChange { group: &self.group, start, words: WORDS, verdict: forced };
+            self.require_acceptance()?;
+            context.output().line(format!("{}{}", state.summary(), describe_recovery_pending(&state)));
+            let log_positions = state.replica(&start.target).map(log_positions_json).unwrap_or_default();
+            let role_change = ReplicaRoleChange {
+                group: &self.group,
+                start,
+                keyword: FORCED_FAILOVER_CLAUSE,
+                decide: decide_forced_failover,
+            };
             let (_, note) = role_change.run(&mut sessions, context).await?;
-            let released = settle(&self.group, &mut sessions, context).await?;
-            // Read again, because only now the new primary knows which copies the failover has suspended.
-            return Ok(done(&sessions.glance().await, note, had, released.filter(|_| !made_wait)));
+            let previous_requirement = finish_failover(&self.group, &mut sessions, context).await?;
+            // Read the state again, because only after the failover does the new primary know which database replicas
+            // were suspended.
+            return Ok(forced_failover_effect(
+                &sessions.read_state_unchecked().await,
+                note,
+                log_positions,
+                previous_requirement.filter(|_| !required_by_demotion),
+            ));
         }
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.look().await?;
-        Ok(done(&state, String::new(), Value::Null, None).data)
+        let state = sessions.read_state().await?;
+        Ok(forced_failover_effect(&state, String::new(), Value::Null, None).data)
     }
 
     fn repeatable(&self) -> bool {
         true
     }
 
-    /// It reads every replica first, and sends nothing that has happened, is under way, or is no longer allowed.
-    fn repeatable_blind(&self) -> bool {
+    /// Rerunning is always safe, because the action first reads all replicas and does not send a failover that is
+    /// complete, in progress or no longer allowed.
+    fn repeatable_without_check(&self) -> bool {
         true
     }
 }
 
-/// The last steps, once the new primary is open: its commits wait for nobody, and an old primary that was taken offline
-/// follows it. Returns the number of secondaries that commits waited for.
-async fn settle(group: &str, sessions: &mut ReplicaSessions, context: &Context) -> Result<Option<i64>, Failure> {
-    let released = release(group, sessions, context).await?;
-    follow(group, sessions, context).await;
-    Ok(released)
+/// Finishes the failover once the new primary is online: unblocks its commits and rejoins an old primary that was taken
+/// offline. Returns the previously required number of synchronized secondaries.
+async fn finish_failover(
+    group: &str,
+    sessions: &mut ReplicaSessions,
+    context: &ActionContext,
+) -> Result<Option<i64>, ActionFailure> {
+    let previous_requirement = unblock_commits(group, sessions, context).await?;
+    rejoin_offline_replicas(group, sessions, context).await;
+    Ok(previous_requirement)
 }
 
-trait Accepted {
-    fn accepted(&self) -> Result<(), Fault>;
+trait DataLossAcceptance {
+    fn require_acceptance(&self) -> Result<(), Fault>;
 }
 
-impl Accepted for AgForceFailover {
-    fn accepted(&self) -> Result<(), Fault> {
+impl DataLossAcceptance for AgForceFailoverParams {
+    fn require_acceptance(&self) -> Result<(), Fault> {
         if self.accept_data_loss {
             return Ok(());
         }
-        let message = format!("{}: nobody accepted for this run that data may be lost; nothing was sent", self.group);
+        let message = format!(
+            "{}: forced failover refused: data loss was not accepted for this run; no statement was sent",
+            self.group
+        );
         Err(Fault::new(
             "BTN-0637",
             message,
-            "Read the data-loss bill in the plan; then start the run with --accept-data-loss and the group's name.",
+            "Review the data-loss estimate in the plan, then start the run with --accept-data-loss and the \
+             group's name.",
         ))
     }
 }
 
-/// Copies that have not been opened since their instance started. Whether their files are intact shows only when the
-/// replica gets a role.
-fn pending(state: &GroupState) -> String {
-    let copies = own(state).ok().into_iter().flat_map(Replica::own_copies);
-    let names: Vec<&str> = copies.filter(|copy| copy.is_pending()).map(|copy| copy.database.as_str()).collect();
+/// Describes the databases that have not run recovery since their instance started. SQL Server cannot tell whether
+/// their files are intact until the replica has a role.
+fn describe_recovery_pending(state: &AvailabilityGroupState) -> String {
+    let copies = target_replica(state).ok().into_iter().flat_map(ReplicaState::local_databases);
+    let names: Vec<&str> =
+        copies.filter(|copy| copy.is_recovery_pending()).map(|copy| copy.database.as_str()).collect();
     match names.is_empty() {
         true => String::new(),
-        false => format!("; {} wait for a role to be opened (RECOVERY_PENDING)", names.join(", ")),
+        false => format!("; {} cannot be recovered until the replica has a role (RECOVERY_PENDING)", names.join(", ")),
     }
 }
 
-/// What the target had when it was forced. This record outlives the run.
-fn had(replica: &Replica) -> Value {
-    let entries = replica.own_copies().map(|copy| {
+/// Returns the target replica's log positions at the time of the forced failover, as JSON. This record is kept after
+/// the run ends.
+fn log_positions_json(replica: &ReplicaState) -> Value {
+    let entries = replica.local_databases().map(|copy| {
         let lsn = |lsn: Option<u128>| lsn.map(|lsn| lsn.to_string());
         (
             copy.database.clone(),
@@ -178,7 +219,7 @@ fn had(replica: &Replica) -> Value {
                 "last_hardened_lsn": lsn(copy.hardened),
                 "end_of_log_lsn": lsn(copy.end_of_log),
                 "last_commit_time": copy.last_commit,
-                "synchronization_state": copy.movement.map(super::state::Movement::word),
+                "synchronization_state": copy.synchronization.map(super::state::DatabaseSynchronizationState::description),
                 "suspended": copy.suspended,
                 "suspend_reason": copy.reason,
             }),
@@ -187,26 +228,33 @@ fn had(replica: &Replica) -> Value {
     Value::Object(entries.collect())
 }
 
-/// `released` is the number of secondaries that commits waited for until now.
-fn done(state: &GroupState, note: String, had: Value, released: Option<i64>) -> Effect {
-    let suspended = state.paused_json();
+/// Builds the result of a forced failover. `previous_requirement` is the number of synchronized secondaries that
+/// commits required before the action reset it to 0.
+fn forced_failover_effect(
+    state: &AvailabilityGroupState,
+    note: String,
+    log_positions: Value,
+    previous_requirement: Option<i64>,
+) -> ActionEffect {
+    let suspended = state.suspended_json();
     let count = suspended.as_array().map_or(0, Vec::len);
-    let silent = state.told.len() - state.said().count();
-    let mut summary = format!("{note} ({}); {count} copies are suspended until they are resumed", state.sentence());
-    if silent > 0 {
-        summary.push_str("; an instance that cannot be asked will have its copies suspended when it is back");
+    let unreachable = state.reports.len() - state.reporting_replicas().count();
+    let mut summary = format!("{note} ({}); {count} database replicas are suspended until resumed", state.summary());
+    if unreachable > 0 {
+        summary.push_str("; the databases of an unreachable instance will be suspended when it returns");
     }
-    if let Some(required) = released {
+    if let Some(required) = previous_requirement {
         summary.push_str(&format!(
-            "; its commits wait for no secondary any more (REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT was {required}: set it again once the others are synchronized)"
+            "; commits no longer wait for a secondary (REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT was \
+             {required}: set it again once the other replicas are synchronized)"
         ));
     }
     let data = json!({
         "primary": state.primary().map(|one| &one.name),
-        "had": had,
+        "had": log_positions,
         "suspended": suspended,
-        "not_joined": state.primary().into_iter().flat_map(Replica::unjoined).collect::<Vec<_>>(),
-        "required_synchronized_secondaries": released,
+        "not_joined": state.primary().into_iter().flat_map(ReplicaState::unjoined).collect::<Vec<_>>(),
+        "required_synchronized_secondaries": previous_requirement,
     });
-    Effect { summary, data, changed: None }
+    ActionEffect { summary, data, changed: None }
 }

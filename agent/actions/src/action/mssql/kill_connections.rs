@@ -1,42 +1,43 @@
-//! `mssql.kill_connections`: ends all connections to the database. It repeats KILL and never uses SINGLE_USER: that can
-//! give the only connection to somebody else (924, 5064), and is refused on a database that is being restored.
+//! `mssql.kill_connections`: kills all sessions connected to the database. It repeats KILL instead of using
+//! SINGLE_USER, which can give the only connection to another client (924, 5064) and is refused on a database that is
+//! being restored.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::KillConnections,
-    outcome::{Fault, Observation},
+    action::mssql::KillConnectionsParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
 use super::{
-    database_copy::existing,
-    instance::Instance,
-    sessions::{Ended, connected, end_all, may_see_them},
+    database_copy::require_database,
+    instance::SqlServerInstanceSession,
+    sessions::{KilledSessions, connected_sessions, kill_all_sessions, require_session_visibility},
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
 #[async_trait]
-impl Perform for KillConnections {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        existing(&mut instance, &self.database).await?;
-        may_see_them(&mut instance, &self.database).await?;
-        let found = connected(&mut instance, &self.database).await?;
+impl HostAction for KillConnectionsParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        require_database(&mut instance, &self.database).await?;
+        require_session_visibility(&mut instance, &self.database).await?;
+        let found = connected_sessions(&mut instance, &self.database).await?;
         if found.is_empty() {
-            return Ok(Observation::InPlace { note: format!("nobody is connected to {}", self.database) });
+            return Ok(DryRunObservation::InPlace { note: format!("no sessions are connected to {}", self.database) });
         }
-        let words: Vec<String> = found.iter().take(10).map(|session| session.words()).collect();
+        let descriptions: Vec<String> = found.iter().take(10).map(|session| session.describe()).collect();
         let more = if found.len() > 10 { format!(" and {} more", found.len() - 10) } else { String::new() };
-        Ok(Observation::Differs { change: format!("end {}{more}", words.join("; ")) })
+        Ok(DryRunObservation::Differs { change: format!("kill {}{more}", descriptions.join("; ")) })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        may_see_them(&mut instance, &self.database).await?;
-        let mut ended = Ended::default();
-        end_all(&mut instance, &self.database, &mut ended).await?;
-        let summary = format!("{}: {} sessions were ended: {}", self.database, ended.count(), ended.words());
-        Ok(Effect { summary, data: json!({ "ended": ended.data() }), changed: Some(ended.count() > 0) })
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        require_session_visibility(&mut instance, &self.database).await?;
+        let mut killed = KilledSessions::default();
+        kill_all_sessions(&mut instance, &self.database, &mut killed).await?;
+        let summary = format!("{}: killed {} sessions: {}", self.database, killed.count(), killed.describe());
+        Ok(ActionEffect { summary, data: json!({ "ended": killed.json_summary() }), changed: Some(killed.count() > 0) })
     }
 
     fn repeatable(&self) -> bool {

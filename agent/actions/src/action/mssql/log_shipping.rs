@@ -1,5 +1,4 @@
-//! Log shipping: setting it up, reading a secondary's state, and taking over from it. Each action
-//! has a file of its own.
+//! Log shipping: setup, reading a secondary's state, and failing over to it. Each action has its own file.
 
 pub mod apply;
 pub mod copy;
@@ -15,30 +14,31 @@ pub mod remove;
 pub mod secondary;
 pub mod state;
 
+use baton_encoding::join_truncated;
 use serde_json::{Value, json};
 
-use super::chain::LeftOut;
+use super::chain::SkippedBackup;
 
-/// The most entries of a list in a task's data, which is limited. The task's output has all of them.
+/// Maximum number of list entries in a task's result data, whose size is limited. The task's text output still lists
+/// all entries.
 const LISTED_MAX: usize = 40;
 
 /// The first entries of a list, and their total number.
-fn listed(items: Vec<Value>) -> Value {
+fn truncated_list_json(items: Vec<Value>) -> Value {
     let count = items.len();
     json!({ "count": count, "first": items.into_iter().take(LISTED_MAX).collect::<Vec<_>>() })
 }
 
-pub(super) fn left_out_data(left_out: &[LeftOut]) -> Value {
-    listed(left_out.iter().map(|left| json!({ "file": left.place, "why": left.why })).collect())
+pub(super) fn skipped_json(skipped: &[SkippedBackup]) -> Value {
+    truncated_list_json(skipped.iter().map(|file| json!({ "file": file.place, "why": file.why })).collect())
 }
 
-/// The files that were left out, as part of a summary.
-pub(super) fn left_out_words(left_out: &[LeftOut]) -> String {
+/// Formats the skipped files as a summary suffix.
+pub(super) fn format_skipped(skipped: &[SkippedBackup]) -> String {
     const SHOWN: usize = 3;
-    if left_out.is_empty() {
+    if skipped.is_empty() {
         return String::new();
     }
-    let named: Vec<String> = left_out.iter().take(SHOWN).map(|left| format!("{} ({})", left.place, left.why)).collect();
-    let more = if left_out.len() > SHOWN { format!(" and {} more", left_out.len() - SHOWN) } else { String::new() };
-    format!("; left out: {}{more}", named.join(", "))
+    let named = skipped.iter().map(|file| format!("{} ({})", file.place, file.why));
+    format!("; skipped: {}", join_truncated(named, SHOWN))
 }

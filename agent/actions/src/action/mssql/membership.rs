@@ -1,42 +1,43 @@
-//! `mssql.ag.add`, `join` and `leave`: the databases of a group and their copies. A database is added on the primary; a
-//! copy joins and leaves on its own instance. The result is read from the catalogue and the copy's own row.
+//! `mssql.ag.add`, `join` and `leave`: manage an availability group's databases. A database is added on the primary; a
+//! secondary database joins and leaves on its own instance. The result is read from the catalog and the database
+//! replica's own row.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::{AgAdd, AgJoin, AgLeave},
-    outcome::{Fault, Observation},
+    action::mssql::{AgAddParams, AgJoinParams, AgLeaveParams},
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
 use super::{
-    decide::{own, primary},
+    decide::{primary, target_replica},
     replica_sessions::ReplicaSessions,
-    send::{Answer, Sent, answer, next_look, send, set_hadr},
-    state::{GroupState, Role, same},
+    send::{StatementOutcome, StatementResendThrottle, classify_result, send, set_hadr_sql, wait_for_next_poll},
+    state::{AvailabilityGroupState, AvailabilityReplicaRole, same_name},
 };
 use crate::{
-    action::{Context, Effect, Failure, Perform},
-    host::sqlserver::{Target, text::name},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    host::sqlserver::{SqlServerConnectionTarget, text::name},
 };
 
-/// `Ok` with a note if the wanted state holds, and otherwise what would change.
-type Held = Result<String, String>;
+/// `Ok` with a note if the desired state is reached, otherwise `Err` with the pending change.
+type DatabaseMembershipCheck = Result<String, String>;
 
 #[async_trait]
-impl Perform for AgAdd {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for AgAddParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        observation(added(&sessions.look().await?, &self.database)?)
+        to_observation(check_added(&sessions.read_state().await?, &self.database)?)
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let sql = format!("ALTER AVAILABILITY GROUP {} ADD DATABASE {};", name(&self.group), name(&self.database));
-        let held = |state: &GroupState| added(state, &self.database);
-        let whom = |sessions: &ReplicaSessions, state: &GroupState| {
+        let check = |state: &AvailabilityGroupState| check_added(state, &self.database);
+        let select_target = |sessions: &ReplicaSessions, state: &AvailabilityGroupState| {
             state.primary().and_then(|one| sessions.target_of(state, &one.name)).cloned()
         };
-        until(&mut sessions, held, whom, &sql, context).await
+        send_until_applied(&mut sessions, check, select_target, &sql, context).await
     }
 
     fn repeatable(&self) -> bool {
@@ -45,17 +46,18 @@ impl Perform for AgAdd {
 }
 
 #[async_trait]
-impl Perform for AgJoin {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for AgJoinParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        observation(joined(&sessions.look().await?, &self.database)?)
+        to_observation(check_joined(&sessions.read_state().await?, &self.database)?)
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let sql = set_hadr(&self.database, &format!("AVAILABILITY GROUP = {}", name(&self.group)));
-        let held = |state: &GroupState| joined(state, &self.database);
-        until(&mut sessions, held, |sessions, _| Some(sessions.own().clone()), &sql, context).await
+        let sql = set_hadr_sql(&self.database, &format!("AVAILABILITY GROUP = {}", name(&self.group)));
+        let check = |state: &AvailabilityGroupState| check_joined(state, &self.database);
+        send_until_applied(&mut sessions, check, |sessions, _| Some(sessions.action_target().clone()), &sql, context)
+            .await
     }
 
     fn repeatable(&self) -> bool {
@@ -64,17 +66,18 @@ impl Perform for AgJoin {
 }
 
 #[async_trait]
-impl Perform for AgLeave {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for AgLeaveParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        observation(left(&sessions.look().await?, &self.database)?)
+        to_observation(check_left(&sessions.read_state().await?, &self.database)?)
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let sql = set_hadr(&self.database, "OFF");
-        let held = |state: &GroupState| left(state, &self.database);
-        until(&mut sessions, held, |sessions, _| Some(sessions.own().clone()), &sql, context).await
+        let sql = set_hadr_sql(&self.database, "OFF");
+        let check = |state: &AvailabilityGroupState| check_left(state, &self.database);
+        send_until_applied(&mut sessions, check, |sessions, _| Some(sessions.action_target().clone()), &sql, context)
+            .await
     }
 
     fn repeatable(&self) -> bool {
@@ -82,99 +85,112 @@ impl Perform for AgLeave {
     }
 }
 
-fn observation(held: Held) -> Result<Observation, Fault> {
-    Ok(match held {
-        Ok(note) => Observation::InPlace { note },
-        Err(change) => Observation::Differs { change },
+fn to_observation(check: DatabaseMembershipCheck) -> Result<DryRunObservation, Fault> {
+    Ok(match check {
+        Ok(note) => DryRunObservation::InPlace { note },
+        Err(change) => DryRunObservation::Differs { change },
     })
 }
 
-fn added(state: &GroupState, database: &str) -> Result<Held, Fault> {
+fn check_added(state: &AvailabilityGroupState, database: &str) -> Result<DatabaseMembershipCheck, Fault> {
     let primary = primary(state)?;
-    Ok(match primary.databases.iter().any(|one| same(one, database)) {
-        true => Ok(format!("{database} is one of {}'s on {}", state.group, primary.name)),
+    Ok(match primary.databases.iter().any(|one| same_name(one, database)) {
+        true => Ok(format!("{database} is in availability group {} on {}", state.group, primary.name)),
         false => Err(format!("add {database} to {} on {}", state.group, primary.name)),
     })
 }
 
-fn joined(state: &GroupState, database: &str) -> Result<Held, Fault> {
-    let replica = own(state)?;
+fn check_joined(state: &AvailabilityGroupState, database: &str) -> Result<DatabaseMembershipCheck, Fault> {
+    let replica = target_replica(state)?;
     if let Some(primary) = state.primary()
-        && !primary.databases.iter().any(|one| same(one, database))
+        && !primary.databases.iter().any(|one| same_name(one, database))
     {
-        let message = format!("{database} is none of {}'s databases on {}", state.group, primary.name);
+        let message = format!("{database} is not in availability group {} on {}", state.group, primary.name);
         return Err(Fault::new("BTN-0648", message, "Add it on the primary first (mssql.ag.add)."));
     }
     let unjoined = replica.membership(&replica.name, database).and_then(|one| one.joined) == Some(false);
-    Ok(match replica.own_copy(database) {
+    Ok(match replica.local_database(database) {
         Some(copy) if copy.state != Some("RESTORING") && !unjoined => {
             Ok(format!("{}: {}", replica.name, copy.describe()))
         }
-        _ => Err(format!("{}: its copy of {database} joins {}", replica.name, state.group)),
+        _ => Err(format!("{}: join {database} to availability group {}", replica.name, state.group)),
     })
 }
 
-fn left(state: &GroupState, database: &str) -> Result<Held, Fault> {
-    let replica = own(state)?;
-    if replica.role == Role::Primary && replica.own_copy(database).is_some() {
-        let message =
-            format!("{} is the primary of {}: its own database does not leave (35240)", replica.name, state.group);
-        return Err(Fault::new("BTN-0648", message, "Name the secondary whose copy is to leave."));
+fn check_left(state: &AvailabilityGroupState, database: &str) -> Result<DatabaseMembershipCheck, Fault> {
+    let replica = target_replica(state)?;
+    if replica.role == AvailabilityReplicaRole::Primary && replica.local_database(database).is_some() {
+        let message = format!(
+            "cannot remove the database from {1} on {0}, the primary replica (error 35240)",
+            replica.name, state.group
+        );
+        return Err(Fault::new("BTN-0648", message, "Run the step on a secondary."));
     }
     let unjoined = replica.membership(&replica.name, database).and_then(|one| one.joined) == Some(false);
-    Ok(match replica.own_copy(database) {
-        Some(_) if !unjoined => {
-            Err(format!("{}: its copy of {database} leaves {}, and is left restoring", replica.name, state.group))
-        }
-        _ => Ok(format!("{}: no copy of {database} follows {}", replica.name, state.group)),
+    Ok(match replica.local_database(database) {
+        Some(_) if !unjoined => Err(format!(
+            "{}: remove {database} from availability group {}, leaving it RESTORING",
+            replica.name, state.group
+        )),
+        _ => Ok(format!("{}: {database} is not joined to availability group {}", replica.name, state.group)),
     })
 }
 
-/// Sends the statement until the state holds, the server refuses for good, or the task ends.
-async fn until(
+/// Sends the statement until the desired state is reached, the server refuses permanently, or the task is cancelled.
+async fn send_until_applied(
     sessions: &mut ReplicaSessions,
-    held: impl Fn(&GroupState) -> Result<Held, Fault>,
-    whom: impl Fn(&ReplicaSessions, &GroupState) -> Option<Target>,
+    check: impl Fn(&AvailabilityGroupState) -> Result<DatabaseMembershipCheck, Fault>,
+    select_target: impl Fn(&ReplicaSessions, &AvailabilityGroupState) -> Option<SqlServerConnectionTarget>,
     sql: &str,
-    context: &Context,
-) -> Result<Effect, Failure> {
+    context: &ActionContext,
+) -> Result<ActionEffect, ActionFailure> {
     let mut sent = false;
-    let mut said = Sent::default();
+    let mut sent_statements = StatementResendThrottle::default();
     let mut last: Option<Fault> = None;
     loop {
-        let state = sessions.look().await?;
-        let change = match held(&state) {
-            Ok(Ok(note)) => return Ok(Effect { summary: note, data: json!({ "sent": sent }), changed: Some(sent) }),
+        let state = sessions.read_state().await?;
+        let change = match check(&state) {
+            Ok(Ok(note)) => {
+                return Ok(ActionEffect { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
+            }
             Ok(Err(change)) => change,
-            // Before anything was sent, this error is the result. Afterwards the instance may only be restarting.
+            // If no statement has been sent yet, fail at once. After a statement was sent, the same error may only mean
+            // that the instance is restarting.
             Err(fault) if !sent => return Err(fault.into()),
             Err(fault) => {
                 last = Some(fault);
-                "what was sent is not seen".to_owned()
+                "the statement was sent, but its effect cannot be read".to_owned()
             }
         };
-        if let Some(target) = whom(sessions, &state).filter(|_| said.may(sql)) {
-            match answer(&send(&target, sql, context).await) {
-                Answer::Accepted | Answer::Awaited => sent = true,
-                Answer::Perhaps(fault) => {
+        if let Some(target) = select_target(sessions, &state).filter(|_| sent_statements.try_send(sql)) {
+            match classify_result(&send(&target, sql, context).await) {
+                StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway => sent = true,
+                StatementOutcome::Uncertain(fault) => {
                     sent = true;
                     context.progress(&fault.message, None);
                     last = Some(fault);
                 }
-                Answer::Refused(fault) => {
-                    // The server may refuse because the state holds already, so the catalogue decides.
-                    if let Ok(Ok(note)) = held(&sessions.look().await?) {
-                        return Ok(Effect { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
+                StatementOutcome::Refused(fault) => {
+                    // The server may refuse because the desired state is already reached, so check the catalog.
+                    if let Ok(Ok(note)) = check(&sessions.read_state().await?) {
+                        return Ok(ActionEffect { summary: note, data: json!({ "sent": sent }), changed: Some(sent) });
                     }
                     return Err(fault.into());
                 }
             }
         }
         context.progress(&change, None);
-        if !next_look(context).await {
-            let words = last.map(|fault| format!(" The instance had said: {}", fault.message)).unwrap_or_default();
-            let message = format!("not seen before the end of the step: {change}.{words}");
-            return Err(Failure::Unclear(Fault::new("BTN-0643", message, "See mssql.ag.role; retry looks first.")));
+        if !wait_for_next_poll(context).await {
+            let last_error =
+                last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
+            let message = format!(
+                "could not confirm the change before the step timed out or was cancelled: {change}.{last_error}"
+            );
+            return Err(ActionFailure::UnknownOutcome(Fault::new(
+                "BTN-0643",
+                message,
+                "Check the replica state with mssql.ag.role. \"baton retry\" checks it before it acts.",
+            )));
         }
     }
 }

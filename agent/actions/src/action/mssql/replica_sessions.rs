@@ -1,5 +1,5 @@
-//! Asks every instance of a group for its state: all at once, each with a time limit of its own. This is the only
-//! source of a [`GroupState`], on which every action decides, and it changes nothing.
+//! Queries all instances of an availability group concurrently, each with its own timeout. Read-only, and the only
+//! source of the [`AvailabilityGroupState`] on which actions decide.
 
 use futures::future::BoxFuture;
 use std::time::Duration;
@@ -7,27 +7,30 @@ use std::time::Duration;
 use baton_model::{action::sql::Connection, outcome::Fault};
 use futures::future::join_all;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::{
-    decide::two_primaries,
-    state::{GroupState, Told, Views},
+    decide::split_brain_error,
+    state::{AvailabilityGroupState, AvailabilityGroupViewRows, SqlServerInstanceReport},
 };
 use crate::{
     action::{
-        Context,
+        ActionContext,
         sql::sqlserver::{fault, target},
     },
-    host::sqlserver::{Error, Limits, Row, Session, Target},
+    host::{
+        deadline::DatabaseOperationLimits,
+        sqlserver::{SqlServerConnectionTarget, SqlServerError, SqlServerRow, SqlServerSession},
+    },
 };
 
-/// How long a connected instance may take to answer five small queries.
-const ANSWER_WITHIN: Duration = Duration::from_secs(4);
-/// While a role moves, an old and a new state may be read together. Two primaries therefore count only if they stay.
-const DOUBT_EVERY: Duration = Duration::from_millis(400);
-const DOUBT: Duration = Duration::from_secs(4);
+/// Timeout for the five state queries on a connected instance.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
+/// Interval between rechecks when two replicas report PRIMARY. During a failover, one read can mix old and new states,
+/// so two primaries count as split brain only if they persist.
+const SPLIT_BRAIN_POLL_INTERVAL: Duration = Duration::from_millis(400);
+const SPLIT_BRAIN_GRACE_PERIOD: Duration = Duration::from_secs(4);
 
-const OWN: &str = "SELECT ar.replica_server_name, \
+const LOCAL_REPLICA_SQL: &str = "SELECT ar.replica_server_name, \
     ag.cluster_type_desc, ag.required_synchronized_secondaries_to_commit, \
     rs.role, rs.operational_state, rs.connected_state, rs.synchronization_health, gs.primary_replica \
     FROM sys.availability_groups AS ag \
@@ -35,17 +38,17 @@ const OWN: &str = "SELECT ar.replica_server_name, \
     JOIN sys.availability_replicas AS ar ON ar.replica_id = rs.replica_id \
     LEFT JOIN sys.dm_hadr_availability_group_states AS gs ON gs.group_id = ag.group_id \
     WHERE ag.name = @P1";
-const MODES: &str = "SELECT ar.replica_server_name, ar.availability_mode, ar.failover_mode \
+const MODES_SQL: &str = "SELECT ar.replica_server_name, ar.availability_mode, ar.failover_mode \
     FROM sys.availability_replicas AS ar \
     JOIN sys.availability_groups AS ag ON ag.group_id = ar.group_id \
     WHERE ag.name = @P1";
-const DATABASES: &str = "SELECT adc.database_name \
+const DATABASES_SQL: &str = "SELECT adc.database_name \
     FROM sys.availability_databases_cluster AS adc \
     JOIN sys.availability_groups AS ag ON ag.group_id = adc.group_id \
     WHERE ag.name = @P1";
-/// The database's name comes from either view, because the catalogue shows each login only what it may see. The names
-/// are not joined here, since their collations may differ (451).
-const COPIES: &str = "SELECT cs.database_name, adc.database_name AS listed_name, ar.replica_server_name, \
+/// Queries the database replicas. It reads the database name from two views, because the catalog view hides rows from
+/// logins without permission. The views are not joined by name, because their collations may differ (error 451).
+const DATABASE_REPLICAS_SQL: &str = "SELECT cs.database_name, adc.database_name AS listed_name, ar.replica_server_name, \
     drs.is_local, drs.synchronization_state, drs.is_suspended, drs.suspend_reason_desc, drs.database_state, \
     drs.last_hardened_lsn, drs.end_of_log_lsn, drs.last_commit_lsn, \
     drs.recovery_lsn, drs.last_commit_time, drs.log_send_queue_size, drs.log_send_rate, drs.redo_queue_size \
@@ -56,137 +59,148 @@ const COPIES: &str = "SELECT cs.database_name, adc.database_name AS listed_name,
     JOIN sys.availability_replicas AS ar ON ar.replica_id = drs.replica_id \
     JOIN sys.availability_groups AS ag ON ag.group_id = drs.group_id \
     WHERE ag.name = @P1";
-const MEMBERSHIPS: &str = "SELECT cs.database_name, ar.replica_server_name, cs.is_failover_ready, cs.is_database_joined \
+const MEMBERSHIPS_SQL: &str = "SELECT cs.database_name, ar.replica_server_name, cs.is_failover_ready, cs.is_database_joined \
     FROM sys.dm_hadr_database_replica_cluster_states AS cs \
     JOIN sys.availability_replicas AS ar ON ar.replica_id = cs.replica_id \
     JOIN sys.availability_groups AS ag ON ag.group_id = ar.group_id \
     WHERE ag.name = @P1";
-/// Instances before 2017 lack these columns. There, every group belongs to a cluster, and commits never wait for a
-/// number of secondaries.
-const SINCE_2017: &str = "ag.cluster_type_desc, ag.required_synchronized_secondaries_to_commit";
+/// Instances before SQL Server 2017 lack these columns. There, every group uses WSFC and no synchronized secondaries
+/// are required to commit.
+const COLUMNS_SINCE_2017: &str = "ag.cluster_type_desc, ag.required_synchronized_secondaries_to_commit";
 const INVALID_COLUMN: u32 = 207;
 
-/// One instance and the session with it.
+/// A replica's instance and its cached session.
 struct ReplicaSession {
     name: String,
-    target: Target,
-    session: Option<Session>,
+    target: SqlServerConnectionTarget,
+    session: Option<SqlServerSession>,
 }
 
-/// The instances of one group. Their sessions stay open between looks.
+/// Sessions with all instances of an availability group, kept open between polls.
 pub struct ReplicaSessions {
     group: String,
-    places: Vec<ReplicaSession>,
+    replicas: Vec<ReplicaSession>,
 }
 
 impl ReplicaSessions {
-    /// `connection` is the instance that the action is about. It may or may not be among `replicas`.
+    /// Creates the sessions. `connection` is the instance that the action targets; it may or may not be listed in
+    /// `replicas`.
     pub async fn new(
         group: &str,
         connection: &Connection,
         replicas: &[Connection],
-        context: &Context,
+        context: &ActionContext,
     ) -> Result<Self, Fault> {
-        let mut places: Vec<ReplicaSession> = Vec::new();
+        let mut sessions: Vec<ReplicaSession> = Vec::new();
         for connection in std::iter::once(connection).chain(replicas) {
             let target = target(connection, context).await?;
             if !target.database.eq_ignore_ascii_case("master") {
-                // DDL on groups is permitted only there (35208), and a session enters the database that the policy has
-                // checked.
+                // Availability group DDL is allowed only in master (35208), and a session must use the database that
+                // the policy has checked.
                 let message = format!(
-                    "the connection to {target} enters {}, and a group's statements go to master",
+                    "the connection to {target} uses database {}, but availability group statements must \
+                     run in master",
                     target.database
                 );
-                return Err(Fault::new("BTN-0614", message, "database: master in the connection."));
+                return Err(Fault::new("BTN-0614", message, "Set \"database: master\" in the connection."));
             }
-            if !places.iter().any(|place| place.target.host == target.host && place.target.port == target.port) {
-                places.push(ReplicaSession { name: connection.instance().to_owned(), target, session: None });
+            if !sessions.iter().any(|session| session.target.host == target.host && session.target.port == target.port)
+            {
+                sessions.push(ReplicaSession { name: connection.instance().to_owned(), target, session: None });
             }
         }
-        Ok(Self { group: group.to_owned(), places })
+        Ok(Self { group: group.to_owned(), replicas: sessions })
     }
 
-    /// The instance that the action is about.
-    pub fn own(&self) -> &Target {
-        &self.places[0].target
+    /// The instance that the action targets.
+    pub fn action_target(&self) -> &SqlServerConnectionTarget {
+        &self.replicas[0].target
     }
 
     /// The address of the replica with this name.
-    pub fn target_of(&self, state: &GroupState, name: &str) -> Option<&Target> {
-        let at = state.told.iter().position(|(_, told)| match told {
-            Told::Said(replica) => super::state::same(&replica.name, name),
-            Told::Absent | Told::Silent(_) => false,
+    pub fn target_of(&self, state: &AvailabilityGroupState, name: &str) -> Option<&SqlServerConnectionTarget> {
+        let at = state.reports.iter().position(|(_, reports)| match reports {
+            SqlServerInstanceReport::Reported(replica) => super::state::same_name(&replica.name, name),
+            SqlServerInstanceReport::Absent | SqlServerInstanceReport::Unreachable(_) => false,
         })?;
-        self.places.get(at).map(|place| &place.target)
+        self.replicas.get(at).map(|session| &session.target)
     }
 
-    /// The state of every instance. Two lasting primaries are an error, whatever the action wants.
-    pub fn look(&mut self) -> BoxFuture<'_, Result<GroupState, Fault>> {
+    /// Reads the state of all instances. Persistent split brain is an error for every action.
+    pub fn read_state(&mut self) -> BoxFuture<'_, Result<AvailabilityGroupState, Fault>> {
         Box::pin(async move {
-            let doubted_until = Instant::now() + DOUBT;
+            let grace_deadline = Instant::now() + SPLIT_BRAIN_GRACE_PERIOD;
             loop {
-                let state = self.glance().await;
-                match two_primaries(&state) {
+                let state = self.read_state_unchecked().await;
+                match split_brain_error(&state) {
                     None => return Ok(state),
-                    Some(fault) if Instant::now() >= doubted_until => return Err(fault),
-                    Some(_) => tokio::time::sleep(DOUBT_EVERY).await,
+                    Some(fault) if Instant::now() >= grace_deadline => return Err(fault),
+                    Some(_) => tokio::time::sleep(SPLIT_BRAIN_POLL_INTERVAL).await,
                 }
             }
         })
     }
 
-    /// The state of every instance at this moment. While a role moves, it may show two primaries.
-    pub fn glance(&mut self) -> BoxFuture<'_, GroupState> {
+    /// Reads the state of all instances once. During a failover it may show two primaries.
+    pub fn read_state_unchecked(&mut self) -> BoxFuture<'_, AvailabilityGroupState> {
         Box::pin(async move {
             let group = self.group.clone();
-            let told = join_all(self.places.iter_mut().map(|place| {
+            let reports = join_all(self.replicas.iter_mut().map(|session| {
                 let group = &group;
-                async move { (place.name.clone(), place.ask(group).await) }
+                async move { (session.name.clone(), session.query_state(group).await) }
             }));
-            GroupState { group: group.clone(), told: told.await }
+            AvailabilityGroupState { group: group.clone(), reports: reports.await }
         })
     }
 }
 
 impl ReplicaSession {
-    async fn ask(&mut self, group: &str) -> Told {
-        let within = self.target.connect_timeout + ANSWER_WITHIN;
-        // Without the task's own limits, so that the group's state can still be read after the task's time is over.
-        let limits = Limits { cancel: CancellationToken::new(), deadline: Instant::now() + within };
-        let mut answer = self.views(group, &limits).await;
-        if matches!(answer, Err(Error::Broken { .. })) {
-            // A change of role may have cut the old session, which says nothing about the instance. It is asked again.
-            answer = self.views(group, &limits).await;
+    async fn query_state(&mut self, group: &str) -> SqlServerInstanceReport {
+        let timeout = self.target.connect_timeout + QUERY_TIMEOUT;
+        // Use a separate deadline and cancellation token, so that the state can still be read after the task has timed
+        // out.
+        let limits = DatabaseOperationLimits::detached(timeout);
+        let mut result = self.query_views(group, &limits).await;
+        if matches!(result, Err(SqlServerError::Broken { .. })) {
+            // A failover may have closed the old session although the instance is healthy, so retry once.
+            result = self.query_views(group, &limits).await;
         }
-        match answer {
-            Ok(views) => views.read().map_or(Told::Absent, |replica| Told::Said(Box::new(replica))),
-            Err(error) => Told::Silent(fault(&error)),
+        match result {
+            Ok(views) => views.read().map_or(SqlServerInstanceReport::Absent, |replica| {
+                SqlServerInstanceReport::Reported(Box::new(replica))
+            }),
+            Err(error) => SqlServerInstanceReport::Unreachable(fault(&error)),
         }
     }
 
-    async fn views(&mut self, group: &str, limits: &Limits) -> Result<Views, Error> {
-        let mut session = match self.session.take().filter(|session| !session.is_over()) {
+    async fn query_views(
+        &mut self,
+        group: &str,
+        limits: &DatabaseOperationLimits,
+    ) -> Result<AvailabilityGroupViewRows, SqlServerError> {
+        let mut session = match self.session.take().filter(|session| !session.is_closed()) {
             Some(mut session) => {
-                session.limit(limits.clone());
+                session.set_limits(limits.clone());
                 session
             }
-            None => Session::open(&self.target, limits).await?,
+            None => SqlServerSession::open(&self.target, limits).await?,
         };
         let group = [group.into()];
-        let own = match session.rows(OWN, &group).await {
+        let own = match session.rows(LOCAL_REPLICA_SQL, &group).await {
             Err(error) if error.number() == Some(INVALID_COLUMN) => {
-                let older = OWN.replace(SINCE_2017, "'WSFC' AS cluster_type_desc");
+                let older = LOCAL_REPLICA_SQL.replace(COLUMNS_SINCE_2017, "'WSFC' AS cluster_type_desc");
                 session.rows(&older, &group).await?
             }
             other => other?,
         };
-        let mut ask = async |sql: &str| -> Result<Vec<Row>, Error> { session.rows(sql, &group).await };
-        let views = Views {
+        let mut query =
+            async |sql: &str| -> Result<Vec<SqlServerRow>, SqlServerError> { session.rows(sql, &group).await };
+        let views = AvailabilityGroupViewRows {
             own,
-            modes: ask(MODES).await?,
-            databases: ask(DATABASES).await?,
-            copies: ask(COPIES).await?,
-            memberships: ask(MEMBERSHIPS).await?,
+            modes: query(MODES_SQL).await?,
+            databases: query(DATABASES_SQL).await?,
+            copies: query(DATABASE_REPLICAS_SQL).await?,
+            memberships: query(MEMBERSHIPS_SQL).await?,
         };
         self.session = Some(session);
         Ok(views)

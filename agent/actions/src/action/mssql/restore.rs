@@ -1,308 +1,367 @@
-//! `mssql.restore`: restores a database from a full backup and the log backups after it.
+//! `mssql.restore`: restores a database from a full backup and the subsequent log backups.
 //!
-//! The chain is checked before anything is restored. A database that may be in use is replaced only if the runbook
-//! says so and nobody is connected, and never if it was restored from these same files and has been open for writing
+//! The log chain is checked before anything is restored. A database that may be in use is replaced only if the runbook
+//! allows it and no session is connected, and never if it was restored from these same files and has been writable
 //! since.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::{AfterRestore, Restore},
-    outcome::{Fault, Observation},
+    action::mssql::{MssqlRestoreParams, RestoreRecoveryMode},
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
 use super::{
-    chain::{Header, LeftOut, Lsn, RestoreState, Seen, Verdict, newest_full, plan},
-    database_copy::{Copy, copy_of, restore_state, restored_from},
-    instance::{Instance, Part},
-    log_shipping::{apply::missing, left_out_data, left_out_words},
+    chain::{
+        BackupFileContents, BackupSetHeader, DatabaseRestorePosition, LogBackupChainStatus, SkippedBackup,
+        SqlServerLsn, newest_full_backup, plan_log_restore,
+    },
+    database_copy::{LocalDatabaseState, read_database_state, restore_state, restored_full_backup_id},
+    instance::{SqlServerInstanceSession, StatementSeriesPosition},
+    log_shipping::{apply::gap_error, format_skipped, skipped_json},
     restoring,
-    sessions::{Ended, connected},
+    sessions::{KilledSessions, connected_sessions},
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
-/// Creates the action from its parameters, or returns what is wrong with them.
-pub fn bind(restore: &Restore) -> Result<Box<dyn Perform>, Fault> {
+/// Validates the parameters and creates the action.
+pub fn bind(restore: &MssqlRestoreParams) -> Result<Box<dyn HostAction>, Fault> {
     if restore.paths.is_empty() {
-        return Err(Fault::new("BTN-0498", "mssql.restore names no files", "Give paths."));
+        return Err(Fault::new("BTN-0498", "mssql.restore: \"paths\" is empty", "List the backup files in \"paths\"."));
     }
-    if restore.leave_out_unproven && restore.then == AfterRestore::Recovery {
-        let message = "mssql.restore leaves out what cannot be proven, and brings the database online: nobody would see what it lacks";
-        return Err(Fault::new("BTN-0498", message, "Say leave_out_unproven with then: norecovery alone."));
+    if restore.leave_out_unproven && restore.then == RestoreRecoveryMode::Recovery {
+        let message = "mssql.restore: leave_out_unproven cannot be combined with recovery, because missing data would go unnoticed";
+        return Err(Fault::new("BTN-0498", message, "Use leave_out_unproven only with \"then: norecovery\"."));
     }
-    Ok(Box::new(Restoring(restore.clone())))
+    Ok(Box::new(SqlServerRestoreAction(restore.clone())))
 }
 
-struct Restoring(Restore);
+struct SqlServerRestoreAction(MssqlRestoreParams);
 
-impl std::ops::Deref for Restoring {
-    type Target = Restore;
-    fn deref(&self) -> &Restore {
+impl std::ops::Deref for SqlServerRestoreAction {
+    type Target = MssqlRestoreParams;
+    fn deref(&self) -> &MssqlRestoreParams {
         &self.0
     }
 }
 
-/// The checked chain, and how far the database has been restored along it.
-struct Look {
-    full: Header,
-    logs: Vec<Header>,
-    /// Files that cannot be proven to continue the chain.
-    left_out: Vec<LeftOut>,
-    copy: Option<Copy>,
-    now: Option<RestoreState>,
-    /// The database was restored from this very full backup.
-    same: bool,
+/// The verified backup chain, and how far the database has been restored along it.
+struct RestoreChainProgress {
+    full: BackupSetHeader,
+    logs: Vec<BackupSetHeader>,
+    /// Files that cannot be verified to continue the chain.
+    skipped: Vec<SkippedBackup>,
+    copy: Option<LocalDatabaseState>,
+    restored: Option<DatabaseRestorePosition>,
+    /// Whether the database was restored from this same full backup.
+    from_same_backup: bool,
 }
 
-impl Look {
-    fn end(&self) -> Lsn {
+impl RestoreChainProgress {
+    fn end_lsn(&self) -> SqlServerLsn {
         self.logs.last().map_or(self.full.last, |header| header.last)
     }
-    fn applied(&self) -> Option<Lsn> {
-        self.now.as_ref().filter(|_| self.same).map(|now| now.applied)
+    fn applied(&self) -> Option<SqlServerLsn> {
+        self.restored.as_ref().filter(|_| self.from_same_backup).map(|current| current.applied)
     }
-    /// Whether it was restored from these files and can take more of them.
-    fn goes_on(&self) -> bool {
-        self.same && self.copy.as_ref().is_some_and(|copy| copy.takes_logs() && !copy.in_group)
+    /// Whether the database was restored from these files and accepts further log restores.
+    fn can_continue(&self) -> bool {
+        self.from_same_backup && self.copy.as_ref().is_some_and(|copy| copy.accepts_log_restores() && !copy.in_group)
     }
 }
 
-impl Restoring {
-    async fn look(&self, instance: &mut Instance<'_>) -> Result<Look, Fault> {
+impl SqlServerRestoreAction {
+    async fn read_snapshot(&self, instance: &mut SqlServerInstanceSession<'_>) -> Result<RestoreChainProgress, Fault> {
         let mut files = Vec::with_capacity(self.paths.len());
         for path in &self.paths {
             match instance.headers(path, path).await? {
-                Some(Seen::Sets(sets)) => files.push(Seen::Sets(sets)),
-                Some(Seen::Unreadable { why, .. }) => return Err(unusable(instance, path, &why)),
-                None => return Err(unusable(instance, path, "the server cannot open it (3201)")),
+                Some(BackupFileContents::Sets(sets)) => files.push(BackupFileContents::Sets(sets)),
+                Some(BackupFileContents::Unreadable { reason, .. }) => {
+                    return Err(unusable_file_error(instance, path, &reason));
+                }
+                None => return Err(unusable_file_error(instance, path, "the server cannot open it (3201)")),
             }
         }
-        let full = newest_full(&self.database, &files).cloned().ok_or_else(|| self.no_full(&files))?;
-        let start = RestoreState {
+        let full =
+            newest_full_backup(&self.database, &files).cloned().ok_or_else(|| self.no_full_backup_error(&files))?;
+        let start = DatabaseRestorePosition {
             database: self.database.clone(),
             family: full.family.clone(),
             fork: full.fork.clone(),
             applied: full.last,
         };
-        let mut left_out = Vec::new();
+        let mut skipped = Vec::new();
         let logs = loop {
-            let gap = match plan(&start, &files, None).verdict {
-                Verdict::Nothing => break Vec::new(),
-                Verdict::Apply(headers) => break headers,
-                Verdict::Gap(gap) => gap,
-                Verdict::Damaged(header) => {
-                    let message = format!("{}: {} is damaged; nothing was restored", self.database, header.place());
-                    return Err(Fault::new("BTN-0669", message, "Take another copy of it."));
+            let gap = match plan_log_restore(&start, &files, None).verdict {
+                LogBackupChainStatus::UpToDate => break Vec::new(),
+                LogBackupChainStatus::Apply(headers) => break headers,
+                LogBackupChainStatus::Gap(gap) => gap,
+                LogBackupChainStatus::Damaged(header) => {
+                    let message = format!("{}: {} is damaged; nothing was restored", self.database, header.location());
+                    return Err(Fault::new("BTN-0669", message, "Use another copy of the backup file."));
                 }
             };
             let unproven = gap.other_fork().filter(|log| self.leave_out_unproven && !log.damaged);
             let Some(unproven) = unproven else {
-                let mut fault = missing(&self.database, &gap);
-                fault.message.push_str(&left_out_words(&left_out));
+                let mut fault = gap_error(&self.database, &gap);
+                fault.message.push_str(&format_skipped(&skipped));
                 return Err(fault);
             };
             let fork = unproven.first_fork.as_deref().unwrap_or_default();
-            let why = format!("it begins in recovery fork {fork}, and is not proven to go on from LSN {}", gap.needed);
-            left_out.push(LeftOut { place: unproven.place(), why });
-            for seen in &mut files {
-                if let Seen::Sets(sets) = seen {
+            let reason = format!(
+                "it begins in recovery fork {fork}, and cannot be verified to continue from LSN {}",
+                gap.needed
+            );
+            skipped.push(SkippedBackup { place: unproven.location(), why: reason });
+            for contents in &mut files {
+                if let BackupFileContents::Sets(sets) = contents {
                     sets.retain(|header| header != unproven);
                 }
             }
         };
-        let copy = copy_of(instance, &self.database).await?;
-        let (now, from) = match &copy {
-            Some(_) => (restore_state(instance, &self.database).await?, restored_from(instance, &self.database).await?),
-            // The history of a dropped database does not count.
+        let copy = read_database_state(instance, &self.database).await?;
+        let (current, from) = match &copy {
+            Some(_) => (
+                restore_state(instance, &self.database).await?,
+                restored_full_backup_id(instance, &self.database).await?,
+            ),
+            // The database does not exist, so ignore any restore history that msdb kept from a dropped database of the
+            // same name.
             None => (None, None),
         };
-        let same = match (&from, &full.set) {
+        let from_same_backup = match (&from, &full.set) {
             (Some(from), Some(set)) => from == set,
             _ => false,
         };
-        Ok(Look { full, logs, left_out, copy, now, same })
+        Ok(RestoreChainProgress { full, logs, skipped, copy, restored: current, from_same_backup })
     }
 
-    /// The same chain with the database's new state.
-    async fn after(&self, look: Look, instance: &mut Instance<'_>) -> Result<Look, Fault> {
-        let copy = copy_of(instance, &self.database).await?;
-        let now = restore_state(instance, &self.database).await?;
-        let same = look.full.set.is_some() && restored_from(instance, &self.database).await? == look.full.set;
-        Ok(Look { copy, now, same, ..look })
+    /// Reads the database's state again, and returns a new snapshot with the same backup chain.
+    async fn refresh_snapshot(
+        &self,
+        snapshot: RestoreChainProgress,
+        instance: &mut SqlServerInstanceSession<'_>,
+    ) -> Result<RestoreChainProgress, Fault> {
+        let copy = read_database_state(instance, &self.database).await?;
+        let current = restore_state(instance, &self.database).await?;
+        let from_same_backup = snapshot.full.set.is_some()
+            && restored_full_backup_id(instance, &self.database).await? == snapshot.full.set;
+        Ok(RestoreChainProgress { copy, restored: current, from_same_backup, ..snapshot })
     }
 
-    fn no_full(&self, files: &[Seen]) -> Fault {
-        let sets = files.iter().flat_map(|seen| match seen {
-            Seen::Sets(sets) => sets.as_slice(),
-            Seen::Unreadable { .. } => &[],
+    fn no_full_backup_error(&self, files: &[BackupFileContents]) -> Fault {
+        let sets = files.iter().flat_map(|contents| match contents {
+            BackupFileContents::Sets(sets) => sets.as_slice(),
+            BackupFileContents::Unreadable { .. } => &[],
         });
-        let words: Vec<String> = sets
+        let descriptions: Vec<String> = sets
             .map(|header| {
                 let damaged = if header.damaged { ", damaged" } else { "" };
-                format!("{} ({:?} of {}{damaged})", header.place(), header.kind, header.database)
+                format!("{} ({:?} of {}{damaged})", header.location(), header.kind, header.database)
             })
             .collect();
-        let message =
-            format!("none of the files holds a full backup of {} that is whole: {}", self.database, words.join(", "));
-        Fault::new("BTN-0683", message, "Name a full backup of that database among paths.")
+        let message = format!(
+            "none of the files contains an undamaged full backup of {}: {}",
+            self.database,
+            descriptions.join(", ")
+        );
+        Fault::new("BTN-0683", message, "Add a full backup of that database to \"paths\".")
     }
 
-    /// Whether the wanted state holds.
-    fn in_place(&self, look: &Look) -> bool {
-        let Some(copy) = &look.copy else { return false };
-        let complete = look.applied().is_some_and(|applied| applied >= look.end());
+    /// Whether the database is in the desired state.
+    fn is_restored(&self, snapshot: &RestoreChainProgress) -> bool {
+        let Some(copy) = &snapshot.copy else { return false };
+        let complete = snapshot.applied().is_some_and(|applied| applied >= snapshot.end_lsn());
         complete
             && match self.then {
-                // A copy that has joined a group since then was restored as wanted.
-                AfterRestore::Norecovery => copy.takes_logs() || copy.in_group,
-                AfterRestore::Recovery => copy.is_open(),
+                // A database that has since joined an availability group was restored as requested.
+                RestoreRecoveryMode::Norecovery => copy.accepts_log_restores() || copy.in_group,
+                RestoreRecoveryMode::Recovery => copy.is_writable(),
             }
     }
 
     /// Checks that the existing database may be overwritten.
-    async fn guard(&self, look: &Look, instance: &mut Instance<'_>) -> Result<(), Fault> {
-        let Some(copy) = look.copy.as_ref().filter(|_| !look.goes_on()) else { return Ok(()) };
+    async fn check_overwrite(
+        &self,
+        snapshot: &RestoreChainProgress,
+        instance: &mut SqlServerInstanceSession<'_>,
+    ) -> Result<(), Fault> {
+        let Some(copy) = snapshot.copy.as_ref().filter(|_| !snapshot.can_continue()) else { return Ok(()) };
         let (label, database) = (instance.label(), &self.database);
         if copy.in_group {
-            let message =
-                format!("{label}: {database} has joined an availability group, and is not overwritten (3104)");
+            let message = format!("{label}: cannot overwrite {database}: it has joined an availability group (3104)");
             return Err(Fault::new(
                 "BTN-0684",
                 message,
-                "Take it out first (mssql.ag.leave) if this copy is the one to go.",
+                "To overwrite this replica, remove it from the availability group first (mssql.ag.leave).",
             ));
         }
-        if look.same && !copy.takes_logs() {
+        if snapshot.from_same_backup && !copy.accepts_log_restores() {
             let message = format!(
-                "{label}: {database} is {} and was restored from this very backup ({}): what was written since would be lost",
-                copy.words(),
-                look.full.place()
+                "{label}: cannot overwrite {database}: it is {} and was restored from this same backup \
+                 ({}), so later writes would be lost",
+                copy.format_state(),
+                snapshot.full.location()
             );
             return Err(Fault::new(
                 "BTN-0685",
                 message,
-                "If it really is to go, drop it by hand; or take a newer backup.",
+                "Drop the database manually if it is no longer needed, or take a newer backup.",
             ));
         }
-        let other = look
-            .now
-            .as_ref()
-            .is_some_and(|now| now.family.is_some() && look.full.family.is_some() && now.family != look.full.family);
-        // More log was applied to the database than these files contain. That part would be lost.
-        let further = look.now.as_ref().map(|now| now.applied).filter(|applied| *applied > look.end());
-        if !self.replace && (!copy.takes_logs() || other || further.is_some()) {
+        let other = snapshot.restored.as_ref().is_some_and(|current| {
+            current.family.is_some() && snapshot.full.family.is_some() && current.family != snapshot.full.family
+        });
+        // Check whether the database is already restored beyond the end of these backup files. Overwriting it would
+        // lose that later log.
+        let further =
+            snapshot.restored.as_ref().map(|current| current.applied).filter(|applied| *applied > snapshot.end_lsn());
+        if !self.replace && (!copy.accepts_log_restores() || other || further.is_some()) {
             let beyond = further
-                .map(|applied| format!(", to LSN {applied}, and the files only reach {}", look.end()))
+                .map(|applied| format!(", restored to LSN {applied}, but the files only reach {}", snapshot.end_lsn()))
                 .unwrap_or_default();
-            let message = format!("{label}: there is a database {database}, {}{beyond}", copy.words());
-            return Err(Fault::new("BTN-0687", message, "Say replace: true if the backup is to take its place."));
+            let message = format!("{label}: database {database} already exists and is {}{beyond}", copy.format_state());
+            return Err(Fault::new("BTN-0687", message, "Set \"replace: true\" to overwrite it with the backup."));
         }
-        let there = connected(instance, database).await?;
-        if !there.is_empty() {
-            return Err(restoring::in_use(&label, database, &there.iter().map(|one| one.words()).collect::<Vec<_>>()));
+        let sessions = connected_sessions(instance, database).await?;
+        if !sessions.is_empty() {
+            return Err(restoring::in_use_error(
+                &label,
+                database,
+                &sessions.iter().map(|session| session.describe()).collect::<Vec<_>>(),
+            ));
         }
         Ok(())
     }
 
-    fn words(&self, look: &Look) -> String {
+    fn describe_plan(&self, snapshot: &RestoreChainProgress) -> String {
         let then = match self.then {
-            AfterRestore::Norecovery => "left restoring",
-            AfterRestore::Recovery => "brought online",
+            RestoreRecoveryMode::Norecovery => "left restoring",
+            RestoreRecoveryMode::Recovery => "brought online",
         };
-        let now = look.copy.as_ref().map_or("absent".to_owned(), |copy| copy.words());
+        let current = snapshot.copy.as_ref().map_or("absent".to_owned(), |copy| copy.format_state());
         format!(
-            "restore {} ({now}) from {} and {} log backups to LSN {}, {then}{}",
+            "restore {} ({current}) from {} and {} log backups to LSN {}, {then}{}",
             self.database,
-            look.full.place(),
-            look.logs.len(),
-            look.end(),
-            left_out_words(&look.left_out)
+            snapshot.full.location(),
+            snapshot.logs.len(),
+            snapshot.end_lsn(),
+            format_skipped(&snapshot.skipped)
         )
     }
 
-    fn is_there(&self, look: &Look) -> String {
-        format!("{} is restored to LSN {}{}", self.database, look.end(), left_out_words(&look.left_out))
+    fn describe_restored(&self, snapshot: &RestoreChainProgress) -> String {
+        format!("{} is restored to LSN {}{}", self.database, snapshot.end_lsn(), format_skipped(&snapshot.skipped))
     }
 
-    fn data(&self, look: &Look) -> Value {
-        json!({ "full": look.full.place(), "logs": look.logs.len(), "left_out": left_out_data(&look.left_out), "lsn": look.end(), "finished": look.full.finished })
+    fn result_data(&self, snapshot: &RestoreChainProgress) -> Value {
+        json!({ "full": snapshot.full.location(), "logs": snapshot.logs.len(), "left_out": skipped_json(&snapshot.skipped), "lsn": snapshot.end_lsn(), "finished": snapshot.full.finished })
     }
 }
 
-fn unusable(instance: &Instance<'_>, path: &str, why: &str) -> Fault {
-    let message = format!("{}: {path}: {why}", instance.label());
-    Fault::new("BTN-0688", message, "See that the file is there, whole, and readable for the server's service account.")
+fn unusable_file_error(instance: &SqlServerInstanceSession<'_>, path: &str, reason: &str) -> Fault {
+    let message = format!("{}: cannot use backup file {path}: {reason}", instance.label());
+    Fault::new(
+        "BTN-0688",
+        message,
+        "Check that the file exists, is complete, and is readable by the SQL Server service account.",
+    )
 }
 
 #[async_trait]
-impl Perform for Restoring {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        let look = self.look(&mut instance).await?;
-        if self.in_place(&look) {
-            return Ok(Observation::InPlace { note: self.is_there(&look) });
+impl HostAction for SqlServerRestoreAction {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        let snapshot = self.read_snapshot(&mut instance).await?;
+        if self.is_restored(&snapshot) {
+            return Ok(DryRunObservation::InPlace { note: self.describe_restored(&snapshot) });
         }
-        let refused = self.guard(&look, &mut instance).await.err();
-        let refused = refused.map(|fault| format!("; it will be refused: {}", fault.message)).unwrap_or_default();
-        Ok(Observation::Differs { change: format!("{}{refused}", self.words(&look)) })
+        let refused = self.check_overwrite(&snapshot, &mut instance).await.err();
+        let refused = refused.map(|fault| format!("; this will be refused: {}", fault.message)).unwrap_or_default();
+        Ok(DryRunObservation::Differs { change: format!("{}{refused}", self.describe_plan(&snapshot)) })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        let look = self.look(&mut instance).await?;
-        if self.in_place(&look) {
-            return Ok(Effect { summary: self.is_there(&look), data: self.data(&look), changed: Some(false) });
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        let snapshot = self.read_snapshot(&mut instance).await?;
+        if self.is_restored(&snapshot) {
+            return Ok(ActionEffect {
+                summary: self.describe_restored(&snapshot),
+                data: self.result_data(&snapshot),
+                changed: Some(false),
+            });
         }
-        self.guard(&look, &mut instance).await?;
-        for left in &look.left_out {
-            context.output().line(format!("left out: {}: {}", left.place, left.why));
+        self.check_overwrite(&snapshot, &mut instance).await?;
+        for skipped_file in &snapshot.skipped {
+            context.output().line(format!("skipped {}: {}", skipped_file.place, skipped_file.why));
         }
-        let all = 1 + look.logs.len();
-        let mut ended = Ended::default();
-        if !look.goes_on() {
-            let part = Part { done: 0, all };
-            restoring::full(&mut instance, &self.database, &look.full.file, &look.full, self.replace, part).await?;
+        let all = 1 + snapshot.logs.len();
+        let mut killed = KilledSessions::default();
+        if !snapshot.can_continue() {
+            let part = StatementSeriesPosition { done: 0, total: all };
+            restoring::restore_full(
+                &mut instance,
+                &self.database,
+                &snapshot.full.file,
+                &snapshot.full,
+                self.replace,
+                part,
+            )
+            .await?;
         }
-        for (number, header) in look.logs.iter().enumerate() {
-            let applied = restore_state(&mut instance, &self.database).await?.map(|now| now.applied);
+        for (number, header) in snapshot.logs.iter().enumerate() {
+            let applied = restore_state(&mut instance, &self.database).await?.map(|current| current.applied);
             if applied.is_some_and(|applied| applied >= header.last) {
                 continue;
             }
             if context.is_cancelled() {
-                let message = format!("{}: {number} of {} log backups were restored", self.database, look.logs.len());
-                return Err(Failure::Unclear(Fault::new("BTN-0674", message, "Retry goes on from there.")));
+                let message = format!(
+                    "{}: the step was interrupted after restoring {number} of {} log backups",
+                    self.database,
+                    snapshot.logs.len()
+                );
+                return Err(ActionFailure::UnknownOutcome(Fault::new(
+                    "BTN-0674",
+                    message,
+                    "Retry the step to continue from there.",
+                )));
             }
-            let part = Part { done: number + 1, all };
-            restoring::log(&mut instance, &self.database, &header.file, header, part, &mut ended).await?;
+            let part = StatementSeriesPosition { done: number + 1, total: all };
+            restoring::restore_log(&mut instance, &self.database, &header.file, header, part, &mut killed).await?;
         }
-        if self.then == AfterRestore::Recovery {
-            restoring::recover(&mut instance, &self.database, &mut ended).await?;
+        if self.then == RestoreRecoveryMode::Recovery {
+            restoring::recover(&mut instance, &self.database, &mut killed).await?;
         }
-        let look = self.after(look, &mut instance).await.map_err(Failure::Unclear)?;
-        let state = look.copy.as_ref().map_or("absent".to_owned(), |copy| copy.words());
+        let snapshot = self.refresh_snapshot(snapshot, &mut instance).await.map_err(ActionFailure::UnknownOutcome)?;
+        let state = snapshot.copy.as_ref().map_or("absent".to_owned(), |copy| copy.format_state());
         let summary = format!(
             "{} was restored from {} and {} log backups to LSN {}, and is {state}{}",
             self.database,
-            look.full.place(),
-            look.logs.len(),
-            look.end(),
-            left_out_words(&look.left_out)
+            snapshot.full.location(),
+            snapshot.logs.len(),
+            snapshot.end_lsn(),
+            format_skipped(&snapshot.skipped)
         );
-        if !self.in_place(&look) {
-            let applied = look.now.as_ref().map_or("unknown".to_owned(), |now| now.applied.to_string());
-            let message = format!("{}: {summary}; the last applied LSN is {applied}", instance.label());
-            return Err(Fault::new("BTN-0673", message, "See msdb.dbo.restorehistory, then retry.").into());
+        if !self.is_restored(&snapshot) {
+            let applied =
+                snapshot.restored.as_ref().map_or("unknown".to_owned(), |current| current.applied.to_string());
+            let message = format!(
+                "{}: the database is not in the expected state after the restore ({summary}); the last applied \
+             LSN is {applied}",
+                instance.label()
+            );
+            return Err(Fault::new("BTN-0673", message, "Check msdb.dbo.restorehistory, then retry.").into());
         }
-        Ok(Effect { summary, data: self.data(&look), changed: None })
+        Ok(ActionEffect { summary, data: self.result_data(&snapshot), changed: None })
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        let look = self.look(&mut instance).await?;
-        Ok(self.data(&look))
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        let snapshot = self.read_snapshot(&mut instance).await?;
+        Ok(self.result_data(&snapshot))
     }
 
-    /// It continues from what msdb has recorded.
+    /// The action is safe to retry, because a retry continues from the restore position recorded in msdb.
     fn repeatable(&self) -> bool {
         true
     }

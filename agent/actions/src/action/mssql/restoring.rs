@@ -1,36 +1,36 @@
-//! Runs one RESTORE statement at a time. A restore is done when the server's own state shows it; after an error the
-//! state is read again before anything is decided. Callers have checked the chain before.
+//! Runs one RESTORE statement at a time. A restore is complete only when the server's state shows it, and the state is
+//! read again after an error. Callers must have checked the log chain.
 
 use std::time::Duration;
 
 use baton_model::outcome::Fault;
 
 use super::{
-    chain::Header,
-    database_copy::{existing, proven},
-    instance::{Instance, Part},
-    placing::moves,
-    sessions::{Ended, connected, end_once, make_way},
+    chain::BackupSetHeader,
+    database_copy::{require_database, require_restore_state},
+    file_relocation::move_clauses,
+    instance::{SqlServerInstanceSession, StatementSeriesPosition},
+    sessions::{KilledSessions, connected_sessions, kill_for_exclusive_access, kill_sessions_once},
 };
 use crate::{
-    action::{Failure, sql::sqlserver::fault},
+    action::{ActionFailure, sql::sqlserver::fault},
     host::sqlserver::text::{literal, name},
 };
 
-/// The pause between two looks at a database that recovers.
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// Poll interval while a database is recovering.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Applies one log backup. `path` is the server's path. Readers of a standby database are disconnected.
-pub async fn log(
-    instance: &mut Instance<'_>,
+pub async fn restore_log(
+    instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
     path: &str,
-    header: &Header,
-    part: Part,
-    ended: &mut Ended,
-) -> Result<(), Failure> {
-    let what = format!("{database}: file {} of {}, {}", part.done + 1, part.all, header.place());
-    instance.context().progress(&what, Some((part.done * 100 / part.all.max(1)) as u8));
+    header: &BackupSetHeader,
+    part: StatementSeriesPosition,
+    killed: &mut KilledSessions,
+) -> Result<(), ActionFailure> {
+    let description = format!("{database}: file {} of {}, {}", part.done + 1, part.total, header.location());
+    instance.context().progress(&description, Some((part.done * 100 / part.total.max(1)) as u8));
     let (mut restart, mut refused, mut moved) = (false, 0, None::<String>);
     loop {
         let restarted = if restart { ", RESTART" } else { "" };
@@ -41,57 +41,61 @@ pub async fn log(
             header.position,
             moved.as_deref().unwrap_or_default()
         );
-        let said = instance.long(&sql, &what, part).await;
-        // Whatever the answer was (even 4326), msdb shows how far the restore came.
-        let restored = match proven(instance, database).await {
+        let result = instance.execute_with_progress(&sql, &description, part).await;
+        // Read the restore position from msdb instead of trusting the statement's result, even if that was error 4326
+        // (log already applied).
+        let restored = match require_restore_state(instance, database).await {
             Ok(restored) => restored,
-            Err(unreadable) => return Err(Failure::Unclear(said.as_ref().err().map_or(unreadable, fault))),
+            Err(unreadable) => {
+                return Err(ActionFailure::UnknownOutcome(result.as_ref().err().map_or(unreadable, fault)));
+            }
         };
         if restored.applied >= header.last {
             return Ok(());
         }
-        match said {
+        match result {
             Ok(()) => {
                 let message = format!(
-                    "{}: {} was restored without an error, and the last applied LSN is {} and not {}",
+                    "{}: the restore of {} reported success, but the last applied LSN is {} instead of {}",
                     instance.label(),
-                    header.place(),
+                    header.location(),
                     restored.applied,
                     header.last
                 );
-                return Err(Fault::new("BTN-0673", message, "See msdb.dbo.restorehistory, then retry.").into());
+                return Err(Fault::new("BTN-0673", message, "Check msdb.dbo.restorehistory, then retry.").into());
             }
             Err(error) if error.number() == Some(3101) => {
-                make_way(instance, database, refused, ended).await?;
+                kill_for_exclusive_access(instance, database, refused, killed).await?;
                 refused += 1;
             }
-            // After a broken session the statement may still run on the server, so msdb's answer may change.
+            // After a broken session the statement may still be running on the server, so msdb may still change.
             Err(error) if instance.context().is_cancelled() || error.is_uncertain() => {
-                return Err(Failure::Unclear(fault(&error)));
+                return Err(ActionFailure::UnknownOutcome(fault(&error)));
             }
-            // An earlier restore was interrupted and is repeated from where it was.
+            // An earlier restore was interrupted, so retry WITH RESTART.
             Err(error) if error.number() == Some(4319) && !restart => restart = true,
-            // The primary's database has got another file, whose directory does not exist here.
+            // The log backup adds a database file whose directory does not exist on this instance, so retry with MOVE
+            // clauses.
             Err(error) if matches!(error.number(), Some(1834 | 3156 | 5133)) && moved.is_none() => {
-                moved = Some(moves(instance, database, path, header).await?);
+                moved = Some(move_clauses(instance, database, path, header).await?);
             }
-            Err(error) => return Err(Failure::Failed(fault(&error))),
+            Err(error) => return Err(ActionFailure::Failed(fault(&error))),
         }
     }
 }
 
-/// Restores a full backup and leaves the database restoring. No session is ended for it; the error names those that are
+/// Restores a full backup and leaves the database RESTORING. Does not kill sessions; the error lists those that are
 /// connected.
-pub async fn full(
-    instance: &mut Instance<'_>,
+pub async fn restore_full(
+    instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
     path: &str,
-    header: &Header,
+    header: &BackupSetHeader,
     replace: bool,
-    part: Part,
-) -> Result<(), Failure> {
-    let what = format!("{database}: {}", header.place());
-    instance.context().progress(&what, Some(0));
+    part: StatementSeriesPosition,
+) -> Result<(), ActionFailure> {
+    let description = format!("{database}: {}", header.location());
+    instance.context().progress(&description, Some(0));
     let (mut restart, mut moved) = (false, None::<String>);
     loop {
         let (replaced, restarted) = (if replace { ", REPLACE" } else { "" }, if restart { ", RESTART" } else { "" });
@@ -102,82 +106,89 @@ pub async fn full(
             header.position,
             moved.as_deref().unwrap_or_default()
         );
-        let error = match instance.long(&sql, &what, part).await {
+        let error = match instance.execute_with_progress(&sql, &description, part).await {
             Ok(()) => return Ok(()),
             Err(error) => error,
         };
         match error.number() {
             Some(4319) if !restart => restart = true,
-            // The directory does not exist here, or a file of another database is in the way.
+            // A database file's directory does not exist on this instance, or another database uses its path, so retry
+            // with MOVE clauses.
             Some(1834 | 3156 | 5133) if moved.is_none() => {
-                moved = Some(moves(instance, database, path, header).await?);
+                moved = Some(move_clauses(instance, database, path, header).await?);
             }
             Some(3101) => {
-                let there = connected(instance, database).await?;
-                return Err(in_use(
+                let sessions = connected_sessions(instance, database).await?;
+                return Err(in_use_error(
                     &instance.label(),
                     database,
-                    &there.iter().map(|one| one.words()).collect::<Vec<_>>(),
+                    &sessions.iter().map(|session| session.describe()).collect::<Vec<_>>(),
                 )
                 .into());
             }
             // The restore may have happened. The state is read before it is tried again.
-            _ if error.is_uncertain() => return Err(Failure::Unclear(fault(&error))),
-            _ => return Err(Failure::Failed(fault(&error))),
+            _ if error.is_uncertain() => return Err(ActionFailure::UnknownOutcome(fault(&error))),
+            _ => return Err(ActionFailure::Failed(fault(&error))),
         }
     }
 }
 
-/// The fault for a database that is to be replaced while somebody uses it.
-pub fn in_use(label: &str, database: &str, sessions: &[String]) -> Fault {
-    let named = if sessions.is_empty() {
-        "somebody holds it".to_owned()
+/// The error for a database that cannot be replaced because it is in use.
+pub fn in_use_error(label: &str, database: &str, sessions: &[String]) -> Fault {
+    let session_list = if sessions.is_empty() {
+        "an unidentified session holds a lock on it".to_owned()
     } else {
         sessions[..sessions.len().min(10)].join("; ")
     };
-    let message = format!("{label}: {database} is in use, and is not replaced under anybody: {named}");
-    Fault::new("BTN-0686", message, "See whose they are; end them with mssql.kill_connections, then retry.")
+    let message = format!("{label}: cannot replace {database} while it is in use: {session_list}");
+    Fault::new("BTN-0686", message, "Identify the sessions, kill them with mssql.kill_connections, then retry.")
 }
 
-/// Executes `RESTORE DATABASE … WITH RECOVERY`. Readers of a standby database are disconnected, and only the state
-/// proves success.
-pub async fn recover(instance: &mut Instance<'_>, database: &str, ended: &mut Ended) -> Result<(), Failure> {
+/// Executes `RESTORE DATABASE … WITH RECOVERY`, disconnecting readers of a standby database. Success is judged by the
+/// database's state.
+pub async fn recover(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+    killed: &mut KilledSessions,
+) -> Result<(), ActionFailure> {
     let context = instance.context();
     let sql = format!("RESTORE DATABASE {} WITH RECOVERY", name(database));
-    let what = format!("{database}: recovery");
+    let description = format!("{database}: recovery");
     let mut refused = 0;
-    context.progress(&what, None);
+    context.progress(&description, None);
     loop {
-        let copy = existing(instance, database).await?;
+        let copy = require_database(instance, database).await?;
         match copy.state.as_str() {
             "ONLINE" if !copy.standby => return Ok(()),
-            // A recovery is under way: our own, or one that an earlier process has started.
+            // A recovery is in progress, started by this process or an earlier one.
             "RECOVERING" => {}
             "RESTORING" | "ONLINE" => {
                 if copy.standby {
-                    end_once(instance, database, ended).await?;
+                    kill_sessions_once(instance, database, killed).await?;
                 }
-                let said = instance.long(&sql, &what, Part::default()).await;
-                let now = match (existing(instance, database).await, &said) {
+                let result =
+                    instance.execute_with_progress(&sql, &description, StatementSeriesPosition::default()).await;
+                let now = match (require_database(instance, database).await, &result) {
                     (Ok(copy), _) => copy,
-                    (Err(_), Err(error)) => return Err(Failure::Unclear(fault(error))),
-                    (Err(unreadable), Ok(())) => return Err(Failure::Unclear(unreadable)),
+                    (Err(_), Err(error)) => return Err(ActionFailure::UnknownOutcome(fault(error))),
+                    (Err(unreadable), Ok(())) => return Err(ActionFailure::UnknownOutcome(unreadable)),
                 };
-                if now.is_open() {
+                if now.is_writable() {
                     return Ok(());
                 }
-                match said {
+                match result {
                     Err(error) if error.number() == Some(3101) => {
-                        make_way(instance, database, refused, ended).await?;
+                        kill_for_exclusive_access(instance, database, refused, killed).await?;
                         refused += 1;
                         continue;
                     }
-                    // 3153 says that it is online already, and the state will show it.
+                    // The RESTORE statement's outcome is uncertain. Error 3153, in contrast, means that the database is
+                    // already online, which the next state check shows.
                     Err(error) if error.is_uncertain() && now.state != "RECOVERING" => {
-                        return Err(Failure::Unclear(fault(&error)));
+                        return Err(ActionFailure::UnknownOutcome(fault(&error)));
                     }
                     Err(error) if now.state != "RECOVERING" && error.number() != Some(3153) => {
-                        return Err(Failure::Failed(fault(&error)));
+                        return Err(ActionFailure::Failed(fault(&error)));
                     }
                     _ => {}
                 }
@@ -185,16 +196,19 @@ pub async fn recover(instance: &mut Instance<'_>, database: &str, ended: &mut En
             other => {
                 let message =
                     format!("{}: {database} is {other} and cannot be brought online by a restore", instance.label());
-                return Err(Fault::new("BTN-0665", message, "See the instance's error log for why.").into());
+                return Err(Fault::new("BTN-0665", message, "Check the SQL Server error log for the cause.").into());
             }
         }
-        let over = tokio::select! {
-            () = context.cancelled() => true,
-            () = tokio::time::sleep(AGAIN_AFTER) => false,
-        };
-        if over {
-            let message = format!("{}: {database} was not online before the end of the step", instance.label());
-            return Err(Failure::Unclear(Fault::new("BTN-0666", message, "See its state; retry looks first.")));
+        if !context.sleep(POLL_INTERVAL).await {
+            let message = format!(
+                "{}: {database} did not come online before the step timed out or was cancelled",
+                instance.label()
+            );
+            return Err(ActionFailure::UnknownOutcome(Fault::new(
+                "BTN-0666",
+                message,
+                "Check the state of the database. \"baton retry\" checks it before it acts.",
+            )));
         }
     }
 }

@@ -1,49 +1,49 @@
-//! `mssql.ag.role`: reports the state of every replica, and can check it. Operators and runbook expressions see the
-//! same state here on which the other actions decide.
+//! `mssql.ag.role`: reports the state of all replicas, and optionally checks it. Operators and runbook expressions see
+//! the same state that the other actions decide on.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::{AgRole, Role as Wish},
-    outcome::{DATA_BYTES_MAX, Fault, Observation},
+    action::mssql::{AgReplicaRole as DesiredRole, AgRoleParams},
+    outcome::{DATA_BYTES_MAX, DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
 use super::{
-    decide::{has_diverged, own},
+    decide::{has_diverged, target_replica},
     replica_sessions::ReplicaSessions,
-    send::next_look,
-    state::{GroupState, Role},
+    send::wait_for_next_poll,
+    state::{AvailabilityGroupState, AvailabilityReplicaRole},
 };
-use crate::action::{Context, Effect, Failure, Perform, sql::holds_over};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::evaluate_expect};
 
-/// Leaves room for what the executor adds.
+/// Maximum size of the role report. It leaves room in the task's result for the data that the executor adds.
 const BYTES_MAX: usize = DATA_BYTES_MAX - 512;
 
 #[async_trait]
-impl Perform for AgRole {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for AgRoleParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.look().await?;
-        Ok(match unmet(self, &state)? {
-            None => Observation::InPlace { note: state.sentence() },
-            Some(fault) => Observation::Differs { change: fault.message },
+        let state = sessions.read_state().await?;
+        Ok(match check_conditions(self, &state)? {
+            None => DryRunObservation::InPlace { note: state.summary() },
+            Some(fault) => DryRunObservation::Differs { change: fault.message },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         loop {
-            let state = sessions.look().await?;
-            let Some(unmet) = unmet(self, &state)? else {
-                let data = bounded(report(&state));
-                return Ok(Effect { summary: state.sentence(), data, changed: Some(false) });
+            let state = sessions.read_state().await?;
+            let Some(unmet) = check_conditions(self, &state)? else {
+                let data = truncate_to_limit(report(&state));
+                return Ok(ActionEffect { summary: state.summary(), data, changed: Some(false) });
             };
             if !self.wait {
                 return Err(unmet.into());
             }
             context.progress(&unmet.message, None);
-            if !next_look(context).await {
-                let message = format!("{}, until the end of the step", unmet.message);
+            if !wait_for_next_poll(context).await {
+                let message = format!("{} (still unmet when the step timed out or was cancelled)", unmet.message);
                 return Err(Fault::new(&unmet.code, message, unmet.remedy).into());
             }
         }
@@ -53,39 +53,43 @@ impl Perform for AgRole {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-/// The group's state, with `diverged` on every suspended copy.
-fn report(state: &GroupState) -> Value {
+/// The group's state as JSON, with `diverged` on every suspended database replica.
+fn report(state: &AvailabilityGroupState) -> Value {
     let mut data = state.json();
-    for (entry, (replica, database, _)) in data["paused"].as_array_mut().into_iter().flatten().zip(state.paused()) {
+    for (entry, (replica, database, _)) in data["paused"].as_array_mut().into_iter().flatten().zip(state.suspended()) {
         entry["diverged"] = json!(has_diverged(state, &replica, &database));
     }
     data
 }
 
-/// Why the check fails. An outer error means that the parameters are wrong.
-fn unmet(params: &AgRole, state: &GroupState) -> Result<Option<Fault>, Fault> {
-    let not = |message: String| {
-        Ok(Some(Fault::new("BTN-0647", message, "Compare with what the procedure expects here, before anything else.")))
+/// Returns why the check fails, if it does. The outer error means that the parameters are invalid.
+fn check_conditions(params: &AgRoleParams, state: &AvailabilityGroupState) -> Result<Option<Fault>, Fault> {
+    let mismatch = |message: String| {
+        Ok(Some(Fault::new(
+            "BTN-0647",
+            message,
+            "Compare the replica state with what the runbook expects before you continue.",
+        )))
     };
-    if let Some(wish) = params.is {
-        let wanted = match wish {
-            Wish::Primary => Role::Primary,
-            Wish::Secondary => Role::Secondary,
+    if let Some(requested) = params.is {
+        let expected = match requested {
+            DesiredRole::Primary => AvailabilityReplicaRole::Primary,
+            DesiredRole::Secondary => AvailabilityReplicaRole::Secondary,
         };
-        match own(state) {
-            Ok(replica) if replica.role == wanted => {}
+        match target_replica(state) {
+            Ok(replica) if replica.role == expected => {}
             Ok(replica) => {
-                return not(format!(
-                    "{} is {} and not {} ({})",
+                return mismatch(format!(
+                    "{} is {}, expected {} ({})",
                     replica.name,
-                    replica.role.word(),
-                    wanted.word(),
-                    state.sentence()
+                    replica.role.description(),
+                    expected.description(),
+                    state.summary()
                 ));
             }
             Err(fault) => return Ok(Some(fault)),
@@ -95,28 +99,31 @@ fn unmet(params: &AgRole, state: &GroupState) -> Result<Option<Fault>, Fault> {
     let data = report(state);
     let part = |name: &str| (name.to_owned(), data.get(name).cloned().unwrap_or(Value::Null));
     let scope = ["primary", "cluster_type", "replicas", "paused"].map(part).into_iter().collect();
-    match holds_over(expect, &scope)? {
+    match evaluate_expect(expect, &scope)? {
         true => Ok(None),
-        false => not(format!("expect {expect:?} does not hold: {}; paused: {}", state.sentence(), data["paused"])),
+        false => {
+            mismatch(format!("expect {expect:?} is not satisfied: {}; paused: {}", state.summary(), data["paused"]))
+        }
     }
 }
 
-/// Shortens the data of large groups: first the databases in good state are left out, then all of them.
-fn bounded(mut data: Value) -> Value {
-    for keep_unwell in [true, false] {
+/// Shrinks the report of a large availability group to the size limit. It omits healthy databases first, and then all
+/// databases.
+fn truncate_to_limit(mut data: Value) -> Value {
+    for keep_unhealthy in [true, false] {
         if data.to_string().len() <= BYTES_MAX {
             return data;
         }
-        let mut left_out = 0;
+        let mut omitted = 0;
         for replica in data["replicas"].as_object_mut().into_iter().flat_map(|all| all.values_mut()) {
             if let Some(databases) = replica.get_mut("databases").and_then(Value::as_object_mut) {
                 let before = databases.len();
-                databases.retain(|_, database| keep_unwell && !is_well(database));
-                left_out += before - databases.len();
+                databases.retain(|_, database| keep_unhealthy && !is_healthy(database));
+                omitted += before - databases.len();
             }
         }
         let so_far = data["left_out"].as_u64().unwrap_or(0);
-        data["left_out"] = json!(so_far + left_out as u64);
+        data["left_out"] = json!(so_far + omitted as u64);
     }
     if data.to_string().len() > BYTES_MAX {
         let count = data["paused"].as_array().map_or(0, Vec::len);
@@ -126,7 +133,7 @@ fn bounded(mut data: Value) -> Value {
     data
 }
 
-fn is_well(database: &Value) -> bool {
+fn is_healthy(database: &Value) -> bool {
     database["suspended"] != json!(true)
         && matches!(database["synchronization_state"].as_str(), Some("SYNCHRONIZED" | "SYNCHRONIZING"))
 }
@@ -136,17 +143,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_group_keeps_what_is_not_well() {
+    fn truncated_role_report_keeps_unhealthy_databases() {
         let database = |suspended: bool| json!({ "suspended": suspended, "synchronization_state": if suspended { "NOT SYNCHRONIZING" } else { "SYNCHRONIZED" }, "hardened_lsn": "34000000025600001" });
         let databases: serde_json::Map<String, Value> =
             (0..200).map(|number| (format!("database-{number}"), database(number == 7))).collect();
         let data = json!({ "primary": "SQL1", "replicas": { "SQL1": { "role": "PRIMARY", "databases": databases } }, "paused": [] });
         assert!(data.to_string().len() > BYTES_MAX, "the test's group is large");
-        let kept = bounded(data);
-        assert!(kept.to_string().len() <= BYTES_MAX);
-        assert_eq!(kept["left_out"], json!(199));
-        assert_eq!(kept["replicas"]["SQL1"]["databases"], json!({ "database-7": database(true) }));
+        let truncated = truncate_to_limit(data);
+        assert!(truncated.to_string().len() <= BYTES_MAX);
+        assert_eq!(truncated["left_out"], json!(199));
+        assert_eq!(truncated["replicas"]["SQL1"]["databases"], json!({ "database-7": database(true) }));
         let small = json!({ "replicas": {}, "paused": [] });
-        assert_eq!(bounded(small.clone()), small);
+        assert_eq!(truncate_to_limit(small.clone()), small);
     }
 }

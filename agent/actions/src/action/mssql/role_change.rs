@@ -1,8 +1,8 @@
-//! Sends a change of role and follows it until every replica shows it. Planned and forced failover share this; they
-//! differ only in the statement and in when it may be sent.
+//! Sends a failover statement and monitors it until all replicas show the new roles. Planned and forced failover differ
+//! only in the statement and its preconditions.
 //!
-//! The replicas' states, read while the statement runs and after it, decide whether it worked. The statement's own
-//! answer only decides whether it may be sent again.
+//! Success is judged by the replicas' states, read during and after the statement. The statement's own result only
+//! determines whether it may be resent.
 
 use std::time::Duration;
 
@@ -10,165 +10,187 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use super::{
-    decide::{After, Start, Way, after},
+    decide::{FailoverEndpoints, FailoverStatementEffect, RoleChangeProgress, state_after_statement},
     replica_sessions::ReplicaSessions,
-    send::{Answer, Unknown, alter, answer, next_look, send},
-    state::GroupState,
+    send::{StatementOutcome, UnclassifiedSqlErrorCounter, alter_group_sql, classify_result, send, wait_for_next_poll},
+    state::AvailabilityGroupState,
 };
-use crate::action::{Context, Failure};
+use crate::action::{ActionContext, ActionFailure};
 
-/// After an unclear answer, the change counts as "did not happen" when nothing has changed for this long.
-const SETTLED: Duration = Duration::from_secs(5);
-/// An accepted statement counts as lost when nothing has changed for this long: its instance ended before the effect.
-const LOST: Duration = Duration::from_secs(20);
+/// If a failover statement's result was ambiguous and no replica changes for this long, the statement is considered to
+/// have had no effect.
+const NO_EFFECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// If a failover statement was accepted but no replica changes for this long, the instance is assumed to have stopped
+/// before the statement took effect.
+const LOST_STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The wanted change, and the statement for it.
-pub struct RoleChange<'a> {
+/// A requested failover and its statement.
+pub struct ReplicaRoleChange<'a> {
     pub group: &'a str,
-    pub start: Start,
-    /// The statement's keyword: `FAILOVER` or the forced one.
-    pub words: &'static str,
-    /// Decides whether the statement may be sent. It is asked again before every repetition.
-    pub verdict: fn(&GroupState) -> Result<Way, Fault>,
+    pub start: FailoverEndpoints,
+    /// The SQL keyword of the statement: `FAILOVER`, or the keyword for a forced failover.
+    pub keyword: &'static str,
+    /// Decides whether the statement may be sent. Called again before every resend.
+    pub decide: fn(&AvailabilityGroupState) -> Result<RoleChangeProgress, Fault>,
 }
 
-enum Seen {
-    There(GroupState, String),
-    Untouched,
+enum FailoverObservation {
+    Complete(AvailabilityGroupState, String),
+    Unchanged,
 }
 
-impl RoleChange<'_> {
-    /// Sends the statement until the target is primary and every replica agrees. It is repeated only if it certainly
-    /// had no effect.
+impl ReplicaRoleChange<'_> {
+    /// Sends the statement until the target is primary and all replicas agree. It is resent only if it definitely had
+    /// no effect.
     pub async fn run(
         &self,
         sessions: &mut ReplicaSessions,
-        context: &Context,
-    ) -> Result<(GroupState, String), Failure> {
-        let target = sessions.own().clone();
-        let sql = alter(self.group, self.words);
-        let mut noted = String::new();
-        let mut unknown = Unknown::default();
+        context: &ActionContext,
+    ) -> Result<(AvailabilityGroupState, String), ActionFailure> {
+        let target = sessions.action_target().clone();
+        let sql = alter_group_sql(self.group, self.keyword);
+        let mut last_note = String::new();
+        let mut unlisted_errors = UnclassifiedSqlErrorCounter::default();
         loop {
             let mut sending = Box::pin(send(&target, &sql, context));
-            let mut said: Option<Answer> = None;
-            let mut untouched: Option<Instant> = None;
+            let mut outcome: Option<StatementOutcome> = None;
+            let mut unchanged_since: Option<Instant> = None;
             loop {
-                // The replicas are read while the statement runs, because one of them may be slow.
-                let looking = async {
-                    next_look(context).await;
-                    self.seen(sessions, context, &mut noted).await
+                // Poll the replicas while the statement runs instead of waiting for it to return, because one replica
+                // may be slow.
+                let polling = async {
+                    wait_for_next_poll(context).await;
+                    self.poll_state(sessions, context, &mut last_note).await
                 };
-                let mut looking = Box::pin(looking);
-                let seen = loop {
+                let mut polling = Box::pin(polling);
+                let observation = loop {
                     tokio::select! {
                         biased;
-                        answered = &mut sending, if said.is_none() => {
-                            unknown.hear(&answered);
-                            said = Some(answer(&answered));
-                            untouched = None;
+                        result = &mut sending, if outcome.is_none() => {
+                            unlisted_errors.record(&result);
+                            outcome = Some(classify_result(&result));
+                            unchanged_since = None;
                         }
-                        seen = &mut looking => break Some(seen),
+                        observation = &mut polling => break Some(observation),
                         () = context.cancelled() => break None,
                     }
                 };
-                drop(looking);
-                let Some(seen) = seen else { return Err(self.not_seen(&noted, said)) };
-                match seen {
-                    Some(Seen::There(state, note)) => return Ok((state, note)),
-                    Some(Seen::Untouched) => match &said {
+                drop(polling);
+                let Some(observation) = observation else { return Err(self.unconfirmed_failure(&last_note, outcome)) };
+                match observation {
+                    Some(FailoverObservation::Complete(state, note)) => return Ok((state, note)),
+                    Some(FailoverObservation::Unchanged) => match &outcome {
                         // The statement was refused and nothing has changed, so the failure is certain.
-                        Some(Answer::Refused(fault)) => return Err(Failure::Failed(fault.clone())),
-                        Some(answer @ (Answer::Perhaps(_) | Answer::Accepted)) => {
-                            let (settled, words) = match answer {
-                                Answer::Perhaps(fault) => (SETTLED, fault.message.as_str()),
-                                _ => (LOST, "it was accepted, and nothing came of it"),
+                        Some(StatementOutcome::Refused(fault)) => return Err(ActionFailure::Failed(fault.clone())),
+                        Some(answer @ (StatementOutcome::Uncertain(_) | StatementOutcome::Accepted)) => {
+                            let (timeout, detail) = match answer {
+                                StatementOutcome::Uncertain(fault) => (NO_EFFECT_TIMEOUT, fault.message.as_str()),
+                                _ => (LOST_STATEMENT_TIMEOUT, "the statement was accepted but had no effect"),
                             };
-                            if untouched.get_or_insert_with(Instant::now).elapsed() > settled {
-                                untouched = None;
-                                if let (Answer::Perhaps(fault), true) = (answer, unknown.is_final()) {
-                                    return Err(Failure::Failed(fault.clone()));
+                            if unchanged_since.get_or_insert_with(Instant::now).elapsed() > timeout {
+                                unchanged_since = None;
+                                if let (StatementOutcome::Uncertain(fault), true) =
+                                    (answer, unlisted_errors.is_exhausted())
+                                {
+                                    return Err(ActionFailure::Failed(fault.clone()));
                                 }
-                                match (self.verdict)(&sessions.look().await?)? {
-                                    Way::Ready(_) => {
-                                        context.progress(format!("{words}; everything is as it was: sent again"), None);
+                                match (self.decide)(&sessions.read_state().await?)? {
+                                    RoleChangeProgress::Ready(_) => {
+                                        context.progress(
+                                            format!(
+                                                "{detail}; the roles are unchanged, so the statement is sent again"
+                                            ),
+                                            None,
+                                        );
                                         break;
                                     }
-                                    Way::Behind(fault) | Way::NotReady(fault) => context.progress(fault.message, None),
-                                    Way::There(_) | Way::Between(_) => {}
+                                    RoleChangeProgress::Behind(fault) | RoleChangeProgress::NotReady(fault) => {
+                                        context.progress(fault.message, None)
+                                    }
+                                    RoleChangeProgress::Complete(_) | RoleChangeProgress::InProgress(_) => {}
                                 }
                             }
                         }
-                        Some(Answer::Awaited) | None => {}
+                        Some(StatementOutcome::AlreadyUnderway) | None => {}
                     },
-                    None => untouched = None,
+                    None => unchanged_since = None,
                 }
             }
         }
     }
 
-    /// Only follows a change that an operator or an earlier process started. Returns `None` if nothing is changing.
+    /// Monitors a failover started by an operator or an earlier agent process. Returns `None` if none is in progress.
     pub async fn watch(
         &self,
         sessions: &mut ReplicaSessions,
-        context: &Context,
-    ) -> Result<Option<(GroupState, String)>, Failure> {
-        let mut noted = String::new();
-        let mut untouched: Option<Instant> = None;
+        context: &ActionContext,
+    ) -> Result<Option<(AvailabilityGroupState, String)>, ActionFailure> {
+        let mut last_note = String::new();
+        let mut unchanged_since: Option<Instant> = None;
         loop {
-            let seen = tokio::select! {
-                seen = self.seen(sessions, context, &mut noted) => seen,
-                () = context.cancelled() => return Err(self.not_seen(&noted, None)),
+            let observation = tokio::select! {
+                observation = self.poll_state(sessions, context, &mut last_note) => observation,
+                () = context.cancelled() => return Err(self.unconfirmed_failure(&last_note, None)),
             };
-            match seen {
-                Some(Seen::There(state, note)) => return Ok(Some((state, note))),
-                Some(Seen::Untouched) if untouched.get_or_insert_with(Instant::now).elapsed() > SETTLED => {
+            match observation {
+                Some(FailoverObservation::Complete(state, note)) => return Ok(Some((state, note))),
+                Some(FailoverObservation::Unchanged)
+                    if unchanged_since.get_or_insert_with(Instant::now).elapsed() > NO_EFFECT_TIMEOUT =>
+                {
                     return Ok(None);
                 }
-                Some(Seen::Untouched) => {}
-                None => untouched = None,
+                Some(FailoverObservation::Unchanged) => {}
+                None => unchanged_since = None,
             }
-            if !next_look(context).await {
-                return Err(self.not_seen(&noted, None));
+            if !wait_for_next_poll(context).await {
+                return Err(self.unconfirmed_failure(&last_note, None));
             }
         }
     }
 
-    async fn seen(&self, sessions: &mut ReplicaSessions, context: &Context, noted: &mut String) -> Option<Seen> {
-        let state = sessions.glance().await;
+    async fn poll_state(
+        &self,
+        sessions: &mut ReplicaSessions,
+        context: &ActionContext,
+        last_note: &mut String,
+    ) -> Option<FailoverObservation> {
+        let state = sessions.read_state_unchecked().await;
         let old = self.start.from.as_deref();
-        match after(&state, &self.start.target, old) {
-            After::There(note) => Some(Seen::There(state, note)),
-            After::Untouched(note) => {
-                *noted = note;
-                Some(Seen::Untouched)
+        match state_after_statement(&state, &self.start.target, old) {
+            FailoverStatementEffect::Complete(note) => Some(FailoverObservation::Complete(state, note)),
+            FailoverStatementEffect::Unchanged(note) => {
+                *last_note = note;
+                Some(FailoverObservation::Unchanged)
             }
-            After::Coming(note) => {
-                if *noted != note {
+            FailoverStatementEffect::InProgress(note) => {
+                if *last_note != note {
                     context.progress(&note, None);
-                    *noted = note;
+                    *last_note = note;
                 }
                 None
             }
         }
     }
 
-    /// The task ended before every replica showed the change. The error reports the last state and concludes nothing.
-    fn not_seen(&self, last: &str, said: Option<Answer>) -> Failure {
-        let words = match said {
-            Some(Answer::Perhaps(fault) | Answer::Refused(fault)) => {
-                format!(" The instance had said: {}", fault.message)
+    /// The error for a task that stopped before all replicas showed the change. It reports the last state; the outcome
+    /// is unknown.
+    fn unconfirmed_failure(&self, last: &str, outcome: Option<StatementOutcome>) -> ActionFailure {
+        let detail = match outcome {
+            Some(StatementOutcome::Uncertain(fault) | StatementOutcome::Refused(fault)) => {
+                format!(" Last error from the instance: {}", fault.message)
             }
-            Some(Answer::Accepted | Answer::Awaited) | None => String::new(),
+            Some(StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway) | None => String::new(),
         };
         let message = format!(
-            "{}: {} was not seen as primary by every replica before the end of the step: {last}.{words}",
+            "{}: could not confirm on all replicas that {} is primary before the step timed out or was \
+             cancelled: {last}.{detail}",
             self.group, self.start.target,
         );
-        Failure::Unclear(Fault::new(
+        ActionFailure::UnknownOutcome(Fault::new(
             "BTN-0635",
             message,
-            "See mssql.ag.role for each one's word; retry looks first and sends nothing that has happened.",
+            "Check the replica roles with mssql.ag.role. \"baton retry\" checks them first and does not \
+             repeat a completed failover.",
         ))
     }
 }

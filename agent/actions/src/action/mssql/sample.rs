@@ -6,67 +6,70 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::AgSample,
-    outcome::{Fault, Observation},
+    action::mssql::AgSampleParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
 use super::{
-    decide::own,
+    decide::target_replica,
     replica_sessions::ReplicaSessions,
-    state::{Availability, Copy, Movement, Replica, Role},
+    state::{
+        AvailabilityReplicaRole, DatabaseReplicaState, DatabaseSynchronizationState, ReplicaAvailabilityMode,
+        ReplicaState,
+    },
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
 #[async_trait]
-impl Perform for AgSample {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let (note, _) = take(self, context).await?;
-        Ok(Observation::InPlace { note })
+impl HostAction for AgSampleParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let (note, _) = take_sample(self, context).await?;
+        Ok(DryRunObservation::InPlace { note })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let (summary, data) = take(self, context).await?;
-        Ok(Effect { summary, data, changed: Some(false) })
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let (summary, data) = take_sample(self, context).await?;
+        Ok(ActionEffect { summary, data, changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-async fn take(params: &AgSample, context: &Context) -> Result<(String, Value), Fault> {
+async fn take_sample(params: &AgSampleParams, context: &ActionContext) -> Result<(String, Value), Fault> {
     let mut sessions = ReplicaSessions::new(&params.group, &params.connection, &[], context).await?;
-    // Taken before the question, so that the figures are never older than the time says.
+    // Take the timestamp before the query, so that the replication figures are never older than their timestamp.
     let taken_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_millis() as u64);
-    let state = sessions.glance().await;
-    let replica = own(&state)?;
-    Ok((sentence(replica), data(replica, taken_ms)))
+    let state = sessions.read_state_unchecked().await;
+    let replica = target_replica(&state)?;
+    Ok((summarize(replica), sample_json(replica, taken_ms)))
 }
 
-fn sentence(replica: &Replica) -> String {
-    let copies = replica.own_copies().map(|copy| {
+fn summarize(replica: &ReplicaState) -> String {
+    let copies = replica.local_databases().map(|copy| {
         let lsn = copy.end_of_log.or(copy.hardened).map_or("unknown".to_owned(), |lsn| lsn.to_string());
         format!("{}, log to {lsn}", copy.describe())
     });
     let copies = copies.chain(replica.unjoined().map(|database| format!("{database} not joined")));
-    format!("{} {}: {}", replica.name, replica.standing(), copies.collect::<Vec<_>>().join("; "))
+    format!("{} {}: {}", replica.name, replica.describe_role(), copies.collect::<Vec<_>>().join("; "))
 }
 
-fn data(replica: &Replica, taken_ms: u64) -> Value {
+fn sample_json(replica: &ReplicaState, taken_ms: u64) -> Value {
     let lsn = |lsn: Option<u128>| lsn.map(|lsn| lsn.to_string());
-    let row = |copy: &Copy| {
+    let row = |copy: &DatabaseReplicaState| {
         let membership = replica.membership(&copy.replica, &copy.database);
         let mut row = json!({
             "name": copy.database,
             "replica": copy.replica,
             "is_local": copy.local,
             "is_joined": membership.and_then(|one| one.joined) != Some(false),
-            "synchronization_state": copy.movement.map(Movement::word),
+            "synchronization_state": copy.synchronization.map(DatabaseSynchronizationState::description),
             "is_failover_ready": membership.and_then(|one| one.ready),
             "is_suspended": copy.suspended,
             "end_of_log_lsn": lsn(copy.end_of_log),
@@ -76,7 +79,8 @@ fn data(replica: &Replica, taken_ms: u64) -> Value {
             "log_send_queue_kb": copy.send_queue_kb,
             "database_state": copy.state,
         });
-        // A sample's size is limited, so these appear only where they are read.
+        // A replication sample's size is limited, so add the extra fields only for this instance's own databases, for
+        // which they are used.
         if copy.local {
             row["last_commit_lsn"] = json!(lsn(copy.last_commit_lsn));
             if let Some(reason) = &copy.reason {
@@ -89,9 +93,9 @@ fn data(replica: &Replica, taken_ms: u64) -> Value {
     json!({
         "taken_ms": taken_ms,
         "replica": replica.name,
-        "role": replica.role.word(),
-        "availability_mode": replica.mode(&replica.name).and_then(|mode| mode.availability).map(Availability::word),
-        "connected": replica.connected.filter(|_| replica.role != Role::Primary),
+        "role": replica.role.description(),
+        "availability_mode": replica.mode(&replica.name).and_then(|mode| mode.availability).map(ReplicaAvailabilityMode::description),
+        "connected": replica.connected.filter(|_| replica.role != AvailabilityReplicaRole::Primary),
         "databases": replica.copies.iter().map(row).chain(replica.unjoined().map(unjoined)).collect::<Vec<_>>(),
     })
 }

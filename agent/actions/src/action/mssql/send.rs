@@ -1,7 +1,7 @@
-//! Sends a statement that changes a group. It uses a new session, and its only time limit is the task's.
+//! Sends a statement that changes an availability group, on a new session and limited only by the task's timeout.
 //!
-//! Such a statement may return before its effect, never return, or fail although it worked, so callers always read the
-//! state afterwards. The keyword that forces a failover is written only in `force_failover`.
+//! Such a statement may return before it takes effect, never return, or fail although it worked, so callers always read
+//! the state afterwards. The forced failover keyword appears only in `force_failover`.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,34 +10,38 @@ use tokio::time::Instant;
 
 use crate::{
     action::{
-        Context,
+        ActionContext,
         sql::{limits, sqlserver::fault},
     },
     host::sqlserver::{
-        Error, Session, Target,
-        number::{self, Class},
+        SqlServerConnectionTarget, SqlServerError, SqlServerSession,
+        number::{self, SqlServerErrorClass},
         text::name,
     },
 };
 
-/// The pause between two looks.
-pub const LOOK_EVERY: Duration = Duration::from_millis(300);
+/// Interval between polls of the group's state.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// `ALTER AVAILABILITY GROUP [pom] …`.
-pub fn alter(group: &str, what: &str) -> String {
-    format!("ALTER AVAILABILITY GROUP {} {what};", name(group))
+/// Builds the statement `ALTER AVAILABILITY GROUP [group] clause`.
+pub fn alter_group_sql(group: &str, clause: &str) -> String {
+    format!("ALTER AVAILABILITY GROUP {} {clause};", name(group))
 }
 
-/// `ALTER DATABASE [db] SET HADR …`, alone in its batch.
-pub fn set_hadr(database: &str, what: &str) -> String {
-    format!("ALTER DATABASE {} SET HADR {what};", name(database))
+/// Builds the statement `ALTER DATABASE [database] SET HADR clause`, which must be sent alone in its batch.
+pub fn set_hadr_sql(database: &str, clause: &str) -> String {
+    format!("ALTER DATABASE {} SET HADR {clause};", name(database))
 }
 
 /// Sends one batch in master, on a new session.
-pub async fn send(target: &Target, sql: &str, context: &Context) -> Result<(), Error> {
+pub async fn send(
+    target: &SqlServerConnectionTarget,
+    sql: &str,
+    context: &ActionContext,
+) -> Result<(), SqlServerError> {
     context.output().line(format!("{target}: {sql}"));
     let answer = async {
-        let mut session = Session::open(target, &limits(context)).await?;
+        let mut session = SqlServerSession::open(target, &limits(context)).await?;
         session.batch(sql).await
     };
     let answer = answer.await;
@@ -48,129 +52,138 @@ pub async fn send(target: &Target, sql: &str, context: &Context) -> Result<(), E
     answer
 }
 
-/// What an answer says about the effect.
+/// What a statement's result implies about its effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    /// The statement was accepted; its effect is waited for.
+pub enum StatementOutcome {
+    /// The statement was accepted; wait for its effect.
     Accepted,
-    /// The change is under way or already in place, so nothing is sent again.
-    Awaited,
-    /// The change may have happened. The statement may be repeated only if it certainly had no effect.
-    Perhaps(Fault),
-    /// The change did not happen, and a repetition does not help.
+    /// The requested change is in progress or already complete, so the statement is not resent.
+    AlreadyUnderway,
+    /// The change may have happened. Resend only if it definitely had no effect.
+    Uncertain(Fault),
+    /// The change did not happen, and retrying does not help.
     Refused(Fault),
 }
 
-/// Classifies an answer. Some errors only describe the state: 41122 says that it holds already, 41113 that the change
-/// is under way.
-pub fn answer(said: &Result<(), Error>) -> Answer {
-    let error = match said {
-        Ok(()) => return Answer::Accepted,
+/// Classifies a statement's result. Two SQL Server errors are not failures: 41122 means that the requested state is
+/// already reached, and 41113 that the change is in progress.
+pub fn classify_result(result: &Result<(), SqlServerError>) -> StatementOutcome {
+    let error = match result {
+        Ok(()) => return StatementOutcome::Accepted,
         Err(error) => error,
     };
     match (error.number(), error.class()) {
-        (Some(41113), _) | (_, Class::Information) => Answer::Awaited,
-        (Some(47104), _) => Answer::Refused(left_to_pacemaker(error)),
-        (_, Class::Retry | Class::Ended) => Answer::Perhaps(fault(error)),
-        _ if error.is_uncertain() => Answer::Perhaps(fault(error)),
-        (Some(number), _) if number::class(number) == Class::Unlisted => Answer::Perhaps(fault(error)),
-        _ => Answer::Refused(fault(error)),
+        (Some(41113), _) | (_, SqlServerErrorClass::Information) => StatementOutcome::AlreadyUnderway,
+        (Some(47104), _) => StatementOutcome::Refused(pacemaker_managed_error(error)),
+        (_, SqlServerErrorClass::Retry | SqlServerErrorClass::Ended) => StatementOutcome::Uncertain(fault(error)),
+        _ if error.is_uncertain() => StatementOutcome::Uncertain(fault(error)),
+        (Some(number), _) if number::class(number) == SqlServerErrorClass::Unlisted => {
+            StatementOutcome::Uncertain(fault(error))
+        }
+        _ => StatementOutcome::Refused(fault(error)),
     }
 }
 
-/// Counts consecutive refusals with unlisted numbers, which may never pass.
+/// Counts consecutive errors with unclassified numbers, which may be permanent.
 #[derive(Debug, Default)]
-pub struct Unknown(u32);
+pub struct UnclassifiedSqlErrorCounter(u32);
 
-impl Unknown {
-    /// How often such a statement is sent.
+impl UnclassifiedSqlErrorCounter {
+    /// Maximum number of attempts for a statement that keeps failing with an unclassified error number.
     const MAX: u32 = 3;
 
-    pub fn hear(&mut self, said: &Result<(), Error>) {
-        let number = said.as_ref().err().and_then(Error::number);
-        self.0 = if number.is_some_and(|number| number::class(number) == Class::Unlisted) { self.0 + 1 } else { 0 };
+    pub fn record(&mut self, result: &Result<(), SqlServerError>) {
+        let number = result.as_ref().err().and_then(SqlServerError::number);
+        self.0 = if number.is_some_and(|number| number::class(number) == SqlServerErrorClass::Unlisted) {
+            self.0 + 1
+        } else {
+            0
+        };
     }
 
-    /// Whether to give up: further repetitions would only delay the operator.
-    pub fn is_final(&self) -> bool {
+    /// Whether the statement has failed too often to retry. Further retries would only delay the operator.
+    pub fn is_exhausted(&self) -> bool {
         self.0 >= Self::MAX
     }
 }
 
-fn left_to_pacemaker(error: &Error) -> Fault {
+fn pacemaker_managed_error(error: &SqlServerError) -> Fault {
     Fault::new(
         "BTN-0641",
-        format!("{error}: the group is Pacemaker's"),
-        "Let the cluster's own tools do it (pcs), then retry: the action looks first.",
+        format!("{error}: the availability group is managed by Pacemaker"),
+        "Make the change with Pacemaker's tools (pcs), then retry. The action checks the state first.",
     )
 }
 
-/// A statement that was accepted but shows no effect yet is repeated only after this time.
-const AGAIN_AFTER: Duration = Duration::from_secs(3);
+/// Minimum delay before resending a statement that was accepted but has shown no effect.
+const RESEND_DELAY: Duration = Duration::from_secs(3);
 
-/// When each statement was last sent.
+/// Records when each SQL statement was last sent, so that it is not resent too soon.
 #[derive(Debug, Default)]
-pub struct Sent(BTreeMap<String, Instant>);
+pub struct StatementResendThrottle(BTreeMap<String, Instant>);
 
-impl Sent {
+impl StatementResendThrottle {
     /// Whether the statement may be sent now. If so, it is recorded as sent.
-    pub fn may(&mut self, what: &str) -> bool {
+    pub fn try_send(&mut self, clause: &str) -> bool {
         let now = Instant::now();
-        if self.0.get(what).is_some_and(|at| now.duration_since(*at) < AGAIN_AFTER) {
+        if self.0.get(clause).is_some_and(|at| now.duration_since(*at) < RESEND_DELAY) {
             return false;
         }
-        self.0.insert(what.to_owned(), now);
+        self.0.insert(clause.to_owned(), now);
         true
     }
 }
 
-/// Waits until the next look; returns false if the task ends first.
-pub async fn next_look(context: &Context) -> bool {
-    tokio::select! {
-        () = context.cancelled() => false,
-        () = tokio::time::sleep(LOOK_EVERY) => true,
-    }
+/// Sleeps until the next poll; returns false if the task is cancelled or times out first.
+pub async fn wait_for_next_poll(context: &ActionContext) -> bool {
+    context.sleep(POLL_INTERVAL).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::sqlserver::{Said, Who};
+    use crate::host::sqlserver::{SqlServerErrorMessage, SqlServerSessionLabel};
 
-    fn refused(number: u32) -> Result<(), Error> {
-        let who = Who { target: "SQL2 at 10.0.0.2:1433".to_owned(), login: "baton".to_owned() };
-        Err(Error::Statement { who, said: Said { number, state: 1, level: 16, message: "no".to_owned() } })
+    fn refused(number: u32) -> Result<(), SqlServerError> {
+        let who = SqlServerSessionLabel { target: "SQL2 at 10.0.0.2:1433".to_owned(), login: "baton".to_owned() };
+        Err(SqlServerError::Statement {
+            who,
+            said: SqlServerErrorMessage { number, state: 1, level: 16, message: "no".to_owned() },
+        })
     }
 
     #[test]
-    fn only_what_may_pass_is_ever_sent_again() {
+    fn only_transient_sql_server_errors_are_retried() {
         for number in [41122, 41113, 41185] {
-            assert_eq!(answer(&refused(number)), Answer::Awaited, "{number}");
+            assert_eq!(classify_result(&refused(number)), StatementOutcome::AlreadyUnderway, "{number}");
         }
         for number in [41131, 41149, 41104, 35256, 41138, 41190, 41123, 50000] {
-            assert!(matches!(answer(&refused(number)), Answer::Perhaps(_)), "{number}");
+            assert!(matches!(classify_result(&refused(number)), StatementOutcome::Uncertain(_)), "{number}");
         }
         for number in [41142, 41140, 15151, 47122, 41125, 41134, 35208, 41160, 41146, 41161, 41162] {
-            assert!(matches!(answer(&refused(number)), Answer::Refused(_)), "{number}");
+            assert!(matches!(classify_result(&refused(number)), StatementOutcome::Refused(_)), "{number}");
         }
         for (number, code) in [(47104, "BTN-0641"), (41105, "BTN-0610")] {
-            assert!(matches!(answer(&refused(number)), Answer::Refused(fault) if fault.code == code), "{number}");
+            assert!(
+                matches!(classify_result(&refused(number)), StatementOutcome::Refused(fault) if fault.code == code),
+                "{number}"
+            );
         }
     }
 
     #[test]
-    fn what_is_refused_without_a_known_reason_is_not_repeated_for_minutes() {
+    fn unclassified_sql_server_error_fails_after_three_attempts() {
         let after = |numbers: &[u32]| {
-            let mut unknown = Unknown::default();
-            numbers.iter().for_each(|number| unknown.hear(&refused(*number)));
-            unknown.is_final()
+            let mut unknown = UnclassifiedSqlErrorCounter::default();
+            numbers.iter().for_each(|number| unknown.record(&refused(*number)));
+            unknown.is_exhausted()
         };
         assert!(after(&[50000, 50000, 50000]) && !after(&[50000, 50000]));
-        assert!(!after(&[50000, 50000, 41131, 50000]) && !after(&[41131; 20]), "that one passes");
+        assert!(!after(&[50000, 50000, 41131, 50000]) && !after(&[41131; 20]), "a known transient error");
     }
 
     #[test]
-    fn a_groups_name_ends_nothing_from_inside() {
-        assert_eq!(alter("po]m", "FAILOVER"), "ALTER AVAILABILITY GROUP [po]]m] FAILOVER;");
+    fn availability_group_name_is_escaped_in_sql() {
+        assert_eq!(alter_group_sql("po]m", "FAILOVER"), "ALTER AVAILABILITY GROUP [po]]m] FAILOVER;");
     }
 }

@@ -1,55 +1,60 @@
-//! Finds and ends the sessions that use a database. KILL takes no parameters, so the session number becomes part of the
-//! statement, here and nowhere else. System sessions and the own one are never ended, and a session that is already
-//! gone is no error.
+//! Finds and kills the sessions that use a database. KILL takes no parameters, so the session id is interpolated into
+//! the statement, only here. System sessions and the caller's own are never killed, and a session that is already gone
+//! is not an error.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use baton_model::outcome::Fault;
 use serde::Serialize;
 
-use super::instance::Instance;
-use crate::{action::sql::sqlserver::fault, host::sqlserver::Parameter};
+use super::instance::SqlServerInstanceSession;
+use crate::{action::sql::sqlserver::fault, host::sqlserver::SqlServerParameter};
 
-/// The pause between two rounds: pooled clients reconnect at once, and a rollback takes time.
-const ROUND_EVERY: Duration = Duration::from_millis(200);
-/// The pauses before each KILL that makes way.
-const PAUSES: [Duration; 5] = [
+/// Delay between KILL rounds: pooled clients reconnect immediately, and a rollback takes time.
+const KILL_ROUND_INTERVAL: Duration = Duration::from_millis(200);
+/// Delays before each KILL when a statement needs exclusive access.
+const KILL_DELAYS: [Duration; 5] = [
     Duration::ZERO,
     Duration::from_millis(2),
     Duration::from_millis(8),
     Duration::from_millis(32),
     Duration::from_millis(128),
 ];
-/// After this many refusals, each series of pauses begins with the longer one.
-const OFTEN: usize = 50;
-const SELDOM: Duration = Duration::from_secs(2);
+/// After the server has refused exclusive access this many times, each cycle of KILL delays starts with the long
+/// backoff delay.
+const BACKOFF_AFTER_REFUSALS: usize = 50;
+const BACKOFF_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Connected {
+pub struct ConnectedSession {
     pub session: i64,
     pub login: String,
     pub host: String,
     pub program: String,
 }
 
-impl Connected {
-    /// `sql\app on WEB1 (POM), session 57`.
-    pub fn words(&self) -> String {
+impl ConnectedSession {
+    /// Formats the session for display, for example `sql\app on WEB1 (POM), session 57`.
+    pub fn describe(&self) -> String {
         let host = if self.host.is_empty() { "an unnamed host" } else { &self.host };
         let program = if self.program.is_empty() { String::new() } else { format!(" ({})", self.program) };
         format!("{} on {host}{program}, session {}", self.login, self.session)
     }
 }
 
-/// All sessions whose current database this is. A session in another database that holds a lock here is not found.
-/// RESTORE then fails with 3101 again, and callers repeat this.
-pub async fn connected(instance: &mut Instance<'_>, database: &str) -> Result<Vec<Connected>, Fault> {
+/// Lists the sessions whose current database is `database`. A session in another database that holds a lock on it is
+/// not found; RESTORE then fails with error 3101 again, and callers retry.
+pub async fn connected_sessions(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+) -> Result<Vec<ConnectedSession>, Fault> {
     const SQL: &str = "SELECT session_id, login_name, host_name, program_name FROM sys.dm_exec_sessions \
                        WHERE database_id = DB_ID(@P1) AND is_user_process = 1 AND session_id <> @@SPID ORDER BY session_id";
-    let rows = instance.rows(SQL, &[Parameter::Text(database)]).await?;
-    let text = |row: &crate::host::sqlserver::Row, name: &str| row.text(name).unwrap_or_default().trim().to_owned();
-    let read = |row: &crate::host::sqlserver::Row| {
-        Some(Connected {
+    let rows = instance.rows(SQL, &[SqlServerParameter::Text(database)]).await?;
+    let text =
+        |row: &crate::host::sqlserver::SqlServerRow, name: &str| row.text(name).unwrap_or_default().trim().to_owned();
+    let read = |row: &crate::host::sqlserver::SqlServerRow| {
+        Some(ConnectedSession {
             session: row.int("session_id")?,
             login: text(row, "login_name"),
             host: text(row, "host_name"),
@@ -59,103 +64,120 @@ pub async fn connected(instance: &mut Instance<'_>, database: &str) -> Result<Ve
     Ok(rows.iter().filter_map(read).collect())
 }
 
-/// Fails if the login may not see other sessions. It would get only its own and no error, and "nobody is connected"
-/// would mean nothing.
-pub async fn may_see_them(instance: &mut Instance<'_>, database: &str) -> Result<(), Fault> {
-    // From 2022 on the second right is enough. A right that the instance does not know is NULL.
+/// Fails if the login lacks permission to see other sessions. Without that permission, SQL Server silently lists only
+/// the login's own session, and the database would appear unused.
+pub async fn require_session_visibility(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+) -> Result<(), Fault> {
+    // Since SQL Server 2022, VIEW SERVER PERFORMANCE STATE is enough. On older versions, the check for that permission
+    // returns NULL.
     const SQL: &str = "SELECT HAS_PERMS_BY_NAME(NULL, NULL, 'VIEW SERVER STATE') AS state, \
                        HAS_PERMS_BY_NAME(NULL, NULL, 'VIEW SERVER PERFORMANCE STATE') AS performance";
     let rows = instance.rows(SQL, &[]).await?;
     if rows.iter().any(|row| row.int("state") == Some(1) || row.int("performance") == Some(1)) {
         return Ok(());
     }
-    let message = format!("{}: who is connected to {database} is not shown to the login", instance.label());
-    Err(Fault::new("BTN-0606", message, "GRANT VIEW SERVER STATE to it (from 2022 on: VIEW SERVER PERFORMANCE STATE)."))
+    let message =
+        format!("{}: the login lacks permission to see the sessions connected to {database}", instance.label());
+    Err(Fault::new(
+        "BTN-0606",
+        message,
+        "Grant the login VIEW SERVER STATE (since SQL Server 2022: VIEW SERVER PERFORMANCE STATE).",
+    ))
 }
 
-/// Ends all sessions once, in one batch, so that the first cannot reconnect before the last has ended. They are added
-/// to `ended`; the next look shows whether they are gone.
-pub async fn end_once(instance: &mut Instance<'_>, database: &str, ended: &mut Ended) -> Result<usize, Fault> {
-    let found = connected(instance, database).await?;
+/// Kills all sessions in the database in one batch, so that the first client cannot reconnect before the last is
+/// killed. Records them in `killed`, and does not wait for them to exit.
+pub async fn kill_sessions_once(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+    killed: &mut KilledSessions,
+) -> Result<usize, Fault> {
+    let found = connected_sessions(instance, database).await?;
     if found.is_empty() {
         return Ok(0);
     }
     let kills: Vec<String> = found.iter().map(|one| format!("KILL {}", one.session)).collect();
     match instance.batch(&kills.join("; ")).await {
         Ok(()) => {}
-        // One of them is already gone, is a system session, or is our own. The others were ended.
+        // One session is already gone, is a system session, or is our own. The others were killed.
         Err(error) if matches!(error.number(), Some(6101 | 6106 | 6107 | 6104)) => {}
         Err(error) => return Err(fault(&error)),
     }
-    found.iter().for_each(|one| ended.add(one));
+    found.iter().for_each(|one| killed.add(one));
     Ok(found.len())
 }
 
-/// Ends all sessions for a statement that needs exclusive access and was refused (3101) `refused` times before. The
-/// caller repeats the statement at once, because a disconnected client is back within milliseconds. The pause comes
-/// before the KILL instead, to give slow sessions time to end. Its length changes from round to round.
-pub async fn make_way(
-    instance: &mut Instance<'_>,
+/// Kills all sessions in the database so that a statement can get exclusive access. `refused` is how often that
+/// statement has failed with error 3101.
+///
+/// The caller must retry immediately, because a disconnected client reconnects within milliseconds. This function
+/// therefore sleeps before the KILL instead of after it, for a time that varies by round, which gives slow sessions
+/// time to exit.
+pub async fn kill_for_exclusive_access(
+    instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
     refused: usize,
-    ended: &mut Ended,
+    killed: &mut KilledSessions,
 ) -> Result<(), Fault> {
-    let round = refused % PAUSES.len();
-    // The server writes each refusal into its error log.
-    let pause = if refused >= OFTEN && round == 0 { SELDOM } else { PAUSES[round] };
-    let over = tokio::select! {
+    let round = refused % KILL_DELAYS.len();
+    // Back off after many refusals: SQL Server logs each one.
+    let pause = if refused >= BACKOFF_AFTER_REFUSALS && round == 0 { BACKOFF_DELAY } else { KILL_DELAYS[round] };
+    let cancelled = tokio::select! {
         biased;
         () = instance.context().cancelled() => true,
         () = tokio::time::sleep(pause) => false,
     };
-    if over {
-        return Err(come_back(instance, database, ended));
+    if cancelled {
+        return Err(still_in_use_error(instance, database, killed));
     }
-    let found = end_once(instance, database, ended).await?;
+    let found = kill_sessions_once(instance, database, killed).await?;
     let times = refused + 1;
-    instance
-        .context()
-        .progress(format!("{database} is in use (refusal {times}): {found} sessions were told to end"), None);
+    instance.context().progress(format!("{database} is in use (refusal {times}): sent KILL to {found} sessions"), None);
     Ok(())
 }
 
-/// Ends all sessions repeatedly until none is found. Fails at the end of the task, and then names those that are left.
-pub async fn end_all(instance: &mut Instance<'_>, database: &str, ended: &mut Ended) -> Result<(), Fault> {
+/// Kills sessions repeatedly until none remain. If the task times out or is cancelled, fails with an error that lists
+/// them.
+pub async fn kill_all_sessions(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+    killed: &mut KilledSessions,
+) -> Result<(), Fault> {
     loop {
-        let found = end_once(instance, database, ended).await?;
+        let found = kill_sessions_once(instance, database, killed).await?;
         if found == 0 {
             return Ok(());
         }
-        instance.context().progress(format!("{database}: {found} sessions were told to end"), None);
-        let ended_early = tokio::select! {
-            () = instance.context().cancelled() => true,
-            () = tokio::time::sleep(ROUND_EVERY) => false,
-        };
-        if ended_early {
-            return Err(come_back(instance, database, ended));
+        instance.context().progress(format!("{database}: sent KILL to {found} sessions"), None);
+        if !instance.context().sleep(KILL_ROUND_INTERVAL).await {
+            return Err(still_in_use_error(instance, database, killed));
         }
     }
 }
 
-fn come_back(instance: &Instance<'_>, database: &str, ended: &Ended) -> Fault {
+fn still_in_use_error(instance: &SqlServerInstanceSession<'_>, database: &str, killed: &KilledSessions) -> Fault {
     let label = instance.label();
-    if ended.count() == 0 {
-        let message = format!("{label}: {database} is in use, and it is nobody's current database");
-        let remedy = "See who holds it (sys.dm_tran_locks, resource_type DATABASE), or whether an earlier RESTORE still runs, then retry.";
+    if killed.count() == 0 {
+        let message = format!("{label}: {database} is in use, but no session has it as its current database");
+        let remedy = "Find the lock holder (sys.dm_tran_locks, resource_type DATABASE), or check whether an earlier \
+         RESTORE is still running, then retry.";
         return Fault::new("BTN-0663", message, remedy);
     }
-    let message = format!("{label}: sessions of {database} come back or do not end: {}", ended.words());
-    let remedy =
-        "Stop what connects (services, pools), see KILL … WITH STATUSONLY for one that rolls back, then retry.";
+    let message =
+        format!("{label}: sessions in {database} keep reconnecting or do not terminate: {}", killed.describe());
+    let remedy = "Stop the connecting services and pools, check KILL … WITH STATUSONLY for a session that is rolling \
+         back, then retry.";
     Fault::new("BTN-0663", message, remedy)
 }
 
-/// The sessions that a task ended, counted by login, host and program: the sessions of a pool return under new numbers.
+/// The sessions that a task killed, counted by login, host and program, because pooled sessions return under new ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Ended(BTreeMap<(String, String, String), u32>);
+pub struct KilledSessions(BTreeMap<(String, String, String), u32>);
 
-impl Ended {
-    fn add(&mut self, session: &Connected) {
+impl KilledSessions {
+    fn add(&mut self, session: &ConnectedSession) {
         *self.0.entry((session.login.clone(), session.host.clone(), session.program.clone())).or_default() += 1;
     }
 
@@ -163,18 +185,18 @@ impl Ended {
         self.0.values().sum()
     }
 
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         let one = |((login, host, program), times): (&(String, String, String), &u32)| {
             let times = if *times > 1 { format!(", {times} times") } else { String::new() };
             format!("{login} on {} ({program}{times})", if host.is_empty() { "an unnamed host" } else { host })
         };
         match self.0.is_empty() {
-            true => "nobody".to_owned(),
+            true => "none".to_owned(),
             false => self.0.iter().take(10).map(one).collect::<Vec<_>>().join(", "),
         }
     }
 
-    pub fn data(&self) -> serde_json::Value {
+    pub fn json_summary(&self) -> serde_json::Value {
         let one = |((login, host, program), times): (&(String, String, String), &u32)| serde_json::json!({ "login": login, "host": host, "program": program, "times": times });
         self.0.iter().take(40).map(one).collect()
     }

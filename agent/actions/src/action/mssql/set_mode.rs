@@ -1,51 +1,53 @@
-//! `mssql.ag.set_mode`: sets a replica's availability and failover modes, on whichever instance is primary. The order
+//! `mssql.ag.set_mode`: sets a replica's availability and failover modes through the current primary. The order
 //! matters: an asynchronous replica cannot fail over automatically (35211), so MANUAL is set before ASYNCHRONOUS, and
 //! AUTOMATIC after SYNCHRONOUS. Each statement sets one property.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::{AgSetMode, Availability as Wish, FailoverMode},
-    outcome::{Fault, Observation},
+    action::mssql::{AgAvailabilityMode as DesiredMode, AgFailoverMode, AgSetModeParams},
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
 use super::{
-    decide::{NO_PRIMARY, primary, two_primaries},
+    decide::{NO_PRIMARY, primary, split_brain_error},
     replica_sessions::ReplicaSessions,
-    send::{Answer, Sent, answer, next_look, send},
-    state::{Availability, Cluster, Failover, GroupState, Mode},
+    send::{StatementOutcome, StatementResendThrottle, classify_result, send, wait_for_next_poll},
+    state::{
+        AgClusterType, AvailabilityGroupState, AvailabilityReplicaModes, ReplicaAvailabilityMode, ReplicaFailoverMode,
+    },
 };
 use crate::{
-    action::{Context, Effect, Failure, Perform},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
     host::sqlserver::{
-        number::{Class, class},
+        number::{SqlServerErrorClass, class},
         text::{literal, name},
     },
 };
 
 #[async_trait]
-impl Perform for AgSetMode {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for AgSetModeParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.look().await?;
-        let steps = steps(self, &state)?;
+        let state = sessions.read_state().await?;
+        let steps = pending_settings(self, &state)?;
         let replica = self.replica_name(&state);
         Ok(match steps.is_empty() {
-            true => Observation::InPlace { note: format!("{replica}: {}", self.wish()) },
-            false => Observation::Differs { change: format!("{replica}: {}", steps.join(", then ")) },
+            true => DryRunObservation::InPlace { note: format!("{replica}: {}", self.describe_modes()) },
+            false => DryRunObservation::Differs { change: format!("{replica}: {}", steps.join(", then ")) },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
         let mut sent: Vec<String> = Vec::new();
         let mut last: Option<Fault> = None;
-        let mut said_at = Sent::default();
+        let mut throttle = StatementResendThrottle::default();
         loop {
-            let state = sessions.look().await?;
+            let state = sessions.read_state().await?;
             let replica = self.replica_name(&state);
-            // If the primary has moved or restarts, it is looked for until the step ends.
-            let pending = match steps(self, &state) {
+            // If the primary has moved or is restarting, keep polling until the step times out.
+            let pending = match pending_settings(self, &state) {
                 Ok(steps) => steps,
                 Err(fault) if fault.code == NO_PRIMARY && !sent.is_empty() => {
                     last = Some(fault);
@@ -54,44 +56,53 @@ impl Perform for AgSetMode {
                 Err(fault) => return Err(fault.into()),
             };
             let Some(next) = pending.first() else {
-                let summary = format!("{replica}: {} ({})", self.wish(), state.sentence());
+                let summary = format!("{replica}: {} ({})", self.describe_modes(), state.summary());
                 let data = json!({ "replica": replica, "primary": state.primary().map(|one| &one.name), "set": sent });
-                return Ok(Effect { summary, data, changed: Some(!sent.is_empty()) });
+                return Ok(ActionEffect { summary, data, changed: Some(!sent.is_empty()) });
             };
             let target = state.primary().and_then(|one| sessions.target_of(&state, &one.name)).cloned();
-            if let Some(target) = target.filter(|_| !next.is_empty() && said_at.may(next)) {
+            if let Some(target) = target.filter(|_| !next.is_empty() && throttle.try_send(next)) {
                 let sql = format!(
                     "ALTER AVAILABILITY GROUP {} MODIFY REPLICA ON {} WITH ({next});",
                     name(&self.group),
                     literal(&replica)
                 );
-                let said = send(&target, &sql, context).await;
-                match answer(&said) {
-                    Answer::Accepted | Answer::Awaited => note(&mut sent, next),
-                    // 41140: the role moved between the look and the statement.
-                    Answer::Refused(fault)
-                        if said.as_ref().err().and_then(|error| error.number()).map(class) != Some(Class::Place) =>
+                let result = send(&target, &sql, context).await;
+                match classify_result(&result) {
+                    StatementOutcome::Accepted | StatementOutcome::AlreadyUnderway => record_sent(&mut sent, next),
+                    // Error 41140 means that the primary moved between the state check and the statement.
+                    StatementOutcome::Refused(fault)
+                        if result.as_ref().err().and_then(|error| error.number()).map(class)
+                            != Some(SqlServerErrorClass::WrongInstanceOrState) =>
                     {
                         return Err(fault.into());
                     }
-                    Answer::Perhaps(fault) | Answer::Refused(fault) => {
+                    StatementOutcome::Uncertain(fault) | StatementOutcome::Refused(fault) => {
                         context.progress(&fault.message, None);
-                        note(&mut sent, next);
+                        record_sent(&mut sent, next);
                         last = Some(fault);
                     }
                 }
             }
-            if !next_look(context).await {
-                let words = last.map(|fault| format!(" The instance had said: {}", fault.message)).unwrap_or_default();
-                let message = format!("{replica}: {} was not seen before the end of the step.{words}", self.wish());
-                return Err(Failure::Unclear(Fault::new("BTN-0643", message, "See mssql.ag.role; retry looks first.")));
+            if !wait_for_next_poll(context).await {
+                let last_error =
+                    last.map(|fault| format!(" Last error from the instance: {}", fault.message)).unwrap_or_default();
+                let message = format!(
+                    "{replica}: could not confirm {} before the step timed out or was cancelled.{last_error}",
+                    self.describe_modes()
+                );
+                return Err(ActionFailure::UnknownOutcome(Fault::new(
+                    "BTN-0643",
+                    message,
+                    "Check the replica state with mssql.ag.role. \"baton retry\" checks it before it acts.",
+                )));
             }
         }
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        let state = sessions.look().await?;
+        let state = sessions.read_state().await?;
         let primary = state.primary().map(|one| &one.name);
         Ok(json!({ "replica": self.replica_name(&state), "primary": primary, "set": [] }))
     }
@@ -101,94 +112,104 @@ impl Perform for AgSetMode {
     }
 }
 
-fn note(sent: &mut Vec<String>, step: &str) {
+fn record_sent(sent: &mut Vec<String>, step: &str) {
     if !sent.iter().any(|one| one == step) {
         sent.push(step.to_owned());
     }
 }
 
-trait Words {
-    fn replica_name(&self, state: &GroupState) -> String;
-    fn wish(&self) -> String;
+trait SetModeDescription {
+    fn replica_name(&self, state: &AvailabilityGroupState) -> String;
+    fn describe_modes(&self) -> String;
 }
 
-impl Words for AgSetMode {
-    /// The replica's name in the group. For a connection without `server_name`, the instance's own answer counts.
-    fn replica_name(&self, state: &GroupState) -> String {
-        let told = super::decide::own(state).ok().map(|replica| replica.name.clone());
-        self.replica.clone().or(told).unwrap_or_else(|| self.connection.instance().to_owned())
+impl SetModeDescription for AgSetModeParams {
+    /// The replica's name in the group. For a connection without `server_name`, uses the name that the instance
+    /// reports.
+    fn replica_name(&self, state: &AvailabilityGroupState) -> String {
+        let reported = super::decide::target_replica(state).ok().map(|replica| replica.name.clone());
+        self.replica.clone().or(reported).unwrap_or_else(|| self.connection.instance().to_owned())
     }
 
-    fn wish(&self) -> String {
-        let failover = self.failover.map(|mode| format!(", {}", word(mode))).unwrap_or_default();
-        format!("{}{failover}", availability(self.availability).word())
-    }
-}
-
-fn availability(wish: Wish) -> Availability {
-    match wish {
-        Wish::Synchronous => Availability::Synchronous,
-        Wish::Asynchronous => Availability::Asynchronous,
+    fn describe_modes(&self) -> String {
+        let failover = self.failover.map(|mode| format!(", {}", failover_mode_keyword(mode))).unwrap_or_default();
+        format!("{}{failover}", availability(self.availability).description())
     }
 }
 
-fn word(mode: FailoverMode) -> &'static str {
+fn availability(requested: DesiredMode) -> ReplicaAvailabilityMode {
+    match requested {
+        DesiredMode::Synchronous => ReplicaAvailabilityMode::Synchronous,
+        DesiredMode::Asynchronous => ReplicaAvailabilityMode::Asynchronous,
+    }
+}
+
+fn failover_mode_keyword(mode: AgFailoverMode) -> &'static str {
     match mode {
-        FailoverMode::Automatic => "AUTOMATIC",
-        FailoverMode::Manual => "MANUAL",
+        AgFailoverMode::Automatic => "AUTOMATIC",
+        AgFailoverMode::Manual => "MANUAL",
     }
 }
 
-/// The settings that are still missing, in the order in which the server accepts them.
-fn steps(params: &AgSetMode, state: &GroupState) -> Result<Vec<String>, Fault> {
-    if let Some(fault) = two_primaries(state) {
+/// The settings still to apply, in the order in which the server accepts them.
+fn pending_settings(params: &AgSetModeParams, state: &AvailabilityGroupState) -> Result<Vec<String>, Fault> {
+    if let Some(fault) = split_brain_error(state) {
         return Err(fault);
     }
     let primary = primary(state)?;
     let replica = params.replica_name(state);
-    let Some(now) = primary.mode(&replica) else {
+    let Some(current) = primary.mode(&replica) else {
         let known = primary.modes.keys().cloned().collect::<Vec<_>>().join(", ");
-        let message = format!("{} has no replica {replica:?}: it has {known}", state.group);
-        return Err(Fault::new("BTN-0631", message, "Name it as SELECT @@SERVERNAME does there."));
+        let message = format!("{} has no replica {replica:?} (replicas: {known})", state.group);
+        return Err(Fault::new("BTN-0631", message, "Use the name that SELECT @@SERVERNAME returns on that instance."));
     };
     if let Some(mode) = params.failover {
-        let wrong = match primary.cluster {
-            Cluster::Wsfc => None,
-            Cluster::None if mode == FailoverMode::Manual => None,
-            Cluster::None => Some("only MANUAL"),
-            Cluster::External => Some("only EXTERNAL, which Pacemaker set"),
+        let allowed = match primary.cluster {
+            AgClusterType::Wsfc => None,
+            AgClusterType::None if mode == AgFailoverMode::Manual => None,
+            AgClusterType::None => Some("only MANUAL"),
+            AgClusterType::External => Some("only EXTERNAL, which Pacemaker set"),
         };
-        if let Some(only) = wrong {
-            let message =
-                format!("{} has cluster type {}, whose failover mode is {only}", state.group, primary.cluster.word());
-            return Err(Fault::new("BTN-0646", message, "Leave out `failover`."));
+        if let Some(only) = allowed {
+            let message = format!(
+                "cannot set the failover mode: {} has cluster type {}, and the supported mode is {only}",
+                state.group,
+                primary.cluster.keyword()
+            );
+            return Err(Fault::new("BTN-0646", message, "Remove the `failover` parameter."));
         }
     }
-    if params.availability == Wish::Asynchronous && params.failover == Some(FailoverMode::Automatic) {
+    if params.availability == DesiredMode::Asynchronous && params.failover == Some(AgFailoverMode::Automatic) {
         let message = format!("{replica}: an asynchronous replica cannot fail over automatically (35211)");
-        return Err(Fault::new("BTN-0646", message, "failover: manual."));
+        return Err(Fault::new("BTN-0646", message, "Set \"failover: manual\"."));
     }
-    Ok(between(now, availability(params.availability), params.failover))
+    Ok(mode_transitions(current, availability(params.availability), params.failover))
 }
 
-fn between(now: Mode, wanted: Availability, failover: Option<FailoverMode>) -> Vec<String> {
+fn mode_transitions(
+    current: AvailabilityReplicaModes,
+    wanted: ReplicaAvailabilityMode,
+    failover: Option<AgFailoverMode>,
+) -> Vec<String> {
     let mut steps = Vec::new();
-    let mode = |wanted: Availability| format!("AVAILABILITY_MODE = {}", wanted.word());
-    let is = |mode: FailoverMode| now.failover.map(Failover::word) == Some(word(mode));
-    if wanted == Availability::Asynchronous {
-        if now.failover == Some(Failover::Automatic) || failover.is_some_and(|wanted| !is(wanted)) {
+    let mode = |wanted: ReplicaAvailabilityMode| format!("AVAILABILITY_MODE = {}", wanted.description());
+    let is = |mode: AgFailoverMode| {
+        current.failover.map(ReplicaFailoverMode::description) == Some(failover_mode_keyword(mode))
+    };
+    if wanted == ReplicaAvailabilityMode::Asynchronous {
+        if current.failover == Some(ReplicaFailoverMode::Automatic) || failover.is_some_and(|wanted| !is(wanted)) {
             steps.push("FAILOVER_MODE = MANUAL".to_owned());
         }
-        if now.availability != Some(wanted) {
+        if current.availability != Some(wanted) {
             steps.push(mode(wanted));
         }
         return steps;
     }
-    if now.availability != Some(wanted) {
+    if current.availability != Some(wanted) {
         steps.push(mode(wanted));
     }
     if let Some(wanted) = failover.filter(|wanted| !is(*wanted)) {
-        steps.push(format!("FAILOVER_MODE = {}", word(wanted)));
+        steps.push(format!("FAILOVER_MODE = {}", failover_mode_keyword(wanted)));
     }
     steps
 }
@@ -198,32 +219,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn manual_comes_before_asynchronous_and_after_synchronous() {
-        let now = |availability, failover| Mode { availability: Some(availability), failover: Some(failover) };
-        use Availability::{Asynchronous, Synchronous};
-        use Failover::{Automatic, External, Manual};
-        let (auto, manual) = (Some(FailoverMode::Automatic), Some(FailoverMode::Manual));
-        let table: &[(Mode, Availability, Option<FailoverMode>, &[&str])] = &[
+    fn mode_changes_never_combine_asynchronous_with_automatic_failover() {
+        let current = |availability, failover| AvailabilityReplicaModes {
+            availability: Some(availability),
+            failover: Some(failover),
+        };
+        use ReplicaAvailabilityMode::{Asynchronous, Synchronous};
+        use ReplicaFailoverMode::{Automatic, External, Manual};
+        let (auto, manual) = (Some(AgFailoverMode::Automatic), Some(AgFailoverMode::Manual));
+        let table: &[(AvailabilityReplicaModes, ReplicaAvailabilityMode, Option<AgFailoverMode>, &[&str])] = &[
             (
-                now(Synchronous, Automatic),
+                current(Synchronous, Automatic),
                 Asynchronous,
                 None,
                 &["FAILOVER_MODE = MANUAL", "AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT"],
             ),
-            (now(Synchronous, Manual), Asynchronous, manual, &["AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT"]),
-            (now(Synchronous, External), Asynchronous, None, &["AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT"]),
-            (now(Asynchronous, Manual), Asynchronous, manual, &[]),
+            (current(Synchronous, Manual), Asynchronous, manual, &["AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT"]),
+            (current(Synchronous, External), Asynchronous, None, &["AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT"]),
+            (current(Asynchronous, Manual), Asynchronous, manual, &[]),
             (
-                now(Asynchronous, Manual),
+                current(Asynchronous, Manual),
                 Synchronous,
                 auto,
                 &["AVAILABILITY_MODE = SYNCHRONOUS_COMMIT", "FAILOVER_MODE = AUTOMATIC"],
             ),
-            (now(Synchronous, Manual), Synchronous, auto, &["FAILOVER_MODE = AUTOMATIC"]),
-            (now(Synchronous, Automatic), Synchronous, None, &[]),
+            (current(Synchronous, Manual), Synchronous, auto, &["FAILOVER_MODE = AUTOMATIC"]),
+            (current(Synchronous, Automatic), Synchronous, None, &[]),
         ];
-        for (now, wanted, failover, expected) in table {
-            assert_eq!(between(*now, *wanted, *failover), *expected, "{now:?} to {wanted:?} {failover:?}");
+        for (current, wanted, failover, expected) in table {
+            assert_eq!(
+                mode_transitions(*current, *wanted, *failover),
+                *expected,
+                "{current:?} to {wanted:?} {failover:?}"
+            );
         }
     }
 }

@@ -1,28 +1,28 @@
-//! The state that every replica of an availability group reports, at one moment. These are values only, without
-//! connections or clocks.
+//! A snapshot of the state that each replica of an availability group reports. Plain values, without connections or
+//! clocks.
 //!
-//! A secondary knows only itself, and a former primary may still believe in its role, so no single instance's answer
-//! decides anything. A value that was not reported stays absent. States have the names and numbers of Microsoft's pages
-//! on the `sys.dm_hadr_*` views.
+//! A secondary knows only its own state, and a former primary may still report PRIMARY, so no decision rests on a
+//! single instance. Unreported values stay `None`. Names and numbers follow Microsoft's documentation of the
+//! `sys.dm_hadr_*` views.
 
 use std::collections::BTreeMap;
 
 use baton_model::outcome::Fault;
 use serde_json::{Value, json};
 
-use crate::host::sqlserver::Row;
+use crate::host::sqlserver::SqlServerRow;
 
 /// `role` of `sys.dm_hadr_availability_replica_states`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum AvailabilityReplicaRole {
     Resolving,
     Primary,
     Secondary,
 }
 
-/// `operational_state` of the same view.
+/// The value of the `operational_state` column of `sys.dm_hadr_availability_replica_states`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Operation {
+pub enum ReplicaOperationalState {
     PendingFailover,
     Pending,
     Online,
@@ -31,25 +31,25 @@ pub enum Operation {
     FailedNoQuorum,
 }
 
-/// Which cluster moves the group's role.
+/// The cluster manager that controls the group's failover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Cluster {
-    /// Windows Server Failover Clustering. Instances before 2017 know nothing else.
+pub enum AgClusterType {
+    /// Windows Server Failover Clustering, the only type before SQL Server 2017.
     Wsfc,
-    /// Pacemaker.
+    /// The availability group is managed by Pacemaker.
     External,
-    /// No cluster: a read-scale group.
+    /// The availability group has no cluster manager. Microsoft calls this a read-scale group.
     None,
 }
 
-impl Cluster {
+impl AgClusterType {
     /// Parses `cluster_type_desc`, which servers report in lower case. The numeric column is not used, because
-    /// Microsoft's documentation has given its values both ways round.
+    /// Microsoft's documentation has been inconsistent about which number means which type.
     fn parse(description: &str) -> Option<Self> {
-        [Self::Wsfc, Self::External, Self::None].into_iter().find(|cluster| same(cluster.word(), description))
+        [Self::Wsfc, Self::External, Self::None].into_iter().find(|cluster| same_name(cluster.keyword(), description))
     }
 
-    pub fn word(self) -> &'static str {
+    pub fn keyword(self) -> &'static str {
         match self {
             Self::Wsfc => "WSFC",
             Self::External => "EXTERNAL",
@@ -58,25 +58,25 @@ impl Cluster {
     }
 }
 
-/// `availability_mode`.
+/// `availability_mode` of `sys.availability_replicas`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Availability {
+pub enum ReplicaAvailabilityMode {
     Asynchronous,
     Synchronous,
     ConfigurationOnly,
 }
 
-/// `failover_mode`.
+/// `failover_mode` of `sys.availability_replicas`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Failover {
+pub enum ReplicaFailoverMode {
     Automatic,
     Manual,
     External,
 }
 
-/// `synchronization_state` of a database's copy.
+/// `synchronization_state` of a database replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Movement {
+pub enum DatabaseSynchronizationState {
     NotSynchronizing,
     Synchronizing,
     Synchronized,
@@ -87,32 +87,32 @@ pub enum Movement {
 macro_rules! words {
     ($kind:ident { $($number:literal => $variant:ident $word:literal),* $(,)? }) => {
         impl $kind {
-            pub fn of(number: i64) -> Option<Self> {
+            pub fn from_number(number: i64) -> Option<Self> {
                 match number { $($number => Some(Self::$variant),)* _ => None }
             }
-            /// As the views' `_desc` columns say it.
-            pub fn word(self) -> &'static str {
+            /// Returns the name that SQL Server's system views use for this value in their `_desc` columns.
+            pub fn description(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
         }
     };
 }
 
-words!(Role { 0 => Resolving "RESOLVING", 1 => Primary "PRIMARY", 2 => Secondary "SECONDARY" });
-words!(Operation {
+words!(AvailabilityReplicaRole { 0 => Resolving "RESOLVING", 1 => Primary "PRIMARY", 2 => Secondary "SECONDARY" });
+words!(ReplicaOperationalState {
     0 => PendingFailover "PENDING_FAILOVER", 1 => Pending "PENDING", 2 => Online "ONLINE", 3 => Offline "OFFLINE",
     4 => Failed "FAILED", 5 => FailedNoQuorum "FAILED_NO_QUORUM",
 });
-words!(Availability {
+words!(ReplicaAvailabilityMode {
     0 => Asynchronous "ASYNCHRONOUS_COMMIT", 1 => Synchronous "SYNCHRONOUS_COMMIT", 4 => ConfigurationOnly "CONFIGURATION_ONLY",
 });
-words!(Failover { 0 => Automatic "AUTOMATIC", 1 => Manual "MANUAL", 2 => External "EXTERNAL" });
-words!(Movement {
+words!(ReplicaFailoverMode { 0 => Automatic "AUTOMATIC", 1 => Manual "MANUAL", 2 => External "EXTERNAL" });
+words!(DatabaseSynchronizationState {
     0 => NotSynchronizing "NOT SYNCHRONIZING", 1 => Synchronizing "SYNCHRONIZING", 2 => Synchronized "SYNCHRONIZED",
     3 => Reverting "REVERTING", 4 => Initializing "INITIALIZING",
 });
 
-/// `synchronization_health`.
+/// Maps a `synchronization_health` value to its name.
 fn health(number: i64) -> &'static str {
     match number {
         0 => "NOT_HEALTHY",
@@ -122,7 +122,7 @@ fn health(number: i64) -> &'static str {
     }
 }
 
-/// `database_state`.
+/// Maps a `database_state` value to its name.
 pub fn database_state(number: i64) -> &'static str {
     match number {
         0 => "ONLINE",
@@ -136,14 +136,14 @@ pub fn database_state(number: i64) -> &'static str {
     }
 }
 
-/// A copy of a database as one instance reports it: its own copy, or, on the primary, the last report about another
-/// replica's.
+/// The state of a database replica as one instance reports it. An instance reports its own databases; the primary also
+/// reports the last known state of each secondary's databases.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Copy {
+pub struct DatabaseReplicaState {
     pub database: String,
     pub replica: String,
     pub local: bool,
-    pub movement: Option<Movement>,
+    pub synchronization: Option<DatabaseSynchronizationState>,
     pub suspended: Option<bool>,
     pub reason: Option<String>,
     pub state: Option<&'static str>,
@@ -157,25 +157,25 @@ pub struct Copy {
     pub redo_queue_kb: Option<i64>,
 }
 
-impl Copy {
+impl DatabaseReplicaState {
     pub fn is_suspended(&self) -> bool {
         self.suspended == Some(true)
     }
 
-    /// Whether it needs repair, because it does not come back by itself.
+    /// Whether the database needs repair and will not recover automatically.
     pub fn is_broken(&self) -> bool {
         matches!(self.state, Some("SUSPECT" | "EMERGENCY" | "OFFLINE"))
     }
 
-    /// Whether its recovery has not begun. An instance that starts leaves a group's databases in this state until the
-    /// replica has a role (35262). If a file is missing, the copy stays in it.
-    pub fn is_pending(&self) -> bool {
+    /// Whether the database is in RECOVERY_PENDING. After an instance starts, its availability databases stay in this
+    /// state until the replica has a role (message 35262). A database with a missing file never leaves it.
+    pub fn is_recovery_pending(&self) -> bool {
         self.state == Some("RECOVERY_PENDING")
     }
 
-    /// For a person: `db1 NOT SYNCHRONIZING, suspended (SUSPEND_FROM_USER)`.
+    /// Formats the state for display: `db1 NOT SYNCHRONIZING, suspended (SUSPEND_FROM_USER)`.
     pub fn describe(&self) -> String {
-        let movement = self.movement.map_or("in an unknown state", Movement::word);
+        let movement = self.synchronization.map_or("in an unknown state", DatabaseSynchronizationState::description);
         let mut text = format!("{} {movement}", self.database);
         if let Some(state) = self.state.filter(|state| *state != "ONLINE") {
             text.push_str(&format!(", {state}"));
@@ -189,7 +189,7 @@ impl Copy {
 
 /// A row of `sys.dm_hadr_database_replica_cluster_states`: the cluster's own record, which every instance can read.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Membership {
+pub struct DatabaseClusterState {
     pub database: String,
     pub replica: String,
     pub ready: Option<bool>,
@@ -197,143 +197,146 @@ pub struct Membership {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Mode {
-    pub availability: Option<Availability>,
-    pub failover: Option<Failover>,
+pub struct AvailabilityReplicaModes {
+    pub availability: Option<ReplicaAvailabilityMode>,
+    pub failover: Option<ReplicaFailoverMode>,
 }
 
-/// The state that one instance reports.
+/// The state of an availability replica, as its own SQL Server instance reports it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Replica {
+pub struct ReplicaState {
     pub name: String,
-    pub cluster: Cluster,
-    pub role: Role,
-    pub operation: Option<Operation>,
+    pub cluster: AgClusterType,
+    pub role: AvailabilityReplicaRole,
+    pub operation: Option<ReplicaOperationalState>,
     pub connected: Option<bool>,
     pub health: Option<&'static str>,
-    /// The replica that it takes for the primary. A former primary may name itself.
+    /// The replica that this instance considers primary. A former primary may report itself.
     pub primary: Option<String>,
-    /// The modes of all replicas, from this instance's catalogue.
-    pub modes: BTreeMap<String, Mode>,
-    /// The group's databases, from the same catalogue.
+    /// The modes of all replicas, from this instance's catalog.
+    pub modes: BTreeMap<String, AvailabilityReplicaModes>,
+    /// The group's databases, from this instance's catalog.
     pub databases: Vec<String>,
-    /// The number of copies whose database name the login may not see.
-    pub nameless: usize,
-    /// The number of secondaries that must have a commit before it is acknowledged; `None` before 2017.
-    pub required: Option<i64>,
-    pub copies: Vec<Copy>,
-    pub memberships: Vec<Membership>,
+    /// The number of database replicas whose names are hidden from the login.
+    pub hidden_name_count: usize,
+    /// The number of synchronized secondaries required to commit; `None` before SQL Server 2017.
+    pub required_secondaries: Option<i64>,
+    pub copies: Vec<DatabaseReplicaState>,
+    pub memberships: Vec<DatabaseClusterState>,
 }
 
-impl Replica {
-    pub fn own_copies(&self) -> impl Iterator<Item = &Copy> {
+impl ReplicaState {
+    pub fn local_databases(&self) -> impl Iterator<Item = &DatabaseReplicaState> {
         self.copies.iter().filter(|copy| copy.local)
     }
 
-    pub fn own_copy(&self, database: &str) -> Option<&Copy> {
-        self.own_copies().find(|copy| same(&copy.database, database))
+    pub fn local_database(&self, database: &str) -> Option<&DatabaseReplicaState> {
+        self.local_databases().find(|copy| same_name(&copy.database, database))
     }
 
     /// The group's databases that this replica has not joined. Empty if the login cannot see every database's name.
     pub fn unjoined(&self) -> impl Iterator<Item = &str> {
-        self.databases.iter().map(String::as_str).filter(|name| self.nameless == 0 && self.own_copy(name).is_none())
+        self.databases
+            .iter()
+            .map(String::as_str)
+            .filter(|name| self.hidden_name_count == 0 && self.local_database(name).is_none())
     }
 
-    /// The copy on another replica, as this one reports it.
-    pub fn copy_on(&self, replica: &str, database: &str) -> Option<&Copy> {
-        self.copies.iter().find(|copy| same(&copy.replica, replica) && same(&copy.database, database))
+    /// A database on another replica, as this instance reports it.
+    pub fn database_on(&self, replica: &str, database: &str) -> Option<&DatabaseReplicaState> {
+        self.copies.iter().find(|copy| same_name(&copy.replica, replica) && same_name(&copy.database, database))
     }
 
-    pub fn membership(&self, replica: &str, database: &str) -> Option<&Membership> {
-        self.memberships.iter().find(|one| same(&one.replica, replica) && same(&one.database, database))
+    pub fn membership(&self, replica: &str, database: &str) -> Option<&DatabaseClusterState> {
+        self.memberships.iter().find(|one| same_name(&one.replica, replica) && same_name(&one.database, database))
     }
 
-    pub fn mode(&self, replica: &str) -> Option<Mode> {
-        self.modes.iter().find(|(name, _)| same(name, replica)).map(|(_, mode)| *mode)
+    pub fn mode(&self, replica: &str) -> Option<AvailabilityReplicaModes> {
+        self.modes.iter().find(|(name, _)| same_name(name, replica)).map(|(_, mode)| *mode)
     }
 
-    /// For a person: `SECONDARY, ONLINE`.
-    pub fn standing(&self) -> String {
+    /// Formats the role for display: `SECONDARY, ONLINE`.
+    pub fn describe_role(&self) -> String {
         match self.operation {
-            Some(operation) => format!("{}, {}", self.role.word(), operation.word()),
-            None => self.role.word().to_owned(),
+            Some(operation) => format!("{}, {}", self.role.description(), operation.description()),
+            None => self.role.description().to_owned(),
         }
     }
 }
 
-/// The answer of one instance.
+/// The result of querying one instance.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Told {
-    Said(Box<Replica>),
-    /// The instance answers, but has no such group, or the login may not see it.
+pub enum SqlServerInstanceReport {
+    Reported(Box<ReplicaState>),
+    /// The instance responds, but has no such group or the login cannot see it.
     Absent,
-    Silent(Fault),
+    Unreachable(Fault),
 }
 
-/// The state of every instance. The first one is the instance that the action is about.
+/// The state of all instances in an availability group. The first instance is the one that the action targets.
 #[derive(Debug, Clone, PartialEq)]
-pub struct GroupState {
+pub struct AvailabilityGroupState {
     pub group: String,
-    /// The names are those of the connections.
-    pub told: Vec<(String, Told)>,
+    /// Each instance's report, with the name from its connection.
+    pub reports: Vec<(String, SqlServerInstanceReport)>,
 }
 
-impl GroupState {
-    pub fn said(&self) -> impl Iterator<Item = &Replica> {
-        self.told.iter().filter_map(|(_, told)| match told {
-            Told::Said(replica) => Some(replica.as_ref()),
-            Told::Absent | Told::Silent(_) => None,
+impl AvailabilityGroupState {
+    pub fn reporting_replicas(&self) -> impl Iterator<Item = &ReplicaState> {
+        self.reports.iter().filter_map(|(_, report)| match report {
+            SqlServerInstanceReport::Reported(replica) => Some(replica.as_ref()),
+            SqlServerInstanceReport::Absent | SqlServerInstanceReport::Unreachable(_) => None,
         })
     }
 
-    pub fn primaries(&self) -> Vec<&Replica> {
-        self.said().filter(|replica| replica.role == Role::Primary).collect()
+    pub fn primaries(&self) -> Vec<&ReplicaState> {
+        self.reporting_replicas().filter(|replica| replica.role == AvailabilityReplicaRole::Primary).collect()
     }
 
     /// The replica that reports PRIMARY, if there is exactly one.
-    pub fn primary(&self) -> Option<&Replica> {
+    pub fn primary(&self) -> Option<&ReplicaState> {
         match self.primaries().as_slice() {
             [one] => Some(one),
             _ => None,
         }
     }
 
-    pub fn of(&self, name: &str) -> Option<&Replica> {
-        self.said().find(|replica| same(&replica.name, name))
+    pub fn replica(&self, name: &str) -> Option<&ReplicaState> {
+        self.reporting_replicas().find(|replica| same_name(&replica.name, name))
     }
 
-    /// For a person: `SQL1 PRIMARY, ONLINE; SQL2 silent`.
-    pub fn sentence(&self) -> String {
-        let parts = self.told.iter().map(|(name, told)| match told {
-            Told::Said(replica) => format!("{} {}", replica.name, replica.standing()),
-            Told::Absent => format!("{name} without the group"),
-            Told::Silent(_) => format!("{name} cannot be asked"),
+    /// Formats a one-line summary: `SQL1 PRIMARY, ONLINE; SQL2 unreachable`.
+    pub fn summary(&self) -> String {
+        let parts = self.reports.iter().map(|(name, report)| match report {
+            SqlServerInstanceReport::Reported(replica) => format!("{} {}", replica.name, replica.describe_role()),
+            SqlServerInstanceReport::Absent => format!("{name} not in the availability group"),
+            SqlServerInstanceReport::Unreachable(_) => format!("{name} unreachable"),
         });
         parts.collect::<Vec<_>>().join("; ")
     }
 
-    /// The suspended copies, as each instance reports its own. For instances that cannot be asked, the primary's report
-    /// counts.
-    pub fn paused(&self) -> Vec<(String, String, Option<String>)> {
-        let mut paused: Vec<(String, String, Option<String>)> = Vec::new();
-        let views = self.said().flat_map(Replica::own_copies).chain(
+    /// The suspended database replicas, as reported by their own instances or, for unreachable instances, by the
+    /// primary.
+    pub fn suspended(&self) -> Vec<(String, String, Option<String>)> {
+        let mut suspended_databases: Vec<(String, String, Option<String>)> = Vec::new();
+        let views = self.reporting_replicas().flat_map(ReplicaState::local_databases).chain(
             self.primary()
                 .into_iter()
                 .flat_map(|primary| &primary.copies)
-                .filter(|copy| self.of(&copy.replica).is_none()),
+                .filter(|copy| self.replica(&copy.replica).is_none()),
         );
         for copy in views.filter(|copy| copy.is_suspended()) {
             let entry = (copy.replica.clone(), copy.database.clone(), copy.reason.clone());
-            if !paused.contains(&entry) {
-                paused.push(entry);
+            if !suspended_databases.contains(&entry) {
+                suspended_databases.push(entry);
             }
         }
-        paused.sort();
-        paused
+        suspended_databases.sort();
+        suspended_databases
     }
 
-    pub fn paused_json(&self) -> Value {
-        let entries = self.paused();
+    pub fn suspended_json(&self) -> Value {
+        let entries = self.suspended();
         entries
             .iter()
             .map(|(replica, database, reason)| json!({ "replica": replica, "database": database, "reason": reason }))
@@ -343,45 +346,48 @@ impl GroupState {
     /// The data for `register`: the primary, the cluster type and the state of every replica.
     pub fn json(&self) -> Value {
         let mut replicas = serde_json::Map::new();
-        for (name, told) in &self.told {
-            let (name, value) = match told {
-                Told::Said(replica) => (replica.name.clone(), replica_json(replica)),
-                Told::Absent => {
-                    (name.clone(), json!({ "error": "the instance knows no such group, or the login may not see it" }))
+        for (name, report) in &self.reports {
+            let (name, value) = match report {
+                SqlServerInstanceReport::Reported(replica) => (replica.name.clone(), replica_json(replica)),
+                SqlServerInstanceReport::Absent => (
+                    name.clone(),
+                    json!({ "error": "the instance has no such availability group, or the login lacks permission to see it" }),
+                ),
+                SqlServerInstanceReport::Unreachable(fault) => {
+                    (name.clone(), json!({ "error": format!("{} {}", fault.code, fault.message) }))
                 }
-                Told::Silent(fault) => (name.clone(), json!({ "error": format!("{} {}", fault.code, fault.message) })),
             };
             replicas.insert(name, value);
         }
         json!({
             "primary": self.primary().map(|replica| replica.name.clone()),
-            "cluster_type": self.said().next().map(|replica| replica.cluster.word()),
+            "cluster_type": self.reporting_replicas().next().map(|replica| replica.cluster.keyword()),
             "replicas": replicas,
-            "paused": self.paused_json(),
+            "paused": self.suspended_json(),
         })
     }
 }
 
-fn replica_json(replica: &Replica) -> Value {
+fn replica_json(replica: &ReplicaState) -> Value {
     let mode = replica.mode(&replica.name);
     let databases: serde_json::Map<String, Value> =
-        replica.own_copies().map(|copy| (copy.database.clone(), copy_json(copy))).collect();
+        replica.local_databases().map(|copy| (copy.database.clone(), copy_json(copy))).collect();
     json!({
-        "role": replica.role.word(),
-        "operational_state": replica.operation.map(Operation::word),
+        "role": replica.role.description(),
+        "operational_state": replica.operation.map(ReplicaOperationalState::description),
         "connected": replica.connected,
         "health": replica.health,
-        "availability_mode": mode.and_then(|mode| mode.availability).map(Availability::word),
-        "failover_mode": mode.and_then(|mode| mode.failover).map(Failover::word),
-        "required_synchronized_secondaries": replica.required,
+        "availability_mode": mode.and_then(|mode| mode.availability).map(ReplicaAvailabilityMode::description),
+        "failover_mode": mode.and_then(|mode| mode.failover).map(ReplicaFailoverMode::description),
+        "required_synchronized_secondaries": replica.required_secondaries,
         "databases": databases,
     })
 }
 
-fn copy_json(copy: &Copy) -> Value {
+fn copy_json(copy: &DatabaseReplicaState) -> Value {
     json!({
         "state": copy.state,
-        "synchronization_state": copy.movement.map(Movement::word),
+        "synchronization_state": copy.synchronization.map(DatabaseSynchronizationState::description),
         "suspended": copy.suspended,
         "suspend_reason": copy.reason,
         "hardened_lsn": copy.hardened.map(|lsn| lsn.to_string()),
@@ -392,54 +398,62 @@ fn copy_json(copy: &Copy) -> Value {
     })
 }
 
-/// Compares names of instances and databases without regard to case, as SQL Server does.
-pub fn same(a: &str, b: &str) -> bool {
+/// Compares instance or database names case-insensitively, as SQL Server does.
+pub fn same_name(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b)
 }
 
-/// The rows of an instance's views.
-pub struct Views {
-    pub own: Vec<Row>,
-    pub modes: Vec<Row>,
-    pub databases: Vec<Row>,
-    pub copies: Vec<Row>,
-    pub memberships: Vec<Row>,
+/// The raw rows of an instance's availability group views.
+pub struct AvailabilityGroupViewRows {
+    pub own: Vec<SqlServerRow>,
+    pub modes: Vec<SqlServerRow>,
+    pub databases: Vec<SqlServerRow>,
+    pub copies: Vec<SqlServerRow>,
+    pub memberships: Vec<SqlServerRow>,
 }
 
-impl Views {
-    /// `None` if the instance has no replica of the group. An unknown role number counts as RESOLVING, on which nothing
-    /// is decided.
-    pub fn read(&self) -> Option<Replica> {
+impl AvailabilityGroupViewRows {
+    /// Builds the replica's state from the rows. Returns `None` if the instance has no replica of the availability
+    /// group. An unknown role number is treated as RESOLVING, which triggers no action.
+    pub fn read(&self) -> Option<ReplicaState> {
         let own = self.own.first()?;
         let modes = self.modes.iter().filter_map(|row| {
-            let mode = Mode {
-                availability: row.int("availability_mode").and_then(Availability::of),
-                failover: row.int("failover_mode").and_then(Failover::of),
+            let mode = AvailabilityReplicaModes {
+                availability: row.int("availability_mode").and_then(ReplicaAvailabilityMode::from_number),
+                failover: row.int("failover_mode").and_then(ReplicaFailoverMode::from_number),
             };
             Some((row.text("replica_server_name")?, mode))
         });
-        let copies: Vec<Copy> = self.copies.iter().filter_map(copy).collect();
-        let memberships: Vec<Membership> = self.memberships.iter().filter_map(membership).collect();
+        let copies: Vec<DatabaseReplicaState> = self.copies.iter().filter_map(parse_database_replica).collect();
+        let memberships: Vec<DatabaseClusterState> = self.memberships.iter().filter_map(parse_cluster_state).collect();
         let mut databases: Vec<String> = self.databases.iter().filter_map(|row| row.text("database_name")).collect();
-        // The catalogue shows only databases that the login may see; the views of the copies show all.
+        // Also collect database names from the replica views, which list all databases. The catalog lists only those
+        // that the login may see.
         let others = memberships.iter().map(|one| &one.database).chain(copies.iter().map(|copy| &copy.database));
         for database in others {
-            if !databases.iter().any(|one| same(one, database)) {
+            if !databases.iter().any(|one| same_name(one, database)) {
                 databases.push(database.clone());
             }
         }
-        Some(Replica {
+        Some(ReplicaState {
             name: own.text("replica_server_name")?,
-            cluster: own.text("cluster_type_desc").as_deref().and_then(Cluster::parse).unwrap_or(Cluster::Wsfc),
-            role: own.int("role").and_then(Role::of).unwrap_or(Role::Resolving),
-            operation: own.int("operational_state").and_then(Operation::of),
+            cluster: own
+                .text("cluster_type_desc")
+                .as_deref()
+                .and_then(AgClusterType::parse)
+                .unwrap_or(AgClusterType::Wsfc),
+            role: own
+                .int("role")
+                .and_then(AvailabilityReplicaRole::from_number)
+                .unwrap_or(AvailabilityReplicaRole::Resolving),
+            operation: own.int("operational_state").and_then(ReplicaOperationalState::from_number),
             connected: own.int("connected_state").map(|state| state == 1),
             health: own.int("synchronization_health").map(health),
             primary: own.text("primary_replica").filter(|name| !name.is_empty()),
             modes: modes.collect(),
             databases,
-            nameless: self.copies.iter().filter(|row| database_of(row).is_none()).count(),
-            required: own.int("required_synchronized_secondaries_to_commit"),
+            hidden_name_count: self.copies.iter().filter(|row| database_of(row).is_none()).count(),
+            required_secondaries: own.int("required_synchronized_secondaries_to_commit"),
             copies,
             memberships,
         })
@@ -447,16 +461,16 @@ impl Views {
 }
 
 /// The database's name, from whichever view has it.
-fn database_of(copy: &Row) -> Option<String> {
+fn database_of(copy: &SqlServerRow) -> Option<String> {
     copy.text("database_name").or_else(|| copy.text("listed_name"))
 }
 
-fn copy(row: &Row) -> Option<Copy> {
-    Some(Copy {
+fn parse_database_replica(row: &SqlServerRow) -> Option<DatabaseReplicaState> {
+    Some(DatabaseReplicaState {
         database: database_of(row)?,
         replica: row.text("replica_server_name")?,
         local: row.flag("is_local") == Some(true),
-        movement: row.int("synchronization_state").and_then(Movement::of),
+        synchronization: row.int("synchronization_state").and_then(DatabaseSynchronizationState::from_number),
         suspended: row.flag("is_suspended"),
         reason: row.text("suspend_reason_desc"),
         state: row.int("database_state").map(database_state),
@@ -471,8 +485,8 @@ fn copy(row: &Row) -> Option<Copy> {
     })
 }
 
-fn membership(row: &Row) -> Option<Membership> {
-    Some(Membership {
+fn parse_cluster_state(row: &SqlServerRow) -> Option<DatabaseClusterState> {
+    Some(DatabaseClusterState {
         database: row.text("database_name")?,
         replica: row.text("replica_server_name")?,
         ready: row.flag("is_failover_ready"),

@@ -1,66 +1,67 @@
-//! `mssql.ag.synchronized`: checks that a replica has everything that the primary acknowledged, or waits for it and
-//! shows the progress.
+//! `mssql.ag.synchronized`: checks that a replica has all commits that the primary acknowledged, or waits for that and
+//! reports progress.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::{AgSynchronized, Synchronization},
-    outcome::{Fault, Observation},
+    action::mssql::{AgSynchronizationState, AgSynchronizedParams},
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
 use super::{
-    decide::{Progress, synchronized},
+    decide::{ReplicaSynchronizationProgress, check_synchronization},
     replica_sessions::ReplicaSessions,
-    send::next_look,
+    send::wait_for_next_poll,
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
 #[async_trait]
-impl Perform for AgSynchronized {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for AgSynchronizedParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        Ok(match synchronized(&sessions.look().await?, self.strict())? {
-            Progress::Holds(note) => Observation::InPlace { note },
-            Progress::Waits { note, .. } => Observation::Differs { change: note },
-            Progress::Never(fault) => Observation::Differs { change: fault.message },
+        Ok(match check_synchronization(&sessions.read_state().await?, self.is_strict())? {
+            ReplicaSynchronizationProgress::Reached(note) => DryRunObservation::InPlace { note },
+            ReplicaSynchronizationProgress::CatchingUp { note, .. } => DryRunObservation::Differs { change: note },
+            ReplicaSynchronizationProgress::Blocked(fault) => DryRunObservation::Differs { change: fault.message },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut sessions = ReplicaSessions::new(&self.group, &self.connection, &self.replicas, context).await?;
-        // The largest amount that was still to be sent, which is 100 percent.
-        let mut most = 0_i64;
+        // The largest send queue seen so far. Progress is reported as a percentage of this size.
+        let mut max_queue_kb = 0_i64;
         loop {
-            let state = sessions.look().await?;
-            let waits = match synchronized(&state, self.strict()) {
-                Ok(Progress::Holds(note)) => {
+            let state = sessions.read_state().await?;
+            let pending = match check_synchronization(&state, self.is_strict()) {
+                Ok(ReplicaSynchronizationProgress::Reached(note)) => {
                     let data = json!({ "primary": state.primary().map(|one| &one.name) });
-                    return Ok(Effect { summary: note, data, changed: Some(false) });
+                    return Ok(ActionEffect { summary: note, data, changed: Some(false) });
                 }
-                Ok(Progress::Never(fault)) => return Err(fault.into()),
-                Ok(Progress::Waits { note, behind_kb, rate_kb }) => {
-                    most = most.max(behind_kb.unwrap_or(0));
-                    let (words, percent) = estimate(behind_kb, rate_kb, most);
-                    context.progress(format!("{note}{words}"), percent);
+                Ok(ReplicaSynchronizationProgress::Blocked(fault)) => return Err(fault.into()),
+                Ok(ReplicaSynchronizationProgress::CatchingUp { note, behind_kb, rate_kb }) => {
+                    max_queue_kb = max_queue_kb.max(behind_kb.unwrap_or(0));
+                    let (estimate_text, percent) = estimate(behind_kb, rate_kb, max_queue_kb);
+                    context.progress(format!("{note}{estimate_text}"), percent);
                     Fault::new(
                         "BTN-0645",
-                        format!("not synchronized: {note}{words}"),
-                        "Wait for it (wait: true), or see why it is behind.",
+                        format!("the availability replica is not synchronized: {note}{estimate_text}"),
+                        "Set \"wait: true\" to wait for the replica, or investigate why it is lagging.",
                     )
                 }
-                // A restarting instance does not end the wait. Two primaries do, and `look` reports them.
+                // Keep waiting after this error, because the instance may be restarting. Split brain does abort the
+                // wait, but it is reported earlier, when the state is read.
                 Err(fault) => {
-                    // During a wait of hours the operator should see the reason.
+                    // Show the reason to the operator, since the wait may take hours.
                     context.progress(&fault.message, None);
                     fault
                 }
             };
             if !self.wait {
-                return Err(waits.into());
+                return Err(pending.into());
             }
-            if !next_look(context).await {
-                let message = format!("{}, until the end of the step", waits.message);
-                return Err(Fault::new(&waits.code, message, waits.remedy).into());
+            if !wait_for_next_poll(context).await {
+                let message = format!("{} (still unmet when the step timed out or was cancelled)", pending.message);
+                return Err(Fault::new(&pending.code, message, pending.remedy).into());
             }
         }
     }
@@ -69,30 +70,32 @@ impl Perform for AgSynchronized {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-trait Strict {
-    fn strict(&self) -> bool;
+trait SynchronizationStrictness {
+    fn is_strict(&self) -> bool;
 }
 
-impl Strict for AgSynchronized {
-    fn strict(&self) -> bool {
-        self.state == Synchronization::Synchronized
+impl SynchronizationStrictness for AgSynchronizedParams {
+    fn is_strict(&self) -> bool {
+        self.state == AgSynchronizationState::Synchronized
     }
 }
 
-/// `, 12 MB to send at 3 MB/s, about 4 s`, and the percentage that is done. Unknown values are left out.
-fn estimate(behind_kb: Option<i64>, rate_kb: Option<i64>, most: i64) -> (String, Option<u8>) {
+/// Formats an estimate such as `, 12 MB to send at 3 MB/s, about 4 s`, and returns the percentage complete. Unknown
+/// values are omitted.
+fn estimate(behind_kb: Option<i64>, rate_kb: Option<i64>, max_queue_kb: i64) -> (String, Option<u8>) {
     let Some(behind) = behind_kb else { return (String::new(), None) };
-    let mut words = format!(", {behind} KB to send");
+    let mut estimate_text = format!(", {behind} KB to send");
     if let Some(rate) = rate_kb.filter(|rate| *rate > 0) {
-        words.push_str(&format!(" at {rate} KB/s, about {} s", (behind + rate - 1) / rate));
+        estimate_text.push_str(&format!(" at {rate} KB/s, about {} s", (behind + rate - 1) / rate));
     }
-    let percent = (most > 0).then(|| u8::try_from((most - behind).max(0) * 100 / most).unwrap_or(100).min(99));
-    (words, percent)
+    let percent = (max_queue_kb > 0)
+        .then(|| u8::try_from((max_queue_kb - behind).max(0) * 100 / max_queue_kb).unwrap_or(100).min(99));
+    (estimate_text, percent)
 }
 
 #[cfg(test)]
@@ -100,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_estimate_says_only_what_is_known() {
+    fn catch_up_estimate_omits_unknown_values() {
         assert_eq!(estimate(None, Some(3), 10), (String::new(), None));
         assert_eq!(estimate(Some(10), None, 40), (", 10 KB to send".to_owned(), Some(75)));
         assert_eq!(estimate(Some(10), Some(0), 0), (", 10 KB to send".to_owned(), None));

@@ -1,71 +1,93 @@
-//! Tests availability groups against simulated instances, each in a process of its own.
+//! Tests availability group actions against simulated instances, each in its own process.
 
 use std::time::Duration;
 
-use baton_model::outcome::Observation;
+use baton_model::outcome::DryRunObservation;
 use baton_sqlserver::{
-    control::What,
+    control::StatementFaultKind,
     world::{
-        Doubts,
-        group::{ClusterType, Role},
-        server::{Account, Right},
+        UnconfirmedSqlServerBehavior,
+        group::{ClusterType, ReplicaRole},
+        server::{ServerPermission, SqlLoginAccount},
     },
 };
 use serde_json::{Value, json};
 
-use super::trial::{Lab, PASSWORD, Shape};
-use crate::action::{Context, Effect, Failure, Perform, trial::action};
+use super::test_support::{PASSWORD, SqlServerFixture, SqlServerFixtureConfig};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction, test_support::action};
 
 mod forced;
 mod planned;
 
 const FORCE: &str = "FORCE_FAILOVER_ALLOW_DATA_LOSS";
 
-impl Lab {
-    fn perform(&self, name: &str, about: &str, more: Value) -> Box<dyn Perform> {
-        action(name, self.about(about, more))
+impl SqlServerFixture {
+    fn bind_action(&self, name: &str, target: &str, extra_params: Value) -> Box<dyn HostAction> {
+        action(name, self.params_for(target, extra_params))
     }
-    /// Observes, acts and observes again; then repeats both, which must send nothing more.
-    async fn twice(&self, name: &str, about: &str, more: Value, statement: &str) -> Effect {
-        let seen = self.observe(name, about, more.clone()).await;
-        assert!(seen.starts_with("differs"), "{name}: {seen}");
-        let effect =
-            self.act(name, about, more.clone(), 60).await.unwrap_or_else(|failure| panic!("{name}: {failure:?}"));
-        let seen = self.observe(name, about, more.clone()).await;
-        assert!(seen.starts_with("in place"), "{name} after {effect:?}: {seen}");
-        let told = self.told(statement);
-        assert!(told > 0, "{name}: {statement:?} was never said");
-        let again = self.act(name, about, more, 60).await.unwrap_or_else(|failure| panic!("{name} again: {failure:?}"));
-        assert_eq!((again.changed, self.told(statement)), (Some(false), told), "{name} again: {again:?}");
+    /// Runs the action and checks that the desired state is reached, then runs it again and asserts that it sends no
+    /// statement.
+    async fn act_and_assert_idempotent(
+        &self,
+        name: &str,
+        target: &str,
+        extra_params: Value,
+        statement: &str,
+    ) -> ActionEffect {
+        let observation = self.observe(name, target, extra_params.clone()).await;
+        assert!(observation.starts_with("differs"), "{name}: {observation}");
+        let effect = self
+            .act(name, target, extra_params.clone(), 60)
+            .await
+            .unwrap_or_else(|failure| panic!("{name}: {failure:?}"));
+        let observation = self.observe(name, target, extra_params.clone()).await;
+        assert!(observation.starts_with("in place"), "{name} after {effect:?}: {observation}");
+        let sent_count = self.statement_count(statement);
+        assert!(sent_count > 0, "{name}: {statement:?} was never sent");
+        let again = self
+            .act(name, target, extra_params, 60)
+            .await
+            .unwrap_or_else(|failure| panic!("{name} again: {failure:?}"));
+        assert_eq!(
+            (again.changed, self.statement_count(statement)),
+            (Some(false), sent_count),
+            "{name} again: {again:?}"
+        );
         effect
     }
-    fn context(&self, step: &str, seconds: u64) -> Context {
-        self.trial.context(step, Duration::from_secs(seconds))
+    fn context(&self, step: &str, seconds: u64) -> ActionContext {
+        self.fixture.context(step, Duration::from_secs(seconds))
     }
-    async fn act(&self, name: &str, about: &str, more: Value, seconds: u64) -> Result<Effect, Failure> {
-        self.perform(name, about, more).act(&self.context(name, seconds)).await
+    async fn act(
+        &self,
+        name: &str,
+        target: &str,
+        extra_params: Value,
+        seconds: u64,
+    ) -> Result<ActionEffect, ActionFailure> {
+        self.bind_action(name, target, extra_params).act(&self.context(name, seconds)).await
     }
-    async fn observe(&self, name: &str, about: &str, more: Value) -> String {
-        match self.perform(name, about, more).observe(&self.context(name, 30)).await {
-            Ok(Observation::InPlace { note }) => format!("in place: {note}"),
-            Ok(Observation::Differs { change }) => format!("differs: {change}"),
-            Ok(Observation::CannotTell { why }) => format!("cannot tell: {why}"),
+    async fn observe(&self, name: &str, target: &str, extra_params: Value) -> String {
+        match self.bind_action(name, target, extra_params).observe(&self.context(name, 30)).await {
+            Ok(DryRunObservation::InPlace { note }) => format!("in place: {note}"),
+            Ok(DryRunObservation::Differs { change }) => format!("differs: {change}"),
+            Ok(DryRunObservation::CannotTell { why }) => format!("cannot tell: {why}"),
             Err(fault) => format!("fault: {fault}"),
         }
     }
 }
 
-fn code(answer: Result<Effect, Failure>) -> String {
-    match answer {
+fn outcome_label(result: Result<ActionEffect, ActionFailure>) -> String {
+    match result {
         Ok(effect) => format!("done: {}", effect.summary),
-        Err(Failure::Failed(fault)) => fault.code,
-        Err(Failure::Unclear(fault)) => format!("unclear {}", fault.code),
+        Err(ActionFailure::Failed(fault)) => fault.code,
+        Err(ActionFailure::UnknownOutcome(fault)) => format!("unclear {}", fault.code),
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roles_are_told_by_everybody_and_checked() {
-    let lab = Lab::start(Shape::new(ClusterType::Wsfc)).await;
+async fn availability_group_role_action_reports_all_replicas() {
+    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
     let effect = lab.act("mssql.ag.role", "S1", json!({ "is": "primary" }), 30).await.expect("read");
     let data = &effect.data;
     assert_eq!((&data["primary"], &data["cluster_type"]), (&json!("S1"), &json!("WSFC")), "{data}");
@@ -73,7 +95,7 @@ async fn roles_are_told_by_everybody_and_checked() {
     assert_eq!(data["replicas"]["S2"]["databases"]["db1"]["synchronization_state"], json!("SYNCHRONIZED"));
     assert_eq!(data["replicas"]["S3"]["availability_mode"], json!("ASYNCHRONOUS_COMMIT"));
     assert_eq!(data["paused"], json!([]));
-    assert_eq!(code(lab.act("mssql.ag.role", "S2", json!({ "is": "primary" }), 30).await), "BTN-0647");
+    assert_eq!(outcome_label(lab.act("mssql.ag.role", "S2", json!({ "is": "primary" }), 30).await), "BTN-0647");
     let expect = json!({ "expect": "primary == 'S1' && size(paused) == 0 && replicas.S3.role == 'SECONDARY'" });
     assert!(lab.act("mssql.ag.role", "S2", expect, 30).await.is_ok());
     lab.kill("S3");
@@ -81,17 +103,20 @@ async fn roles_are_told_by_everybody_and_checked() {
     let error = effect.data["replicas"]["S3"]["error"].as_str().unwrap_or_default();
     assert!(error.contains("BTN-0601") && error.contains("S3 at 127."), "{error}");
     let gone = lab.act("mssql.ag.role", "S3", json!({ "is": "secondary" }), 30).await;
-    assert_eq!(code(gone), "BTN-0601", "an instance that cannot be asked is no secondary");
+    assert_eq!(outcome_label(gone), "BTN-0601", "an unreachable instance does not count as a secondary");
 }
 
-/// Every login has VIEW ANY DATABASE at first, and careful sites take it away.
+/// Every login has VIEW ANY DATABASE by default, but hardened sites revoke it.
 #[tokio::test(flavor = "multi_thread")]
-async fn databases_that_the_catalogue_hides_from_the_login_are_seen_all_the_same() {
-    let mut shape = Shape::new(ClusterType::Wsfc);
-    let rights = [Right::ViewServerState, Right::ViewAnyDefinition];
-    shape.accounts.push(Account { sees_no_databases: true, ..Account::with_rights("watcher", PASSWORD, &rights) });
-    let lab = Lab::start(shape).await;
-    let mut params = lab.about("S2", json!({}));
+async fn databases_are_found_without_view_any_database_permission() {
+    let mut shape = SqlServerFixtureConfig::new(ClusterType::Wsfc);
+    let permissions = [ServerPermission::ViewServerState, ServerPermission::ViewAnyDefinition];
+    shape.accounts.push(SqlLoginAccount {
+        sees_no_databases: true,
+        ..SqlLoginAccount::with_permissions("watcher", PASSWORD, &permissions)
+    });
+    let lab = SqlServerFixture::start(shape).await;
+    let mut params = lab.params_for("S2", json!({}));
     params["connection"]["user"] = json!("watcher");
     for replica in params["replicas"].as_array_mut().expect("a list") {
         replica["user"] = json!("watcher");
@@ -101,8 +126,8 @@ async fn databases_that_the_catalogue_hides_from_the_login_are_seen_all_the_same
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sample_has_the_figures_of_the_bill_and_what_is_not_known_is_null() {
-    let lab = Lab::start(Shape::new(ClusterType::Wsfc)).await;
+async fn availability_group_sample_includes_fields_for_estimating_data_loss() {
+    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
     let data = lab.act("mssql.ag.sample", "S1", json!({}), 30).await.expect("taken").data;
     assert_eq!((&data["replica"], &data["role"]), (&json!("S1"), &json!("PRIMARY")));
     let rows = data["databases"].as_array().expect("rows");
@@ -147,14 +172,18 @@ async fn a_sample_has_the_figures_of_the_bill_and_what_is_not_known_is_null() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_primaries_stop_everything() {
-    let lab = Lab::start(Shape::new(ClusterType::None)).await;
+async fn split_brain_blocks_availability_group_actions_except_replication_sampling() {
+    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::None)).await;
     lab.control
         .change(|world| {
-            world.groups.get_mut("ag1").expect("the group").replicas.get_mut("S2").expect("S2").role = Role::Primary
+            world.groups.get_mut("ag1").expect("the group").replicas.get_mut("S2").expect("S2").role =
+                ReplicaRole::Primary
         })
         .expect("changed");
-    lab.until("both lead", |world| ["S1", "S2"].iter().all(|name| world.groups["ag1"].replicas[*name].leads())).await;
+    lab.wait_until("both lead", |world| {
+        ["S1", "S2"].iter().all(|name| world.groups["ag1"].replicas[*name].is_primary())
+    })
+    .await;
     let actions = [
         ("mssql.ag.failover", json!({})),
         ("mssql.ag.force_failover", json!({ "accept_data_loss": true })),
@@ -168,25 +197,25 @@ async fn two_primaries_stop_everything() {
         ("mssql.ag.leave", json!({ "database": "db1" })),
     ];
     let lab = &lab;
-    let all = actions.map(|(name, more)| async move {
-        let seen = lab.observe(name, "S3", more.clone()).await;
-        let done = lab.act(name, "S3", more, 30).await;
+    let all = actions.map(|(name, extra_params)| async move {
+        let observation = lab.observe(name, "S3", extra_params.clone()).await;
+        let done = lab.act(name, "S3", extra_params, 30).await;
         let fault = match done {
-            Err(Failure::Failed(fault)) => fault,
+            Err(ActionFailure::Failed(fault)) => fault,
             other => panic!("{name}: {other:?}"),
         };
-        assert!(seen.contains("BTN-0630") && fault.code == "BTN-0630", "{name}: {seen}; {fault}");
+        assert!(observation.contains("BTN-0630") && fault.code == "BTN-0630", "{name}: {observation}; {fault}");
         assert!(fault.message.contains("S1") && fault.message.contains("S2"), "{name}: {fault}");
     });
     futures::future::join_all(all).await;
-    assert_eq!(lab.told("ALTER "), 0);
-    assert!(lab.act("mssql.ag.sample", "S2", json!({}), 30).await.is_ok(), "what each had is wanted now");
+    assert_eq!(lab.statement_count("ALTER "), 0);
+    assert!(lab.act("mssql.ag.sample", "S2", json!({}), 30).await.is_ok(), "sampling must work during split brain");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn modes_are_set_one_by_one_on_whoever_is_primary() {
-    let lab = Lab::start(Shape::new(ClusterType::Wsfc)).await;
-    lab.twice(
+async fn replica_mode_settings_are_applied_in_order_on_primary() {
+    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
+    lab.act_and_assert_idempotent(
         "mssql.ag.set_mode",
         "S3",
         json!({ "availability": "synchronous", "failover": "automatic" }),
@@ -195,17 +224,22 @@ async fn modes_are_set_one_by_one_on_whoever_is_primary() {
     .await;
     assert!(lab.act("mssql.ag.synchronized", "S3", json!({ "wait": true }), 30).await.is_ok());
     let back = json!({ "availability": "asynchronous", "failover": "manual" });
-    let effect = lab.twice("mssql.ag.set_mode", "S3", back, "AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT").await;
+    let effect =
+        lab.act_and_assert_idempotent("mssql.ag.set_mode", "S3", back, "AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT").await;
     assert_eq!(effect.data["set"], json!(["FAILOVER_MODE = MANUAL", "AVAILABILITY_MODE = ASYNCHRONOUS_COMMIT"]));
     assert_eq!(effect.data["primary"], json!("S1"));
-    assert_eq!(code(lab.act("mssql.ag.synchronized", "S3", json!({ "wait": true }), 30).await), "BTN-0644");
+    assert_eq!(outcome_label(lab.act("mssql.ag.synchronized", "S3", json!({ "wait": true }), 30).await), "BTN-0644");
     let unknown =
         lab.act("mssql.ag.set_mode", "S3", json!({ "replica": "S9", "availability": "synchronous" }), 30).await;
-    assert_eq!(code(unknown), "BTN-0631");
-    for what in [What::DropAfter, What::FailAfterEffect { number: 41183, text: None }, What::DropBefore] {
-        lab.mishap("S1", "MODIFY REPLICA", what);
+    assert_eq!(outcome_label(unknown), "BTN-0631");
+    for fault_kind in [
+        StatementFaultKind::DropAfter,
+        StatementFaultKind::FailAfterEffect { number: 41183, text: None },
+        StatementFaultKind::DropBefore,
+    ] {
+        lab.inject_fault("S1", "MODIFY REPLICA", fault_kind);
         let other = match lab.observe("mssql.ag.set_mode", "S3", json!({ "availability": "synchronous" })).await {
-            seen if seen.starts_with("in place") => "asynchronous",
+            observation if observation.starts_with("in place") => "asynchronous",
             _ => "synchronous",
         };
         let set = lab.act("mssql.ag.set_mode", "S3", json!({ "availability": other }), 30).await;
@@ -214,46 +248,48 @@ async fn modes_are_set_one_by_one_on_whoever_is_primary() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn movement_is_suspended_and_resumed_and_a_wait_for_it_says_how_far() {
-    let lab = Lab::start(Shape::new(ClusterType::Wsfc)).await;
-    lab.twice("mssql.ag.suspend", "S2", json!({ "databases": ["db1"] }), "SET HADR SUSPEND").await;
+async fn data_movement_can_be_suspended_and_resumed() {
+    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
+    lab.act_and_assert_idempotent("mssql.ag.suspend", "S2", json!({ "databases": ["db1"] }), "SET HADR SUSPEND").await;
     let role = lab.act("mssql.ag.role", "S1", json!({}), 30).await.expect("read");
     let paused = json!({ "replica": "S2", "database": "db1", "reason": "SUSPEND_FROM_USER", "diverged": false });
     assert_eq!(role.data["paused"], json!([paused]));
-    assert_eq!(code(lab.act("mssql.ag.failover", "S2", json!({}), 30).await), "BTN-0633");
-    assert_eq!(lab.told("] FAILOVER"), 0);
-    lab.mishap("S2", "SET HADR RESUME", What::DropAfter);
+    assert_eq!(outcome_label(lab.act("mssql.ag.failover", "S2", json!({}), 30).await), "BTN-0633");
+    assert_eq!(lab.statement_count("] FAILOVER"), 0);
+    lab.inject_fault("S2", "SET HADR RESUME", StatementFaultKind::DropAfter);
     let nothing_paused = json!({ "expect": "size(paused) == 0", "wait": true });
     let (waited, _) = tokio::join!(
         lab.act("mssql.ag.role", "S1", nothing_paused, 60),
-        lab.twice("mssql.ag.resume", "S2", json!({ "databases": ["db1"] }), "SET HADR RESUME"),
+        lab.act_and_assert_idempotent("mssql.ag.resume", "S2", json!({ "databases": ["db1"] }), "SET HADR RESUME"),
     );
     assert!(waited.is_ok(), "{waited:?}");
     assert!(lab.act("mssql.ag.synchronized", "S2", json!({ "wait": true }), 30).await.is_ok());
-    let end = |world: &baton_sqlserver::world::World| world.copy("S1", "ag1", "db1").expect("the primary's").end.0;
+    let end =
+        |world: &baton_sqlserver::world::SimulationState| world.copy("S1", "ag1", "db1").expect("the primary's").end.0;
     let before = end(&lab.control.world().expect("a world"));
     assert!(lab.act("mssql.ag.suspend", "S2", json!({}), 30).await.is_ok());
     lab.control.set_load("db1", 2000).expect("set");
-    lab.until("there is something to send", |world| end(world) > before + 2000).await;
+    lab.wait_until("there is something to send", |world| end(world) > before + 2000).await;
     lab.control.set_send_limit("S2", Some(1)).expect("set");
     assert!(lab.act("mssql.ag.resume", "S2", json!({}), 30).await.is_ok());
-    let (context, mut notes) = lab.trial.context_with_notes("wait", Duration::from_secs(2));
-    let waited = lab.perform("mssql.ag.synchronized", "S2", json!({ "wait": true })).act(&context).await;
+    let (context, mut notes) = lab.fixture.context_with_notes("wait", Duration::from_secs(2));
+    let waited = lab.bind_action("mssql.ag.synchronized", "S2", json!({ "wait": true })).act(&context).await;
     let fault = match waited {
-        Err(Failure::Failed(fault)) => fault,
+        Err(ActionFailure::Failed(fault)) => fault,
         other => panic!("{other:?}"),
     };
-    assert!(fault.code == "BTN-0645" && fault.message.contains("until the end of the step"), "{fault}");
-    assert!(notes.recv().await.is_some_and(|note| note.note.contains("db1")), "progress was told");
+    assert!(fault.code == "BTN-0645" && fault.message.contains("still unmet when the step timed out"), "{fault}");
+    assert!(notes.recv().await.is_some_and(|note| note.note.contains("db1")), "progress was reported");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn databases_leave_and_join() {
-    let lab = Lab::start(Shape::new(ClusterType::Wsfc)).await;
-    assert_eq!(code(lab.act("mssql.ag.leave", "S1", json!({ "database": "db2" }), 30).await), "BTN-0648");
-    lab.twice("mssql.ag.leave", "S3", json!({ "database": "db2" }), "SET HADR OFF").await;
-    lab.mishap("S3", "SET HADR AVAILABILITY GROUP", What::Refuse { number: 35250, text: None });
-    lab.twice("mssql.ag.join", "S3", json!({ "database": "db2" }), "SET HADR AVAILABILITY GROUP").await;
+async fn databases_leave_and_join_availability_group() {
+    let lab = SqlServerFixture::start(SqlServerFixtureConfig::new(ClusterType::Wsfc)).await;
+    assert_eq!(outcome_label(lab.act("mssql.ag.leave", "S1", json!({ "database": "db2" }), 30).await), "BTN-0648");
+    lab.act_and_assert_idempotent("mssql.ag.leave", "S3", json!({ "database": "db2" }), "SET HADR OFF").await;
+    lab.inject_fault("S3", "SET HADR AVAILABILITY GROUP", StatementFaultKind::Refuse { number: 35250, text: None });
+    lab.act_and_assert_idempotent("mssql.ag.join", "S3", json!({ "database": "db2" }), "SET HADR AVAILABILITY GROUP")
+        .await;
     lab.control
         .change(|world| {
             world.create_database("S1", "db3");
@@ -261,6 +297,6 @@ async fn databases_leave_and_join() {
             database.last_full_backup = Some(database.end);
         })
         .expect("changed");
-    assert_eq!(code(lab.act("mssql.ag.join", "S3", json!({ "database": "db3" }), 30).await), "BTN-0648");
-    lab.twice("mssql.ag.add", "S2", json!({ "database": "db3" }), "ADD DATABASE").await;
+    assert_eq!(outcome_label(lab.act("mssql.ag.join", "S3", json!({ "database": "db3" }), 30).await), "BTN-0648");
+    lab.act_and_assert_idempotent("mssql.ag.add", "S2", json!({ "database": "db3" }), "ADD DATABASE").await;
 }

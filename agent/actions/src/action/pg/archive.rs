@@ -1,5 +1,5 @@
-//! Whether a server's archive is at work. A server that stops waits until all of its log is archived, and its clients
-//! wait with it.
+//! Detects whether WAL archiving is in progress. A stopping server waits until all WAL is archived, which extends the
+//! downtime for its clients.
 
 use std::time::Duration;
 
@@ -7,34 +7,41 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use crate::{
-    action::{Context, Failure, Pauses},
-    host::{postmaster::Server, processes::Seen},
+    action::{ActionContext, ActionFailure, PollBackoff},
+    host::{postmaster::LocalPgServer, processes::ProcessInfo},
 };
 
-/// The longest pause between two looks whether a file is archived.
-const ARCHIVED: Duration = Duration::from_millis(500);
+/// Maximum interval between polls of the archiver.
+const ARCHIVER_POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// Waits while `archive_command` works on one file, since the stop would wait for that too. Clients still work.
-pub(super) async fn archived(server: &Server, within: Duration, context: &Context) -> Result<(), Failure> {
+/// Waits while `archive_command` is processing a file, since the stop would wait for it too. Clients are still served
+/// meanwhile.
+pub(super) async fn wait_for_archiver(
+    server: &LocalPgServer,
+    within: Duration,
+    context: &ActionContext,
+) -> Result<(), ActionFailure> {
     let until = Instant::now() + within;
-    let first = archiving(&server.look(context.patience()).await?.processes);
+    let first = file_being_archived(&server.inspect(context.lookup_timeout()).await?.processes);
     let Some(file) = &first else { return Ok(()) };
-    context.progress(format!("{} archives {file}", server.name), None);
-    let mut pauses = Pauses::up_to(ARCHIVED);
-    while archiving(&server.look(context.patience()).await?.processes) == first {
-        if Instant::now() >= until || !pauses.pause(context).await {
-            let message = format!("{} was not stopped: archive_command still works on {file}", server.name);
-            let remedy =
-                "The stop would wait for that, and clients with it. See why it takes so long, then retry the step.";
+    context.progress(format!("{} is archiving {file}", server.name), None);
+    let mut backoff = PollBackoff::up_to(ARCHIVER_POLL_INTERVAL_MAX);
+    while file_being_archived(&server.inspect(context.lookup_timeout()).await?.processes) == first {
+        if Instant::now() >= until || !backoff.pause(context).await {
+            let message = format!("{} was not stopped: archive_command is still processing {file}", server.name);
+            let remedy = "Stopping now would block clients until archiving finishes. Find out why archive_command is \
+                 slow, then retry the step.";
             return Err(Fault::new("BTN-0836", message, remedy).into());
         }
     }
     Ok(())
 }
 
-/// The file that is being archived, by the title of the archiver.
-fn archiving(processes: &[Seen]) -> Option<String> {
-    let file = |seen: &Seen| Some(seen.arguments.join(" ").split_once("archiver archiving ")?.1.trim().to_owned());
+/// The file being archived, according to the archiver's process title.
+fn file_being_archived(processes: &[ProcessInfo]) -> Option<String> {
+    let file = |process: &ProcessInfo| {
+        Some(process.arguments.join(" ").split_once("archiver archiving ")?.1.trim().to_owned())
+    };
     processes.iter().find_map(file)
 }
 
@@ -42,13 +49,23 @@ fn archiving(processes: &[Seen]) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A server with a hanging archive was stopped for a planned move, and nobody could write until the step gave up.
+    /// Regression: a server with a hung archiver was stopped for a switchover, and writes were blocked until the step
+    /// timed out.
     #[test]
-    fn a_server_says_which_file_it_archives() {
+    fn archiver_process_title_reveals_current_wal_file() {
         let titled = |title: &str| {
             let (parent, group, started_ticks, uid) = (1, 1, 1, 100);
             let arguments = vec![title.to_owned()];
-            archiving(&[Seen { pid: 7, parent, group, started_ticks, executable: None, arguments, uid, silent: false }])
+            file_being_archived(&[ProcessInfo {
+                pid: 7,
+                parent,
+                group,
+                started_ticks,
+                executable: None,
+                arguments,
+                uid,
+                unreadable: false,
+            }])
         };
         for title in [
             "postgres: archiver archiving 00000001000000000000000A",

@@ -5,15 +5,16 @@ use std::{fmt, time::Duration};
 use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
-use super::{LOOK_EVERY, refused, state::replayed};
-use crate::host::postgres::Session;
+use super::{POLL_INTERVAL_MAX, state::read_replay_lsn, statement_error};
+use crate::host::postgres::PgSession;
 
-/// Busy standbys have shorter conflicts all the time, and these are not reported.
+/// Minimum duration of a recovery conflict that is reported. Busy standbys have shorter conflicts all the time.
 pub(super) const CONFLICT_THRESHOLD: Duration = Duration::from_millis(500);
 
 const STARTUP_WAIT: &str = "SELECT pid, coalesce(wait_event_type, ''), coalesce(wait_event, '')
     FROM pg_stat_activity WHERE backend_type = 'startup'";
 
+/// Finds the session that holds the lock that WAL replay is waiting for. It reads `pg_locks`, because
 /// `pg_blocking_pids` does not work for the startup process.
 const LOCK_HOLDER: &str = "SELECT a.pid, left(coalesce(a.query, ''), 200) FROM pg_locks wanted
     JOIN pg_locks held ON held.granted AND held.pid <> wanted.pid
@@ -21,7 +22,8 @@ const LOCK_HOLDER: &str = "SELECT a.pid, left(coalesce(a.query, ''), 200) FROM p
     JOIN pg_stat_activity a ON a.pid = held.pid
     WHERE wanted.pid = $1 AND NOT wanted.granted AND a.backend_type = 'client backend' ORDER BY a.xact_start LIMIT 1";
 
-/// PostgreSQL does not say whose snapshot is in the way. The oldest one is the likeliest.
+/// Finds the session with the oldest snapshot. PostgreSQL does not report which snapshot blocks WAL replay, and the
+/// oldest is the most likely.
 const OLDEST_SNAPSHOT: &str = "SELECT pid, left(coalesce(query, ''), 200) FROM pg_stat_activity
     WHERE backend_type = 'client backend' AND backend_xmin IS NOT NULL AND pid NOT IN ($1, pg_backend_pid())
     ORDER BY age(backend_xmin) DESC, xact_start LIMIT 1";
@@ -30,14 +32,14 @@ const OLDEST_SNAPSHOT: &str = "SELECT pid, left(coalesce(query, ''), 200) FROM p
 const QUERY_LENGTH: usize = 80;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ConflictKind {
+enum RecoveryConflictKind {
     Lock,
     Snapshot,
     BufferPin,
     Tablespace,
 }
 
-impl ConflictKind {
+impl RecoveryConflictKind {
     fn from_wait_event(event_type: &str, event: &str) -> Option<Self> {
         match (event_type, event) {
             ("Lock", _) => Some(Self::Lock),
@@ -52,7 +54,7 @@ impl ConflictKind {
 /// The conflict that the startup process waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RecoveryConflict {
-    kind: ConflictKind,
+    kind: RecoveryConflictKind,
     /// The pid and the query of the blocking session, if one was found.
     session: Option<(i32, String)>,
 }
@@ -66,10 +68,10 @@ impl RecoveryConflict {
 impl fmt::Display for RecoveryConflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, certainty) = match self.kind {
-            ConflictKind::Lock => ("a lock", ""),
-            ConflictKind::Snapshot => ("a snapshot", " probably"),
-            ConflictKind::BufferPin => ("a buffer pin", " probably"),
-            ConflictKind::Tablespace => ("a tablespace", " probably"),
+            RecoveryConflictKind::Lock => ("a lock", ""),
+            RecoveryConflictKind::Snapshot => ("a snapshot", " probably"),
+            RecoveryConflictKind::BufferPin => ("a buffer pin", " probably"),
+            RecoveryConflictKind::Tablespace => ("a tablespace", " probably"),
         };
         let Some((pid, query)) = &self.session else { return write!(f, "a recovery conflict on {kind}") };
         let query = query.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -79,26 +81,27 @@ impl fmt::Display for RecoveryConflict {
 }
 
 /// The conflict that blocks replay at this moment.
-pub(super) async fn current_conflict(session: &Session) -> Result<Option<RecoveryConflict>, Fault> {
-    let rows = session.rows(STARTUP_WAIT, &[]).await.map_err(|error| refused(&error))?;
+pub(super) async fn current_conflict(session: &PgSession) -> Result<Option<RecoveryConflict>, Fault> {
+    let rows = session.rows(STARTUP_WAIT, &[]).await.map_err(|error| statement_error(&error))?;
     let Some(startup) = rows.first() else { return Ok(None) };
-    let Some(kind) = ConflictKind::from_wait_event(startup.get(1), startup.get(2)) else { return Ok(None) };
-    let query = if kind == ConflictKind::Lock { LOCK_HOLDER } else { OLDEST_SNAPSHOT };
-    let rows = session.rows(query, &[&startup.get::<_, i32>(0)]).await.map_err(|error| refused(&error))?;
+    let Some(kind) = RecoveryConflictKind::from_wait_event(startup.get(1), startup.get(2)) else { return Ok(None) };
+    let query = if kind == RecoveryConflictKind::Lock { LOCK_HOLDER } else { OLDEST_SNAPSHOT };
+    let rows = session.rows(query, &[&startup.get::<_, i32>(0)]).await.map_err(|error| statement_error(&error))?;
     Ok(Some(RecoveryConflict { kind, session: rows.first().map(|row| (row.get(0), row.get(1))) }))
 }
 
 /// The conflict that blocks replay for [`CONFLICT_THRESHOLD`] or longer. Returns at once if there is none.
-pub(super) async fn lasting_conflict(session: &Session) -> Result<Option<RecoveryConflict>, Fault> {
+pub(super) async fn lasting_conflict(session: &PgSession) -> Result<Option<RecoveryConflict>, Fault> {
     let Some(conflict) = current_conflict(session).await? else { return Ok(None) };
-    let (position, until) = (replayed(session).await?, Instant::now() + CONFLICT_THRESHOLD);
+    let (position, until) = (read_replay_lsn(session).await?, Instant::now() + CONFLICT_THRESHOLD);
     while Instant::now() < until {
-        tokio::time::sleep(LOOK_EVERY).await;
-        if replayed(session).await? != position {
+        tokio::time::sleep(POLL_INTERVAL_MAX).await;
+        if read_replay_lsn(session).await? != position {
             return Ok(None);
         }
     }
-    // The conflict may have been about the last record, and then the position stays the same.
+    // Check that the conflict still exists. If it was on the last WAL record, the replay LSN stays the same even after
+    // the conflict has cleared.
     Ok(current_conflict(session).await?.map(|_| conflict))
 }
 
@@ -107,9 +110,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn conflict_shows_the_start_of_the_query_on_one_line() {
+    fn recovery_conflict_shows_truncated_single_line_query() {
         let query = format!("SELECT *\n  FROM {}", "é".repeat(100));
-        let text = RecoveryConflict { kind: ConflictKind::Lock, session: Some((7, query)) }.to_string();
+        let text = RecoveryConflict { kind: RecoveryConflictKind::Lock, session: Some((7, query)) }.to_string();
         assert_eq!(text, format!("a lock held by pid 7 (SELECT * FROM {})", "é".repeat(66)));
     }
 }

@@ -1,8 +1,8 @@
-//! `pg.follow`: makes a server the standby of another one, with the smallest change that works.
+//! `pg.follow`: makes a server a standby of another, by the least invasive method that works.
 //!
-//! Whether a server can follow is not judged beforehand: `pg_control` may be outdated, and `pg_rewind` has reported "no
-//! rewind required" for a server that had diverged. The server is started as a standby, and only streaming counts as
-//! success. Otherwise it is rewound or copied, if the step allows that.
+//! The action does not predict whether a server can follow: `pg_control` may be stale, and `pg_rewind` has reported "no
+//! rewind required" for a diverged server. It starts the server as a standby, and only streaming counts as success.
+//! Otherwise it uses `pg_rewind` or a new base backup, if the step allows that.
 
 use std::{
     fs, io,
@@ -12,29 +12,29 @@ use std::{
 
 use async_trait::async_trait;
 use baton_model::{
-    action::pg::{AtWorst, Follow, Role},
-    outcome::{Fault, Observation},
+    action::pg::{PgFollowParams, PgRejoinMethod, PgRole},
+    outcome::{DryRunObservation, Fault},
 };
-use baton_platform::atomic_file::{self, WriteOptions};
+use baton_platform::atomic_file::{self, AtomicWriteOptions};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    LOOK_EVERY,
-    login::{Login, name_in},
-    run::{halt, start},
-    session,
+    POLL_INTERVAL_MAX,
+    conninfo::{UpstreamConninfo, application_name},
+    open_session,
     slots::drop_unneeded,
-    standby_end::standby_end,
-    state::{Following, following, following_for_sure},
-    torn_record::Record,
-    upstream::{Identity, fork, identity, run},
+    standby_end::read_standby_wal_end,
+    start_stop::{start, stop_standby},
+    state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
+    torn_record::WalRecordLocation,
+    upstream::{UpstreamServerIdentity, find_fork_point, identify_system, run_pg_program},
 };
 use crate::{
-    action::{Context, Effect, Failure, Pauses, Perform},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff, context::is_valid_file_name},
     host::{
-        postgres::Session,
-        postmaster::{Look, Lsn, Mode, Server, Setting, State},
+        postgres::PgSession,
+        postmaster::{LocalPgServer, Lsn, PgControlState, PgServerMode, PgServerSnapshot, PgSetting},
     },
 };
 
@@ -42,149 +42,158 @@ mod copy;
 mod forecast;
 mod held;
 
-use held::{ReplayHold, replay_hold};
+use held::{ReplayStallReason, replay_hold};
 
-/// A standby that can follow streams soon after it has replayed its own log.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// A step that ends this long before its timeout has a known outcome.
-const TO_REPORT: Duration = Duration::from_secs(2);
-/// The standby's retry interval. One that cannot follow is refused and tries again with a new process, so this is
-/// shorter than the check in [`STANDS`].
-const RETRY: &str = "100ms";
-const STANDS: Duration = Duration::from_millis(150);
-/// `pg_rewind` says this before it changes anything. Most of what it refuses, it refuses earlier.
-const REWINDS: &str = "rewinding from last common checkpoint";
-/// `pg_rewind` says this if the server no longer has its log back to the fork.
-const LACKS_LOG: &str = "could not find previous WAL record";
-/// The oldest version whose `pg_rewind` can be told where the server's configuration is.
-const FINDS_CONFIGURATION: u32 = 15;
-/// With these settings a standby replays its own log and nothing else.
-const ALONE: [Setting<'static>; 3] =
+/// How long to wait for a standby to start streaming after it has replayed its local WAL. A standby that is able to
+/// follow its upstream starts well within this time.
+const STREAMING_TIMEOUT: Duration = Duration::from_secs(20);
+/// The action stops waiting this long before the step's timeout, so that it can report a definite outcome.
+const REPORT_MARGIN: Duration = Duration::from_secs(2);
+/// The value set for the standby's `wal_retrieve_retry_interval`. It must be shorter than [`RECEIVER_STABLE_TIME`], so
+/// that a standby that its upstream rejects is detected by its restarting WAL receiver.
+const WAL_RETRY_INTERVAL: &str = "100ms";
+const RECEIVER_STABLE_TIME: Duration = Duration::from_millis(150);
+/// `pg_rewind` prints this before it changes anything. Most of its refusals come earlier.
+const REWIND_STARTED_TEXT: &str = "rewinding from last common checkpoint";
+/// `pg_rewind` prints this if the server no longer has the WAL back to the divergence point.
+const MISSING_WAL_TEXT: &str = "could not find previous WAL record";
+/// The first version whose `pg_rewind` supports `--config-file`.
+const REWIND_CONFIG_FILE_VERSION: u32 = 15;
+/// With these settings a standby replays only its local WAL.
+const LOCAL_REPLAY_SETTINGS: [PgSetting<'static>; 3] =
     [("primary_conninfo", ""), ("restore_command", ""), ("recovery_target_timeline", "current")];
 
 /// The server and the upstream that it is to follow.
-struct Way<'a> {
-    wish: &'a Follow,
-    login: Login<'a>,
-    server: &'a Server,
-    context: &'a Context,
+struct PgFollowTarget<'a> {
+    params: &'a PgFollowParams,
+    login: UpstreamConninfo<'a>,
+    server: &'a LocalPgServer,
+    context: &'a ActionContext,
 }
 
 /// The result of starting a server as a standby of the upstream.
-enum JoinOutcome {
+enum StandbyStartOutcome {
     Streaming,
-    /// It is configured for the upstream, and will stream once its replay continues.
-    Held(ReplayHold),
-    /// It cannot follow with this data, for this reason.
+    /// The standby is configured for the upstream, and will stream once WAL replay continues.
+    ReplayHeld(ReplayStallReason),
+    /// The standby cannot follow with its current data, for the given reason.
     Impossible(String),
 }
 
-impl Way<'_> {
+impl PgFollowTarget<'_> {
     fn address(&self) -> String {
-        format!("{}:{}", self.wish.upstream.host, self.wish.upstream.port)
+        format!("{}:{}", self.params.upstream.host, self.params.upstream.port)
     }
 
-    /// Whether it streams from the upstream on this timeline, with the same process for a moment.
-    async fn streams(&self, session: &Session, timeline: u32) -> Result<bool, Fault> {
-        let first = following_for_sure(session).await?;
-        let is_there = first.timeline.and_then(|own| u32::try_from(own).ok()).is_some_and(|own| own >= timeline);
-        if !is_there || first.upstream.as_ref() != Some(&self.address()) {
+    /// Whether the standby streams from the upstream on the given timeline. Its WAL receiver must stay up for a short
+    /// time to count.
+    async fn is_streaming(&self, session: &PgSession, timeline: u32) -> Result<bool, Fault> {
+        let first = read_confirmed_standby_state(session).await?;
+        let is_ready = first.timeline.and_then(|own| u32::try_from(own).ok()).is_some_and(|own| own >= timeline);
+        if !is_ready || first.upstream.as_ref() != Some(&self.address()) {
             return Ok(false);
         }
-        tokio::time::sleep(STANDS).await;
-        let second = following(session).await?;
-        // A receiver that has asked for log which does not exist yet reports "streaming" too.
-        let has_log = self.server.timeline(&self.server.control(self.context.patience()).await?) >= timeline;
-        Ok(has_log && second.upstream == first.upstream && second.receiver == first.receiver)
+        tokio::time::sleep(RECEIVER_STABLE_TIME).await;
+        let second = read_standby_state(session).await?;
+        // Also check that the standby has reached the timeline, because a WAL receiver reports "streaming" even when it
+        // has requested WAL that does not exist yet.
+        let has_wal = self.server.timeline(&self.server.control(self.context.lookup_timeout()).await?) >= timeline;
+        Ok(has_wal && second.upstream == first.upstream && second.receiver_pid == first.receiver_pid)
     }
 
-    /// Starts it as a standby and waits until it streams.
-    async fn join(&self, theirs: &Identity) -> Result<JoinOutcome, Failure> {
+    /// Starts the server as a standby and waits until it streams.
+    async fn join(&self, upstream_identity: &UpstreamServerIdentity) -> Result<StandbyStartOutcome, ActionFailure> {
         let (server, context) = (self.server, self.context);
-        let look = server.look(context.patience()).await?;
-        let own = server.timeline(&look.control);
-        let fork = fork(server, &self.login, theirs, own, context).await?;
-        let look = match fork {
-            Some(fork) => self.clear_half_record(look, own, fork).await?,
-            None => look,
+        let status = server.inspect(context.lookup_timeout()).await?;
+        let own = server.timeline(&status.control);
+        let fork = find_fork_point(server, &self.login, upstream_identity, own, context).await?;
+        let status = match fork {
+            Some(fork) => self.clear_torn_record(status, own, fork).await?,
+            None => status,
         };
-        let conninfo = self.login.setting(&self.wish.name);
+        let conninfo = self.login.format_primary_conninfo(&self.params.name);
         let mut settings = vec![
             ("primary_conninfo", conninfo.as_str()),
             ("recovery_target_timeline", "latest"),
-            ("wal_retrieve_retry_interval", RETRY),
+            ("wal_retrieve_retry_interval", WAL_RETRY_INTERVAL),
         ];
-        let is_there = look.mode() == Mode::Follows && look.is_open();
-        let now = match is_there {
-            true => following_for_sure(&session(server, &look, context).await?).await?,
-            false => Following::default(),
+        let is_ready = status.mode() == PgServerMode::ReadOnly && status.accepts_connections();
+        let now = match is_ready {
+            true => read_confirmed_standby_state(&open_session(server, &status, context).await?).await?,
+            false => StandbyReplicationState::default(),
         };
-        // Another upstream has no slot of this name, so the setting is cleared. With the same upstream it stays: an
-        // unused slot would keep that server's log until its disk is full.
+        // If the upstream changes, clear `primary_slot_name`, because the new upstream has no slot of that name.
+        // Otherwise keep it, because an unused slot on the upstream would retain WAL until the disk is full.
         if now.upstream.as_ref() != Some(&self.address()) {
             settings.push(("primary_slot_name", ""));
         }
-        server.set(&look, &settings)?;
-        let look = start(server, Role::Standby, context).await?;
-        let session = session(server, &look, context).await?;
-        let (mut begun, mut pauses) = (Instant::now(), Pauses::up_to(LOOK_EVERY));
+        server.write_settings(&status, &settings)?;
+        let status = start(server, PgRole::Standby, context).await?;
+        let session = open_session(server, &status, context).await?;
+        let (mut last_progress, mut backoff) = (Instant::now(), PollBackoff::up_to(POLL_INTERVAL_MAX));
         let mut before = Lsn::default();
         loop {
-            let streams = self.streams(&session, theirs.timeline).await?;
-            let now = following(&session).await?;
-            let Following { replayed, is_paused, .. } = now;
-            let ahead = if streams && own == theirs.timeline {
-                ahead(own, replayed, &identity(server, &self.login, context).await?)
+            let streams = self.is_streaming(&session, upstream_identity.timeline).await?;
+            let now = read_standby_state(&session).await?;
+            let StandbyReplicationState { replayed, is_paused, .. } = now;
+            let ahead = if streams && own == upstream_identity.timeline {
+                ahead_of_upstream(own, replayed, &identify_system(server, &self.login, context).await?)
             } else {
                 None
             };
             if streams && ahead.is_none() {
                 if is_paused {
                     context.output().line(format!(
-                        "{} receives the log and does not replay it. Its own log says why: a max_connections lower than that \
-                         of {}, mostly",
+                        "{} receives WAL but does not replay it. See its server log for the reason, usually \
+                         a max_connections lower than that of {}",
                         server.name,
                         self.address()
                     ));
                 }
-                // It follows already, so an error here does not matter.
+                // The standby is already streaming, so an error here is not fatal.
                 if let Err(fault) = drop_unneeded(server, &self.login, &session, context).await {
-                    context.output().line(format!("replication slots that are not needed may stay: {fault}"));
+                    context.output().line(format!("cannot drop unused replication slots: {fault}"));
                 }
-                return Ok(JoinOutcome::Streaming);
+                return Ok(StandbyStartOutcome::Streaming);
             }
             if replayed != std::mem::replace(&mut before, replayed) {
-                begun = Instant::now();
+                last_progress = Instant::now();
             }
-            // Once it is on the upstream's timeline, log beyond the fork comes from the upstream.
-            let is_own = server.timeline(&look.control) < theirs.timeline;
+            // WAL beyond the fork point shows divergence only while the standby is on an older timeline. Once it is on
+            // the upstream's timeline, that WAL came from the upstream.
+            let is_own = server.timeline(&status.control) < upstream_identity.timeline;
             if let Some(fork) = fork.filter(|fork| is_own && replayed > *fork) {
-                return Ok(JoinOutcome::Impossible(format!(
-                    "it has its own log up to {replayed}, and {} went another way at {fork}",
+                return Ok(StandbyStartOutcome::Impossible(format!(
+                    "it has local WAL up to {replayed}, but {} diverged at {fork}",
                     self.address()
                 )));
             }
-            match replay_hold(&session, &now, (own, fork), theirs).await? {
-                // A standby that still has a receiver is about to reconnect, or to lose its old upstream.
-                Some(hold @ ReplayHold::Delayed) if now.upstream.is_none() => return Ok(JoinOutcome::Held(hold)),
-                // PostgreSQL cancels the query after `max_standby_streaming_delay`.
-                Some(hold @ ReplayHold::Blocked(_)) if context.time_left() > TO_REPORT => {
-                    context.progress(self.describe_hold(&hold), None);
-                    begun = Instant::now();
+            match replay_hold(&session, &now, (own, fork), upstream_identity).await? {
+                // Report delayed replay only once the WAL receiver is gone. A standby that still has one is about to
+                // reconnect or to lose its old upstream.
+                Some(hold @ ReplayStallReason::Delayed) if now.upstream.is_none() => {
+                    return Ok(StandbyStartOutcome::ReplayHeld(hold));
                 }
-                Some(hold) if begun.elapsed() >= PATIENCE || context.time_left() <= TO_REPORT => {
-                    return Ok(JoinOutcome::Held(hold));
+                // Keep waiting if a query blocks replay, because PostgreSQL cancels that query after
+                // `max_standby_streaming_delay`.
+                Some(hold @ ReplayStallReason::Blocked(_)) if context.time_left() > REPORT_MARGIN => {
+                    context.progress(self.describe_hold(&hold), None);
+                    last_progress = Instant::now();
+                }
+                Some(hold) if last_progress.elapsed() >= STREAMING_TIMEOUT || context.time_left() <= REPORT_MARGIN => {
+                    return Ok(StandbyStartOutcome::ReplayHeld(hold));
                 }
                 Some(_) | None => {}
             }
-            if begun.elapsed() >= PATIENCE || !pauses.pause(context).await {
-                return Ok(JoinOutcome::Impossible(match ahead {
+            if last_progress.elapsed() >= STREAMING_TIMEOUT || !backoff.pause(context).await {
+                return Ok(StandbyStartOutcome::Impossible(match ahead {
                     Some(end) => format!(
-                        "it has its own log up to {replayed}, and that of {} ends at {end} on the same timeline",
+                        "it has local WAL up to {replayed}, but the WAL of {} ends at {end} on the same timeline",
                         self.address()
                     ),
                     None => format!(
-                        "it does not stream from {} (its log on the host says why: a part that is no longer there, mostly)",
+                        "it is not streaming from {} (see its server log for the reason, usually WAL that \
+                         is no longer available)",
                         self.address()
                     ),
                 }));
@@ -192,236 +201,286 @@ impl Way<'_> {
         }
     }
 
-    /// Rewinds the server with `pg_rewind`. Log that only this server has is lost.
-    async fn rewind(&self) -> Result<(), Failure> {
+    /// Rewinds the server with `pg_rewind`. WAL that only this server has is lost.
+    async fn rewind(&self) -> Result<(), ActionFailure> {
         let (server, context) = (self.server, self.context);
-        context.progress(format!("rewinding {} to where {} went another way", server.name, self.address()), None);
-        let look = halt(server, context).await?;
-        let kept = self.save_own_files()?;
-        if !matches!(look.control.state, State::Stopped | State::StoppedInRecovery) {
-            self.replay_alone(&look, &kept).await?;
+        context.progress(format!("rewinding {} to the point where {} diverged", server.name, self.address()), None);
+        let status = stop_standby(server, context).await?;
+        let saved_files = self.save_local_files()?;
+        if !matches!(status.control.state, PgControlState::Stopped | PgControlState::StoppedInRecovery) {
+            self.replay_local_wal(&status, &saved_files).await?;
         }
-        let (data, source) = (text(&server.data), self.login.argument("dbname=postgres"));
+        let (data, source) = (path_text(&server.data), self.login.format_argument("dbname=postgres"));
         let mut arguments = ["pg_rewind", "-D", &data, "--source-server", &source].map(str::to_owned).to_vec();
-        // A trial finds most problems before anything has changed.
-        if let Err(fault) = run(server, trial(&arguments), self.login.environment(), context).await {
-            if !fault.message.contains(LACKS_LOG) {
+        // A dry run finds most problems before anything has changed.
+        if let Err(fault) = run_pg_program(server, with_dry_run(&arguments), self.login.environment(), context).await {
+            if !fault.message.contains(MISSING_WAL_TEXT) {
                 return Err(fault.into());
             }
-            arguments.extend(from_archive(server));
-            if let Err(archive) = run(server, trial(&arguments), self.login.environment(), context).await {
-                context.output().line(format!("its archive does not help: {}", archive.message));
+            arguments.extend(restore_wal_arguments(server));
+            if let Err(archive) =
+                run_pg_program(server, with_dry_run(&arguments), self.login.environment(), context).await
+            {
+                context
+                    .output()
+                    .line(format!("the WAL archive cannot supply the missing WAL either: {}", archive.message));
                 return Err(fault.into());
             }
         }
-        let sign = server.rewinding();
-        atomic_file::write(&sign, b"", &WriteOptions::default())
-            .map_err(|error| failed(&sign, &io::Error::other(error)))?;
-        let rewound = run(server, arguments, self.login.environment(), context).await;
-        server.keep_own_files(&kept, &server.data)?;
-        server.mark(true)?;
+        let marker = server.rewind_marker_path();
+        atomic_file::write(&marker, b"", &AtomicWriteOptions::default())
+            .map_err(|error| file_error(&marker, &io::Error::other(error)))?;
+        let rewound = run_pg_program(server, arguments, self.login.environment(), context).await;
+        server.copy_host_specific_files(&saved_files, &server.data)?;
+        server.set_standby_signal(true)?;
         if !rewound.as_ref().is_err_and(may_have_changed) {
-            fs::remove_file(&sign).map_err(|error| failed(&sign, &error))?;
+            fs::remove_file(&marker).map_err(|error| file_error(&marker, &error))?;
         }
         context.output().line(rewound?);
         Ok(())
     }
 
-    /// Lets a server that has crashed replay its log, and stops it in order. `pg_rewind` does that itself, but fails if
-    /// there is a signal file, or no configuration with the data. The server has not done it as a standby of the upstream
-    /// if its archive knows the new timeline: with a checkpoint behind the fork it refuses to start.
+    /// Lets a crashed server replay its local WAL, then shuts it down cleanly. Returns the LSN at which its WAL ends,
+    /// if known.
     ///
-    /// Returns where its log ends, if that is certain.
-    async fn replay_alone(&self, look: &Look, kept: &Path) -> Result<Option<Lsn>, Failure> {
+    /// `pg_rewind` can do this itself, but fails if there is a signal file or the configuration is outside the data
+    /// directory. Starting the server as a standby of the upstream does not work either: it refuses to start if the
+    /// archive has the new timeline and its checkpoint is past the fork point.
+    async fn replay_local_wal(
+        &self,
+        status: &PgServerSnapshot,
+        saved_files: &Path,
+    ) -> Result<Option<Lsn>, ActionFailure> {
         let (server, context) = (self.server, self.context);
-        server.set(look, &ALONE)?;
-        let end = match start(server, Role::Standby, context).await {
-            Ok(look) => standby_end(server, &look, context).await.map_err(Failure::from),
+        server.write_settings(status, &LOCAL_REPLAY_SETTINGS)?;
+        let end = match start(server, PgRole::Standby, context).await {
+            Ok(status) => read_standby_wal_end(server, &status, context).await.map_err(ActionFailure::from),
             Err(failure) => Err(failure),
         };
-        let stopped = halt(server, context).await;
-        server.keep_own_files(kept, &server.data)?;
+        let stopped = stop_standby(server, context).await;
+        server.copy_host_specific_files(saved_files, &server.data)?;
         end.and_then(|end| stopped.map(|_| end))
     }
 
-    /// Clears [half a record](super::torn_record) at `fork`, where the upstream has left this timeline. The server is left
-    /// alone unless a record that begins there goes on in the next segment. Returns its state afterwards.
-    async fn clear_half_record(&self, look: Look, timeline: u32, fork: Lsn) -> Result<Look, Failure> {
+    /// Clears a [torn WAL record](super::torn_record) at `fork`, the LSN at which the upstream left this server's
+    /// timeline. Does nothing unless the record at that LSN continues in the next WAL segment. Returns the server's new
+    /// status.
+    async fn clear_torn_record(
+        &self,
+        status: PgServerSnapshot,
+        timeline: u32,
+        fork: Lsn,
+    ) -> Result<PgServerSnapshot, ActionFailure> {
         let (server, context) = (self.server, self.context);
-        let unusable = |error: io::Error| failed(&server.data.join("pg_wal"), &error);
-        let Some(record) = Record::crossing(server, timeline, fork).map_err(unusable)? else { return Ok(look) };
-        // The server replays a record that is complete, and only a rewind may throw that away.
-        let look = halt(server, context).await?;
-        if self.replay_alone(&look, &self.save_own_files()?).await? == Some(fork) {
-            record.blank().map_err(unusable)?;
-            context.output().line(format!("the log of {} ended with half a record at {fork}", server.name));
+        let unusable = |error: io::Error| file_error(&server.data.join("pg_wal"), &error);
+        let Some(record) = WalRecordLocation::crossing_segment_boundary(server, timeline, fork).map_err(unusable)?
+        else {
+            return Ok(status);
+        };
+        // Stop the standby before inspecting the record. If the record is complete, the server has replayed it, and
+        // only `pg_rewind` may discard it.
+        let status = stop_standby(server, context).await?;
+        if self.replay_local_wal(&status, &self.save_local_files()?).await? == Some(fork) {
+            record.zero_length().map_err(unusable)?;
+            context.output().line(format!("the WAL of {} ended with a partial record at {fork}", server.name));
         }
-        Ok(server.look(context.patience()).await?)
+        Ok(server.inspect(context.lookup_timeout()).await?)
     }
 
-    /// Returns the folder with the server's own files. Only the first attempt can save them: afterwards the directory may
-    /// have others.
-    fn save_own_files(&self) -> Result<PathBuf, Fault> {
+    /// Saves the server's host-specific files and returns the directory that holds them. Only the first attempt saves
+    /// them, because after a rewind has started, the data directory may contain the upstream's files instead.
+    fn save_local_files(&self) -> Result<PathBuf, Fault> {
         let server = self.server;
-        let nowhere = || failed(&server.data, &io::Error::other("its own files have no place meanwhile"));
-        let kept = own_files(self.context).ok_or_else(nowhere)?;
-        if !kept.exists() {
-            let new = kept.with_extension("new");
-            fs::create_dir_all(&new).map_err(|error| failed(&new, &error))?;
-            server.keep_own_files(&server.data, &new)?;
-            // The rename makes them appear all at once.
-            fs::rename(&new, &kept).map_err(|error| failed(&kept, &error))?;
+        let no_directory =
+            || file_error(&server.data, &io::Error::other("no run directory is available to save its local files"));
+        let saved_files = saved_files_directory(self.context).ok_or_else(no_directory)?;
+        if !saved_files.exists() {
+            let new = saved_files.with_extension("new");
+            fs::create_dir_all(&new).map_err(|error| file_error(&new, &error))?;
+            server.copy_host_specific_files(&server.data, &new)?;
+            // The rename makes all files appear atomically.
+            fs::rename(&new, &saved_files).map_err(|error| file_error(&saved_files, &error))?;
         }
-        Ok(kept)
+        Ok(saved_files)
     }
 }
 
-/// The folder that has the server's own files during a rewind, and after one that broke off.
-pub(super) fn own_files(context: &Context) -> Option<PathBuf> {
+/// The directory that holds the server's host-specific files during a rewind and after an interrupted one.
+pub(super) fn saved_files_directory(context: &ActionContext) -> Option<PathBuf> {
     context.run_directory().map(|run| run.join("postgresql"))
 }
 
-/// The end of the upstream's log, if this server has more log on the same timeline. Two servers that were promoted
-/// independently from the same point give their timelines the same number. The one that is ahead streams nevertheless,
-/// because it asks for a file that both have, from the file's beginning.
-fn ahead(own: u32, replayed: Lsn, theirs: &Identity) -> Option<Lsn> {
-    (own == theirs.timeline && replayed > theirs.end).then_some(theirs.end)
+/// Returns the end of the upstream's WAL if this server is ahead of it on the same timeline.
+///
+/// This happens when two servers are promoted independently from the same point and get the same timeline id. The
+/// server that is ahead still appears to stream, because it requests a WAL segment that both servers have.
+fn ahead_of_upstream(own: u32, replayed: Lsn, upstream_identity: &UpstreamServerIdentity) -> Option<Lsn> {
+    (own == upstream_identity.timeline && replayed > upstream_identity.end).then_some(upstream_identity.end)
 }
 
-/// The same rewind, which then changes nothing.
-fn trial(arguments: &[String]) -> Vec<String> {
+/// Adds `--dry-run` to the `pg_rewind` arguments.
+fn with_dry_run(arguments: &[String]) -> Vec<String> {
     arguments.iter().cloned().chain(["--dry-run".to_owned()]).collect()
 }
 
-/// Lets `pg_rewind` fetch log that it lacks with the server's own `restore_command`.
-fn from_archive(server: &Server) -> Vec<String> {
-    let configuration = server.configuration().filter(|_| server.version >= FINDS_CONFIGURATION);
+/// Arguments that let `pg_rewind` fetch missing WAL with the server's `restore_command`.
+fn restore_wal_arguments(server: &LocalPgServer) -> Vec<String> {
+    let configuration = server.configuration().filter(|_| server.version >= REWIND_CONFIG_FILE_VERSION);
     let configuration = configuration.map(|file| format!("--config-file={}", file.display()));
     ["--restore-target-wal".to_owned()].into_iter().chain(configuration).collect()
 }
 
-/// Whether a rewind that failed may have changed the data. If it was ended from outside, it may have.
+/// Whether a failed `pg_rewind` may have changed the data directory. A `pg_rewind` that was killed is assumed to have
+/// changed it.
 fn may_have_changed(fault: &Fault) -> bool {
-    !fault.message.contains("pg_rewind ended with exit code") || fault.message.contains(REWINDS)
+    !fault.message.contains("pg_rewind ended with exit code") || fault.message.contains(REWIND_STARTED_TEXT)
 }
 
-fn text(path: &Path) -> String {
+fn path_text(path: &Path) -> String {
     path.display().to_string()
 }
 
-fn failed(path: &Path, error: &io::Error) -> Fault {
-    let message = format!("{} cannot be made, moved or removed: {error}", path.display());
-    Fault::new("BTN-0842", message, "Put that right on the host, then retry the step.")
+fn file_error(path: &Path, error: &io::Error) -> Fault {
+    let message = format!("cannot create, move or remove {}: {error}", path.display());
+    Fault::new("BTN-0842", message, "Fix the problem on the host, then retry the step.")
 }
 
-fn next(means: AtWorst) -> AtWorst {
-    match means {
-        AtWorst::Follow => AtWorst::Rewind,
-        AtWorst::Rewind | AtWorst::Copy => AtWorst::Copy,
+fn next_method(method: PgRejoinMethod) -> PgRejoinMethod {
+    match method {
+        PgRejoinMethod::Follow => PgRejoinMethod::Rewind,
+        PgRejoinMethod::Rewind | PgRejoinMethod::Copy => PgRejoinMethod::Copy,
     }
 }
 
 #[async_trait]
-impl Perform for Follow {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let server = Server::find(&self.server, context.patience()).await?;
-        let look = server.look(context.patience()).await?;
-        let login = Login::of(&server, &self.upstream, context).await?;
-        let way = Way { wish: self, login, server: &server, context };
-        // Commits can wait for this standby only under this name.
-        let name = server.written("primary_conninfo").and_then(|conninfo| name_in(&conninfo));
-        let is_named = name.as_ref() == Some(&self.name);
-        let is_running = look.mode() == Mode::Follows && look.is_open();
-        if is_running && is_named {
-            let session = session(&server, &look, context).await?;
-            if way.streams(&session, server.newest_timeline()).await? {
-                return Ok(Observation::InPlace { note: format!("{} follows {}", server.name, way.address()) });
-            }
+impl HostAction for PgFollowParams {
+    /// Refuses a name that would break the connection string.
+    fn validate(&self) -> Result<(), Fault> {
+        if is_valid_file_name(&self.name) {
+            return Ok(());
         }
-        // An unreachable upstream is found here, in the plan, and not after the role has moved.
-        let theirs = identity(&server, &way.login, context).await?;
-        let is_configured = server.written("primary_conninfo") == Some(way.login.setting(&self.name));
-        if is_running && is_configured && theirs.system == look.control.system {
-            let (session, own) = (session(&server, &look, context).await?, server.timeline(&look.control));
-            let fork = fork(&server, &way.login, &theirs, own, context).await?;
-            let hold = replay_hold(&session, &following(&session).await?, (own, fork), &theirs).await?;
-            if let Some(hold @ ReplayHold::Delayed) = hold {
-                return Ok(Observation::InPlace { note: way.describe_hold(&hold) });
-            }
-        }
-        let foreign = if theirs.system == look.control.system { "" } else { ", which is another server's copy" };
-        let allowed = match self.at_worst {
-            AtWorst::Follow => "",
-            AtWorst::Rewind => "; what only it has may be thrown away",
-            AtWorst::Copy => "; all of its data may be replaced",
-        };
-        // Nobody who relies on an encrypted connection should learn later that it is not checked.
-        let bare =
-            if way.login.is_bare { "; without a primary_conninfo it has no options such as sslmode" } else { "" };
-        let warnings = if context.task().is_none() { way.rebuild_warnings().await } else { String::new() };
-        let (name, upstream) = (&server.name, way.address());
-        let change = format!("let {name} follow {upstream}{foreign}{allowed}{warnings}{bare}: {}", look.told());
-        Ok(Observation::Differs { change })
+        let message = format!("{:?} is not a valid standby name", self.name);
+        Err(Fault::new("BTN-0498", message, "Use only letters, digits, '.', '-' and '_', as in ${host.name}."))
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let server = Server::find(&self.server, context.patience()).await?;
-        let look = server.look(context.patience()).await?;
-        let login = Login::of(&server, &self.upstream, context).await?;
-        let way = Way { wish: self, login, server: &server, context };
-        if look.mode() == Mode::Writes && !look.is_starting() {
-            let message = format!("{} takes writes: {}", server.name, look.told());
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        let status = server.inspect(context.lookup_timeout()).await?;
+        let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
+        let target = PgFollowTarget { params: self, login, server: &server, context };
+        // Read the standby's `application_name`, because synchronous replication identifies a standby only by that
+        // name.
+        let name = server.auto_conf_value("primary_conninfo").and_then(|conninfo| application_name(&conninfo));
+        let is_named = name.as_ref() == Some(&self.name);
+        let is_running = status.mode() == PgServerMode::ReadOnly && status.accepts_connections();
+        if is_running && is_named {
+            let session = open_session(&server, &status, context).await?;
+            if target.is_streaming(&session, server.newest_timeline()).await? {
+                return Ok(DryRunObservation::InPlace {
+                    note: format!("{} follows {}", server.name, target.address()),
+                });
+            }
+        }
+        // Detect an unreachable upstream here, during planning, instead of after the role has moved.
+        let upstream_identity = identify_system(&server, &target.login, context).await?;
+        let is_configured =
+            server.auto_conf_value("primary_conninfo") == Some(target.login.format_primary_conninfo(&self.name));
+        if is_running && is_configured && upstream_identity.system == status.control.system {
+            let (session, own) = (open_session(&server, &status, context).await?, server.timeline(&status.control));
+            let fork = find_fork_point(&server, &target.login, &upstream_identity, own, context).await?;
+            let hold =
+                replay_hold(&session, &read_standby_state(&session).await?, (own, fork), &upstream_identity).await?;
+            if let Some(hold @ ReplayStallReason::Delayed) = hold {
+                return Ok(DryRunObservation::InPlace { note: target.describe_hold(&hold) });
+            }
+        }
+        let foreign = if upstream_identity.system == status.control.system {
+            ""
+        } else {
+            ", which has a different system identifier"
+        };
+        let allowed = match self.at_worst {
+            PgRejoinMethod::Follow => "",
+            PgRejoinMethod::Rewind => "; changes that only it has may be discarded",
+            PgRejoinMethod::Copy => "; all of its data may be replaced",
+        };
+        // Warn if the server has no `primary_conninfo` to take options from, so that operators who rely on TLS learn
+        // now that the connection is not verified.
+        let bare = if target.login.has_no_site_options {
+            "; without a primary_conninfo it has no options such as sslmode"
+        } else {
+            ""
+        };
+        let warnings = if context.task().is_none() { target.rebuild_warnings().await } else { String::new() };
+        let (name, upstream) = (&server.name, target.address());
+        let change =
+            format!("make {name} a standby of {upstream}{foreign}{allowed}{warnings}{bare}: {}", status.describe());
+        Ok(DryRunObservation::Differs { change })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        let status = server.inspect(context.lookup_timeout()).await?;
+        let login = UpstreamConninfo::load(&server, &self.upstream, context).await?;
+        let target = PgFollowTarget { params: self, login, server: &server, context };
+        if status.mode() == PgServerMode::Writable && !status.is_starting() {
+            let message =
+                format!("cannot make {} a standby while it accepts writes: {}", server.name, status.describe());
             return Err(Fault::new("BTN-0837", message, "Stop it with pg.stop first.").into());
         }
-        let theirs = identity(&server, &way.login, context).await?;
-        let (mut means, mut why) = (AtWorst::Follow, String::new());
-        if theirs.system != look.control.system {
-            why = format!("{} is another system than {}", way.address(), server.name);
-            means = AtWorst::Copy;
-        } else if server.rewinding().exists() {
-            why = format!("a rewind of {} broke off, and only a copy is left", server.name);
-            means = AtWorst::Copy;
+        let upstream_identity = identify_system(&server, &target.login, context).await?;
+        let (mut method, mut reason) = (PgRejoinMethod::Follow, String::new());
+        if upstream_identity.system != status.control.system {
+            reason = format!("{} has a different system identifier than {}", target.address(), server.name);
+            method = PgRejoinMethod::Copy;
+        } else if server.rewind_marker_path().exists() {
+            reason = format!("pg_rewind of {} was interrupted, so it needs a new base backup", server.name);
+            method = PgRejoinMethod::Copy;
         }
-        while means <= self.at_worst {
-            let prepared = match means {
-                AtWorst::Follow => Ok(()),
-                AtWorst::Rewind => way.rewind().await,
-                AtWorst::Copy => way.copy().await,
+        while method <= self.at_worst {
+            let prepared = match method {
+                PgRejoinMethod::Follow => Ok(()),
+                PgRejoinMethod::Rewind => target.rewind().await,
+                PgRejoinMethod::Copy => target.replace_with_base_backup().await,
             };
             let tried = match prepared {
-                Ok(()) => way.join(&theirs).await,
+                Ok(()) => target.join(&upstream_identity).await,
                 Err(failure) => Err(failure),
             };
-            let how = match means {
-                AtWorst::Follow => "as it is",
-                AtWorst::Rewind => "after a rewind",
-                AtWorst::Copy => "as a new copy",
+            let how = match method {
+                PgRejoinMethod::Follow => "as it is",
+                PgRejoinMethod::Rewind => "after a rewind",
+                PgRejoinMethod::Copy => "as a new copy",
             };
-            let done = |summary| Effect { summary, data: json!({ "how": how, "why": why }), changed: Some(true) };
-            why = match tried {
-                Ok(JoinOutcome::Streaming) => {
-                    return Ok(done(format!("{} follows {} {how}", server.name, way.address())));
+            let done =
+                |summary| ActionEffect { summary, data: json!({ "how": how, "why": reason }), changed: Some(true) };
+            reason = match tried {
+                Ok(StandbyStartOutcome::Streaming) => {
+                    return Ok(done(format!("{} follows {} {how}", server.name, target.address())));
                 }
-                Ok(JoinOutcome::Held(hold @ ReplayHold::Delayed)) => return Ok(done(way.describe_hold(&hold))),
-                Ok(JoinOutcome::Held(hold)) => return Err(way.hold_fault(&hold).into()),
-                Ok(JoinOutcome::Impossible(why)) => why,
-                // A rewind needs checksums or wal_log_hints, and a server that starts. A copy needs neither.
-                Err(Failure::Failed(fault)) if means < self.at_worst => fault.message,
+                Ok(StandbyStartOutcome::ReplayHeld(hold @ ReplayStallReason::Delayed)) => {
+                    return Ok(done(target.describe_hold(&hold)));
+                }
+                Ok(StandbyStartOutcome::ReplayHeld(hold)) => return Err(target.hold_fault(&hold).into()),
+                Ok(StandbyStartOutcome::Impossible(reason)) => reason,
+                // If the step allows a more invasive method, try that next. For example, `pg_rewind` needs checksums or
+                // `wal_log_hints` and a server that starts, but a base backup needs neither.
+                Err(ActionFailure::Failed(fault)) if method < self.at_worst => fault.message,
                 Err(failure) => return Err(failure),
             };
-            context.output().line(format!("{}: {why}", server.name));
-            if means == AtWorst::Copy || context.is_cancelled() {
+            context.output().line(format!("{}: {reason}", server.name));
+            if method == PgRejoinMethod::Copy || context.is_cancelled() {
                 break;
             }
-            means = next(means);
+            method = next_method(method);
         }
-        let message = format!("{} cannot follow {}: {why}", server.name, way.address());
-        let remedy =
-            "Give the step at_worst: rewind or copy, where what only this server has may go; the runbook rejoin does.";
+        let message = format!("{} cannot follow {}: {reason}", server.name, target.address());
+        let remedy = "If data that only this server has may be discarded, set at_worst to rewind or copy in the \
+             step, or run the rejoin runbook.";
         Err(Fault::new("BTN-0843", message, remedy).into())
     }
 
-    async fn found(&self, _context: &Context) -> Result<Value, Fault> {
+    async fn unchanged_data(&self, _context: &ActionContext) -> Result<Value, Fault> {
         Ok(json!({ "how": "as it is", "why": "" }))
     }
 
@@ -434,27 +493,32 @@ impl Perform for Follow {
 mod tests {
     use super::*;
 
-    /// A server without checksums that had crashed could not be rewound, and was not started any more, although nothing
-    /// had been changed.
+    /// Regression test: `pg_rewind` refused a crashed server without checksums, and Baton then blocked that server from
+    /// starting although its data had not changed.
     #[test]
-    fn a_rewind_that_was_refused_leaves_a_server_that_can_be_started() {
-        let after = |said: &str| may_have_changed(&Fault::new("BTN-0839", said, ""));
+    fn refused_pg_rewind_is_not_treated_as_data_change() {
+        let after = |output: &str| may_have_changed(&Fault::new("BTN-0839", output, ""));
         assert!(!after(
             "pg_rewind ended with exit code 1: pg_rewind: fatal: target server needs to use either data checksums"
         ));
-        let begun =
+        let last_progress =
             "pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1; pg_rewind: error: EOF";
-        assert!(after(&format!("pg_rewind ended with exit code 1: {begun}")));
+        assert!(after(&format!("pg_rewind ended with exit code 1: {last_progress}")));
         assert!(after("pg_rewind ended with signal 9: "));
         assert!(after("it did not end in time"));
     }
 
-    /// Such a server was once reported as a standby that follows, with commits that its primary never had.
+    /// Regression test: a standby that was ahead of its primary was reported as healthy, although it had commits that
+    /// the primary never had.
     #[test]
-    fn a_server_that_has_more_of_a_timeline_than_its_upstream_does_not_follow_it() {
-        let theirs = Identity { system: 1, timeline: 2, end: Lsn(500) };
-        assert_eq!(ahead(2, Lsn(501), &theirs), Some(Lsn(500)));
-        assert_eq!(ahead(2, Lsn(500), &theirs), None);
-        assert_eq!(ahead(1, Lsn(501), &theirs), None, "its own history says where it left the other timeline");
+    fn standby_ahead_of_upstream_on_same_timeline_is_detected() {
+        let upstream_identity = UpstreamServerIdentity { system: 1, timeline: 2, end: Lsn(500) };
+        assert_eq!(ahead_of_upstream(2, Lsn(501), &upstream_identity), Some(Lsn(500)));
+        assert_eq!(ahead_of_upstream(2, Lsn(500), &upstream_identity), None);
+        assert_eq!(
+            ahead_of_upstream(1, Lsn(501), &upstream_identity),
+            None,
+            "the timeline history decides for a different timeline"
+        );
     }
 }

@@ -6,63 +6,65 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
+use baton_encoding::truncate_list;
 use baton_model::{
-    action::pg::LogicalState,
+    action::pg::PgLogicalStateParams,
     digest::Digest,
-    outcome::{Fault, Observation},
+    outcome::{DryRunObservation, Fault},
     replication::{ReplicationRole, ReplicationStatus, STATUS_KEY},
 };
 use serde_json::json;
 
 use crate::{
     action::{
-        Context, Effect, Failure, Perform,
+        ActionContext, ActionEffect, ActionFailure, HostAction,
         sql::{fault, limits, target},
     },
-    host::postgres::{Error, Session},
+    host::postgres::{PgError, PgSession},
 };
 
 mod publisher;
 mod subscriber;
 
-/// The key in `positions`. Publisher and subscriber must agree on it, and their database names may differ.
+/// The key under which the WAL position is reported in `positions`. It is a constant because publisher and subscriber
+/// must use the same key, and their database names may differ.
 const STREAM: &str = "wal";
-/// Limits that keep the result below the 16 KiB of a sample.
+/// Maximum size of the list of replicated objects. It keeps the result below the 16 KiB limit of a replication sample.
 const OBJECTS_BYTES_MAX: usize = 8 * 1024;
 const LISTED_MAX: usize = 12;
 
 #[async_trait]
-impl Perform for LogicalState {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for PgLogicalStateParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let status = read_status(self, context).await?;
-        Ok(Observation::InPlace { note: summarize(&status) })
+        Ok(DryRunObservation::InPlace { note: summarize(&status) })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let status = read_status(self, context).await?;
-        Ok(Effect { summary: summarize(&status), data: json!({ STATUS_KEY: status }), changed: Some(false) })
+        Ok(ActionEffect { summary: summarize(&status), data: json!({ STATUS_KEY: status }), changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-async fn read_status(params: &LogicalState, context: &Context) -> Result<ReplicationStatus, Fault> {
+async fn read_status(params: &PgLogicalStateParams, context: &ActionContext) -> Result<ReplicationStatus, Fault> {
     let target = target(&params.connection, context).await?;
-    let session = match Session::open(&target, &limits(context)).await {
+    let session = match PgSession::open(&target, &limits(context)).await {
         Ok(session) => session,
-        Err(Error::Connect { refused: true, .. }) => {
+        Err(PgError::Connect { refused: true, .. }) => {
             let reason = format!("PostgreSQL is not listening on {}:{}. Start it first", target.host, target.port);
             return Ok(ReplicationStatus { role: ReplicationRole::Down, reason, ..ReplicationStatus::default() });
         }
         Err(error) => return Err(fault(&error)),
     };
-    if !session.is_since(100_000) {
+    if !session.is_version_at_least(100_000) {
         let message = format!("cannot read logical replication of {target}: the server is older than PostgreSQL 10");
         return Err(Fault::new("BTN-0853", message, "Check the host and port of the connection."));
     }
@@ -77,26 +79,19 @@ async fn read_status(params: &LogicalState, context: &Context) -> Result<Replica
 fn limit_size(status: ReplicationStatus) -> ReplicationStatus {
     ReplicationStatus {
         objects: list_or_digest(status.objects),
-        not_replicated: truncate_list(status.not_replicated),
-        warnings: truncate_list(status.warnings),
+        not_replicated: truncate_list(status.not_replicated, LISTED_MAX),
+        warnings: truncate_list(status.warnings, LISTED_MAX),
         ..status
     }
 }
 
-/// A truncated list would hide a missing table, so a long one is replaced by a digest of all its names.
+/// Returns the object names, or a digest of all of them if the list is too long. Truncating the list could hide a
+/// missing table.
 fn list_or_digest(objects: BTreeSet<String>) -> BTreeSet<String> {
     if json!(objects).to_string().len() <= OBJECTS_BYTES_MAX {
         return objects;
     }
     BTreeSet::from([format!("the set of {} tables with digest {}", objects.len(), Digest::of(&objects).short())])
-}
-
-fn truncate_list(mut list: Vec<String>) -> Vec<String> {
-    if list.len() > LISTED_MAX {
-        let omitted = list.split_off(LISTED_MAX).len();
-        list.push(format!("{omitted} more"));
-    }
-    list
 }
 
 fn summarize(status: &ReplicationStatus) -> String {

@@ -1,44 +1,50 @@
-//! `pg.promote` and `pg.force_promote`: make a standby take writes. Clients are waiting, so nothing here waits longer
-//! than the server does. Without a proof that no commit is missing, only the forced action promotes, after an operator
-//! has accepted the loss.
+//! `pg.promote` and `pg.force_promote`: promote a standby. This runs during the outage, so it adds no waits of its own.
+//! Without proof that no commit is missing, only the forced action promotes, after an operator has accepted the data
+//! loss.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::pg::{ForcePromote, Place, Promote},
-    outcome::{Fault, Observation},
+    action::pg::{PgForcePromoteParams, PgPromoteParams, PgServer},
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{Proof, conflict::current_conflict, end_of, ready::standby, refused, session, slots, state::replayed};
+use super::{
+    NoDataLossProof, conflict::current_conflict, open_session, ready::read_promotion_candidate, slots,
+    state::read_replay_lsn, statement_error, wal_end_json,
+};
 use crate::{
-    action::{Context, Effect, Failure, Pauses, Perform},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
     host::{
-        postgres::Session,
-        postmaster::{Look, Mode, Server, State},
+        postgres::PgSession,
+        postmaster::{LocalPgServer, PgControlState, PgServerMode, PgServerSnapshot},
         processes::Signal,
     },
 };
 
-/// Commits would wait for the standbys in this setting, and none follows the new primary yet.
-const WAITS_FOR: &str = "synchronous_standby_names";
-/// The longest pause between two looks whether it takes writes.
-const LOOK: Duration = Duration::from_millis(2);
-/// If the upstream is lost at the same moment, a promotion can be ignored until the next attempt to connect
-/// (`wal_retrieve_retry_interval`). A reload wakes the replaying process.
-const WAKE: Duration = Duration::from_millis(50);
-/// How long a query on the standby may hold up the promotion.
+/// This setting is cleared on promotion. No standby follows the new primary yet, so its commits would otherwise block.
+const SYNCHRONOUS_STANDBY_NAMES: &str = "synchronous_standby_names";
+/// Maximum interval between checks for whether the server accepts writes.
+const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Interval between configuration reloads during a promotion. If the upstream fails at the same moment, PostgreSQL can
+/// ignore the promotion request until its next reconnect attempt; a reload wakes the startup process earlier.
+const RELOAD_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a query on the standby may block the promotion.
 const CONFLICT_GRACE: Duration = Duration::from_secs(1);
 
-/// Terminates the session that blocks WAL replay, once `since` is [`CONFLICT_GRACE`] ago. PostgreSQL would do so only after
-/// `max_standby_streaming_delay`, or never, and no server accepts writes meanwhile. Returns the new `since`.
-async fn resolve_conflict(session: &Session, since: Instant, context: &Context) -> Instant {
+/// Terminates the session that blocks WAL replay, if [`CONFLICT_GRACE`] has elapsed since `since`. Returns the value of
+/// `since` for the next call.
+///
+/// PostgreSQL would cancel the query only after `max_standby_streaming_delay`, or never, and no server accepts writes
+/// in the meantime.
+async fn resolve_conflict(session: &PgSession, since: Instant, context: &ActionContext) -> Instant {
     if since.elapsed() < CONFLICT_GRACE {
         return since;
     }
-    // An error only means that the promotion keeps waiting.
+    // Errors are ignored here: the promotion simply keeps waiting.
     if let Ok(Some(conflict)) = current_conflict(session).await
         && let Some(pid) = conflict.pid()
         && session.rows("SELECT pg_terminate_backend($1)", &[&pid]).await.is_ok()
@@ -48,108 +54,131 @@ async fn resolve_conflict(session: &Session, since: Instant, context: &Context) 
     Instant::now()
 }
 
-async fn observe(place: &Place, context: &Context) -> Result<Observation, Fault> {
-    let server = Server::find(place, context.patience()).await?;
-    let look = server.look(context.patience()).await?;
-    let told = format!("{}: {}", server.name, look.told());
-    Ok(match look.takes_writes() {
-        true => Observation::InPlace { note: told },
-        false => Observation::Differs { change: format!("promote {told}") },
+async fn observe_promotion(location: &PgServer, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
+    let status = server.inspect(context.lookup_timeout()).await?;
+    let description = format!("{}: {}", server.name, status.describe());
+    Ok(match status.accepts_writes() {
+        true => DryRunObservation::InPlace { note: description },
+        false => DryRunObservation::Differs { change: format!("promote {description}") },
     })
 }
 
-/// The proof that is still to be checked. An earlier attempt has checked it before it told the server to take writes.
-/// Only the server's end prevents that now, and it may be on its new timeline already, which no proof is about.
-fn unchecked<'a>(proof: Option<&'a Value>, look: &Look) -> Option<&'a Value> {
-    proof.filter(|_| !look.is_promoted())
+/// Returns the no-data-loss proof, or `None` if an earlier attempt has already checked it and requested the promotion.
+///
+/// The proof must not be checked again in that case: the server may already be on a new timeline that the proof does
+/// not cover, and only a shutdown could stop the promotion.
+fn proof_to_check<'a>(proof: Option<&'a Value>, status: &PgServerSnapshot) -> Option<&'a Value> {
+    proof.filter(|_| !status.is_promotion_requested())
 }
 
-/// `proof` is what an earlier step has registered; `None` if the loss was accepted.
-async fn promote(place: &Place, proof: Option<&Value>, context: &Context) -> Result<Effect, Failure> {
-    let server = Server::find(place, context.patience()).await?;
-    let look = server.look(context.patience()).await?;
-    if look.takes_writes() {
-        let summary = format!("{} takes writes already", server.name);
-        return Ok(Effect { summary, data: end_of(&server, &look, "primary", None), changed: Some(false) });
+/// Promotes the standby. `proof` is an earlier step's result showing that no commit would be lost, or `None` if the
+/// operator accepted data loss.
+async fn promote(
+    location: &PgServer,
+    proof: Option<&Value>,
+    context: &ActionContext,
+) -> Result<ActionEffect, ActionFailure> {
+    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
+    let status = server.inspect(context.lookup_timeout()).await?;
+    if status.accepts_writes() {
+        let summary = format!("{} is already a primary", server.name);
+        return Ok(ActionEffect {
+            summary,
+            data: wal_end_json(&server, &status, "primary", None),
+            changed: Some(false),
+        });
     }
-    if look.mode() != Mode::Follows && !look.is_promoted() {
-        let message = format!("{} is no standby that runs, and cannot be promoted: {}", server.name, look.told());
+    if status.mode() != PgServerMode::ReadOnly && !status.is_promotion_requested() {
+        let message = format!("cannot promote {}: it is not a running standby ({})", server.name, status.describe());
         return Err(Fault::new("BTN-0837", message, "Start it with pg.start and role: standby.").into());
     }
-    // Opened before the promotion, because a login takes time.
-    let session = session(&server, &look, context).await?;
-    let mut why =
-        if proof.is_some() { "an earlier attempt had told it to" } else { "the loss was accepted" }.to_owned();
-    if let Some(told) = unchecked(proof, &look) {
-        let proof = Proof::of(told, &standby(&server, &look, &session).await?)?;
-        let (mut pauses, mut checked) = (Pauses::up_to(LOOK), Instant::now());
+    // Connect before the promotion, because connecting takes time.
+    let session = open_session(&server, &status, context).await?;
+    let mut reason =
+        if proof.is_some() { "an earlier attempt had requested the promotion" } else { "data loss was accepted" }
+            .to_owned();
+    if let Some(registered) = proof_to_check(proof, &status) {
+        let proof =
+            NoDataLossProof::from_registered(registered, &read_promotion_candidate(&server, &status, &session).await?)?;
+        let (mut backoff, mut last_conflict_check) = (PollBackoff::up_to(PROMOTION_POLL_INTERVAL), Instant::now());
         loop {
-            let replayed = replayed(&session).await?;
+            let replayed = read_replay_lsn(&session).await?;
             if proof.is_met(replayed) {
                 break;
             }
-            checked = resolve_conflict(&session, checked, context).await;
-            if !pauses.pause(context).await {
-                let message = format!("{} has replayed {replayed}, and {}", server.name, proof.told());
-                let remedy = "Start the old primary as a standby, so that it can send the rest; then retry the step.";
+            last_conflict_check = resolve_conflict(&session, last_conflict_check, context).await;
+            if !backoff.pause(context).await {
+                let message = format!(
+                    "cannot promote {}: it has replayed WAL only up to {replayed}, but {}",
+                    server.name,
+                    proof.describe()
+                );
+                let remedy =
+                    "Start the old primary as a standby so that it can send the missing WAL, then retry the step.";
                 return Err(Fault::new("BTN-0833", message, remedy).into());
             }
         }
-        why = proof.told();
+        reason = proof.describe();
     }
-    // An undo restores the old primary. It cannot replace the group's fact that commits wait, so they must still wait.
-    if !context.is_undo() && server.written(WAITS_FOR).is_some_and(|names| !names.is_empty()) {
-        server.set(&look, &[(WAITS_FOR, "")])?;
+    // Clear `synchronous_standby_names`, except when an undo restores the old primary. An undo cannot update the
+    // group's record that replication is synchronous, so the setting must stay in effect.
+    if !context.is_undo() && server.auto_conf_value(SYNCHRONOUS_STANDBY_NAMES).is_some_and(|names| !names.is_empty()) {
+        server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, "")])?;
     }
-    let begun = Instant::now();
-    server.promote(&look)?;
-    let (mut pauses, mut woken, mut checked) = (Pauses::up_to(LOOK), begun, begun);
-    while server.control(context.patience()).await?.state != State::InProduction {
-        checked = resolve_conflict(&session, checked, context).await;
-        if woken.elapsed() >= WAKE {
-            woken = Instant::now();
-            server.signal(&look, Signal::HUP)?;
+    let started = Instant::now();
+    server.promote(&status)?;
+    let (mut backoff, mut last_reload, mut last_conflict_check) =
+        (PollBackoff::up_to(PROMOTION_POLL_INTERVAL), started, started);
+    while server.control(context.lookup_timeout()).await?.state != PgControlState::InProduction {
+        last_conflict_check = resolve_conflict(&session, last_conflict_check, context).await;
+        if last_reload.elapsed() >= RELOAD_INTERVAL {
+            last_reload = Instant::now();
+            server.signal(&status, Signal::HUP)?;
         }
-        if !pauses.pause(context).await {
-            let message = format!("{} was told to take writes, and does not yet", server.name);
-            let remedy = "See its log on the host: it may still replay. Then retry the step.";
-            return Err(Failure::Unclear(Fault::new("BTN-0838", message, remedy)));
+        if !backoff.pause(context).await {
+            let message =
+                format!("promotion of {} was requested, but the server does not accept writes yet", server.name);
+            let remedy =
+                "Check the PostgreSQL log on the host: the server may still be replaying WAL. Then retry the step.";
+            return Err(ActionFailure::UnknownOutcome(Fault::new("BTN-0838", message, remedy)));
         }
     }
-    let took = begun.elapsed().as_millis();
-    server.promotion_is_over();
-    context.output().line(format!("{} takes writes after {took} ms; {why}", server.name));
-    // Clients can write by now. Until this checkpoint is complete, `pg_control` shows the old timeline, and `pg_rewind`
-    // would rely on that.
+    let took = started.elapsed().as_millis();
+    server.clear_promotion_marker();
+    context.output().line(format!("promoted {} in {took} ms; {reason}", server.name));
+    // Clients can already write. Until this checkpoint completes, `pg_control` shows the old timeline, which would
+    // mislead `pg_rewind`.
     if let Err(error) = session.batch("CHECKPOINT").await {
-        context.output().line(format!("no checkpoint after the promotion: {}", refused(&error)));
+        context.output().line(format!("checkpoint after the promotion failed: {}", statement_error(&error)));
     }
-    let look = server.look(context.patience()).await?;
-    // Those that it had as a standby, mostly Patroni's. Nobody else looks for them here.
-    let slots = slots::all_told(&server.name, &session).await;
-    let timeline = server.timeline(&look.control);
-    let summary = format!("{} takes writes on timeline {timeline} after {took} ms{slots}", server.name);
-    Ok(Effect { summary, data: end_of(&server, &look, "primary", None), changed: Some(true) })
+    let status = server.inspect(context.lookup_timeout()).await?;
+    // Report replication slots left from the server's time as a standby, usually created by Patroni. No other step
+    // checks this server for them.
+    let slots = slots::format_slot_warnings(&server.name, &session).await;
+    let timeline = server.timeline(&status.control);
+    let summary = format!("promoted {} to timeline {timeline} in {took} ms{slots}", server.name);
+    Ok(ActionEffect { summary, data: wal_end_json(&server, &status, "primary", None), changed: Some(true) })
 }
 
-async fn found(place: &Place, context: &Context) -> Result<Value, Fault> {
-    let server = Server::find(place, context.patience()).await?;
-    let look = server.look(context.patience()).await?;
-    Ok(end_of(&server, &look, "primary", None))
+async fn read_promotion_result(location: &PgServer, context: &ActionContext) -> Result<Value, Fault> {
+    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
+    let status = server.inspect(context.lookup_timeout()).await?;
+    Ok(wal_end_json(&server, &status, "primary", None))
 }
 
 #[async_trait]
-impl Perform for Promote {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        observe(&self.server, context).await
+impl HostAction for PgPromoteParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        observe_promotion(&self.server, context).await
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         promote(&self.server, Some(&self.proof), context).await
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
-        found(&self.server, context).await
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        read_promotion_result(&self.server, context).await
     }
 
     fn repeatable(&self) -> bool {
@@ -158,22 +187,25 @@ impl Perform for Promote {
 }
 
 #[async_trait]
-impl Perform for ForcePromote {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        observe(&self.server, context).await
+impl HostAction for PgForcePromoteParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        observe_promotion(&self.server, context).await
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         if !self.accept_data_loss {
-            let message = format!("{} may lack commits, and nobody has accepted that", self.server.name());
-            let remedy = "Run \"baton run GROUP force\", and accept the loss there.";
+            let message = format!(
+                "cannot promote {}: it may be missing commits, and data loss was not accepted",
+                self.server.name()
+            );
+            let remedy = "Run \"baton run GROUP force\" and accept the data loss.";
             return Err(Fault::new("BTN-0833", message, remedy).into());
         }
         promote(&self.server, None, context).await
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
-        found(&self.server, context).await
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        read_promotion_result(&self.server, context).await
     }
 
     fn repeatable(&self) -> bool {
@@ -184,13 +216,14 @@ impl Perform for ForcePromote {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host::postmaster::tests::{look, promoted};
+    use crate::host::postmaster::tests::{promoted, server_status};
 
-    /// A promotion took longer than its step. The next attempt found the new timeline, and asked to accept a loss.
+    /// Regression test: a promotion took longer than its step's timeout. The retry saw the new timeline and wrongly
+    /// asked the operator to accept data loss.
     #[test]
-    fn a_server_that_was_told_to_take_writes_is_only_waited_for() {
-        let (proof, standby) = (Value::from(1), look(State::InRecovery, &[10], "ready", true));
-        assert_eq!(unchecked(Some(&proof), &standby), Some(&proof));
-        assert_eq!(unchecked(Some(&proof), &promoted(standby)), None);
+    fn data_loss_check_is_skipped_once_promotion_was_requested() {
+        let (proof, standby) = (Value::from(1), server_status(PgControlState::InRecovery, &[10], "ready", true));
+        assert_eq!(proof_to_check(Some(&proof), &standby), Some(&proof));
+        assert_eq!(proof_to_check(Some(&proof), &promoted(standby)), None);
     }
 }

@@ -1,186 +1,232 @@
-//! `pg.ready`: checks whether a standby could take over now, and lists every reason against it at
-//! once.
+//! `pg.ready`: checks whether a standby could take over now, and lists all blockers at once.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::pg::Ready,
-    outcome::{Fault, Observation},
-    size::Size,
+    action::pg::PgReadyParams,
+    outcome::{DryRunObservation, Fault},
+    size::ByteSize,
 };
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    LOOK_EVERY, Proof,
+    NoDataLossProof, POLL_INTERVAL_MAX,
     conflict::{CONFLICT_THRESHOLD, RecoveryConflict, current_conflict, lasting_conflict},
-    login::{name_in, standby_name},
-    proof::Standby,
-    refused, session, slots,
-    state::{Following, following, following_for_sure},
+    conninfo::{application_name, standby_name},
+    open_session,
+    proof::PromotionCandidate,
+    slots,
+    state::{StandbyReplicationState, read_confirmed_standby_state, read_standby_state},
+    statement_error,
 };
 use crate::{
-    action::{Context, Effect, Failure, Pauses, Perform},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
     host::{
-        blocking::{self, Call},
-        postgres::Session,
-        postmaster::{Look, Mode, Server},
-        room::Disk,
+        blocking::{self, BlockingCallHandle},
+        postgres::PgSession,
+        postmaster::{LocalPgServer, PgServerMode, PgServerSnapshot},
+        resources::DiskSpace,
     },
 };
 
-/// Free disk space for a promotion: it writes a new log segment at once, and clients go on writing.
-const ROOM: Size = Size(64 << 20);
+/// Free disk space required for a promotion, which immediately writes a new WAL segment while clients resume writing.
+const MIN_FREE_DISK_SPACE: ByteSize = ByteSize(64 << 20);
 
-/// The reasons against a takeover, and whether they pass by waiting.
-struct Found {
-    now: Following,
-    against: Vec<String>,
-    /// It only lacks log that it is still receiving or replaying.
-    is_coming: bool,
-    /// `None` if it does not run.
-    session: Option<Session>,
+/// The reasons why a standby cannot take over, and whether waiting will resolve them.
+struct TakeoverBlockers {
+    replication: StandbyReplicationState,
+    reasons: Vec<String>,
+    /// The only blocker is WAL that the standby is still receiving or replaying.
+    is_catching_up: bool,
+    /// The session with the standby, or `None` if the server is not running.
+    session: Option<PgSession>,
 }
 
-/// The standby's identity, as its primary knows it. Patroni and many people write the connection string into
-/// `postgresql.conf` or a file that it includes, and only the server itself knows all of those.
-pub(super) async fn standby(server: &Server, look: &Look, session: &Session) -> Result<Standby, Fault> {
-    let conninfo = match server.written("primary_conninfo") {
+/// Reads the standby's identity as its primary sees it. Patroni and many DBAs set `primary_conninfo` in
+/// `postgresql.conf` or an included file, so only the running server can report it reliably.
+pub(super) async fn read_promotion_candidate(
+    server: &LocalPgServer,
+    status: &PgServerSnapshot,
+    session: &PgSession,
+) -> Result<PromotionCandidate, Fault> {
+    let conninfo = match server.auto_conf_value("primary_conninfo") {
         Some(conninfo) => conninfo,
         None => {
             let row = session.row("SELECT current_setting('primary_conninfo')", &[]).await;
-            row.map_err(|error| refused(&error))?.get(0)
+            row.map_err(|error| statement_error(&error))?.get(0)
         }
     };
-    let (system, timeline) = (look.control.system, server.timeline(&look.control));
-    let name = match name_in(&conninfo) {
+    let (system, timeline) = (status.control.system, server.timeline(&status.control));
+    let name = match application_name(&conninfo) {
         Some(name) => name,
         None => {
             let row = session.row("SELECT current_setting('cluster_name')", &[]).await;
-            standby_name(&conninfo, row.map_err(|error| refused(&error))?.get(0))
+            standby_name(&conninfo, row.map_err(|error| statement_error(&error))?.get(0))
         }
     };
-    Ok(Standby { system, timeline, name: Some(name) })
+    Ok(PromotionCandidate { system, timeline, name: Some(name) })
 }
 
 fn describe_conflict(conflict: RecoveryConflict) -> String {
-    let remedy = conflict.pid().map(|pid| format!(". To end that session: SELECT pg_terminate_backend({pid})"));
+    let remedy = conflict.pid().map(|pid| format!(". To terminate that session: SELECT pg_terminate_backend({pid})"));
     format!("its WAL replay is blocked by {conflict}{}", remedy.unwrap_or_default())
 }
 
-/// `is_slow`: the proof is overdue. Only then is the cause looked for, because clients wait for each query.
-async fn look(ready: &Ready, is_slow: bool, context: &Context) -> Result<Found, Fault> {
-    let server = Server::find(&ready.server, context.patience()).await?;
-    let look = server.look(context.patience()).await?;
-    if look.mode() != Mode::Follows {
-        let against = vec![format!("it is no standby that runs: {}", look.told())];
-        return Ok(Found { now: Following::default(), against, is_coming: false, session: None });
+/// Collects the reasons why the standby cannot take over. `is_slow` means that WAL replay is overdue; only then is its
+/// cause queried, because every query extends the outage.
+async fn check_takeover_blockers(
+    ready: &PgReadyParams,
+    is_slow: bool,
+    context: &ActionContext,
+) -> Result<TakeoverBlockers, Fault> {
+    let server = LocalPgServer::find(&ready.server, context.lookup_timeout()).await?;
+    let status = server.inspect(context.lookup_timeout()).await?;
+    if status.mode() != PgServerMode::ReadOnly {
+        let reasons = vec![format!("it is not a running standby: {}", status.describe())];
+        return Ok(TakeoverBlockers {
+            replication: StandbyReplicationState::default(),
+            reasons,
+            is_catching_up: false,
+            session: None,
+        });
     }
-    let session = session(&server, &look, context).await?;
-    // With a proof it need not stream, and clients are waiting.
-    let now = match ready.proof {
-        Some(_) => following(&session).await?,
-        None => following_for_sure(&session).await?,
+    let session = open_session(&server, &status, context).await?;
+    // If an earlier step supplied a no-data-loss proof, the standby need not be streaming. Skip the slow confirmation
+    // of streaming, because this runs during the outage.
+    let replication = match ready.proof {
+        Some(_) => read_standby_state(&session).await?,
+        None => read_confirmed_standby_state(&session).await?,
     };
     let row = session.row("SELECT current_setting('wal_level'), current_setting('max_wal_senders')::int4", &[]).await;
-    let row = row.map_err(|error| refused(&error))?;
+    let row = row.map_err(|error| statement_error(&error))?;
     let (level, senders): (String, i32) = (row.get(0), row.get(1));
-    let place = server.data.join("pg_wal");
-    let disk = blocking::ask(context.patience(), move |call: &Call| Disk::of(&place, call)).await?;
+    let wal_dir = server.data.join("pg_wal");
+    let disk = blocking::run_blocking_call(context.lookup_timeout(), move |call: &BlockingCallHandle| {
+        DiskSpace::of(&wal_dir, call)
+    })
+    .await?;
     let free = disk.map_or(0, |disk| disk.free_bytes);
-    let mut against = Vec::new();
-    if now.is_paused {
-        // To resume one that has paused by itself would end it, or make it a primary.
-        against.push(
-            "its replay is paused, and its log says why. Only if a person did that: SELECT pg_wal_replay_resume()"
+    let mut reasons = Vec::new();
+    if replication.is_paused {
+        // The message warns against resuming blindly: if PostgreSQL paused replay itself, resuming would shut the
+        // standby down or promote it.
+        reasons.push(
+            "WAL replay is paused; see the PostgreSQL log for the reason. Only if an operator paused it, \
+             run: SELECT pg_wal_replay_resume()"
                 .to_owned(),
         );
     }
-    if now.delay_ms > 0 {
-        against.push(format!("it replays {} ms late on purpose (recovery_min_apply_delay)", now.delay_ms));
+    if replication.delay_ms > 0 {
+        reasons.push(format!("WAL replay is delayed by {} ms (recovery_min_apply_delay)", replication.delay_ms));
     }
     if level == "minimal" || senders == 0 {
-        against.push(format!("nobody could follow it: wal_level is {level}, max_wal_senders is {senders}"));
+        reasons.push(format!("no standby could replicate from it: wal_level is {level}, max_wal_senders is {senders}"));
     }
-    if free < ROOM.0 {
-        against.push(format!("its disk has {} free, and {} are needed", Size(free).rough(), ROOM.rough()));
+    if free < MIN_FREE_DISK_SPACE.0 {
+        reasons.push(format!(
+            "its disk has {} free, but {} is required",
+            ByteSize(free).format_rounded(),
+            MIN_FREE_DISK_SPACE.format_rounded()
+        ));
     }
-    let is_sound = against.is_empty();
-    let mut may_come = ready.proof.is_some();
+    let is_healthy = reasons.is_empty();
+    let mut may_catch_up = ready.proof.is_some();
     match &ready.proof {
-        Some(told) => {
-            let proof = Proof::of(told, &standby(&server, &look, &session).await?)?;
-            if !proof.is_met(now.replayed) {
-                against.push(format!("{}, and it has replayed {}", proof.told(), now.replayed));
-                may_come = may_still_come(told, &proof, &now);
+        Some(registered) => {
+            let proof = NoDataLossProof::from_registered(
+                registered,
+                &read_promotion_candidate(&server, &status, &session).await?,
+            )?;
+            if !proof.is_met(replication.replayed) {
+                reasons.push(format!(
+                    "{}, but the standby has replayed only up to {}",
+                    proof.describe(),
+                    replication.replayed
+                ));
+                may_catch_up = can_still_catch_up(registered, &proof, &replication);
                 if is_slow {
-                    against.extend(current_conflict(&session).await?.map(describe_conflict));
+                    reasons.extend(current_conflict(&session).await?.map(describe_conflict));
                 }
             }
         }
-        None if now.upstream.is_none() => against.push("it streams from nobody".to_owned()),
+        None if replication.upstream.is_none() => reasons.push("it is not streaming from any server".to_owned()),
         None => {
-            let end = now.heard.unwrap_or(now.replayed);
-            if end < now.replayed {
-                against
-                    .push(format!("it has its own log up to {}, and that of its upstream ends at {end}", now.replayed));
+            let end = replication.upstream_wal_end.unwrap_or(replication.replayed);
+            if end < replication.replayed {
+                reasons.push(format!(
+                    "its WAL has diverged: it reaches {}, but the upstream's WAL ends at {end}",
+                    replication.replayed
+                ));
             }
-            let behind = end.0.saturating_sub(now.replayed.0);
-            if behind > ready.lag.0 {
-                against.push(format!("it is {} behind, and may be {}", Size(behind).rough(), ready.lag.rough()));
+            let lag_bytes = end.0.saturating_sub(replication.replayed.0);
+            if lag_bytes > ready.lag.0 {
+                reasons.push(format!(
+                    "its replication lag is {}, above the limit of {}",
+                    ByteSize(lag_bytes).format_rounded(),
+                    ready.lag.format_rounded()
+                ));
             }
-            against.extend(lasting_conflict(&session).await?.map(describe_conflict));
+            reasons.extend(lasting_conflict(&session).await?.map(describe_conflict));
         }
     }
-    Ok(Found { now, is_coming: is_sound && !against.is_empty() && may_come, against, session: Some(session) })
+    Ok(TakeoverBlockers {
+        replication,
+        is_catching_up: is_healthy && !reasons.is_empty() && may_catch_up,
+        reasons,
+        session: Some(session),
+    })
 }
 
-/// Whether the standby gets what it lacks if it is given time. A server that has died, and whose log was only read,
-/// sends nothing more: the standby only replays what it has received already. Until it has written the last of that to
-/// its disk, it counts as streaming.
-fn may_still_come(told: &Value, proof: &Proof, now: &Following) -> bool {
-    told["role"] != "dead" || now.upstream.is_some() || proof.is_met(now.received)
+/// Whether the standby can still catch up with the old primary.
+///
+/// A crashed primary sends no more WAL, so the standby can only replay what it has already received. The standby still
+/// counts as streaming until it has flushed all of that WAL.
+fn can_still_catch_up(registered: &Value, proof: &NoDataLossProof, replication: &StandbyReplicationState) -> bool {
+    registered["role"] != "dead" || replication.upstream.is_some() || proof.is_met(replication.received)
 }
 
 #[async_trait]
-impl Perform for Ready {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let found = look(self, false, context).await?;
-        // Only here: the step itself is waited for by clients.
+impl HostAction for PgReadyParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let found = check_takeover_blockers(self, false, context).await?;
+        // Query the replication slots only here in `observe`, because `act` runs during the outage and must be fast.
         let slots = match &found.session {
-            Some(session) => slots::all_told(self.server.name(), session).await,
+            Some(session) => slots::format_slot_warnings(self.server.name(), session).await,
             None => String::new(),
         };
-        Ok(match found.against.is_empty() {
-            true => Observation::InPlace { note: format!("it could take over at {}{slots}", found.now.replayed) },
-            false => {
-                Observation::Differs { change: format!("a standby that can take over: {}", found.against.join("; ")) }
-            }
+        Ok(match found.reasons.is_empty() {
+            true => DryRunObservation::InPlace {
+                note: format!("the standby is ready to take over at {}{slots}", found.replication.replayed),
+            },
+            false => DryRunObservation::Differs {
+                change: format!("the standby must be ready to take over: {}", found.reasons.join("; ")),
+            },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let (begun, mut pauses) = (Instant::now(), Pauses::up_to(LOOK_EVERY));
-        let mut found = look(self, false, context).await?;
-        while found.is_coming && pauses.pause(context).await {
-            found = match look(self, begun.elapsed() >= CONFLICT_THRESHOLD, context).await {
-                // The time has run out in the middle of a look. What it lacks says more than that.
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let (started, mut backoff) = (Instant::now(), PollBackoff::up_to(POLL_INTERVAL_MAX));
+        let mut found = check_takeover_blockers(self, false, context).await?;
+        while found.is_catching_up && backoff.pause(context).await {
+            found = match check_takeover_blockers(self, started.elapsed() >= CONFLICT_THRESHOLD, context).await {
+                // The step timed out during a check. The previous blockers are more useful than a timeout error.
                 Err(_) if context.is_overdue() => break,
                 next => next?,
             };
         }
-        if !found.against.is_empty() {
-            let message = format!("{} cannot take over: {}", self.server.name(), found.against.join("; "));
-            return Err(Fault::new("BTN-0835", message, "Put that right, then retry the step.").into());
+        if !found.reasons.is_empty() {
+            let message = format!("{} cannot take over: {}", self.server.name(), found.reasons.join("; "));
+            return Err(Fault::new("BTN-0835", message, "Fix these problems, then retry the step.").into());
         }
-        let summary = format!("it could take over at {}", found.now.replayed);
-        Ok(Effect { summary, data: json!({ "wal": found.now.replayed.0 }), changed: Some(false) })
+        let summary = format!("the standby is ready to take over at {}", found.replication.replayed);
+        Ok(ActionEffect { summary, data: json!({ "wal": found.replication.replayed.0 }), changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
@@ -191,16 +237,19 @@ mod tests {
     use crate::host::postmaster::Lsn;
 
     #[test]
-    fn nothing_more_is_waited_for_from_a_server_that_has_died() {
+    fn standby_does_not_wait_for_wal_from_crashed_primary() {
         let waits_for = |role: &str, received: u64, upstream: Option<&str>| {
-            let now =
-                Following { received: Lsn(received), upstream: upstream.map(str::to_owned), ..Following::default() };
-            may_still_come(&json!({ "role": role, "wal": 100 }), &Proof::End(Lsn(100)), &now)
+            let replication = StandbyReplicationState {
+                received: Lsn(received),
+                upstream: upstream.map(str::to_owned),
+                ..StandbyReplicationState::default()
+            };
+            can_still_catch_up(&json!({ "role": role, "wal": 100 }), &NoDataLossProof::WalEnd(Lsn(100)), &replication)
         };
         let waits = |role: &str, received: u64| waits_for(role, received, None);
         assert!(!waits("dead", 99));
-        assert!(waits_for("dead", 99, Some("10.0.0.11:5432")), "a slow disk has not taken the last part yet");
-        assert!(waits("dead", 100), "it has all of it, and replays it");
+        assert!(waits_for("dead", 99, Some("10.0.0.11:5432")), "a slow disk has not flushed the last WAL yet");
+        assert!(waits("dead", 100), "all WAL is received and is being replayed");
         assert!(waits("stopped", 99) && waits("standby", 99));
     }
 }

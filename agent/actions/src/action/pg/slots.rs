@@ -1,27 +1,27 @@
-//! Replication slots that nobody uses. Such a slot keeps the server's log until its disk is full.
+//! Unused replication slots, which retain WAL until the disk is full.
 //!
-//! Yet it may belong to a backup tool that comes back for it. So only one is dropped, after a move: that of the server's
-//! former standby, which is its upstream now. A person is told of the others.
+//! An unused slot may belong to a backup tool that will reconnect. So after a role change only one is dropped: that of
+//! the former standby, which is now the upstream. The others are reported to the operator.
 
-use baton_model::{outcome::Fault, size::Size};
+use baton_model::{outcome::Fault, size::ByteSize};
 
-use super::{login::Login, refused, upstream::former_slot};
+use super::{conninfo::UpstreamConninfo, statement_error, upstream::read_former_slot_name};
 use crate::{
-    action::Context,
-    host::{postgres::Session, postmaster::Server},
+    action::ActionContext,
+    host::{postgres::PgSession, postmaster::LocalPgServer},
 };
 
-/// Unused physical slots, and all logical ones. A slot that was never used keeps nothing, and has no position.
-const SLOTS: &str = "SELECT slot_name::text, slot_type = 'logical', coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery()
+/// Lists inactive physical slots and all logical slots. A slot that was never used has no LSN and retains no WAL.
+const UNUSED_SLOTS_QUERY: &str = "SELECT slot_name::text, slot_type = 'logical', coalesce(pg_wal_lsn_diff(CASE WHEN pg_is_in_recovery()
     THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) ELSE pg_current_wal_lsn() END, restart_lsn), 0)::int8
     FROM pg_replication_slots WHERE slot_type = 'logical' OR NOT active ORDER BY 1";
 
-/// A slot's name, and how many bytes of log it keeps.
-type Unused = (String, i64);
+/// A slot's name and the bytes of WAL that it retains.
+type UnusedReplicationSlot = (String, i64);
 
 /// The unused physical slots, and a warning for each logical slot.
-async fn read_slots(server: &str, session: &Session) -> Result<(Vec<Unused>, Vec<String>), Fault> {
-    let rows = session.rows(SLOTS, &[]).await.map_err(|error| refused(&error))?;
+async fn read_slots(server: &str, session: &PgSession) -> Result<(Vec<UnusedReplicationSlot>, Vec<String>), Fault> {
+    let rows = session.rows(UNUSED_SLOTS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
     let (logical, physical): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.get(1));
     let warnings = logical.iter().map(|row| logical_warning(server, row.get(0), row.get(2)));
     Ok((physical.iter().map(|row| (row.get(0), row.get(2))).collect(), warnings.collect()))
@@ -31,33 +31,37 @@ pub(super) fn logical_warning(server: &str, slot: &str, retained_bytes: i64) -> 
     format!(
         "the logical replication slot {slot} does not move with the primary role, and retains {} of WAL on {server}; \
          after a move, recreate it on the new primary and run here: SELECT pg_drop_replication_slot('{slot}')",
-        Size(u64::try_from(retained_bytes).unwrap_or(0)).rough()
+        ByteSize(u64::try_from(retained_bytes).unwrap_or(0)).format_rounded()
     )
 }
 
-/// What a person should know of an unused slot; `None` if it keeps nothing.
-pub(super) fn told(server: &str, slot: &str, keeps: i64) -> Option<String> {
-    let keeps = u64::try_from(keeps).ok().filter(|bytes| *bytes > 0)?;
+/// The warning for an unused slot, or `None` if it retains no WAL.
+pub(super) fn unused_slot_warning(server: &str, slot: &str, retained_bytes: i64) -> Option<String> {
+    let retained_bytes = u64::try_from(retained_bytes).ok().filter(|bytes| *bytes > 0)?;
     Some(format!(
-        "nobody uses the replication slot {slot}, and {server} keeps {} of its log for it; unless a backup tool needs it: \
-         SELECT pg_drop_replication_slot('{slot}')",
-        Size(keeps).rough()
+        "the unused replication slot {slot} retains {} of WAL on {server}; unless a backup tool needs it, \
+         run: SELECT pg_drop_replication_slot('{slot}')",
+        ByteSize(retained_bytes).format_rounded()
     ))
 }
 
-/// The same of all its unused and logical slots, each behind a semicolon, to follow another sentence. An error does not matter there.
-pub(super) async fn all_told(server: &str, session: &Session) -> String {
+/// Warnings for all unused and logical slots, each prefixed with a semicolon for appending to a message. Query errors
+/// are ignored.
+pub(super) async fn format_slot_warnings(server: &str, session: &PgSession) -> String {
     let (unused, logical) = read_slots(server, session).await.unwrap_or_default();
-    let warnings = unused.iter().filter_map(|(slot, keeps)| told(server, slot, *keeps)).chain(logical);
+    let warnings = unused
+        .iter()
+        .filter_map(|(slot, retained_bytes)| unused_slot_warning(server, slot, *retained_bytes))
+        .chain(logical);
     warnings.map(|warning| format!("; {warning}")).collect()
 }
 
-/// Drops the slot that the upstream had used here, and names the unused ones that stay.
+/// Drops the slot that the new upstream used as a standby, and reports the remaining unused slots.
 pub(super) async fn drop_unneeded(
-    server: &Server,
-    login: &Login<'_>,
-    session: &Session,
-    context: &Context,
+    server: &LocalPgServer,
+    conninfo: &UpstreamConninfo<'_>,
+    session: &PgSession,
+    context: &ActionContext,
 ) -> Result<(), Fault> {
     let (unused, logical) = read_slots(&server.name, session).await?;
     for warning in logical {
@@ -66,20 +70,25 @@ pub(super) async fn drop_unneeded(
     if unused.is_empty() {
         return Ok(());
     }
-    let former = former_slot(server, login, context).await?;
-    let (unneeded, others) = divided(unused, &former);
+    let former = read_former_slot_name(server, conninfo, context).await?;
+    let (unneeded, others) = partition_slots(unused, &former);
     for (slot, _) in unneeded {
-        session.rows("SELECT pg_drop_replication_slot($1)", &[&slot]).await.map_err(|error| refused(&error))?;
-        context.output().line(format!("dropped the replication slot {slot}, which {} had used", login.upstream.host));
+        session.rows("SELECT pg_drop_replication_slot($1)", &[&slot]).await.map_err(|error| statement_error(&error))?;
+        context.output().line(format!("dropped replication slot {slot}, formerly used by {}", conninfo.upstream.host));
     }
-    for told in others.iter().filter_map(|(slot, keeps)| told(&server.name, slot, *keeps)) {
-        context.output().line(told);
+    for message in
+        others.iter().filter_map(|(slot, retained_bytes)| unused_slot_warning(&server.name, slot, *retained_bytes))
+    {
+        context.output().line(message);
     }
     Ok(())
 }
 
-/// The slots that are not needed any more, and those that stay.
-fn divided(unused: Vec<Unused>, former: &str) -> (Vec<Unused>, Vec<Unused>) {
+/// Splits the slots into those to drop and those to keep.
+fn partition_slots(
+    unused: Vec<UnusedReplicationSlot>,
+    former: &str,
+) -> (Vec<UnusedReplicationSlot>, Vec<UnusedReplicationSlot>) {
     unused.into_iter().partition(|(slot, _)| slot == former)
 }
 
@@ -87,21 +96,24 @@ fn divided(unused: Vec<Unused>, former: &str) -> (Vec<Unused>, Vec<Unused>) {
 mod tests {
     use super::*;
 
-    /// Barman's slot was once dropped after every move, and its backups had a gap.
+    /// Regression: Barman's slot was dropped after every switchover, which left gaps in its backups.
     #[test]
-    fn only_the_slot_of_the_former_standby_goes() {
-        let named = |names: &[&str]| names.iter().map(|name| ((*name).to_owned(), 1)).collect::<Vec<Unused>>();
+    fn only_replication_slot_of_former_standby_is_dropped() {
+        let named =
+            |names: &[&str]| names.iter().map(|name| ((*name).to_owned(), 1)).collect::<Vec<UnusedReplicationSlot>>();
         let unused = || named(&["barman", "pg2", "pg3"]);
-        assert_eq!(divided(unused(), "pg2"), (named(&["pg2"]), named(&["barman", "pg3"])));
-        assert_eq!(divided(unused(), ""), (vec![], unused()), "its former standby had used none");
+        assert_eq!(partition_slots(unused(), "pg2"), (named(&["pg2"]), named(&["barman", "pg3"])));
+        assert_eq!(partition_slots(unused(), ""), (vec![], unused()), "its former standby had used none");
     }
 
     #[test]
-    fn a_slot_that_fills_the_disk_is_named_with_its_size_and_what_to_type() {
-        let said = told("15/main", "patroni_b", 3 << 30).expect("it keeps log");
-        for part in ["slot patroni_b", "15/main keeps 3.0 GiB", "SELECT pg_drop_replication_slot('patroni_b')"] {
-            assert!(said.contains(part), "{part}: {said}");
+    fn unused_slot_warning_shows_size_and_drop_command() {
+        let warning = unused_slot_warning("15/main", "patroni_b", 3 << 30).expect("it keeps log");
+        for part in
+            ["slot patroni_b", "retains 3.0 GiB of WAL on 15/main", "SELECT pg_drop_replication_slot('patroni_b')"]
+        {
+            assert!(warning.contains(part), "{part}: {warning}");
         }
-        assert_eq!(told("15/main", "new", 0), None);
+        assert_eq!(unused_slot_warning("15/main", "new", 0), None);
     }
 }

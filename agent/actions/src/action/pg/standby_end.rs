@@ -1,7 +1,7 @@
-//! Where the log of a standby ends: known once it has replayed all of it.
+//! Determines a standby's end-of-WAL LSN, which is known once it has replayed all local WAL.
 //!
-//! Most standbys accept connections only then. But one that was promoted, and died before its first checkpoint was
-//! complete, accepts them long before.
+//! Most standbys accept connections only at that point. A server that was promoted and crashed before its first
+//! checkpoint accepts them much earlier.
 
 use std::time::Duration;
 
@@ -9,56 +9,62 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use super::{
-    LOOK_EVERY, session,
-    state::{following, replay_waits_for},
+    POLL_INTERVAL_MAX, open_session,
+    state::{read_replay_wait_event, read_standby_state},
 };
 use crate::{
-    action::{Context, Pauses},
-    host::postmaster::{Look, Lsn, Server},
+    action::{ActionContext, PollBackoff},
+    host::postmaster::{LocalPgServer, Lsn, PgServerSnapshot},
 };
 
-/// A standby whose position has not moved for this long, although nothing holds it up, is at the end of its log. A slow
-/// `restore_command` is then called again and again, without a wait in between.
-const STILL: Duration = Duration::from_secs(5);
+/// If a standby's replay is not blocked and its replay LSN has not advanced for this long, it is considered to be at
+/// the end of its WAL. This covers a slow `restore_command`, which is called repeatedly with no wait event in between.
+const REPLAY_IDLE_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// `None` if it is not certain. The output then says why.
-pub(super) async fn standby_end(server: &Server, look: &Look, context: &Context) -> Result<Option<Lsn>, Fault> {
-    let session = session(server, look, context).await?;
-    let until = Instant::now() + context.time_left() / 2;
-    let (mut pauses, mut before, mut moved) = (Pauses::up_to(LOOK_EVERY), Lsn::default(), Instant::now());
+/// Returns the LSN at which the standby's WAL ends. If that is uncertain, returns `None` and writes the reason to the
+/// task output.
+pub(super) async fn read_standby_wal_end(
+    server: &LocalPgServer,
+    status: &PgServerSnapshot,
+    context: &ActionContext,
+) -> Result<Option<Lsn>, Fault> {
+    let session = open_session(server, status, context).await?;
+    let deadline = Instant::now() + context.time_left() / 2;
+    let (mut backoff, mut previous_lsn, mut last_advance) =
+        (PollBackoff::up_to(POLL_INTERVAL_MAX), Lsn::default(), Instant::now());
     loop {
-        // This is asked first, so that the position is not older than the answer.
-        let waits_for = replay_waits_for(&session).await?;
-        let now = following(&session).await?;
-        if now.replayed != before {
-            (before, moved) = (now.replayed, Instant::now());
+        // Query the wait event before the replay LSN, so that the LSN is at least as recent as the event.
+        let wait_event = read_replay_wait_event(&session).await?;
+        let replication = read_standby_state(&session).await?;
+        if replication.replayed != previous_lsn {
+            (previous_lsn, last_advance) = (replication.replayed, Instant::now());
         }
-        match has_replayed_all(&waits_for, now.upstream.is_some(), moved.elapsed()) {
-            Some(true) => return Ok(Some(now.replayed)),
-            None if Instant::now() < until => {}
+        match has_replayed_all(&wait_event, replication.upstream.is_some(), last_advance.elapsed()) {
+            Some(true) => return Ok(Some(replication.replayed)),
+            None if Instant::now() < deadline => {}
             Some(false) | None => {
                 context.output().line(format!(
-                    "where the log of {} ends is not certain: it has replayed {}, and now waits for {waits_for:?}",
-                    server.name, now.replayed
+                    "could not determine the end of WAL on {}: replay is at {}, with wait event {wait_event:?}",
+                    server.name, replication.replayed
                 ));
                 return Ok(None);
             }
         }
-        pauses.pause(context).await;
+        backoff.pause(context).await;
     }
 }
 
-/// Whether a standby has replayed all of its own log; `None` if it may still be at work. `still` is the time for which
-/// its position has not moved.
-fn has_replayed_all(waits_for: &str, streams: bool, still: Duration) -> Option<bool> {
-    // It asks others for log only at the end of its own.
-    if streams {
+/// Whether a standby has replayed all local WAL, or `None` if replay may still be in progress. `idle_time` is the time
+/// since its replay LSN last advanced.
+fn has_replayed_all(wait_event: &str, is_streaming: bool, idle_time: Duration) -> Option<bool> {
+    // A standby starts streaming only at the end of its local WAL.
+    if is_streaming {
         return Some(true);
     }
-    match waits_for {
+    match wait_event {
         "RecoveryWalStream" | "RecoveryRetrieveRetryInterval" => Some(true),
         "RecoveryPause" | "RecoveryApplyDelay" => Some(false),
-        "" | "RestoreCommand" if still >= STILL => Some(true),
+        "" | "RestoreCommand" if idle_time >= REPLAY_IDLE_THRESHOLD => Some(true),
         _ => None,
     }
 }
@@ -67,26 +73,30 @@ fn has_replayed_all(waits_for: &str, streams: bool, still: Duration) -> Option<b
 mod tests {
     use super::*;
 
-    /// A position that did not move for a millisecond used to count as the end. The replay had only waited for a disk,
-    /// and a standby that lacked the rest could be promoted.
+    /// Regression test: a replay LSN that stalled for a millisecond, waiting for the disk, was taken as the end of WAL.
+    /// A standby that lacked the remaining WAL could then be promoted.
     #[test]
-    fn a_log_ends_where_the_server_asks_for_more_and_not_where_it_takes_a_moment() {
-        let moment = Duration::from_millis(50);
-        for (waits_for, streams, still, expected) in [
-            ("DataFileRead", false, moment, None),
-            ("DataFileRead", false, STILL, None),
-            ("RecoveryConflictSnapshot", false, STILL, None),
-            ("", false, moment, None),
-            ("", false, STILL, Some(true)),
-            ("RestoreCommand", false, moment, None),
-            ("RestoreCommand", false, STILL, Some(true)),
+    fn end_of_wal_is_detected_from_wait_event() {
+        let briefly = Duration::from_millis(50);
+        for (wait_event, is_streaming, idle_time, expected) in [
+            ("DataFileRead", false, briefly, None),
+            ("DataFileRead", false, REPLAY_IDLE_THRESHOLD, None),
+            ("RecoveryConflictSnapshot", false, REPLAY_IDLE_THRESHOLD, None),
+            ("", false, briefly, None),
+            ("", false, REPLAY_IDLE_THRESHOLD, Some(true)),
+            ("RestoreCommand", false, briefly, None),
+            ("RestoreCommand", false, REPLAY_IDLE_THRESHOLD, Some(true)),
             ("RecoveryRetrieveRetryInterval", false, Duration::ZERO, Some(true)),
             ("RecoveryWalStream", false, Duration::ZERO, Some(true)),
-            ("RecoveryApplyDelay", false, STILL, Some(false)),
-            ("RecoveryPause", false, STILL, Some(false)),
+            ("RecoveryApplyDelay", false, REPLAY_IDLE_THRESHOLD, Some(false)),
+            ("RecoveryPause", false, REPLAY_IDLE_THRESHOLD, Some(false)),
             ("RecoveryApplyDelay", true, Duration::ZERO, Some(true)),
         ] {
-            assert_eq!(has_replayed_all(waits_for, streams, still), expected, "{waits_for:?} {streams} {still:?}");
+            assert_eq!(
+                has_replayed_all(wait_event, is_streaming, idle_time),
+                expected,
+                "{wait_event:?} {is_streaming} {idle_time:?}"
+            );
         }
     }
 }

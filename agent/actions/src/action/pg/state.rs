@@ -1,251 +1,271 @@
-//! `pg.state`: the role of a server, and the positions of its log and its standbys.
+//! `pg.state`: reports a server's role, its WAL position and those of its standbys.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::pg::{REGISTERED, State},
-    outcome::{Fault, Observation},
+    action::pg::{EXPECT_FIELDS, PgStateParams},
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{LOOK_EVERY, conflict::lasting_conflict, login::standby_name, refused, session, slots};
+use super::{
+    POLL_INTERVAL_MAX, conflict::lasting_conflict, conninfo::standby_name, open_session, slots, statement_error,
+};
 use crate::{
-    action::{Context, Effect, Failure, Pauses, Perform, sql::holds_over},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff, sql::evaluate_expect},
     host::{
-        postgres::Session,
-        postmaster::{Look, Lsn, Mode, Server},
+        postgres::PgSession,
+        postmaster::{LocalPgServer, Lsn, PgServerMode, PgServerSnapshot},
     },
 };
 
-/// The state that a standby reports.
+/// Replication state as reported by a standby.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Following {
+pub(super) struct StandbyReplicationState {
     pub received: Lsn,
     pub replayed: Lsn,
     /// `HOST:PORT` of the upstream while it streams.
     pub upstream: Option<String>,
-    /// The pid of the receiving process. One that is about to fail also reports "streaming" for a moment, and is then
-    /// replaced by another.
-    pub receiver: Option<i32>,
-    /// The timeline on which it receives. A standby that has diverged repeatedly receives on its own old timeline, up
-    /// to the fork.
+    /// The walreceiver's pid. A walreceiver that is about to fail also reports "streaming" briefly before it is
+    /// replaced.
+    pub receiver_pid: Option<i32>,
+    /// The timeline being received. A diverged standby repeatedly receives its own old timeline up to the fork point.
     pub timeline: Option<i32>,
-    /// The end of the upstream's log, as last reported to the present receiver. `None` until its first message.
-    pub heard: Option<Lsn>,
+    /// The upstream's end-of-WAL LSN as last reported to the current walreceiver. `None` until its first message.
+    pub upstream_wal_end: Option<Lsn>,
     pub is_paused: bool,
-    /// The configured delay of its replay, in milliseconds.
+    /// `recovery_min_apply_delay` in milliseconds.
     pub delay_ms: i64,
 }
 
-/// An upstream that refuses a standby does so within this time after the login: three round trips on a slow line.
-const TO_BE_REFUSED: Duration = Duration::from_millis(500);
+/// If an upstream is going to reject a standby, it does so within this time after login. The value allows three round
+/// trips on a slow link.
+const UPSTREAM_REJECTION_WINDOW: Duration = Duration::from_millis(500);
 
-/// The receiver is read once, because it may end between two readings. A new one sets both times of its last message to
-/// that of its own start, and inherits the end of the upstream's log from the one before.
-const FOLLOWING: &str =
+/// Queries a standby's replication state. It reads `pg_stat_wal_receiver` only once, because the walreceiver may exit
+/// between two reads.
+///
+/// Note that a new walreceiver sets both last-message times to its start time, and inherits `latest_end_lsn` from its
+/// predecessor.
+const STANDBY_STATE_QUERY: &str =
     "SELECT coalesce(pg_last_wal_receive_lsn(), '0/0')::text, replayed::text, pg_is_wal_replay_paused(),
     (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay'),
     CASE WHEN status = 'streaming' THEN sender_host || ':' || sender_port END,
     CASE WHEN last_msg_receipt_time <> last_msg_send_time THEN latest_end_lsn::text END, pid, received_tli
     FROM coalesce(pg_last_wal_replay_lsn(), '0/0') AS replayed LEFT JOIN pg_stat_wal_receiver ON true";
 
-/// The state at this moment. Whoever decides by its `upstream` needs [`following_for_sure`].
-pub(super) async fn following(session: &Session) -> Result<Following, Fault> {
-    let row = session.row(FOLLOWING, &[]).await.map_err(|error| refused(&error))?;
-    let place = |text: String| text.parse::<Lsn>().unwrap_or_default();
-    Ok(Following {
-        received: place(row.get(0)),
-        replayed: place(row.get(1)),
+/// Reads the standby's current state. Use [`read_confirmed_standby_state`] for decisions that depend on `upstream`.
+pub(super) async fn read_standby_state(session: &PgSession) -> Result<StandbyReplicationState, Fault> {
+    let row = session.row(STANDBY_STATE_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+    let parse_lsn = |text: String| text.parse::<Lsn>().unwrap_or_default();
+    Ok(StandbyReplicationState {
+        received: parse_lsn(row.get(0)),
+        replayed: parse_lsn(row.get(1)),
         is_paused: row.get(2),
         delay_ms: row.get(3),
         upstream: row.get(4),
-        heard: row.get::<_, Option<String>>(5).map(place),
-        receiver: row.get(6),
+        upstream_wal_end: row.get::<_, Option<String>>(5).map(parse_lsn),
+        receiver_pid: row.get(6),
         timeline: row.get(7),
     })
 }
 
-/// The state, with an `upstream` only if that has accepted the standby. One that is refused, for a slot or a part of the
-/// log that is gone, reports "streaming" for a moment of each attempt. So does one that has diverged, while it gets the
-/// log up to the fork. An upstream with nothing to send looks the same at first, and so this waits for what comes of it.
-pub(super) async fn following_for_sure(session: &Session) -> Result<Following, Fault> {
-    let mut now = following(session).await?;
-    let (receiver, begun, mut pauses) = (now.receiver, Instant::now(), Pauses::up_to(LOOK_EVERY));
-    let is_in_doubt = |now: &Following| now.upstream.is_some() && now.heard.is_none_or(|end| end < now.replayed);
-    while is_in_doubt(&now) && begun.elapsed() < TO_BE_REFUSED {
-        tokio::time::sleep(pauses.longer()).await;
-        now = following(session).await?;
-        if now.receiver != receiver {
-            now.upstream = None;
+/// Reads the standby's state, and sets `upstream` only if the upstream has accepted the standby.
+///
+/// A standby that is rejected or has diverged briefly reports "streaming" on each attempt. At first, that looks the
+/// same as streaming from an idle upstream, so this function waits for the outcome.
+pub(super) async fn read_confirmed_standby_state(session: &PgSession) -> Result<StandbyReplicationState, Fault> {
+    let mut replication = read_standby_state(session).await?;
+    let (receiver, started, mut backoff) =
+        (replication.receiver_pid, Instant::now(), PollBackoff::up_to(POLL_INTERVAL_MAX));
+    let is_unconfirmed = |replication: &StandbyReplicationState| {
+        replication.upstream.is_some() && replication.upstream_wal_end.is_none_or(|end| end < replication.replayed)
+    };
+    while is_unconfirmed(&replication) && started.elapsed() < UPSTREAM_REJECTION_WINDOW {
+        tokio::time::sleep(backoff.next_interval()).await;
+        replication = read_standby_state(session).await?;
+        if replication.receiver_pid != receiver {
+            replication.upstream = None;
         }
     }
-    Ok(now)
+    Ok(replication)
 }
 
-/// How far a standby has replayed its log, and nothing else. Clients wait for a promotion meanwhile, and a new session
-/// first reads the catalogue for all that it is asked for.
-pub(super) async fn replayed(session: &Session) -> Result<Lsn, Fault> {
+/// Returns only the replay LSN. This runs during the outage, and a larger query would load more catalog entries in a
+/// new session.
+pub(super) async fn read_replay_lsn(session: &PgSession) -> Result<Lsn, Fault> {
     let row = session.row("SELECT coalesce(pg_last_wal_replay_lsn(), '0/0')::text", &[]).await;
-    let row = row.map_err(|error| refused(&error))?;
+    let row = row.map_err(|error| statement_error(&error))?;
     Ok(row.get::<_, String>(0).parse().unwrap_or_default())
 }
 
-/// What the replaying process of a standby waits for; empty while it works, or while it fetches log with
-/// `restore_command`.
-pub(super) async fn replay_waits_for(session: &Session) -> Result<String, Fault> {
-    let question = "SELECT coalesce(max(wait_event), '') FROM pg_stat_activity WHERE backend_type = 'startup'";
-    Ok(session.row(question, &[]).await.map_err(|error| refused(&error))?.get(0))
+/// The wait event of a standby's startup process. Empty while it replays or fetches WAL with `restore_command`.
+pub(super) async fn read_replay_wait_event(session: &PgSession) -> Result<String, Fault> {
+    let sql = "SELECT coalesce(max(wait_event), '') FROM pg_stat_activity WHERE backend_type = 'startup'";
+    Ok(session.row(sql, &[]).await.map_err(|error| statement_error(&error))?.get(0))
 }
 
-/// The state of a standby as its primary reports it.
+/// A standby's row in the primary's `pg_stat_replication`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fed {
+pub(super) struct WalSenderState {
     pub name: String,
     pub address: String,
     pub state: String,
-    /// `async`, `sync`, `potential` or `quorum`.
+    /// The standby's `sync_state`: `async`, `sync`, `potential` or `quorum`.
     pub sync: String,
     pub flushed: Lsn,
 }
 
-const FED: &str =
+const WAL_SENDERS_QUERY: &str =
     "SELECT application_name, coalesce(host(client_addr), 'socket'), coalesce(state, ''), coalesce(sync_state, ''),
     coalesce(flush_lsn, '0/0')::text FROM pg_stat_replication ORDER BY 1, 2";
 
-pub(super) async fn fed(session: &Session) -> Result<Vec<Fed>, Fault> {
-    let rows = session.rows(FED, &[]).await.map_err(|error| refused(&error))?;
-    let one = |row: &tokio_postgres::Row| Fed {
+pub(super) async fn read_wal_senders(session: &PgSession) -> Result<Vec<WalSenderState>, Fault> {
+    let rows = session.rows(WAL_SENDERS_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
+    let standby = |row: &tokio_postgres::Row| WalSenderState {
         name: row.get(0),
         address: row.get(1),
         state: row.get(2),
         sync: row.get(3),
         flushed: row.get::<_, String>(4).parse().unwrap_or_default(),
     };
-    Ok(rows.iter().map(one).collect())
+    Ok(rows.iter().map(standby).collect())
 }
 
-/// The end of a primary's log. Commits up to here are on the disk and may have been acknowledged.
-pub(super) async fn flushed(session: &Session) -> Result<Lsn, Fault> {
-    let row = session.row("SELECT pg_current_wal_flush_lsn()::text", &[]).await.map_err(|error| refused(&error))?;
+/// The primary's WAL flush LSN. Commits up to it are durable and may have been acknowledged.
+pub(super) async fn read_flush_lsn(session: &PgSession) -> Result<Lsn, Fault> {
+    let row =
+        session.row("SELECT pg_current_wal_flush_lsn()::text", &[]).await.map_err(|error| statement_error(&error))?;
     Ok(row.get::<_, String>(0).parse().unwrap_or_default())
 }
 
-/// The time of a replayed commit is by the clock of the primary that made it.
-const ROLE: &str = "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'),
+/// Queries the server's role and replication settings. The timestamp of the last replayed commit in its result comes
+/// from the primary's clock.
+const ROLE_QUERY: &str = "SELECT pg_is_in_recovery(), current_setting('synchronous_standby_names'),
     floor(extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000)::int8,
     current_setting('synchronous_commit'), current_setting('primary_conninfo'), current_setting('cluster_name'),
     (SELECT setting::int8 FROM pg_settings WHERE name = 'recovery_min_apply_delay')";
 
-/// The value at the next start, which may differ from the one in effect.
-const HOT_STANDBY: &str = "SELECT CASE WHEN source = 'command line' THEN setting ELSE coalesce(
+/// Reads the `hot_standby` value for the next start, which may differ from the current one.
+const HOT_STANDBY_QUERY: &str = "SELECT CASE WHEN source = 'command line' THEN setting ELSE coalesce(
     (SELECT setting FROM pg_file_settings WHERE lower(name) = 'hot_standby' ORDER BY seqno DESC LIMIT 1), boot_val)
     END !~* '^(off?|f|fa|fal|fals|false|no?|0)$' FROM pg_settings WHERE name = 'hot_standby'";
 
-const KEPT: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
+const SLOTS_QUERY: &str = "SELECT slot_name::text, active, coalesce(wal_status, ''), coalesce(pg_wal_lsn_diff($1::text::pg_lsn, restart_lsn), 0)::int8,
     slot_type = 'logical'
     FROM pg_replication_slots ORDER BY 1";
 
-/// Everything that is registered, a summary for a person, and warnings about unused and logical slots.
-async fn tell(server: &Server, look: &Look, context: &Context) -> Result<(Value, String, String), Fault> {
+/// Returns the data to register, a human-readable summary, and warnings about unused and logical slots.
+async fn collect_state(
+    server: &LocalPgServer,
+    snapshot: &PgServerSnapshot,
+    context: &ActionContext,
+) -> Result<(Value, String, String), Fault> {
     let mut data = json!({
-        "role": look.role(), "system": look.control.system.to_string(),
-        "version": server.version, "timeline": server.timeline(&look.control), "wal": null, "replayed": null,
+        "role": snapshot.role(), "system": snapshot.control.system.to_string(),
+        "version": server.version, "timeline": server.timeline(&snapshot.control), "wal": null, "replayed": null,
         "upstream": null, "streaming": false, "synchronous": "", "standbys": [], "slots": [],
         "taken_ms": jiff::Timestamp::now().as_millisecond(), "last_commit_ms": null, "paused": false,
         "name": null, "delay_ms": 0, "replay_blocked_by": null, "synchronous_commit": null, "hot_standby": null,
     });
-    if look.mode() == Mode::Down {
-        return Ok((data, format!("{}: {}", server.name, look.told()), String::new()));
+    if snapshot.mode() == PgServerMode::Down {
+        return Ok((data, format!("{}: {}", server.name, snapshot.describe()), String::new()));
     }
-    let session = session(server, look, context).await?;
-    let row = session.row(ROLE, &[]).await.map_err(|error| refused(&error))?;
+    let session = open_session(server, snapshot, context).await?;
+    let row = session.row(ROLE_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
     data["synchronous"] = json!(row.get::<_, String>(1));
     data["synchronous_commit"] = json!(row.get::<_, String>(3));
     data["name"] = json!(standby_name(row.get(4), row.get(5)));
     data["delay_ms"] = json!(row.get::<_, i64>(6));
-    let hot_standby = session.row(HOT_STANDBY, &[]).await.map_err(|error| refused(&error))?;
+    let hot_standby = session.row(HOT_STANDBY_QUERY, &[]).await.map_err(|error| statement_error(&error))?;
     data["hot_standby"] = json!(hot_standby.get::<_, bool>(0));
-    let (end, told) = if row.get(0) {
+    let (end, summary) = if row.get(0) {
         let conflict = lasting_conflict(&session).await?.map(|conflict| conflict.to_string());
-        let now = following_for_sure(&session).await?;
-        let end = now.received.max(now.replayed);
-        let upstream = now.upstream.as_deref().unwrap_or("nobody");
+        let replication = read_confirmed_standby_state(&session).await?;
+        let end = replication.received.max(replication.replayed);
+        let upstream = replication.upstream.as_deref().unwrap_or("no upstream");
         data["role"] = json!("standby");
         data["last_commit_ms"] = json!(row.get::<_, Option<i64>>(2));
-        data["paused"] = json!(now.is_paused);
-        data["replayed"] = json!(now.replayed.0);
-        data["streaming"] = json!(now.upstream.is_some());
-        data["upstream"] = json!(now.upstream);
+        data["paused"] = json!(replication.is_paused);
+        data["replayed"] = json!(replication.replayed.0);
+        data["streaming"] = json!(replication.upstream.is_some());
+        data["upstream"] = json!(replication.upstream);
         data["replay_blocked_by"] = json!(conflict);
         let blocked = conflict.map(|conflict| format!("; replay is blocked by {conflict}")).unwrap_or_default();
-        let replayed = now.replayed;
+        let replayed = replication.replayed;
         (end, format!("{} is a standby at {end}, replayed {replayed}, and follows {upstream}{blocked}", server.name))
     } else {
-        let (end, standbys) = (flushed(&session).await?, fed(&session).await?);
-        let behind = |one: &Fed| end.0.saturating_sub(one.flushed.0);
-        let named = standbys
-            .iter()
-            .map(|one| format!("{} ({}, {}, {} bytes behind)", one.name, one.address, one.sync, behind(one)));
-        let told = format!("{} is primary at {end}; standbys: {}", server.name, named.collect::<Vec<_>>().join(", "));
+        let (end, standbys) = (read_flush_lsn(&session).await?, read_wal_senders(&session).await?);
+        let lag_bytes = |standby: &WalSenderState| end.0.saturating_sub(standby.flushed.0);
+        let descriptions = standbys.iter().map(|standby| {
+            format!("{} ({}, {}, {} bytes behind)", standby.name, standby.address, standby.sync, lag_bytes(standby))
+        });
+        let summary =
+            format!("{} is primary at {end}; standbys: {}", server.name, descriptions.collect::<Vec<_>>().join(", "));
         data["role"] = json!("primary");
         data["standbys"] = standbys
             .iter()
-            .map(|one| {
-                json!({ "name": one.name, "address": one.address, "state": one.state, "sync": one.sync, "behind": behind(one) })
+            .map(|standby| {
+                json!({ "name": standby.name, "address": standby.address, "state": standby.state, "sync": standby.sync, "behind": lag_bytes(standby) })
             })
             .collect();
-        (end, told)
+        (end, summary)
     };
     data["wal"] = json!(end.0);
-    let rows = session.rows(KEPT, &[&end.to_string()]).await.map_err(|error| refused(&error))?;
+    let rows = session.rows(SLOTS_QUERY, &[&end.to_string()]).await.map_err(|error| statement_error(&error))?;
     let slot = |row: &tokio_postgres::Row| {
         let (name, active, status): (String, bool, String) = (row.get(0), row.get(1), row.get(2));
-        let (keeps, logical): (i64, bool) = (row.get(3), row.get(4));
-        json!({ "name": name, "active": active, "status": status, "keeps": keeps, "logical": logical })
+        let (retained_bytes, logical): (i64, bool) = (row.get(3), row.get(4));
+        json!({ "name": name, "active": active, "status": status, "keeps": retained_bytes, "logical": logical })
     };
     data["slots"] = rows.iter().map(slot).collect();
     let warnings = rows.iter().filter_map(|row| match (row.get(1), row.get(4)) {
         (_, true) => Some(slots::logical_warning(&server.name, row.get(0), row.get(3))),
-        (false, false) => slots::told(&server.name, row.get(0), row.get(3)),
+        (false, false) => slots::unused_slot_warning(&server.name, row.get(0), row.get(3)),
         (true, false) => None,
     });
-    Ok((data, told, warnings.map(|warning| format!("; {warning}")).collect()))
+    Ok((data, summary, warnings.map(|warning| format!("; {warning}")).collect()))
 }
 
-/// The state, a summary, and whether the expectation holds.
-async fn check(state: &State, context: &Context) -> Result<(Value, String, bool), Fault> {
-    let server = Server::find(&state.server, context.patience()).await?;
-    let (data, told, unused) = tell(&server, &server.look(context.patience()).await?, context).await?;
-    let Some(expect) = &state.expect else { return Ok((data, told + &unused, true)) };
-    let scope = REGISTERED.iter().map(|name| ((*name).to_owned(), data[*name].clone())).collect();
-    let holds = holds_over(expect, &scope)?;
-    let told = if holds { told } else { format!("{told}, which is not {expect}") };
-    Ok((data, told + &unused, holds))
+/// Returns the server's state as JSON, a summary, and whether the state satisfies the step's `expect` expression.
+async fn check_state(state: &PgStateParams, context: &ActionContext) -> Result<(Value, String, bool), Fault> {
+    let server = LocalPgServer::find(&state.server, context.lookup_timeout()).await?;
+    let (data, summary, slot_warnings) =
+        collect_state(&server, &server.inspect(context.lookup_timeout()).await?, context).await?;
+    let Some(expect) = &state.expect else { return Ok((data, summary + &slot_warnings, true)) };
+    let scope = EXPECT_FIELDS.iter().map(|name| ((*name).to_owned(), data[*name].clone())).collect();
+    let holds = evaluate_expect(expect, &scope)?;
+    let summary = if holds { summary } else { format!("{summary}; expected {expect}") };
+    Ok((data, summary + &slot_warnings, holds))
 }
 
 #[async_trait]
-impl Perform for State {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let (_, told, holds) = check(self, context).await?;
-        Ok(if holds { Observation::InPlace { note: told } } else { Observation::Differs { change: told } })
+impl HostAction for PgStateParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let (_, summary, holds) = check_state(self, context).await?;
+        Ok(if holds {
+            DryRunObservation::InPlace { note: summary }
+        } else {
+            DryRunObservation::Differs { change: summary }
+        })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let (data, told, holds) = check(self, context).await?;
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let (data, summary, holds) = check_state(self, context).await?;
         if holds {
-            return Ok(Effect { summary: told, data, changed: Some(false) });
+            return Ok(ActionEffect { summary, data, changed: Some(false) });
         }
-        let remedy = "Bring the server there, or correct what the step expects; then retry it.";
-        Err(Fault::new("BTN-0834", told, remedy).into())
+        let remedy = "Bring the server into the expected state or correct the step's expect, then retry the step.";
+        Err(Fault::new("BTN-0834", summary, remedy).into())
     }
 
     fn repeatable(&self) -> bool {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }

@@ -1,103 +1,121 @@
-//! `pg.synchronous`: makes commits wait for standbys, so that one of them can take over even if the old primary never
-//! answers again. The result is a proof ([`Proof`](super::Proof)). So the action ends only when each commit waits for
-//! all named standbys, and they have everything from before.
+//! `pg.synchronous`: enables synchronous replication, so that a standby can take over even if the old primary is lost
+//! for good. The result is a [`Proof`](super::Proof), so the action finishes only when all named standbys are
+//! synchronous and have all earlier WAL.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::pg::Synchronous,
-    outcome::{Fault, Observation},
+    action::pg::PgSynchronousParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
 use super::{
-    LOOK_EVERY, refused, session,
-    state::{Fed, fed, flushed},
+    POLL_INTERVAL_MAX, open_session,
+    state::{WalSenderState, read_flush_lsn, read_wal_senders},
+    statement_error,
 };
 use crate::{
-    action::{Context, Effect, Failure, Pauses, Perform},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
     host::{
-        postgres::Session,
-        postmaster::{Look, Mode, Server},
+        postgres::PgSession,
+        postmaster::{LocalPgServer, PgServerMode, PgServerSnapshot},
     },
 };
 
-const SETTING: &str = "synchronous_standby_names";
+const SYNCHRONOUS_STANDBY_NAMES: &str = "synchronous_standby_names";
 const RENAME_STANDBY: &str = "\"baton run GROUP rejoin -i member=MEMBER -i at_worst=follow\" sets a standby's \
     application_name to its host name, and does not change its data.";
 
-/// The value of `synchronous_standby_names`. A number alone means `FIRST` in every version. Repeated names are removed,
-/// because commits would wait for ever for a second standby of the same name. The server ignores case in names.
-fn wanted(names: &[String]) -> String {
+/// Builds the value of `synchronous_standby_names`. It uses a bare number, which means `FIRST` in every PostgreSQL
+/// version.
+///
+/// Duplicate names are removed, ignoring case, because commits would wait forever for a second standby with the same
+/// name.
+fn format_standby_names(names: &[String]) -> String {
     let is_first =
-        |(number, name): &(usize, &String)| !names[..*number].iter().any(|one| one.eq_ignore_ascii_case(name));
-    let once = names.iter().enumerate().filter(is_first);
-    let quoted: Vec<String> = once.map(|(_, name)| format!("\"{}\"", name.replace('"', "\"\""))).collect();
+        |(number, name): &(usize, &String)| !names[..*number].iter().any(|standby| standby.eq_ignore_ascii_case(name));
+    let unique = names.iter().enumerate().filter(is_first);
+    let quoted: Vec<String> = unique.map(|(_, name)| format!("\"{}\"", name.replace('"', "\"\""))).collect();
     if quoted.is_empty() { String::new() } else { format!("{} ({})", quoted.len(), quoted.join(", ")) }
 }
 
-/// Whether two servers follow under this name, as after copying a standby's whole machine. A commit then waits for only
-/// one of them, and it is unknown which.
-fn is_shared(name: &str, fed: &[Fed]) -> bool {
-    let mut addresses = fed.iter().filter(|one| one.name == name && one.state == "streaming").map(|one| &one.address);
+/// Whether two servers replicate under this name, for example after cloning a standby's machine. A commit then waits
+/// for only one of them, and it is unknown which.
+fn is_name_shared(name: &str, senders: &[WalSenderState]) -> bool {
+    let mut addresses = senders
+        .iter()
+        .filter(|standby| standby.name == name && standby.state == "streaming")
+        .map(|standby| &standby.address);
     let first = addresses.next();
     addresses.any(|address| Some(address) != first)
 }
 
-/// The named standbys for which commits do not wait yet.
-fn missing(names: &[String], fed: &[Fed]) -> Vec<String> {
-    let waits = |name: &str| fed.iter().any(|one| one.name == name && one.sync == "sync" && one.state == "streaming");
-    names.iter().filter(|name| !waits(name) || is_shared(name, fed)).cloned().collect()
+/// The named standbys that are not synchronous yet.
+fn not_yet_synchronous(names: &[String], senders: &[WalSenderState]) -> Vec<String> {
+    let is_synchronous = |name: &str| {
+        senders.iter().any(|standby| standby.name == name && standby.sync == "sync" && standby.state == "streaming")
+    };
+    names.iter().filter(|name| !is_synchronous(name) || is_name_shared(name, senders)).cloned().collect()
 }
 
-async fn primary(wish: &Synchronous, context: &Context) -> Result<(Server, Look, Session), Fault> {
-    let server = Server::find(&wish.server, context.patience()).await?;
-    let look = server.look(context.patience()).await?;
-    if !look.takes_writes() {
-        let message = format!("{} is no primary that runs: {}", server.name, look.told());
-        return Err(Fault::new("BTN-0837", message, "Name the group's primary."));
+async fn connect_to_primary(
+    params: &PgSynchronousParams,
+    context: &ActionContext,
+) -> Result<(LocalPgServer, PgServerSnapshot, PgSession), Fault> {
+    let server = LocalPgServer::find(&params.server, context.lookup_timeout()).await?;
+    let status = server.inspect(context.lookup_timeout()).await?;
+    if !status.accepts_writes() {
+        let message = format!("{} is not a running primary: {}", server.name, status.describe());
+        return Err(Fault::new("BTN-0837", message, "Run this step on the group's primary."));
     }
-    let session = session(&server, &look, context).await?;
-    Ok((server, look, session))
+    let session = open_session(&server, &status, context).await?;
+    Ok((server, status, session))
 }
 
-async fn setting(session: &Session) -> Result<String, Fault> {
+async fn read_standby_names(session: &PgSession) -> Result<String, Fault> {
     let row = session.row("SELECT current_setting('synchronous_standby_names')", &[]).await;
-    row.map(|row| row.get(0)).map_err(|error| refused(&error))
+    row.map(|row| row.get(0)).map_err(|error| statement_error(&error))
 }
 
-/// Why no commit would wait for any standby; `None` if commits do wait.
-fn exempt(synchronous_commit: &str) -> Option<String> {
-    let waits_for_nobody = matches!(synchronous_commit, "off" | "local");
-    waits_for_nobody.then(|| format!("synchronous_commit is {synchronous_commit}: no commit waits for a standby"))
+/// Why this `synchronous_commit` value disables synchronous replication, or `None` if it does not.
+fn asynchronous_commit_reason(synchronous_commit: &str) -> Option<String> {
+    let is_asynchronous = matches!(synchronous_commit, "off" | "local");
+    is_asynchronous.then(|| format!("synchronous_commit = {synchronous_commit}, so no commit waits for a standby"))
 }
 
-/// Roles and databases with their own `synchronous_commit`, for which commits do not wait.
-const EXEMPT: &str =
+/// Finds roles and databases that override `synchronous_commit` to bypass synchronous replication.
+const ASYNCHRONOUS_OVERRIDES_QUERY: &str =
     "SELECT coalesce(rolname::text, 'every role') || ' in ' || coalesce(datname::text, 'every database')
     FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase
     WHERE EXISTS (SELECT FROM unnest(setconfig) AS one WHERE one ~* '^synchronous_commit=(off|local|false|no|0)$')";
 
-/// Waits until each commit waits for all of these standbys and they have everything from before.
-async fn prove(names: &[String], session: &Session, context: &Context) -> Result<(), Fault> {
-    // The setting applies once the checkpointer has read it, and it has done so before it begins a checkpoint.
-    session.batch("CHECKPOINT").await.map_err(|error| refused(&error))?;
-    let end = flushed(session).await?;
-    let mut pauses = Pauses::up_to(LOOK_EVERY);
+/// Waits until all of these standbys are synchronous and have flushed all earlier WAL.
+async fn wait_until_synchronous(names: &[String], session: &PgSession, context: &ActionContext) -> Result<(), Fault> {
+    // The setting takes effect once the checkpointer has read it, which it does before it starts a checkpoint.
+    session.batch("CHECKPOINT").await.map_err(|error| statement_error(&error))?;
+    let end = read_flush_lsn(session).await?;
+    let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
     loop {
-        let now = fed(session).await?;
-        let lacks = |name: &&String| !now.iter().any(|one| one.name == **name && one.flushed >= end);
-        let behind: Vec<String> = names.iter().filter(lacks).cloned().collect();
-        let missing = missing(names, &now);
+        let current = read_wal_senders(session).await?;
+        let is_behind =
+            |name: &&String| !current.iter().any(|standby| standby.name == **name && standby.flushed >= end);
+        let behind: Vec<String> = names.iter().filter(is_behind).cloned().collect();
+        let missing = not_yet_synchronous(names, &current);
         if behind.is_empty() && missing.is_empty() {
             return Ok(());
         }
-        if !pauses.pause(context).await {
-            if let Some(name) = names.iter().find(|name| is_shared(name, &now)) {
-                let message = format!("two servers follow as {name}, and a commit waits for one of them alone");
+        if !backoff.pause(context).await {
+            if let Some(name) = names.iter().find(|name| is_name_shared(name, &current)) {
+                let message =
+                    format!("two standbys share the application_name {name}, so commits wait for only one of them");
                 let remedy = format!("Abort this run, and give each standby its own name: {RENAME_STANDBY}");
                 return Err(Fault::new("BTN-0841", message, remedy));
             }
-            let message = format!("commits wait for {}, and do not reach {behind:?} {missing:?}", names.join(", "));
+            let message = format!(
+                "synchronous replication to {} was not established in time (lagging: {behind:?}, not \
+             synchronous: {missing:?})",
+                names.join(", ")
+            );
             let remedy = "Start these standbys and retry the step; or abort this run and turn synchronous replication \
                 off: \"baton run GROUP synchronous -i on=false\".";
             return Err(Fault::new("BTN-0841", message, remedy));
@@ -105,40 +123,50 @@ async fn prove(names: &[String], session: &Session, context: &Context) -> Result
     }
 }
 
-/// The proof holds for the commits of this host alone. Once the role has moved, `host` shows that. Call this after the
-/// setting is in effect: only samples taken after `taken_ms` can contradict the proof.
-fn registered(server: &Server, look: &Look, names: &[String], context: &Context) -> Value {
+/// Builds the result that proves that replication from this primary is synchronous. It records the host, because the
+/// proof no longer applies once another host is primary.
+///
+/// Call this after the setting is in effect, because only replication samples taken after the recorded `taken_ms` can
+/// contradict the proof.
+fn build_proof(server: &LocalPgServer, status: &PgServerSnapshot, names: &[String], context: &ActionContext) -> Value {
     let host = context.task().map(|task| &task.host);
-    let timeline = server.timeline(&look.control);
+    let timeline = server.timeline(&status.control);
     json!({
-        "host": host, "system": look.control.system.to_string(), "timeline": timeline, "standbys": names,
+        "host": host, "system": status.control.system.to_string(), "timeline": timeline, "standbys": names,
         "taken_ms": jiff::Timestamp::now().as_millisecond(),
     })
 }
 
 #[async_trait]
-impl Perform for Synchronous {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        // The dry run of a switchover asks the new primary while it is still a standby.
+impl HostAction for PgSynchronousParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        // This is a dry run. The dry run of a switchover queries the new primary while it is still a standby.
         if context.task().is_none() {
-            let server = Server::find(&self.server, context.patience()).await?;
-            if server.look(context.patience()).await?.mode() == Mode::Follows {
-                let change = format!("set {SETTING} to {:?} once {} is primary", wanted(&self.standbys), server.name);
-                return Ok(Observation::Differs { change });
+            let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+            if server.inspect(context.lookup_timeout()).await?.mode() == PgServerMode::ReadOnly {
+                let change = format!(
+                    "set {SYNCHRONOUS_STANDBY_NAMES} to {:?} once {} is primary",
+                    format_standby_names(&self.standbys),
+                    server.name
+                );
+                return Ok(DryRunObservation::Differs { change });
             }
         }
-        let (server, _, session) = primary(self, context).await?;
-        let (now, wanted) = (setting(&session).await?, wanted(&self.standbys));
-        let missing = missing(&self.standbys, &fed(&session).await?);
+        let (server, _, session) = connect_to_primary(self, context).await?;
+        let (current, wanted) = (read_standby_names(&session).await?, format_standby_names(&self.standbys));
+        let missing = not_yet_synchronous(&self.standbys, &read_wal_senders(&session).await?);
         let row = session.row("SELECT current_setting('synchronous_commit')", &[]).await;
-        let exempt = exempt(row.map_err(|error| refused(&error))?.get(0)).filter(|_| !self.standbys.is_empty());
-        let told = if now.is_empty() { "nobody".to_owned() } else { now.clone() };
-        Ok(match (exempt, now == wanted && missing.is_empty()) {
-            (Some(why), _) => Observation::Differs { change: format!("{}: {why}", server.name) },
-            (None, true) => Observation::InPlace { note: format!("commits on {} wait for {told}", server.name) },
-            (None, false) => Observation::Differs {
+        let exempt = asynchronous_commit_reason(row.map_err(|error| statement_error(&error))?.get(0))
+            .filter(|_| !self.standbys.is_empty());
+        let description = if current.is_empty() { "none".to_owned() } else { current.clone() };
+        Ok(match (exempt, current == wanted && missing.is_empty()) {
+            (Some(reason), _) => DryRunObservation::Differs { change: format!("{}: {reason}", server.name) },
+            (None, true) => {
+                DryRunObservation::InPlace { note: format!("synchronous standbys of {}: {description}", server.name) }
+            }
+            (None, false) => DryRunObservation::Differs {
                 change: format!(
-                    "commits on {} wait for {told}; from now on: {}",
+                    "change the synchronous standbys of {} from {description} to [{}]",
                     server.name,
                     self.standbys.join(", ")
                 ),
@@ -146,50 +174,56 @@ impl Perform for Synchronous {
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let (server, look, session) = primary(self, context).await?;
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let (server, status, session) = connect_to_primary(self, context).await?;
         if !self.standbys.is_empty() {
             let row = session.row("SELECT current_setting('synchronous_commit')", &[]).await;
-            if let Some(why) = exempt(row.map_err(|error| refused(&error))?.get(0)) {
-                let message = format!("{} would lose commits all the same: {why}", server.name);
-                let remedy = "Set it to on in the server's configuration and reload that, then retry the step.";
+            if let Some(reason) = asynchronous_commit_reason(row.map_err(|error| statement_error(&error))?.get(0)) {
+                let message = format!("synchronous replication would have no effect on {}: {reason}", server.name);
+                let remedy = "Set synchronous_commit = on, reload the configuration, then retry the step.";
                 return Err(Fault::new("BTN-0841", message, remedy).into());
             }
-            for row in session.rows(EXEMPT, &[]).await.map_err(|error| refused(&error))? {
-                context.output().line(format!("commits of {} wait for nobody", row.get::<_, String>(0)));
+            for row in session.rows(ASYNCHRONOUS_OVERRIDES_QUERY, &[]).await.map_err(|error| statement_error(&error))? {
+                context.output().line(format!(
+                    "commits by {} bypass synchronous replication (synchronous_commit override)",
+                    row.get::<_, String>(0)
+                ));
             }
         }
-        // Checked first, because commits hang if they wait for a standby that is not there.
-        let known = fed(&session).await?;
+        // Check this first, because commits hang if a synchronous standby is not connected.
+        let connected = read_wal_senders(&session).await?;
         let absent: Vec<&str> = self
             .standbys
             .iter()
             .map(String::as_str)
-            .filter(|name| !known.iter().any(|one| one.name == *name && one.state == "streaming"))
+            .filter(|name| !connected.iter().any(|standby| standby.name == *name && standby.state == "streaming"))
             .collect();
         if !absent.is_empty() {
-            let told = |one: &Fed| format!("{} at {} ({})", one.name, one.address, one.state);
-            let known: Vec<String> = known.iter().map(told).collect();
-            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            let message = format!("{} streams nothing to {}; its standbys: {known}", server.name, absent.join(", "));
+            let description =
+                |standby: &WalSenderState| format!("{} at {} ({})", standby.name, standby.address, standby.state);
+            let connected: Vec<String> = connected.iter().map(description).collect();
+            let connected = if connected.is_empty() { "none".to_owned() } else { connected.join(", ") };
+            let message =
+                format!("{} is not streaming to {}; connected standbys: {connected}", server.name, absent.join(", "));
             let remedy = format!(
                 "Commits would hang. Start a stopped standby and retry the step. If one is listed under another name, \
                  abort this run and rename it: {RENAME_STANDBY}"
             );
             return Err(Fault::new("BTN-0841", message, remedy).into());
         }
-        server.set(&look, &[(SETTING, &wanted(&self.standbys))])?;
-        prove(&self.standbys, &session, context).await?;
-        let whom = if self.standbys.is_empty() { "nobody".to_owned() } else { self.standbys.join(", ") };
-        let summary = format!("each commit on {} waits for {whom}", server.name);
-        Ok(Effect { summary, data: registered(&server, &look, &self.standbys, context), changed: Some(true) })
+        server.write_settings(&status, &[(SYNCHRONOUS_STANDBY_NAMES, &format_standby_names(&self.standbys))])?;
+        wait_until_synchronous(&self.standbys, &session, context).await?;
+        let standby_list = if self.standbys.is_empty() { "none".to_owned() } else { self.standbys.join(", ") };
+        let summary = format!("synchronous standbys of {}: {standby_list}", server.name);
+        Ok(ActionEffect { summary, data: build_proof(&server, &status, &self.standbys, context), changed: Some(true) })
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
-        let (server, look, session) = primary(self, context).await?;
-        // The setting may be only a moment old, if an agent died right after making it.
-        prove(&self.standbys, &session, context).await?;
-        Ok(registered(&server, &look, &self.standbys, context))
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        let (server, status, session) = connect_to_primary(self, context).await?;
+        // Wait even though the setting is present: the agent may have crashed right after writing it, before the
+        // standbys became synchronous.
+        wait_until_synchronous(&self.standbys, &session, context).await?;
+        Ok(build_proof(&server, &status, &self.standbys, context))
     }
 
     fn repeatable(&self) -> bool {
@@ -202,14 +236,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_on_which_no_commit_waits_gives_no_proof() {
-        let waits = |value: &str| exempt(value).is_none();
-        assert!(["on", "remote_apply", "remote_write"].into_iter().all(waits));
-        assert!(!["off", "local"].into_iter().any(waits));
+    fn synchronous_commit_off_or_local_disables_synchronous_replication() {
+        let is_synchronous = |value: &str| asynchronous_commit_reason(value).is_none();
+        assert!(["on", "remote_apply", "remote_write"].into_iter().all(is_synchronous));
+        assert!(!["off", "local"].into_iter().any(is_synchronous));
     }
 
-    fn one(name: &str, sync: &str, state: &str) -> Fed {
-        Fed {
+    fn wal_sender(name: &str, sync: &str, state: &str) -> WalSenderState {
+        WalSenderState {
             name: name.to_owned(),
             address: "10.0.0.2".to_owned(),
             state: state.to_owned(),
@@ -218,27 +252,39 @@ mod tests {
         }
     }
 
-    /// The name used to count as a proof for both servers, and the one that lacked commits could take over.
+    /// Regression test: two standbys with the same name both counted as synchronous, so the one that lacked commits
+    /// could be promoted.
     #[test]
-    fn a_name_that_two_servers_follow_by_proves_nothing() {
+    fn standbys_sharing_application_name_do_not_count_as_synchronous() {
         let names = ["pg2".to_owned()];
-        let first = one("pg2", "sync", "streaming");
-        let again = Fed { sync: "potential".to_owned(), ..first.clone() };
-        assert_eq!(missing(&names, &[first.clone(), again.clone()]), [""; 0], "it has just come back");
-        let other = Fed { address: "10.0.0.3".to_owned(), ..again };
-        assert_eq!(missing(&names, &[first, other]), names);
+        let first = wal_sender("pg2", "sync", "streaming");
+        let reconnected = WalSenderState { sync: "potential".to_owned(), ..first.clone() };
+        assert_eq!(
+            not_yet_synchronous(&names, &[first.clone(), reconnected.clone()]),
+            [""; 0],
+            "the same standby has just reconnected"
+        );
+        let other = WalSenderState { address: "10.0.0.3".to_owned(), ..reconnected };
+        assert_eq!(not_yet_synchronous(&names, &[first, other]), names);
     }
 
     #[test]
-    fn commits_wait_for_all_that_are_named_and_for_nobody_else() {
+    fn synchronous_standby_names_requires_each_named_standby_once() {
         let names = ["pg2".to_owned(), "pg-3".to_owned()];
-        assert_eq!(wanted(&names), r#"2 ("pg2", "pg-3")"#);
-        assert_eq!(wanted(&[]), "");
-        let twice = ["pg2", "pg-3", "PG2", "pg2"].map(str::to_owned);
-        assert_eq!(wanted(&twice), wanted(&names), "there is no second pg2 to wait for");
-        let fed =
-            [one("pg2", "sync", "streaming"), one("pg-3", "async", "streaming"), one("other", "sync", "streaming")];
-        assert_eq!(missing(&names, &fed), vec!["pg-3".to_owned()]);
-        assert_eq!(missing(&names, &[one("pg2", "sync", "catchup")]), names.to_vec());
+        assert_eq!(format_standby_names(&names), r#"2 ("pg2", "pg-3")"#);
+        assert_eq!(format_standby_names(&[]), "");
+        let with_duplicates = ["pg2", "pg-3", "PG2", "pg2"].map(str::to_owned);
+        assert_eq!(
+            format_standby_names(&with_duplicates),
+            format_standby_names(&names),
+            "there is no second pg2 to wait for"
+        );
+        let senders = [
+            wal_sender("pg2", "sync", "streaming"),
+            wal_sender("pg-3", "async", "streaming"),
+            wal_sender("other", "sync", "streaming"),
+        ];
+        assert_eq!(not_yet_synchronous(&names, &senders), vec!["pg-3".to_owned()]);
+        assert_eq!(not_yet_synchronous(&names, &[wal_sender("pg2", "sync", "catchup")]), names.to_vec());
     }
 }

@@ -1,9 +1,9 @@
-//! Half a record at the end of a standby's log, which keeps it from following the next timeline.
+//! Handles a torn record at the end of a standby's WAL, which keeps it from following the next timeline.
 //!
-//! A primary whose disk is full dies when it needs its next segment, so its last record usually lacks its end. The
-//! promoted server writes over that record. Any other server that has the first half asks the new primary for the
-//! *next* segment, calls itself streaming, and ends with a PANIC when that segment comes. `pg_rewind` sees nothing to
-//! rewind. Once the record's length is zero, the server's log ends before it, and it follows.
+//! A primary with a full disk crashes when it needs a new segment, so its last record is usually incomplete. The
+//! promoted server overwrites that record. Any other server that has the first half requests the *next* segment from
+//! the new primary, reports streaming, and PANICs when the segment arrives. `pg_rewind` finds nothing to rewind.
+//! Zeroing the record's length makes the WAL end before it, so the server can follow.
 
 use std::{
     fs::{self, File},
@@ -11,46 +11,54 @@ use std::{
     path::PathBuf,
 };
 
-use crate::host::postmaster::{Lsn, Server, is_segment};
+use crate::host::postmaster::{LocalPgServer, Lsn, is_segment};
 
-const PAGE: u64 = 8_192;
-/// Each page of a segment but the first begins with a header of this size.
+const WAL_PAGE_SIZE: u64 = 8_192;
+/// Header size of every page in a WAL segment except the first.
 const PAGE_HEADER: u64 = 24;
 const FIRST_PAGE_HEADER: u64 = 40;
-/// PostgreSQL reads no longer record.
+/// The longest WAL record that PostgreSQL will read.
 const RECORD_MAX: u64 = 1 << 30;
 
-/// The place of a record's length, which is its first field.
-pub(super) struct Record {
+/// The location of a WAL record's length, which is its first field.
+pub(super) struct WalRecordLocation {
     file: PathBuf,
     offset: u64,
 }
 
-impl Record {
-    /// The record that begins at this position, if it goes on in the next segment. It may be complete.
-    pub(super) fn crossing(server: &Server, timeline: u32, at: Lsn) -> io::Result<Option<Self>> {
-        let folder = server.data.join("pg_wal");
+impl WalRecordLocation {
+    /// Returns the WAL record that starts at this LSN if it continues in the next segment. The record is not
+    /// necessarily torn.
+    pub(super) fn crossing_segment_boundary(
+        server: &LocalPgServer,
+        timeline: u32,
+        at: Lsn,
+    ) -> io::Result<Option<Self>> {
+        let wal_dir = server.data.join("pg_wal");
         // The server removes old segments at any time.
-        let sizes = server.log_files().into_iter().filter(|name| is_segment(name));
-        let size = sizes.filter_map(|name| fs::metadata(folder.join(name)).ok()).map(|file| file.len()).max();
-        let Some(size) = size.filter(|size| size.is_power_of_two() && *size > PAGE) else { return Ok(None) };
-        let file = folder.join(format!("{timeline:08X}{:08X}{:08X}", at.0 >> 32, (at.0 & u64::from(u32::MAX)) / size));
+        let sizes = server.wal_files().into_iter().filter(|name| is_segment(name));
+        let size = sizes.filter_map(|name| fs::metadata(wal_dir.join(name)).ok()).map(|file| file.len()).max();
+        let Some(size) = size.filter(|size| size.is_power_of_two() && *size > WAL_PAGE_SIZE) else { return Ok(None) };
+        let file = wal_dir.join(format!("{timeline:08X}{:08X}{:08X}", at.0 >> 32, (at.0 & u64::from(u32::MAX)) / size));
         if !fs::symlink_metadata(&file).is_ok_and(|file| file.is_file() && file.len() == size) {
             return Ok(None);
         }
-        let offset = behind_header(at.0 % size);
+        let offset = skip_page_header(at.0 % size);
         let mut segment = File::open(&file)?;
         let length = u64::from(u32::from_ne_bytes(read(&mut segment, offset)?));
-        // Behind its log a segment has whatever it had before it was reused. A record names the one before it.
-        let names_previous = offset + 8 == size || {
-            let previous = u64::from_ne_bytes(read(&mut segment, behind_header(offset + 8))?);
+        // Check that the record points back to the previous one. Beyond the end of WAL, a recycled segment holds stale
+        // data that could look like a record.
+        let has_valid_back_link = offset + 8 == size || {
+            let previous = u64::from_ne_bytes(read(&mut segment, skip_page_header(offset + 8))?);
             previous.is_multiple_of(8) && (at.0.saturating_sub(RECORD_MAX).max(size)..at.0).contains(&previous)
         };
-        Ok((length > room(offset, size) && length <= RECORD_MAX && names_previous).then_some(Self { file, offset }))
+        Ok((length > remaining_capacity(offset, size) && length <= RECORD_MAX && has_valid_back_link)
+            .then_some(Self { file, offset }))
     }
 
-    /// Lets the log end before this record. The server must be down, and must have failed to replay it.
-    pub(super) fn blank(&self) -> io::Result<()> {
+    /// Zeroes the record's length, so that the WAL ends before it. The server must be down and must have failed to
+    /// replay it.
+    pub(super) fn zero_length(&self) -> io::Result<()> {
         let mut segment = File::options().write(true).open(&self.file)?;
         segment.seek(SeekFrom::Start(self.offset))?;
         segment.write_all(&[0; 4])?;
@@ -65,18 +73,18 @@ fn read<const N: usize>(segment: &mut File, offset: u64) -> io::Result<[u8; N]> 
     Ok(bytes)
 }
 
-/// Where the log goes on at this offset of a segment.
-fn behind_header(offset: u64) -> u64 {
+/// Returns the offset of the next WAL data in a segment, skipping a page header.
+fn skip_page_header(offset: u64) -> u64 {
     match offset {
         0 => FIRST_PAGE_HEADER,
-        _ if offset.is_multiple_of(PAGE) => offset + PAGE_HEADER,
+        _ if offset.is_multiple_of(WAL_PAGE_SIZE) => offset + PAGE_HEADER,
         _ => offset,
     }
 }
 
 /// How many bytes of a record that begins at this offset fit into its segment.
-fn room(offset: u64, size: u64) -> u64 {
-    let later_pages = (size - offset) / PAGE;
+fn remaining_capacity(offset: u64, size: u64) -> u64 {
+    let later_pages = (size - offset) / WAL_PAGE_SIZE;
     size - offset - later_pages * PAGE_HEADER
 }
 
@@ -85,12 +93,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_of_pages_are_no_room_for_a_record() {
-        let size = 4 * PAGE;
-        let place = |end: u64| (behind_header(end), room(behind_header(end), size));
-        assert_eq!(place(size - 8), (size - 8, 8));
-        assert_eq!(place(3 * PAGE - 8), (3 * PAGE - 8, PAGE - 16));
-        assert_eq!(place(2 * PAGE), (2 * PAGE + 24, 2 * (PAGE - 24)));
-        assert_eq!(place(0), (40, size - 40 - 3 * 24));
+    fn wal_segment_capacity_excludes_page_headers() {
+        let size = 4 * WAL_PAGE_SIZE;
+        let offset_and_capacity = |end: u64| (skip_page_header(end), remaining_capacity(skip_page_header(end), size));
+        assert_eq!(offset_and_capacity(size - 8), (size - 8, 8));
+        assert_eq!(offset_and_capacity(3 * WAL_PAGE_SIZE - 8), (3 * WAL_PAGE_SIZE - 8, WAL_PAGE_SIZE - 16));
+        assert_eq!(offset_and_capacity(2 * WAL_PAGE_SIZE), (2 * WAL_PAGE_SIZE + 24, 2 * (WAL_PAGE_SIZE - 24)));
+        assert_eq!(offset_and_capacity(0), (40, size - 40 - 3 * 24));
     }
 }

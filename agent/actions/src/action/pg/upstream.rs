@@ -1,108 +1,138 @@
-//! Asks the server that another one is to follow, in the same way as the standby will: with its replication role, and
-//! from its host and user. Errors such as a missing line in `pg_hba.conf` or a wrong password then show before the role
-//! has moved. This uses `psql`, which speaks the replication protocol and comes with every server.
+//! Queries an upstream exactly as the standby will connect: with its replication role, from its host and as its OS
+//! user. A missing `pg_hba.conf` entry or a wrong password is then detected before the role moves. Uses `psql`, which
+//! speaks the replication protocol and ships with every server.
 
-use baton_model::{action::pg::Upstream, outcome::Fault};
+use baton_model::{action::pg::PgUpstream, outcome::Fault};
 
-use super::login::Login;
+use super::conninfo::UpstreamConninfo;
 use crate::{
-    action::Context,
+    action::ActionContext,
     host::{
-        postmaster::{Lsn, Server, left_at},
-        program::{Capture, Program},
+        postmaster::{LocalPgServer, Lsn, switch_point},
+        program::{OutputCaptureMode, ProgramSpec},
     },
     secrets::Secret,
 };
 
-/// What an upstream reports about itself.
+/// The upstream's response to `IDENTIFY_SYSTEM`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Identity {
+pub(super) struct UpstreamServerIdentity {
     pub system: u64,
     pub timeline: u32,
-    /// The end of its log, as far as standbys get it.
+    /// The end of the WAL that is available to standbys.
     pub end: Lsn,
 }
 
-/// Runs a program of the server's version as the server's own user. Secrets belong into the environment, which no
-/// process list shows.
-pub(super) async fn run(
-    server: &Server,
+/// Runs a PostgreSQL program of the server's version as the server's OS user. Pass secrets in the environment, which
+/// process listings do not show.
+pub(super) async fn run_pg_program(
+    server: &LocalPgServer,
     arguments: Vec<String>,
     environment: Vec<(String, Secret)>,
-    context: &Context,
+    context: &ActionContext,
 ) -> Result<String, Fault> {
     let mut argv = arguments;
     let name = argv.first().cloned().unwrap_or_default();
     if let Some(program) = argv.first_mut() {
         *program = server.program(program)?;
     }
-    let program =
-        Program { argv, environment, user: Some(server.owner.clone()), capture: Capture::Answer, ..Program::default() };
-    let ended = program.run(context).await.map_err(|error| error.fault())?;
-    if ended.is_success() {
-        return Ok(String::from_utf8_lossy(&ended.stdout).into_owned());
+    let program = ProgramSpec {
+        argv,
+        environment,
+        user: Some(server.owner.clone()),
+        capture: OutputCaptureMode::Response,
+        ..ProgramSpec::default()
+    };
+    let exit = program.run(context).await.map_err(|error| error.fault())?;
+    if exit.is_success() {
+        return Ok(String::from_utf8_lossy(&exit.stdout).into_owned());
     }
-    let complaint = String::from_utf8_lossy(&ended.stderr).trim().replace('\n', "; ");
+    let stderr = String::from_utf8_lossy(&exit.stderr).trim().replace('\n', "; ");
     Err(Fault::new(
         "BTN-0839",
-        format!("{name} ended with {}: {complaint}", ended.how()),
-        "Put right what it names, then retry the step.",
+        format!("{name} ended with {}: {stderr}", exit.format_status()),
+        "Fix the reported problem, then retry the step.",
     ))
 }
 
-async fn ask(server: &Server, login: &Login<'_>, question: &str, context: &Context) -> Result<String, Fault> {
-    let target = login.argument("dbname=replication replication=true");
-    let arguments = ["psql", "-X", "-A", "-t", "-w", "-d", &target, "-c", question].map(str::to_owned);
-    run(server, arguments.into(), login.environment(), context).await.map_err(|fault| {
-        let Upstream { host, port, user, .. } = login.upstream;
-        let message = format!("{} is not let in by {host}:{port} for replication as {user}: {}", server.name, fault.message);
+async fn run_replication_command(
+    server: &LocalPgServer,
+    conninfo: &UpstreamConninfo<'_>,
+    command: &str,
+    context: &ActionContext,
+) -> Result<String, Fault> {
+    let target = conninfo.format_argument("dbname=replication replication=true");
+    let arguments = ["psql", "-X", "-A", "-t", "-w", "-d", &target, "-c", command].map(str::to_owned);
+    run_pg_program(server, arguments.into(), conninfo.environment(), context).await.map_err(|fault| {
+        let PgUpstream { host, port, user, .. } = conninfo.upstream;
+        let message = format!(
+            "{} cannot open a replication connection to {host}:{port} as {user}: {}",
+            server.name, fault.message
+        );
         let remedy = match fault.message.contains("certificate") {
-            true => format!("Correct that certificate, or the options in primary_conninfo of {}. With sslmode=verify-full the certificate must name {host}.", server.name),
-            false => format!("Let it in there: a line \"host replication {user} ADDRESS scram-sha-256\" in pg_hba.conf, and the password."),
+            true => format!(
+                "Fix the certificate or the options in primary_conninfo of {}. With sslmode=verify-full the \
+             certificate must be issued for {host}.",
+                server.name
+            ),
+            false => format!(
+                "Add \"host replication {user} ADDRESS scram-sha-256\" to pg_hba.conf on the upstream, and \
+             check the password."
+            ),
         };
         Fault::new("BTN-0840", message, remedy)
     })
 }
 
-pub(super) async fn identity(server: &Server, login: &Login<'_>, context: &Context) -> Result<Identity, Fault> {
-    let said = ask(server, login, "IDENTIFY_SYSTEM", context).await?;
-    parsed(&said).ok_or_else(|| {
-        let Upstream { host, port, .. } = login.upstream;
-        let message = format!("{host}:{port} does not say who it is: {said:?}");
-        Fault::new("BTN-0840", message, "See that host and port lead to the server itself, and not to a pooler.")
+pub(super) async fn identify_system(
+    server: &LocalPgServer,
+    conninfo: &UpstreamConninfo<'_>,
+    context: &ActionContext,
+) -> Result<UpstreamServerIdentity, Fault> {
+    let response = run_replication_command(server, conninfo, "IDENTIFY_SYSTEM", context).await?;
+    parse_identify_system(&response).ok_or_else(|| {
+        let PgUpstream { host, port, .. } = conninfo.upstream;
+        let message = format!("IDENTIFY_SYSTEM on {host}:{port} returned an unexpected response: {response:?}");
+        Fault::new("BTN-0840", message, "Connect to PostgreSQL directly, not through a connection pooler.")
     })
 }
 
-/// The replication slot that the upstream used while it was a standby itself; empty if it used none. The setting stays
-/// when a standby is promoted.
-pub(super) async fn former_slot(server: &Server, login: &Login<'_>, context: &Context) -> Result<String, Fault> {
-    Ok(ask(server, login, "SHOW primary_slot_name", context).await?.trim().to_owned())
+/// The replication slot that the upstream used while it was a standby, or an empty string. The setting survives
+/// promotion.
+pub(super) async fn read_former_slot_name(
+    server: &LocalPgServer,
+    conninfo: &UpstreamConninfo<'_>,
+    context: &ActionContext,
+) -> Result<String, Fault> {
+    Ok(run_replication_command(server, conninfo, "SHOW primary_slot_name", context).await?.trim().to_owned())
 }
 
-fn parsed(said: &str) -> Option<Identity> {
-    let mut columns = said.trim().split('|');
-    Some(Identity {
+fn parse_identify_system(response: &str) -> Option<UpstreamServerIdentity> {
+    let mut columns = response.trim().split('|');
+    Some(UpstreamServerIdentity {
         system: columns.next()?.parse().ok()?,
         timeline: columns.next()?.parse().ok()?,
         end: columns.next()?.parse().ok()?,
     })
 }
 
-/// Where the upstream's history left this timeline. A server with more log on it cannot follow. `None` if the upstream
-/// is on the same timeline, or its history does not name it.
-pub(super) async fn fork(
-    server: &Server,
-    login: &Login<'_>,
-    theirs: &Identity,
+/// The LSN at which the upstream's history forked from this timeline. A server with WAL beyond it cannot follow. `None`
+/// if the upstream is on the same timeline or its history does not include it.
+pub(super) async fn find_fork_point(
+    server: &LocalPgServer,
+    conninfo: &UpstreamConninfo<'_>,
+    upstream_identity: &UpstreamServerIdentity,
     timeline: u32,
-    context: &Context,
+    context: &ActionContext,
 ) -> Result<Option<Lsn>, Fault> {
-    if theirs.timeline <= timeline {
+    if upstream_identity.timeline <= timeline {
         return Ok(None);
     }
-    let said = ask(server, login, &format!("TIMELINE_HISTORY {}", theirs.timeline), context).await?;
-    // The file's name comes first, in its own column.
-    Ok(left_at(said.split_once('|').map_or(said.as_str(), |(_, history)| history), timeline))
+    let response =
+        run_replication_command(server, conninfo, &format!("TIMELINE_HISTORY {}", upstream_identity.timeline), context)
+            .await?;
+    // The first column is the history file's name.
+    Ok(switch_point(response.split_once('|').map_or(response.as_str(), |(_, history)| history), timeline))
 }
 
 #[cfg(test)]
@@ -110,9 +140,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_upstream_is_known_by_its_system_and_its_timeline() {
-        let identity = Identity { system: 7_312_345_678_901_234_567, timeline: 3, end: Lsn(0x500_0060) };
-        assert_eq!(parsed("7312345678901234567|3|0/5000060|\n"), Some(identity));
-        assert_eq!(parsed("?column?\n"), None);
+    fn identify_system_response_yields_system_id_and_timeline() {
+        let identity = UpstreamServerIdentity { system: 7_312_345_678_901_234_567, timeline: 3, end: Lsn(0x500_0060) };
+        assert_eq!(parse_identify_system("7312345678901234567|3|0/5000060|\n"), Some(identity));
+        assert_eq!(parse_identify_system("?column?\n"), None);
     }
 }

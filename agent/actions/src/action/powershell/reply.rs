@@ -1,33 +1,33 @@
-//! Finds the script's reply, one line of JSON, among everything else that a shell prints: warnings, banners, messages
-//! of its host. Only lines of exactly this form count, and of those only the last.
+//! Finds the wrapper script's one-line JSON reply among other shell output: warnings, banners and host messages. Only
+//! the last line of exactly this form counts.
 
 use std::fmt;
 
 use serde::Deserialize;
 use serde_json::Value;
 
-const BEGINS: &str = "{\"baton\":1,";
+const REPLY_PREFIX: &str = "{\"baton\":1,";
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Reply {
+pub struct PowershellReply {
     #[serde(rename = "baton")]
     _version: u32,
     pub ok: bool,
     pub result: Value,
-    pub errors: Vec<Complaint>,
+    pub errors: Vec<PowershellErrorRecord>,
 }
 
-/// An error record of PowerShell.
+/// A PowerShell `ErrorRecord`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Complaint {
+pub struct PowershellErrorRecord {
     pub message: String,
     /// The FullyQualifiedErrorId; may be empty.
     pub id: String,
 }
 
-impl fmt::Display for Complaint {
+impl fmt::Display for PowershellErrorRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let on_one_line = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
         let (message, id) = (on_one_line(&self.message), on_one_line(&self.id));
@@ -35,19 +35,19 @@ impl fmt::Display for Complaint {
     }
 }
 
-impl Reply {
-    /// The other lines, and the reply.
+impl PowershellReply {
+    /// Splits shell output into the other lines and the reply.
     pub fn find(text: &str) -> (Vec<String>, Option<Self>) {
-        let mut said: Vec<String> = Vec::new();
+        let mut other_lines: Vec<String> = Vec::new();
         let mut reply = None;
         for line in text.lines().map(str::trim_end) {
-            match line.starts_with(BEGINS).then(|| serde_json::from_str(line).ok()).flatten() {
+            match line.starts_with(REPLY_PREFIX).then(|| serde_json::from_str(line).ok()).flatten() {
                 Some(found) => reply = Some(found),
                 None if line.trim().is_empty() => {}
-                None => said.push(line.to_owned()),
+                None => other_lines.push(line.to_owned()),
             }
         }
-        (said, reply)
+        (other_lines, reply)
     }
 }
 
@@ -58,16 +58,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_is_found_among_chatter() {
+    fn powershell_reply_is_found_among_other_output() {
         let text =
             "WARNING: old\r\n\r\n{\"baton\":1,\"ok\":true,\"result\":{\"PoolState\":\"Normal\"},\"errors\":[]}\r\n";
-        let (said, reply) = Reply::find(text);
-        assert_eq!(said, ["WARNING: old"]);
+        let (other_lines, reply) = PowershellReply::find(text);
+        assert_eq!(other_lines, ["WARNING: old"]);
         assert_eq!(reply.expect("a reply").result["PoolState"], "Normal");
     }
 
     #[test]
-    fn what_only_looks_like_a_reply_is_none() {
+    fn malformed_powershell_replies_are_ignored() {
         for text in [
             "",
             "True",
@@ -76,27 +76,27 @@ mod tests {
             "x{\"baton\":1,\"ok\":true,\"result\":1,\"errors\":[]}",
             "{\"baton\":1,\"ok\":\"true\",\"result\":1,\"errors\":[]}",
         ] {
-            assert_eq!(Reply::find(text).1, None, "{text}");
+            assert_eq!(PowershellReply::find(text).1, None, "{text}");
         }
     }
 
     #[test]
-    fn an_error_is_one_line_with_its_id() {
-        let complaint = Complaint { message: "no\r\n  such  pool".to_owned(), id: "Error,Set-X".to_owned() };
-        assert_eq!(complaint.to_string(), "no such pool [Error,Set-X]");
-        // Found by feeding it random bytes.
-        let complaint = Complaint { message: "no".to_owned(), id: "\r\nError\n".to_owned() };
-        assert_eq!(complaint.to_string(), "no [Error]");
+    fn powershell_error_formats_as_one_line_with_id() {
+        let record = PowershellErrorRecord { message: "no\r\n  such  pool".to_owned(), id: "Error,Set-X".to_owned() };
+        assert_eq!(record.to_string(), "no such pool [Error,Set-X]");
+        // Fuzzing found this case: an error id that contains line breaks.
+        let record = PowershellErrorRecord { message: "no".to_owned(), id: "\r\nError\n".to_owned() };
+        assert_eq!(record.to_string(), "no [Error]");
     }
 
     proptest! {
         #[test]
-        fn anything_can_be_read_and_every_line_that_is_no_reply_is_kept(
+        fn powershell_reply_parser_preserves_unrelated_output_lines(
             text in "(\\PC|\n|\\{\"baton\":1,){0,200}",
         ) {
-            let (said, reply) = Reply::find(&text);
+            let (other_lines, reply) = PowershellReply::find(&text);
             let lines = text.lines().filter(|line| !line.trim().is_empty()).count();
-            prop_assert!(reply.is_some() || said.len() == lines, "{said:?}");
+            prop_assert!(reply.is_some() || other_lines.len() == lines, "{other_lines:?}");
         }
     }
 }

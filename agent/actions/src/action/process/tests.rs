@@ -7,17 +7,17 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-use baton_model::time::Span;
+use baton_model::time::TimeSpan;
 
-use crate::action::trial;
+use crate::action::test_support;
 
-/// Scripts with names that no other process of this machine has.
-struct Bench {
+/// Test scripts with names that are unique on this machine.
+struct ProcessFixture {
     directory: tempfile::TempDir,
     children: Vec<Child>,
 }
 
-impl Bench {
+impl ProcessFixture {
     fn new() -> Self {
         Self { directory: tempfile::tempdir().unwrap(), children: Vec::new() }
     }
@@ -32,211 +32,242 @@ impl Bench {
         let pid = child.id() as i32;
         self.children.push(child);
         // The script is ready once bash has replaced the forked process and has set its traps.
-        wait_for(|| up(path).exists());
+        wait_for(|| ready_file(path).exists());
         pid
     }
 }
 
-impl Drop for Bench {
+impl Drop for ProcessFixture {
     fn drop(&mut self) {
         for child in &mut self.children {
             let _ = child.kill();
             let _ = child.wait();
         }
-        // The processes that they have started in turn, found by their command line.
+        // Also kill the scripts' descendants, which have the fixture's directory in their command line.
         let directory = self.directory.path().to_str().unwrap();
         let all = std::fs::read_dir("/proc").unwrap().flatten();
         let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        for seen in pids.filter_map(processes::look).filter(|seen| seen.command_line().contains(directory)) {
-            if let Ok(Some(held)) = Held::hold(&seen) {
-                let _ = held.signal(Signal::KILL);
+        for observed in
+            pids.filter_map(processes::read_process).filter(|observed| observed.command_line().contains(directory))
+        {
+            if let Ok(Some(handle)) = ProcessHandle::open(&observed) {
+                let _ = handle.signal(Signal::KILL);
             }
         }
     }
 }
 
 /// The file that a script creates when it is ready.
-fn up(path: &Path) -> PathBuf {
+fn ready_file(path: &Path) -> PathBuf {
     PathBuf::from(format!("{}.up", path.display()))
 }
 
 fn wait_for(condition: impl Fn() -> bool) {
     let end = std::time::Instant::now() + Duration::from_secs(20);
     while !condition() {
-        assert!(std::time::Instant::now() < end, "waited in vain");
+        assert!(std::time::Instant::now() < end, "timed out waiting for the condition");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
-/// Whether it has become `sleep`. In between it has no arguments at all.
-fn sleeps(pid: i32) -> bool {
-    processes::look(pid).is_some_and(|seen| seen.arguments.last().is_some_and(|last| last == "1000"))
+/// Whether the process has exec'd `sleep`. During the exec it has no arguments.
+fn is_sleeping(pid: i32) -> bool {
+    processes::read_process(pid).is_some_and(|observed| observed.arguments.last().is_some_and(|last| last == "1000"))
 }
 
-fn stop_of(path: &Path) -> Stop {
-    Stop {
+fn stop_of(path: &Path) -> ProcessStopParams {
+    ProcessStopParams {
         program: Some(path.to_str().unwrap().to_owned()),
         arguments_contain: None,
         user: None,
         watchdogs: Vec::new(),
-        grace: Span(300),
-        settle: Span(400),
+        grace: TimeSpan(300),
+        settle: TimeSpan(400),
     }
 }
 
-async fn perform(what: &Stop) -> Result<Stopped, Fault> {
-    perform_under("/**", what).await
+async fn perform(params: &ProcessStopParams) -> Result<StoppedProcesses, Fault> {
+    perform_under("/**", params).await
 }
 
-async fn perform_under(programs: &str, what: &Stop) -> Result<Stopped, Fault> {
+async fn perform_under(programs: &str, params: &ProcessStopParams) -> Result<StoppedProcesses, Fault> {
     let policy = Policy::parse(Path::new("policy"), &format!("programs = ['{programs}']")).unwrap();
-    stop(what, &Arc::new(policy), Instant::now() + Duration::from_secs(30), &|_| {}).await
+    stop(params, &Arc::new(policy), Instant::now() + Duration::from_secs(30), &|_| {}).await
 }
 
 #[test]
-fn a_password_on_a_command_line_is_in_no_fault() {
+fn process_error_hides_command_line_password() {
     let arguments = ["slon", "slony", "dbname=fdb user=slony password=hunter2"].map(str::to_owned).to_vec();
     let (executable, silent) = (None, false);
-    let seen = Seen { pid: 7, parent: 1, group: 7, started_ticks: 1, executable, arguments, uid: 0, silent };
-    let fault = cannot_end(&seen, "it hangs");
+    let observed = ProcessInfo {
+        pid: 7,
+        parent: 1,
+        group: 7,
+        started_ticks: 1,
+        executable,
+        arguments,
+        uid: 0,
+        unreadable: silent,
+    };
+    let fault = cannot_terminate_fault(&observed, "it hangs");
     assert!(fault.message.contains("(slon slony dbname=fdb user=slony password=[hidden])"), "{fault}");
 }
 
 #[tokio::test]
-async fn what_only_calls_itself_by_an_allowed_name_is_not_ended() {
-    let mut bench = Bench::new();
-    let path = bench.script("guise", "mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3");
+async fn process_stop_refuses_spoofed_process_name() {
+    let mut fixture = ProcessFixture::new();
+    let path = fixture.script("guise", "mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3");
     let real = path.canonicalize().unwrap();
-    let seen = processes::look(bench.start(&path)).unwrap();
+    let observed = processes::read_process(fixture.start(&path)).unwrap();
     // The name matches the selector, but neither bash nor the script is in the policy.
-    let by_arguments = Stop { program: None, arguments_contain: stop_of(&path).program, ..stop_of(&path) };
+    let by_arguments = ProcessStopParams { program: None, arguments_contain: stop_of(&path).program, ..stop_of(&path) };
     let other = Arc::new(Policy::parse(Path::new("policy"), "programs = ['/opt/absent/guise']").unwrap());
     for stop in [&stop_of(&path), &by_arguments] {
         let fault = perform_under("/opt/absent/guise", stop).await.unwrap_err();
         assert_eq!(fault.code, "BTN-0403", "{fault}");
-        assert_eq!(may_stop(stop, &other).await.unwrap_err().code, "BTN-0403", "a dry run says so");
+        assert_eq!(
+            check_stop_permitted(stop, &other).await.unwrap_err().code,
+            "BTN-0403",
+            "a dry run reports the same error"
+        );
     }
-    assert!(seen.alive());
+    assert!(observed.is_alive());
     perform_under(real.to_str().unwrap(), &by_arguments).await.unwrap();
-    assert!(!seen.alive());
+    assert!(!observed.is_alive());
 }
 
-/// The process may be the one that is meant, or another service with the same program.
+/// A matching process inside a container may be the intended one, or another service that runs the same program.
 #[tokio::test]
-async fn what_runs_in_a_container_alone_is_neither_ended_nor_gone() {
-    if !trial::is_root() {
+async fn containerized_process_is_neither_terminated_nor_reported_stopped() {
+    if !test_support::is_root() {
         return;
     }
-    let mut bench = Bench::new();
-    let path = bench.script("worker", "mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3");
+    let mut fixture = ProcessFixture::new();
+    let path = fixture.script("worker", "mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3");
     let mut contained = Command::new("unshare");
-    bench.children.push(contained.args(["--pid", "--fork", "--kill-child"]).arg(&path).spawn().unwrap());
-    wait_for(|| up(&path).exists());
-    let what = stop_of(&path);
-    let mut seen = vec![observe_stop(&what).await.unwrap()];
+    fixture.children.push(contained.args(["--pid", "--fork", "--kill-child"]).arg(&path).spawn().unwrap());
+    wait_for(|| ready_file(&path).exists());
+    let params = stop_of(&path);
+    let mut observed = vec![observe_stop(&params).await.unwrap()];
     for running in [true, false] {
-        let check = Running { program: what.program.clone(), arguments_contain: None, user: None, running };
-        seen.push(observe_running(&check).await.unwrap().0);
+        let check =
+            ProcessRunningParams { program: params.program.clone(), arguments_contain: None, user: None, running };
+        observed.push(observe_running(&check).await.unwrap().0);
     }
-    for seen in seen {
-        assert!(matches!(&seen, Observation::CannotTell { why } if why.contains("runs in a container")), "{seen:?}");
+    for observed in observed {
+        assert!(
+            matches!(&observed, DryRunObservation::CannotTell { why } if why.contains("runs in a container")),
+            "{observed:?}"
+        );
     }
-    assert_eq!(perform(&what).await.unwrap_err().code, "BTN-0470");
-    assert!(bench.children[0].try_wait().unwrap().is_none(), "it was ended");
+    assert_eq!(perform(&params).await.unwrap_err().code, "BTN-0470");
+    assert!(fixture.children[0].try_wait().unwrap().is_none(), "the process was terminated");
 }
 
 #[tokio::test]
-async fn a_process_that_heeds_term_is_ended_and_then_observed_as_gone() {
-    let mut bench = Bench::new();
-    // A single process: a child of the shell would also count as a worker until it has become
-    // another program.
-    let path = bench.script("worker", "exec -a $0 sleep 1000");
+async fn process_exiting_on_sigterm_is_observed_as_stopped() {
+    let mut fixture = ProcessFixture::new();
+    // Use a single process: a child of the shell would also match until it execs another program.
+    let path = fixture.script("worker", "exec -a $0 sleep 1000");
     let child = Command::new(&path).spawn().unwrap();
     let pid = child.id() as i32;
-    bench.children.push(child);
-    wait_for(|| sleeps(pid));
-    let what = stop_of(&path);
+    fixture.children.push(child);
+    wait_for(|| is_sleeping(pid));
+    let params = stop_of(&path);
     assert!(
-        matches!(observe_stop(&what).await.unwrap(), Observation::Differs { change } if change.contains(&format!("worker[{pid}]")))
+        matches!(observe_stop(&params).await.unwrap(), DryRunObservation::Differs { change } if change.contains(&format!("worker[{pid}]")))
     );
-    assert_eq!(perform(&what).await.unwrap().terminated, [format!("worker[{pid}]")]);
+    assert_eq!(perform(&params).await.unwrap().terminated, [format!("worker[{pid}]")]);
     // The process has not been waited for. It is a zombie and counts as gone.
     assert!(Path::new(&format!("/proc/{pid}")).exists());
-    assert!(matches!(observe_stop(&what).await.unwrap(), Observation::InPlace { .. }));
-    assert_eq!(perform(&what).await.unwrap(), Stopped::default());
+    assert!(matches!(observe_stop(&params).await.unwrap(), DryRunObservation::InPlace { .. }));
+    assert_eq!(perform(&params).await.unwrap(), StoppedProcesses::default());
 }
 
 #[tokio::test]
-async fn a_process_that_ignores_term_is_killed_after_the_grace() {
-    let mut bench = Bench::new();
-    let path = bench.script("stubborn", "trap '' TERM; mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3");
-    let pid = bench.start(&path);
+async fn process_ignoring_sigterm_is_killed_after_grace_period() {
+    let mut fixture = ProcessFixture::new();
+    let path = fixture.script("stubborn", "trap '' TERM; mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3");
+    let pid = fixture.start(&path);
     let before = Instant::now();
     let stopped = perform(&stop_of(&path)).await.unwrap();
-    assert!(before.elapsed() >= Duration::from_millis(300), "the grace was not given");
+    assert!(before.elapsed() >= Duration::from_millis(300), "the grace period was not observed");
     assert_eq!(stopped.killed, [format!("stubborn[{pid}]")]);
 }
 
 const WATCHDOG: &str = "touch $0.up; while :; do ${0%/*}/worker & wait $!; done";
 
 #[tokio::test]
-async fn what_a_watchdog_brings_back_is_a_failure_that_names_the_watchdog() {
-    let mut bench = Bench::new();
-    let worker = bench.script("worker", "touch $0.up; exec -a $0 sleep 1000");
-    let watchdog = bench.script("watchdog", WATCHDOG);
-    let pid = bench.start(&watchdog);
-    wait_for(|| up(&worker).exists());
-    let what = Stop { settle: Span(20_000), ..stop_of(&worker) };
-    let fault = perform(&what).await.unwrap_err();
+async fn process_stop_error_names_watchdog_that_restarted_process() {
+    let mut fixture = ProcessFixture::new();
+    let worker = fixture.script("worker", "touch $0.up; exec -a $0 sleep 1000");
+    let watchdog = fixture.script("watchdog", WATCHDOG);
+    let pid = fixture.start(&watchdog);
+    wait_for(|| ready_file(&worker).exists());
+    let params = ProcessStopParams { settle: TimeSpan(20_000), ..stop_of(&worker) };
+    let fault = perform(&params).await.unwrap_err();
     assert_eq!(fault.code, "BTN-0513");
     assert!(fault.message.contains(&format!("started by watchdog[{pid}]")), "{fault}");
 }
 
 #[tokio::test]
-async fn watchdogs_that_are_named_go_first_and_nothing_comes_back() {
-    let mut bench = Bench::new();
-    let worker = bench.script("worker", "touch $0.up; exec -a $0 sleep 1000");
-    let watchdog = bench.script("watchdog", WATCHDOG);
-    let pid = bench.start(&watchdog);
-    wait_for(|| up(&worker).exists());
+async fn listed_watchdogs_are_terminated_before_their_workers() {
+    let mut fixture = ProcessFixture::new();
+    let worker = fixture.script("worker", "touch $0.up; exec -a $0 sleep 1000");
+    let watchdog = fixture.script("watchdog", WATCHDOG);
+    let pid = fixture.start(&watchdog);
+    wait_for(|| ready_file(&worker).exists());
     let program = Some(watchdog.to_str().unwrap().to_owned());
-    let what = Stop { watchdogs: vec![Selector { program, ..Selector::default() }], ..stop_of(&worker) };
-    let stopped = perform(&what).await.unwrap();
+    let params = ProcessStopParams {
+        watchdogs: vec![ProcessSelector { program, ..ProcessSelector::default() }],
+        ..stop_of(&worker)
+    };
+    let stopped = perform(&params).await.unwrap();
     assert_eq!(stopped.terminated[0], format!("watchdog[{pid}]"));
     assert_eq!(stopped.terminated.len(), 2, "{stopped:?}");
-    assert!(matches!(observe_stop(&what).await.unwrap(), Observation::InPlace { .. }));
+    assert!(matches!(observe_stop(&params).await.unwrap(), DryRunObservation::InPlace { .. }));
 }
 
 #[tokio::test]
-async fn a_process_is_meant_where_its_user_and_its_arguments_fit_too() {
-    let mut bench = Bench::new();
-    let path = bench.script("worker", "touch $0.up; exec -a $0 sleep 1000");
-    let pid = bench.start(&path);
-    wait_for(|| sleeps(pid));
+async fn process_selector_requires_matching_user_and_arguments() {
+    let mut fixture = ProcessFixture::new();
+    let path = fixture.script("worker", "touch $0.up; exec -a $0 sleep 1000");
+    let pid = fixture.start(&path);
+    wait_for(|| is_sleeping(pid));
     let is_root = rustix::process::geteuid().is_root();
     let (own, other) = (rustix::process::geteuid().as_raw().to_string(), if is_root { "nobody" } else { "root" });
     let own = own.as_str();
-    for (user, text, is_meant) in [(own, "worker 1000", true), (own, "master", false), (other, "worker 1000", false)] {
-        let what = Stop { user: Some(user.to_owned()), arguments_contain: Some(text.to_owned()), ..stop_of(&path) };
-        let seen = observe_stop(&what).await.unwrap();
-        assert_eq!(matches!(seen, Observation::Differs { .. }), is_meant, "{what:?}: {seen:?}");
+    for (user, text, should_match) in
+        [(own, "worker 1000", true), (own, "master", false), (other, "worker 1000", false)]
+    {
+        let params = ProcessStopParams {
+            user: Some(user.to_owned()),
+            arguments_contain: Some(text.to_owned()),
+            ..stop_of(&path)
+        };
+        let observed = observe_stop(&params).await.unwrap();
+        assert_eq!(matches!(observed, DryRunObservation::Differs { .. }), should_match, "{params:?}: {observed:?}");
         for running in [true, false] {
-            let Stop { program, arguments_contain, user, .. } = what.clone();
-            let check = Running { program, arguments_contain, user, running };
-            let (seen, _) = observe_running(&check).await.unwrap();
-            assert_eq!(matches!(seen, Observation::InPlace { .. }), is_meant == running, "{check:?}: {seen:?}");
+            let ProcessStopParams { program, arguments_contain, user, .. } = params.clone();
+            let check = ProcessRunningParams { program, arguments_contain, user, running };
+            let (observed, _) = observe_running(&check).await.unwrap();
+            assert_eq!(
+                matches!(observed, DryRunObservation::InPlace { .. }),
+                should_match == running,
+                "{check:?}: {observed:?}"
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn a_pid_that_was_given_to_another_is_not_signalled() {
-    let mut bench = Bench::new();
-    let path = bench.script("worker", "touch $0.up; exec -a $0 sleep 1000");
-    let pid = bench.start(&path);
-    wait_for(|| sleeps(pid));
-    let seen = processes::look(pid).unwrap();
-    let earlier = Seen { started_ticks: seen.started_ticks - 1, ..seen.clone() };
-    assert!(Held::hold(&earlier).unwrap().is_none(), "another process of the same number was held");
-    assert!(Held::hold(&seen).unwrap().is_some());
+async fn reused_pid_is_not_signalled() {
+    let mut fixture = ProcessFixture::new();
+    let path = fixture.script("worker", "touch $0.up; exec -a $0 sleep 1000");
+    let pid = fixture.start(&path);
+    wait_for(|| is_sleeping(pid));
+    let observed = processes::read_process(pid).unwrap();
+    let earlier = ProcessInfo { started_ticks: observed.started_ticks - 1, ..observed.clone() };
+    assert!(ProcessHandle::open(&earlier).unwrap().is_none(), "got a handle to another process with the same pid");
+    assert!(ProcessHandle::open(&observed).unwrap().is_some());
 }

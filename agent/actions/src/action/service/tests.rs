@@ -6,7 +6,7 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_model::outcome::Observation;
+use baton_model::outcome::DryRunObservation;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -15,21 +15,21 @@ use tokio::{
 
 use crate::{
     action::{
-        Failure, Perform,
-        trial::{Trial, action, wait_for},
+        ActionFailure, HostAction,
+        test_support::{ActionTestFixture, action, wait_for},
     },
-    host::Witnesses,
+    host::StrayProcessDetector,
 };
 
 const LONG: Duration = Duration::from_secs(20);
 
-/// A SysV script with a process of its own, which ends with the test.
-struct Product(Trial);
+/// A SysV init script with a real process, which is killed when the test ends.
+struct SysvServiceFixture(ActionTestFixture);
 
-impl Product {
+impl SysvServiceFixture {
     fn new(run: &str) -> Self {
-        let mut trial = Trial::new();
-        trial.host.init_scripts = trial.path("");
+        let mut fixture = ActionTestFixture::new();
+        fixture.host.init_scripts = fixture.path("");
         let body = r#"d=${0%/*}; p=$d/pid
 running() { [ -s $p ] && grep -q '^State:.[^Z]' /proc/$(cat $p)/status 2>/dev/null; }
 echo $1 >> $d/asked
@@ -39,145 +39,149 @@ stop) running && kill $(cat $p); n=0; while running && [ $n -lt 500 ]; do sleep 
 status) [ -e $d/broken ] && exit 4; running || exit 3; echo is running ;;
 esac
 exit 0"#;
-        trial.script("pom", &body.replace("RUN", run));
-        Self(trial)
+        fixture.script("pom", &body.replace("RUN", run));
+        Self(fixture)
     }
-    fn lasting() -> Self {
+    fn long_running() -> Self {
         Self::new("setsid sleep 1000 >/dev/null 2>&1 & echo $! > $p")
     }
-    fn action(&self, name: &str, more: Value) -> Box<dyn Perform> {
+    fn action(&self, name: &str, extra: Value) -> Box<dyn HostAction> {
         let mut params = json!({ "name": "pom", "manager": "sysv" });
-        params.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        params.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
         action(name, params)
     }
-    fn asked(&self, verb: &str) -> usize {
+    fn call_count(&self, verb: &str) -> usize {
         std::fs::read_to_string(self.0.path("asked")).unwrap_or_default().lines().filter(|line| *line == verb).count()
     }
 }
 
-impl Drop for Product {
+impl Drop for SysvServiceFixture {
     fn drop(&mut self) {
         let pid = std::fs::read_to_string(self.0.path("pid")).ok().and_then(|text| text.trim().parse().ok());
-        if let Some(seen) = pid.and_then(crate::host::processes::look)
-            && let Ok(Some(held)) = crate::host::processes::Held::hold(&seen)
+        if let Some(observed) = pid.and_then(crate::host::processes::read_process)
+            && let Ok(Some(handle)) = crate::host::processes::ProcessHandle::open(&observed)
         {
-            let _ = held.signal(rustix::process::Signal::KILL);
+            let _ = handle.signal(rustix::process::Signal::KILL);
         }
     }
 }
 
-fn code(failure: &Failure) -> &str {
+fn code(failure: &ActionFailure) -> &str {
     match failure {
-        Failure::Failed(fault) | Failure::Unclear(fault) => &fault.code,
+        ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault) => &fault.code,
     }
 }
 
 #[tokio::test]
-async fn a_service_is_started_and_stopped_and_each_is_seen_before_it_is_believed() {
-    let product = Product::lasting();
-    let context = product.0.context("1", LONG);
-    let (start, stop) = (product.action("service.start", json!({})), product.action("service.stop", json!({})));
-    assert!(matches!(stop.observe(&context).await.unwrap(), Observation::InPlace { .. }));
-    assert!(matches!(start.observe(&context).await.unwrap(), Observation::Differs { .. }));
+async fn service_start_and_stop_are_verified_by_status() {
+    let service = SysvServiceFixture::long_running();
+    let context = service.0.context("1", LONG);
+    let (start, stop) = (service.action("service.start", json!({})), service.action("service.stop", json!({})));
+    assert!(matches!(stop.observe(&context).await.unwrap(), DryRunObservation::InPlace { .. }));
+    assert!(matches!(start.observe(&context).await.unwrap(), DryRunObservation::Differs { .. }));
     start.act(&context).await.unwrap();
     assert!(
-        matches!(start.observe(&context).await.unwrap(), Observation::InPlace { note } if note.contains("is running"))
+        matches!(start.observe(&context).await.unwrap(), DryRunObservation::InPlace { note } if note.contains("is running"))
     );
-    product.action("service.running", json!({})).act(&context).await.unwrap();
-    let failure = product.action("service.stopped", json!({})).act(&context).await.unwrap_err();
+    service.action("service.running", json!({})).act(&context).await.unwrap();
+    let failure = service.action("service.stopped", json!({})).act(&context).await.unwrap_err();
     assert_eq!(code(&failure), "BTN-0507");
     stop.act(&context).await.unwrap();
-    assert!(matches!(stop.observe(&context).await.unwrap(), Observation::InPlace { .. }));
-    assert_eq!((product.asked("start"), product.asked("stop")), (1, 1));
+    assert!(matches!(stop.observe(&context).await.unwrap(), DryRunObservation::InPlace { .. }));
+    assert_eq!((service.call_count("start"), service.call_count("stop")), (1, 1));
 }
 
-/// An abort a moment after the beginning: the script still calls the service running, and it is about to end.
+/// Scenario: the run is aborted just after the stop began. The init script still reports the service as running, but it
+/// is about to exit.
 #[tokio::test]
-async fn an_interrupted_stop_is_undone_although_the_service_still_seems_to_run() {
-    let product = Product::new("setsid $d/daemon >/dev/null 2>&1 & echo $! > $p");
-    let ends_late = "trap 'trap \"\" TERM; : > $0.told; until [ -e $0.may_end ]; do sleep 0.05; done; exit' TERM
+async fn undo_completes_interrupted_stop_then_starts_service() {
+    let service = SysvServiceFixture::new("setsid $d/daemon >/dev/null 2>&1 & echo $! > $p");
+    let slow_exit_script = "trap 'trap \"\" TERM; : > $0.told; until [ -e $0.may_end ]; do sleep 0.05; done; exit' TERM
 while :; do sleep 0.05; done";
-    product.0.script("daemon", ends_late);
-    let context = product.0.context("1", LONG);
-    let (start, stop) = (product.action("service.start", json!({})), product.action("service.stop", json!({})));
+    service.0.script("daemon", slow_exit_script);
+    let context = service.0.context("1", LONG);
+    let (start, stop) = (service.action("service.start", json!({})), service.action("service.stop", json!({})));
     start.act(&context).await.unwrap();
-    let told = product.0.path("daemon.told");
+    let message = service.0.path("daemon.told");
     tokio::select! {
-        ended = stop.act(&context) => panic!("it was to be interrupted: {ended:?}"),
-        () = wait_for(|| told.exists()) => {}
+        ended = stop.act(&context) => panic!("the stop should have been interrupted: {ended:?}"),
+        () = wait_for(|| message.exists()) => {}
     }
-    let undoing = product.0.context("1/undo", LONG);
-    let seen = start.observe(&undoing).await.unwrap();
-    assert!(matches!(&seen, Observation::Differs { change } if change.contains("interrupted")), "{seen:?}");
-    let (started, ()) = tokio::join!(start.act(&undoing), async {
-        wait_for(|| product.asked("stop") == 2).await;
-        product.0.file("daemon.may_end", "");
+    let undo_context = service.0.context("1/undo", LONG);
+    let observed = start.observe(&undo_context).await.unwrap();
+    assert!(
+        matches!(&observed, DryRunObservation::Differs { change } if change.contains("interrupted")),
+        "{observed:?}"
+    );
+    let (started, ()) = tokio::join!(start.act(&undo_context), async {
+        wait_for(|| service.call_count("stop") == 2).await;
+        service.0.file("daemon.may_end", "");
     });
     started.unwrap();
-    assert!(matches!(start.observe(&undoing).await.unwrap(), Observation::InPlace { .. }));
-    assert_eq!((product.asked("start"), product.asked("stop")), (2, 2));
+    assert!(matches!(start.observe(&undo_context).await.unwrap(), DryRunObservation::InPlace { .. }));
+    assert_eq!((service.call_count("start"), service.call_count("stop")), (2, 2));
 }
 
 #[tokio::test]
-async fn a_service_that_no_stop_ends_runs_on_after_an_abort() {
-    let product = Product::lasting();
-    let context = product.0.context("1", LONG);
-    product.action("service.start", json!({})).act(&context).await.unwrap();
-    let (fails, status) = (json!({ "argv": ["/bin/false"] }), json!({ "argv": [product.0.path("pom"), "status"] }));
+async fn unstoppable_service_keeps_running_after_abort() {
+    let service = SysvServiceFixture::long_running();
+    let context = service.0.context("1", LONG);
+    service.action("service.start", json!({})).act(&context).await.unwrap();
+    let (fails, status) = (json!({ "argv": ["/bin/false"] }), json!({ "argv": [service.0.path("pom"), "status"] }));
     let manager = json!({ "commands": { "start": fails, "stop": fails, "status": status } });
     let of = |name: &str| action(name, json!({ "name": "pom", "manager": manager }));
     assert_eq!(code(&of("service.stop").act(&context).await.unwrap_err()), "BTN-0504");
-    let undoing = product.0.context("1/undo", LONG);
-    of("service.start").act(&undoing).await.unwrap();
-    assert!(matches!(of("service.start").observe(&undoing).await.unwrap(), Observation::InPlace { .. }));
+    let undo_context = service.0.context("1/undo", LONG);
+    of("service.start").act(&undo_context).await.unwrap();
+    assert!(matches!(of("service.start").observe(&undo_context).await.unwrap(), DryRunObservation::InPlace { .. }));
 }
 
-/// A witness that has seen a program of the service, or none.
+/// A stray-process detector with a fixed result.
 #[derive(Debug)]
-struct Witness(Mutex<Option<&'static str>>);
+struct FakeStrayProcessDetector(Mutex<Option<&'static str>>);
 
 #[async_trait]
-impl Witnesses for Witness {
-    async fn of(&self, service: &str) -> Option<String> {
+impl StrayProcessDetector for FakeStrayProcessDetector {
+    async fn find_stray(&self, service: &str) -> Option<String> {
         assert_eq!(service, "pom");
         self.0.lock().unwrap().map(str::to_owned)
     }
 }
 
-/// The script knows only the process that it has started itself.
+/// The init script only knows about the process that it started.
 #[tokio::test]
-async fn a_program_that_somebody_started_by_hand_runs_whatever_its_script_says() {
-    let mut product = Product::lasting();
-    let witness = Arc::new(Witness(Mutex::new(Some("process 7 of user pom runs"))));
-    product.0.host.witnesses = Some(witness.clone());
-    let context = product.0.context("1", LONG);
-    let stopped = product.action("service.stopped", json!({}));
-    let Failure::Failed(fault) = stopped.act(&context).await.unwrap_err() else { panic!("it is seen") };
+async fn service_is_not_stopped_while_manually_started_process_runs() {
+    let mut service = SysvServiceFixture::long_running();
+    let witness = Arc::new(FakeStrayProcessDetector(Mutex::new(Some("process 7 of user pom runs"))));
+    service.0.host.stray_process_detector = Some(witness.clone());
+    let context = service.0.context("1", LONG);
+    let stopped = service.action("service.stopped", json!({}));
+    let ActionFailure::Failed(fault) = stopped.act(&context).await.unwrap_err() else { panic!("it is seen") };
     assert!(fault.code == "BTN-0507" && fault.message.contains("process 7 of user pom runs"), "{fault}");
     *witness.0.lock().unwrap() = None;
     stopped.act(&context).await.unwrap();
 }
 
 #[tokio::test]
-async fn unknown_is_neither_running_nor_stopped() {
-    let product = Product::lasting();
-    product.0.file("broken", "");
-    let context = product.0.context("1", LONG);
+async fn unknown_service_state_is_neither_running_nor_stopped() {
+    let service = SysvServiceFixture::long_running();
+    service.0.file("broken", "");
+    let context = service.0.context("1", LONG);
     for name in ["service.start", "service.stop"] {
         assert!(matches!(
-            product.action(name, json!({})).observe(&context).await.unwrap(),
-            Observation::CannotTell { .. }
+            service.action(name, json!({})).observe(&context).await.unwrap(),
+            DryRunObservation::CannotTell { .. }
         ));
     }
     for name in ["service.running", "service.stopped"] {
-        assert_eq!(code(&product.action(name, json!({})).act(&context).await.unwrap_err()), "BTN-0506");
+        assert_eq!(code(&service.action(name, json!({})).act(&context).await.unwrap_err()), "BTN-0506");
     }
 }
 
 #[tokio::test]
-async fn a_name_that_is_not_there_is_not_taken_for_a_stopped_service() {
-    let product = Product::lasting();
-    let context = product.0.context("1", LONG);
+async fn missing_service_is_not_treated_as_stopped() {
+    let service = SysvServiceFixture::long_running();
+    let context = service.0.context("1", LONG);
     let stop = action("service.stop", json!({ "name": "pim", "manager": "sysv" }));
     assert_eq!(stop.observe(&context).await.unwrap_err().code, "BTN-0502");
     let path = baton_model::action::Action::parse("service.stop", &json!({ "name": "../pom" })).unwrap();
@@ -185,186 +189,187 @@ async fn a_name_that_is_not_there_is_not_taken_for_a_stopped_service() {
 }
 
 #[tokio::test]
-async fn a_service_that_ends_right_after_its_start_is_a_failure() {
-    let product = Product::lasting();
-    // The service runs for exactly one look.
-    product
+async fn service_exiting_right_after_start_fails_step() {
+    let service = SysvServiceFixture::long_running();
+    // The service is running for exactly one poll.
+    service
         .0
         .script("pom", "d=${0%/*}; case $1 in start) : > $d/once ;; status) rm $d/once 2>/dev/null || exit 3 ;; esac");
-    let failure = product.action("service.start", json!({})).act(&product.0.context("1", LONG)).await.unwrap_err();
-    assert!(code(&failure) == "BTN-0503" && failure.to_string().contains("at once"), "{failure}");
+    let failure = service.action("service.start", json!({})).act(&service.0.context("1", LONG)).await.unwrap_err();
+    assert!(code(&failure) == "BTN-0503" && failure.to_string().contains("exited immediately"), "{failure}");
 }
 
 #[tokio::test]
-async fn a_stop_that_does_not_stop_is_a_failure_at_the_deadline() {
-    let product = Product::lasting();
-    product.action("service.start", json!({})).act(&product.0.context("1", LONG)).await.unwrap();
-    let lazy = json!({ "argv": ["/bin/true"] });
-    let script = product.0.path("pom");
+async fn ineffective_service_stop_fails_at_deadline() {
+    let service = SysvServiceFixture::long_running();
+    service.action("service.start", json!({})).act(&service.0.context("1", LONG)).await.unwrap();
+    let no_op = json!({ "argv": ["/bin/true"] });
+    let script = service.0.path("pom");
     let status = json!({ "argv": [script, "status"] });
     let stop = action(
         "service.stop",
-        json!({ "name": "pom", "manager": { "commands": { "start": lazy, "stop": lazy, "status": status } } }),
+        json!({ "name": "pom", "manager": { "commands": { "start": no_op, "stop": no_op, "status": status } } }),
     );
-    let failure = stop.act(&product.0.context("2", Duration::from_secs(2))).await.unwrap_err();
+    let failure = stop.act(&service.0.context("2", Duration::from_secs(2))).await.unwrap_err();
     assert_eq!(code(&failure), "BTN-0504");
 }
 
 #[tokio::test]
-async fn a_stop_that_complains_of_what_has_stopped_already_is_no_failure() {
-    let product = Product::lasting();
-    let script = product.0.path("pom");
+async fn failing_stop_command_is_ignored_if_service_already_stopped() {
+    let service = SysvServiceFixture::long_running();
+    let script = service.0.path("pom");
     let commands = json!({ "commands": {
         "start": { "argv": ["/bin/true"] }, "stop": { "argv": ["/bin/false"] }, "status": { "argv": [script, "status"] }
     } });
     let stop = action("service.stop", json!({ "name": "pom", "manager": commands }));
-    stop.act(&product.0.context("1", LONG)).await.expect("it has stopped");
-    product.action("service.start", json!({})).act(&product.0.context("2", LONG)).await.expect("started");
-    let failure = stop.act(&product.0.context("3", LONG)).await.expect_err("it runs, and the stop failed");
+    stop.act(&service.0.context("1", LONG)).await.expect("it has stopped");
+    service.action("service.start", json!({})).act(&service.0.context("2", LONG)).await.expect("started");
+    let failure = stop.act(&service.0.context("3", LONG)).await.expect_err("it runs, and the stop failed");
     assert_eq!(code(&failure), "BTN-0504");
 }
 
 #[tokio::test]
-async fn a_products_own_status_that_fails_by_itself_does_not_say_that_it_has_stopped() {
-    let product = Product::lasting();
-    let does = |code: u8| json!({ "argv": ["/bin/sh", "-c", format!("exit {code}")] });
-    for (ended, gone) in [(3, true), (1, false), (2, false), (127, false)] {
-        let commands = json!({ "commands": { "start": does(0), "stop": does(0), "status": does(ended) } });
+async fn failing_custom_status_command_does_not_mean_stopped() {
+    let service = SysvServiceFixture::long_running();
+    let exits_with = |code: u8| json!({ "argv": ["/bin/sh", "-c", format!("exit {code}")] });
+    for (ended, is_stopped) in [(3, true), (1, false), (2, false), (127, false)] {
+        let commands =
+            json!({ "commands": { "start": exits_with(0), "stop": exits_with(0), "status": exits_with(ended) } });
         let stopped = action("service.stopped", json!({ "name": "pom", "manager": commands }));
-        let seen = stopped.observe(&product.0.context("1", LONG)).await.expect("an answer");
-        assert_eq!(matches!(seen, Observation::InPlace { .. }), gone, "{ended}: {seen:?}");
+        let observed = stopped.observe(&service.0.context("1", LONG)).await.expect("an answer");
+        assert_eq!(matches!(observed, DryRunObservation::InPlace { .. }), is_stopped, "{ended}: {observed:?}");
     }
 }
 
 #[tokio::test]
-async fn readiness_is_waited_for_and_told() {
-    let product = Product::lasting();
-    let test = json!({ "command": { "argv": ["/usr/bin/test", "-e", product.0.path("ready")] } });
-    let start = product.action("service.start", json!({ "ready": { "probe": test, "within": "15s" } }));
-    let (context, mut notes) = product.0.context_with_notes("1", LONG);
+async fn service_start_waits_for_readiness_and_reports_progress() {
+    let service = SysvServiceFixture::long_running();
+    let test = json!({ "command": { "argv": ["/usr/bin/test", "-e", service.0.path("ready")] } });
+    let start = service.action("service.start", json!({ "ready": { "probe": test, "within": "15s" } }));
+    let (context, mut notes) = service.0.context_with_notes("1", LONG);
     let (effect, ()) = tokio::join!(start.act(&context), async {
         assert_eq!(notes.recv().await.unwrap().note, "starting pom");
         assert!(notes.recv().await.unwrap().note.contains("not ready yet"));
-        product.0.file("ready", "");
+        service.0.file("ready", "");
     });
     effect.unwrap();
-    std::fs::remove_file(product.0.path("ready")).unwrap();
+    std::fs::remove_file(service.0.path("ready")).unwrap();
     assert!(
-        matches!(start.observe(&context).await.unwrap(), Observation::Differs { change } if change.contains("wait until it is ready"))
+        matches!(start.observe(&context).await.unwrap(), DryRunObservation::Differs { change } if change.contains("wait until it is ready"))
     );
-    let hasty = product.action("service.start", json!({ "ready": { "probe": test, "within": "300ms" } }));
-    assert_eq!(code(&hasty.act(&context).await.unwrap_err()), "BTN-0505");
-    assert_eq!(product.asked("start"), 1, "it ran, so only its readiness was waited for");
+    let short_timeout = service.action("service.start", json!({ "ready": { "probe": test, "within": "300ms" } }));
+    assert_eq!(code(&short_timeout.act(&context).await.unwrap_err()), "BTN-0505");
+    assert_eq!(service.call_count("start"), 1, "the service was already running, so only readiness was awaited");
 }
 
 #[tokio::test]
-async fn the_services_that_a_service_brings_up_are_waited_for_by_name() {
-    let product = Product::lasting();
+async fn service_start_waits_for_listed_dependent_services() {
+    let service = SysvServiceFixture::long_running();
     for part in ["director", "manager"] {
-        product.0.script(part, "[ -e ${0%/*}/up-PART ] || exit 3; echo runs".replace("PART", part).as_str());
+        service.0.script(part, "[ -e ${0%/*}/up-PART ] || exit 3; echo runs".replace("PART", part).as_str());
     }
-    product.0.file("up-director", "");
+    service.0.file("up-director", "");
     let ready = json!({ "services": ["director", "manager"], "within": "15s" });
-    let start = product.action("service.start", json!({ "ready": ready }));
-    let (context, mut notes) = product.0.context_with_notes("1", LONG);
+    let start = service.action("service.start", json!({ "ready": ready }));
+    let (context, mut notes) = service.0.context_with_notes("1", LONG);
     let (effect, ()) = tokio::join!(start.act(&context), async {
         notes.recv().await.unwrap();
-        let told = notes.recv().await.unwrap().note;
-        assert!(told.contains("manager is ") && !told.contains("director"), "{told}");
-        product.0.file("up-manager", "");
+        let message = notes.recv().await.unwrap().note;
+        assert!(message.contains("manager is ") && !message.contains("director"), "{message}");
+        service.0.file("up-manager", "");
     });
     effect.unwrap();
-    let running = product.action("service.running", json!({ "ready": { "services": ["director", "manager"] } }));
-    assert!(matches!(running.observe(&context).await.unwrap(), Observation::InPlace { .. }));
-    std::fs::remove_file(product.0.path("up-director")).unwrap();
+    let running = service.action("service.running", json!({ "ready": { "services": ["director", "manager"] } }));
+    assert!(matches!(running.observe(&context).await.unwrap(), DryRunObservation::InPlace { .. }));
+    std::fs::remove_file(service.0.path("up-director")).unwrap();
     assert_eq!(code(&running.act(&context).await.unwrap_err()), "BTN-0507");
 }
 
 #[tokio::test]
-async fn a_check_gives_readiness_the_time_that_it_is_told_and_none_otherwise() {
-    let product = Product::lasting();
-    let context = product.0.context("1", LONG);
-    let probe = json!({ "command": { "argv": ["/usr/bin/test", "-e", product.0.path("ready")] } });
+async fn service_running_check_awaits_readiness_only_if_timeout_is_set() {
+    let service = SysvServiceFixture::long_running();
+    let context = service.0.context("1", LONG);
+    let probe = json!({ "command": { "argv": ["/usr/bin/test", "-e", service.0.path("ready")] } });
     let check = |within: Value| {
         let mut ready = json!({ "probe": probe });
         ready.as_object_mut().unwrap().extend(within.as_object().unwrap().clone());
-        product.action("service.running", json!({ "ready": ready }))
+        service.action("service.running", json!({ "ready": ready }))
     };
-    let patient = check(json!({ "within": "15s" }));
-    assert_eq!(code(&patient.act(&context).await.unwrap_err()), "BTN-0507", "it does not run");
-    product.action("service.start", json!({})).act(&context).await.unwrap();
+    let long_timeout = check(json!({ "within": "15s" }));
+    assert_eq!(code(&long_timeout.act(&context).await.unwrap_err()), "BTN-0507", "it does not run");
+    service.action("service.start", json!({})).act(&context).await.unwrap();
     assert_eq!(code(&check(json!({})).act(&context).await.unwrap_err()), "BTN-0507");
     assert_eq!(code(&check(json!({ "within": "50ms" })).act(&context).await.unwrap_err()), "BTN-0505");
-    let (context, mut notes) = product.0.context_with_notes("2", LONG);
-    let (effect, ()) = tokio::join!(patient.act(&context), async {
+    let (context, mut notes) = service.0.context_with_notes("2", LONG);
+    let (effect, ()) = tokio::join!(long_timeout.act(&context), async {
         assert!(notes.recv().await.unwrap().note.contains("not ready yet"));
-        product.0.file("ready", "");
+        service.0.file("ready", "");
     });
     effect.unwrap();
 }
 
-/// A page of Horizon answered 200, and 503 to the next question. On a busy machine this halted a rejoin at its
-/// second-to-last step.
+/// Regression test: a Horizon endpoint returned 200, and then 503 to the next probe. On a busy machine, that second
+/// probe failed a runbook.
 #[tokio::test]
-async fn what_has_become_ready_is_not_asked_again() {
-    let product = Product::lasting();
-    let context = product.0.context("1", LONG);
-    product.action("service.start", json!({})).act(&context).await.unwrap();
+async fn readiness_probe_is_not_repeated_after_success() {
+    let service = SysvServiceFixture::long_running();
+    let context = service.0.context("1", LONG);
+    service.action("service.start", json!({})).act(&context).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let page = tokio::spawn(async move {
-        let mut answer = "200 OK";
+    let server = tokio::spawn(async move {
+        let mut status_line = "200 OK";
         loop {
             let (mut caller, _) = listener.accept().await.unwrap();
             let _ = caller.read(&mut [0; 1024]).await;
-            let text = format!("HTTP/1.1 {answer}\r\nContent-Length: 0\r\n\r\n");
+            let text = format!("HTTP/1.1 {status_line}\r\nContent-Length: 0\r\n\r\n");
             let _ = caller.write_all(text.as_bytes()).await;
-            answer = "503 Busy";
+            status_line = "503 Busy";
         }
     });
     let ready = json!({ "probe": { "http": { "url": format!("http://127.0.0.1:{port}/") } }, "within": "15s" });
-    let check = product.action("service.running", json!({ "ready": ready }));
+    let check = service.action("service.running", json!({ "ready": ready }));
     assert_eq!(check.act(&context).await.expect("it was ready").changed, Some(false));
-    page.abort();
+    server.abort();
 }
 
 #[tokio::test]
-async fn a_restart_cannot_be_observed_and_is_never_repeated() {
-    let product = Product::lasting();
-    let context = product.0.context("1", LONG);
-    product.action("service.start", json!({})).act(&context).await.unwrap();
-    let before = std::fs::read_to_string(product.0.path("pid")).unwrap();
-    let restart = product.action("service.restart", json!({}));
+async fn service_restart_is_not_idempotent() {
+    let service = SysvServiceFixture::long_running();
+    let context = service.0.context("1", LONG);
+    service.action("service.start", json!({})).act(&context).await.unwrap();
+    let before = std::fs::read_to_string(service.0.path("pid")).unwrap();
+    let restart = service.action("service.restart", json!({}));
     assert!(!restart.repeatable());
-    assert!(matches!(restart.observe(&context).await.unwrap(), Observation::CannotTell { .. }));
+    assert!(matches!(restart.observe(&context).await.unwrap(), DryRunObservation::CannotTell { .. }));
     restart.act(&context).await.unwrap();
-    assert_ne!(std::fs::read_to_string(product.0.path("pid")).unwrap(), before);
+    assert_ne!(std::fs::read_to_string(service.0.path("pid")).unwrap(), before);
 }
 
 #[tokio::test]
-async fn a_restart_waits_until_the_service_is_ready() {
-    let product = Product::lasting();
-    let context = product.0.context("1", LONG);
-    product.action("service.start", json!({})).act(&context).await.unwrap();
-    let probe = json!({ "command": { "argv": ["/usr/bin/test", "-e", product.0.path("ready")] } });
-    let restart = product.action("service.restart", json!({ "ready": { "probe": probe, "within": "300ms" } }));
+async fn service_restart_waits_for_readiness() {
+    let service = SysvServiceFixture::long_running();
+    let context = service.0.context("1", LONG);
+    service.action("service.start", json!({})).act(&context).await.unwrap();
+    let probe = json!({ "command": { "argv": ["/usr/bin/test", "-e", service.0.path("ready")] } });
+    let restart = service.action("service.restart", json!({ "ready": { "probe": probe, "within": "300ms" } }));
     assert_eq!(code(&restart.act(&context).await.unwrap_err()), "BTN-0505");
-    product.0.file("ready", "");
+    service.0.file("ready", "");
     restart.act(&context).await.unwrap();
-    assert_eq!((product.asked("start"), product.asked("stop")), (3, 2));
+    assert_eq!((service.call_count("start"), service.call_count("stop")), (3, 2));
 }
 
 #[tokio::test]
-async fn a_service_is_ready_once_its_port_or_its_page_answers() {
-    let product = Product::lasting();
-    let context = product.0.context("1", LONG);
-    product.action("service.start", json!({})).act(&context).await.unwrap();
+async fn tcp_and_http_probes_determine_service_readiness() {
+    let service = SysvServiceFixture::long_running();
+    let context = service.0.context("1", LONG);
+    service.action("service.start", json!({})).act(&context).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let page = tokio::spawn(async move {
+    let server = tokio::spawn(async move {
         loop {
             let (mut caller, _) = listener.accept().await.unwrap();
-            // A caller that only checked the port has disconnected.
+            // The TCP probe disconnects without sending a request.
             let _ = caller.read(&mut [0; 1024]).await;
             let _ = caller.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
         }
@@ -373,44 +378,44 @@ async fn a_service_is_ready_once_its_port_or_its_page_answers() {
         json!({ "tcp": { "host": "127.0.0.1", "port": port } }),
         json!({ "http": { "url": format!("http://127.0.0.1:{port}/") } }),
     ];
-    let checks = probes.map(|probe| product.action("service.running", json!({ "ready": { "probe": probe } })));
+    let checks = probes.map(|probe| service.action("service.running", json!({ "ready": { "probe": probe } })));
     for check in &checks {
         check.act(&context).await.unwrap();
     }
-    page.abort();
-    assert!(page.await.unwrap_err().is_cancelled());
+    server.abort();
+    assert!(server.await.unwrap_err().is_cancelled());
     for check in &checks {
         assert_eq!(code(&check.act(&context).await.unwrap_err()), "BTN-0507");
     }
 }
 
 #[tokio::test]
-async fn a_products_own_commands_are_run_for_what_they_are_called_and_as_they_are_given() {
-    let trial = Trial::new();
-    let given = |script: &str| json!({ "argv": ["/bin/sh", "-c", script], "environment": { "UP": "up" }, "directory": trial.path("") });
+async fn custom_service_commands_run_with_configured_environment_and_directory() {
+    let fixture = ActionTestFixture::new();
+    let given = |script: &str| json!({ "argv": ["/bin/sh", "-c", script], "environment": { "UP": "up" }, "directory": fixture.path("") });
     let commands = json!({ "commands": {
         "start": given("echo start >> asked; : > $UP"), "stop": given("echo stop >> asked; rm $UP"), "status": given("[ -e $UP ] || exit 3"),
     } });
-    let context = trial.context("1", LONG);
+    let context = fixture.context("1", LONG);
     for name in ["service.start", "service.running", "service.stop", "service.stopped"] {
         let done = action(name, json!({ "name": "pom", "manager": commands })).act(&context).await;
         assert!(done.is_ok(), "{name}: {done:?}");
     }
-    assert_eq!(std::fs::read_to_string(trial.path("asked")).unwrap(), "start\nstop\n");
+    assert_eq!(std::fs::read_to_string(fixture.path("asked")).unwrap(), "start\nstop\n");
 }
 
 /// Needs a host that runs systemd: `BATON_TEST_SYSTEMD_UNIT=cron cargo nextest run --run-ignored all systemd`.
 #[tokio::test]
 #[ignore = "needs a host that runs systemd, and a unit that may be stopped"]
-async fn systemd_stops_and_starts_a_unit_by_its_jobs() {
+async fn systemd_unit_can_be_stopped_and_started() {
     let unit = std::env::var("BATON_TEST_SYSTEMD_UNIT").expect("the name of a unit that may be stopped");
-    let trial = Trial::new();
-    let context = trial.context("1", Duration::from_secs(60));
+    let fixture = ActionTestFixture::new();
+    let context = fixture.context("1", Duration::from_secs(60));
     let of = |name: &str| action(name, json!({ "name": unit, "manager": "systemd" }));
     for (act, check) in [("service.stop", "service.stopped"), ("service.start", "service.running")] {
         of(act).act(&context).await.unwrap();
         of(check).act(&context).await.unwrap();
-        assert!(matches!(of(act).observe(&context).await.unwrap(), Observation::InPlace { .. }));
+        assert!(matches!(of(act).observe(&context).await.unwrap(), DryRunObservation::InPlace { .. }));
     }
     let absent = action("service.stop", json!({ "name": "no-such-unit-here", "manager": "systemd" }));
     assert_eq!(absent.observe(&context).await.unwrap_err().code, "BTN-0502");

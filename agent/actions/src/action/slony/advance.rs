@@ -1,54 +1,57 @@
-//! Moves sequences ahead. The old origin has given out numbers that the new one never saw; these are then not given out
-//! again, and rescued rows keep their keys.
+//! Advances sequences past the values that the old origin issued but never replicated, so that they are not reused and
+//! recovered rows keep their keys.
 //!
-//! Each sequence's target is first committed to `baton.sequence_advance` in the database itself. Then every sequence
-//! below its target is moved to it, so that a repetition skips no further numbers. The record belongs to one
-//! installation of Slony in the database: `slony.init`, `slony.join` and the drop of a later schema delete it.
+//! Each target value is first committed to `baton.sequence_advance` in the database. Every sequence below its target is
+//! then set to it, so a retry does not advance further. The record belongs to one Slony installation: `slony.init`,
+//! `slony.join` and dropping a later schema delete it.
 
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::slony::AdvanceSequences,
-    outcome::{Fault, Observation},
+    action::slony::SlonyAdvanceSequencesParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
 use crate::{
-    action::{Context, Effect, Failure, Perform, sql::fault},
-    host::postgres::Session,
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault},
+    host::postgres::PgSession,
 };
 
 use super::{
-    catalogue::{Sequence, has_relation, has_schema, sequences},
-    node::Node,
-    observed, sentence,
-    state::{View, look},
+    catalogue::{PgSequenceState, has_relation, has_schema, read_sequences},
+    combine_observations, join_summaries,
+    node::SlonyNode,
+    state::{SlonyNodeStatus, connect_and_read_status},
 };
 
-/// The target of a sequence, and whether the sequence ends before the number that was asked for.
-fn ahead(sequence: &Sequence, by: u64) -> (i64, bool) {
+/// Returns a sequence's target value, and whether it was clamped to the sequence's limit.
+fn advance_target(sequence: &PgSequenceState, by: u64) -> (i64, bool) {
     let wanted = i128::from(sequence.last) + i128::from(by) * i128::from(sequence.increment.signum());
     let target = wanted.clamp(i128::from(sequence.min), i128::from(sequence.max));
     (i64::try_from(target).unwrap_or(sequence.last), target != wanted)
 }
 
-/// The recorded targets by sequence; `None` if nothing was recorded for this installation of Slony.
-async fn recorded(session: &Session, view: Option<&View>) -> Result<Option<BTreeMap<String, i64>>, Fault> {
+/// The recorded targets by sequence, or `None` if there are none for this Slony installation.
+async fn read_recorded_targets(
+    session: &PgSession,
+    view: Option<&SlonyNodeStatus>,
+) -> Result<Option<BTreeMap<String, i64>>, Fault> {
     if !has_relation(session, "baton", "sequence_advance").await? {
         return Ok(None);
     }
     let rows = session.rows("SELECT sequence, target, schema_oid FROM baton.sequence_advance", &[]).await;
     let rows = rows.map_err(|error| fault(&error))?;
-    let stamps_match = |stamp: i64| view.is_none_or(|view| view.schema_oid == stamp);
+    let stamps_match = |schema_oid: i64| view.is_none_or(|view| view.schema_oid == schema_oid);
     let targets: BTreeMap<String, i64> =
         rows.iter().filter(|row| stamps_match(row.get(2))).map(|row| (row.get(0), row.get(1))).collect();
     Ok(if targets.is_empty() { None } else { Some(targets) })
 }
 
-/// Deletes the record unless it belongs to the schema `keep_of`. The table is dropped, and the schema `baton` too if it
-/// is empty, so that no table is left that is not replicated.
-pub(super) async fn forget(session: &Session, keep_of: Option<i64>) -> Result<(), Fault> {
+/// Deletes the recorded sequence targets, except those of the Slony schema with the OID `keep_of`. If none remain, also
+/// drops their table and the empty `baton` schema, so that no unreplicated table is left.
+pub(super) async fn delete_recorded_targets(session: &PgSession, keep_of: Option<i64>) -> Result<(), Fault> {
     if !has_relation(session, "baton", "sequence_advance").await? {
         return Ok(());
     }
@@ -65,61 +68,67 @@ pub(super) async fn forget(session: &Session, keep_of: Option<i64>) -> Result<()
 }
 
 /// The recorded sequences that have not reached their target.
-async fn behind(session: &Session, node: &Node, targets: &BTreeMap<String, i64>) -> Result<Vec<String>, Fault> {
-    let is_behind = |one: &Sequence| {
-        targets.get(&one.name).is_some_and(|target| match one.increment > 0 {
-            true => one.last < *target,
-            false => one.last > *target,
+async fn sequences_behind_target(
+    session: &PgSession,
+    node: &SlonyNode,
+    targets: &BTreeMap<String, i64>,
+) -> Result<Vec<String>, Fault> {
+    let is_behind = |sequence: &PgSequenceState| {
+        targets.get(&sequence.name).is_some_and(|target| match sequence.increment > 0 {
+            true => sequence.last < *target,
+            false => sequence.last > *target,
         })
     };
-    Ok(sequences(session, node).await?.into_iter().filter(is_behind).map(|one| one.name).collect())
+    Ok(read_sequences(session, node).await?.into_iter().filter(is_behind).map(|sequence| sequence.name).collect())
 }
 
 #[async_trait]
-impl Perform for AdvanceSequences {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for SlonyAdvanceSequencesParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut parts = Vec::new();
-        for node in Node::all(&self.server, &self.databases, &self.cluster, context).await? {
-            let (session, view) = look(&node, context).await?;
-            let one = match recorded(&session, view.as_ref()).await? {
-                None => Err(format!("sequences move {} ahead", self.by)),
-                Some(targets) => match behind(&session, &node, &targets).await? {
-                    left if left.is_empty() => Ok(format!("{} sequences were moved ahead already", targets.len())),
-                    left => Err(format!("an earlier move left out {}", left.join(", "))),
+        for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
+            let (session, view) = connect_and_read_status(&node, context).await?;
+            let sequence = match read_recorded_targets(&session, view.as_ref()).await? {
+                None => Err(format!("advance sequences by {}", self.by)),
+                Some(targets) => match sequences_behind_target(&session, &node, &targets).await? {
+                    pending if pending.is_empty() => Ok(format!("{} sequences were already advanced", targets.len())),
+                    pending => Err(format!("an earlier attempt did not advance {}", pending.join(", "))),
                 },
             };
-            parts.push((node.label(), one));
+            parts.push((node.label(), sequence));
         }
-        Ok(observed(parts))
+        Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
         let mut changed = false;
-        for node in Node::all(&self.server, &self.databases, &self.cluster, context).await? {
-            let (session, view) = look(&node, context).await?;
+        for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
+            let (session, view) = connect_and_read_status(&node, context).await?;
             if view.as_ref().is_some_and(|view| !view.is_origin() && view.slons > 0) {
-                let message = format!("{node}: slon runs and would put the sequences back at the next SYNC");
-                return Err(Fault::new("BTN-0746", message, "Stop the slons first (slony.stop).").into());
+                let message = format!(
+                    "cannot advance sequences on {node}: slon is running and would reset them at the next SYNC"
+                );
+                return Err(Fault::new("BTN-0746", message, "Stop the slon daemons first (slony.stop).").into());
             }
-            let targets = match recorded(&session, view.as_ref()).await? {
+            let targets = match read_recorded_targets(&session, view.as_ref()).await? {
                 Some(targets) => targets,
-                None => record(&session, &node, view.as_ref(), self.by, context).await?,
+                None => record_targets(&session, &node, view.as_ref(), self.by, context).await?,
             };
-            let left = behind(&session, &node, &targets).await?;
-            for name in &left {
+            let pending = sequences_behind_target(&session, &node, &targets).await?;
+            for name in &pending {
                 let sql = "SELECT setval($1::text::regclass, $2)";
                 session.rows(sql, &[name, &targets[name]]).await.map_err(|error| fault(&error))?;
             }
-            changed |= !left.is_empty();
-            data.insert(node.database.clone(), json!({ "moved": left.len(), "recorded": targets.len() }));
+            changed |= !pending.is_empty();
+            data.insert(node.database.clone(), json!({ "moved": pending.len(), "recorded": targets.len() }));
             parts.push((
                 node.label(),
-                format!("{} of {} sequences moved ahead by {}", left.len(), targets.len(), self.by),
+                format!("advanced {} of {} sequences by {}", pending.len(), targets.len(), self.by),
             ));
         }
-        Ok(Effect { summary: sentence(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {
@@ -127,15 +136,15 @@ impl Perform for AdvanceSequences {
     }
 }
 
-async fn record(
-    session: &Session,
-    node: &Node,
-    view: Option<&View>,
+async fn record_targets(
+    session: &PgSession,
+    node: &SlonyNode,
+    view: Option<&SlonyNodeStatus>,
     by: u64,
-    context: &Context,
+    context: &ActionContext,
 ) -> Result<BTreeMap<String, i64>, Fault> {
-    let found = sequences(session, node).await?;
-    let stamp = view.map_or(0, |view| view.schema_oid);
+    let all_sequences = read_sequences(session, node).await?;
+    let schema_oid = view.map_or(0, |view| view.schema_oid);
     let schema = if has_schema(session, "baton").await? { "" } else { "CREATE SCHEMA baton;" };
     let prepare = format!(
         "BEGIN; SET LOCAL client_min_messages = warning; {schema}
@@ -145,13 +154,16 @@ async fn record(
     );
     session.batch(&prepare).await.map_err(|error| fault(&error))?;
     let mut targets = BTreeMap::new();
-    for one in found {
-        let (target, is_clamped) = ahead(&one, by);
-        let note = if is_clamped { " (its end is nearer than was asked)" } else { "" };
-        context.output().line(format!("{node}: {} {} -> {target}{note}", one.name, one.last));
+    for sequence in all_sequences {
+        let (target, is_clamped) = advance_target(&sequence, by);
+        let note = if is_clamped { " (clamped to the sequence's limit)" } else { "" };
+        context.output().line(format!("{node}: {} {} -> {target}{note}", sequence.name, sequence.last));
         let sql = "INSERT INTO baton.sequence_advance (sequence, was, target, schema_oid) VALUES ($1, $2, $3, $4)";
-        session.execute(sql, &[&one.name, &one.last, &target, &stamp]).await.map_err(|error| fault(&error))?;
-        targets.insert(one.name, target);
+        session
+            .execute(sql, &[&sequence.name, &sequence.last, &target, &schema_oid])
+            .await
+            .map_err(|error| fault(&error))?;
+        targets.insert(sequence.name, target);
     }
     session.batch("COMMIT").await.map_err(|error| fault(&error))?;
     Ok(targets)
@@ -162,10 +174,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sequence_moves_the_way_it_counts_and_never_beyond_its_end() {
-        let at = |last, increment| Sequence { name: "s".into(), last, increment, min: -100, max: 60_000 };
-        assert_eq!(ahead(&at(50_000, 1), 1_000), (51_000, false));
-        assert_eq!(ahead(&at(50_000, 5), 20_000), (60_000, true));
-        assert_eq!(ahead(&at(-10, -1), 50), (-60, false));
+    fn sequence_advance_follows_increment_direction_within_limits() {
+        let at = |last, increment| PgSequenceState { name: "s".into(), last, increment, min: -100, max: 60_000 };
+        assert_eq!(advance_target(&at(50_000, 1), 1_000), (51_000, false));
+        assert_eq!(advance_target(&at(50_000, 5), 20_000), (60_000, true));
+        assert_eq!(advance_target(&at(-10, -1), 50), (-60, false));
     }
 }

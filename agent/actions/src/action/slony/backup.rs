@@ -1,79 +1,91 @@
 //! Dumps a database before an action overwrites it.
 //!
-//! The dumps are outside the directories of runs, so Baton never removes them: they may hold the only copy of rows.
+//! Dumps are stored outside run directories, so Baton never removes them: they may hold the only copy of some rows.
 
 use std::{fs, io, path::PathBuf};
 
-use baton_model::{outcome::Fault, size::Size};
-use baton_platform::{atomic_file::settle, private};
+use baton_model::{outcome::Fault, size::ByteSize};
+use baton_platform::{atomic_file::fsync_path, private_files};
 
 use crate::{
-    action::{Context, Failure, sql::fault},
-    host::{blocking::ask, postgres::Session, room::Disk},
+    action::{ActionContext, ActionFailure, sql::fault},
+    host::{blocking::run_blocking_call, postgres::PgSession, resources::DiskSpace},
 };
 
 use super::{
-    copy::{run, text},
-    node::Node,
+    copy::{path_string, run_pg_tool},
+    node::SlonyNode,
 };
 
-fn cannot_save(node: &Node, why: impl std::fmt::Display) -> Fault {
-    let message = format!("cannot save {node} before it is overwritten: {why}");
-    Fault::new("BTN-0790", message, "Its data is unchanged. Free space in the agent's state directory, then retry.")
+fn cannot_save(node: &SlonyNode, reason: impl std::fmt::Display) -> Fault {
+    let message = format!("cannot back up {node} before overwriting it: {reason}");
+    Fault::new(
+        "BTN-0790",
+        message,
+        "The database is unchanged. Free up space in the agent's state directory, then retry.",
+    )
 }
 
-fn directory(node: &Node, context: &Context) -> Result<PathBuf, Fault> {
+fn dump_directory(node: &SlonyNode, context: &ActionContext) -> Result<PathBuf, Fault> {
     let group = context.group_directory().ok_or_else(|| cannot_save(node, "the task has no directory"))?;
     let directory = group.join("saved");
-    private::create_dir_all(&directory).map_err(|error| cannot_save(node, error))?;
+    private_files::create_dir_all(&directory).map_err(|error| cannot_save(node, error))?;
     Ok(directory)
 }
 
-/// Fails unless an uncompressed dump would fit. A full disk would stop the database server of this host too.
-pub(super) async fn check_free_space(node: &Node, session: &Session, context: &Context) -> Result<(), Fault> {
+/// Fails unless an uncompressed dump would fit on the disk. A full disk would also stop the database server on this
+/// host.
+pub(super) async fn check_free_space(
+    node: &SlonyNode,
+    session: &PgSession,
+    context: &ActionContext,
+) -> Result<(), Fault> {
     let sql = "SELECT coalesce(sum(pg_table_size(c.oid)), 0)::int8 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
                 WHERE c.relkind = 'r' AND n.nspname !~ '^(pg_|information_schema$)' AND n.nspname <> $1";
     let needed = session.row(sql, &[&node.schema()]).await.map_err(|error| fault(&error))?.get::<_, i64>(0);
-    let directory = directory(node, context)?;
+    let directory = dump_directory(node, context)?;
     let path = directory.clone();
-    let disk = ask(context.patience(), move |call| Disk::of(&path, call)).await.map_err(io::Error::other).flatten();
+    let disk = run_blocking_call(context.lookup_timeout(), move |call| DiskSpace::of(&path, call))
+        .await
+        .map_err(io::Error::other)
+        .flatten();
     let (needed, free) = (needed.unsigned_abs(), disk.map_err(|error| cannot_save(node, error))?.free_bytes);
     if needed <= free {
         return Ok(());
     }
-    let (needed, free) = (Size(needed).rough(), Size(free).rough());
-    Err(cannot_save(node, format!("its tables take {needed}, and {} has {free} free", directory.display())))
+    let (needed, free) = (ByteSize(needed).format_rounded(), ByteSize(free).format_rounded());
+    Err(cannot_save(node, format!("its tables need {needed}, but {} has only {free} free", directory.display())))
 }
 
 /// Dumps `tables`, or the whole database if there are none. Returns the path of the dump on this host.
-pub(super) async fn save(node: &Node, tables: &[&str], context: &Context) -> Result<String, Failure> {
-    let directory = directory(node, context)?;
+pub(super) async fn save(node: &SlonyNode, tables: &[&str], context: &ActionContext) -> Result<String, ActionFailure> {
+    let directory = dump_directory(node, context)?;
     let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.3fZ");
     let name = format!("{}-{}", node.name, node.database).replace('/', "_");
-    // A dump that was interrupted keeps this name, and the next attempt replaces it.
+    // Write the dump under a temporary name. An interrupted dump keeps that name, and the next attempt overwrites it.
     let partial = directory.join(format!("{name}.partial"));
     let file = directory.join(format!("{name}-{time}.dump"));
-    let (schema, path, conninfo) = (node.schema(), text(&partial)?, node.conninfo());
+    let (schema, path, conninfo) = (node.schema(), path_string(&partial)?, node.conninfo());
     let mut arguments = vec!["-Fc", "--no-password", "--lock-wait-timeout=10000", "-N", &schema, "-f", &path];
     arguments.extend(tables.iter().flat_map(|table| ["-t", table]));
     arguments.push(&conninfo);
-    context.progress(format!("{node}: saving its data"), None);
-    if let Err(failure) = run("pg_dump", &arguments, node, context).await {
-        // Frees the space if the disk is full. The error of pg_dump is the one to report.
+    context.progress(format!("{node}: backing up with pg_dump"), None);
+    if let Err(failure) = run_pg_tool("pg_dump", &arguments, node, context).await {
+        // Remove the partial dump to free its space. Ignore errors, because the `pg_dump` error is the one to report.
         let _ = fs::remove_file(&partial);
         return Err(failure);
     }
-    let path = text(&file)?;
+    let path = path_string(&file)?;
     let finish = move |_: &_| {
-        settle(&partial)?;
+        fsync_path(&partial)?;
         fs::rename(&partial, &file)?;
-        settle(&directory)
+        fsync_path(&directory)
     };
-    ask(context.patience(), finish)
+    run_blocking_call(context.lookup_timeout(), finish)
         .await
         .map_err(io::Error::other)
         .flatten()
         .map_err(|error| cannot_save(node, error))?;
-    context.output().line(format!("{node}: saved as {path}"));
+    context.output().line(format!("{node}: backed up to {path}"));
     Ok(path)
 }

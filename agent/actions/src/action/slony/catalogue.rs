@@ -1,18 +1,18 @@
-//! Queries of PostgreSQL's catalogue that work from version 9.1 on, because appliances are as old as their product.
-//! Catalogue names that were added or changed later appear only in this file; a test checks the others.
+//! PostgreSQL catalog queries that work on 9.1 and later, because appliances ship old servers. Catalog names that were
+//! added or changed since then may appear only in this file; a test enforces that.
 
 use baton_model::outcome::Fault;
 
-use crate::{action::sql::fault, host::postgres::Session};
+use crate::{action::sql::fault, host::postgres::PgSession};
 
-use super::{node::Node, state::relations};
+use super::{node::SlonyNode, state::read_relations};
 
-/// How many sequences one statement reads.
-const SEQUENCES_AT_ONCE: usize = 200;
+/// Number of sequences read per statement.
+const SEQUENCE_BATCH_SIZE: usize = 200;
 
-/// `pg_stat_activity` with today's column names.
-pub(super) fn activity(session: &Session) -> &'static str {
-    match session.is_since(90_200) {
+/// `pg_stat_activity` with the column names of PostgreSQL 9.2 and later.
+pub(super) fn activity_view(session: &PgSession) -> &'static str {
+    match session.is_version_at_least(90_200) {
         true => "pg_stat_activity",
         false => {
             "(SELECT datname, procpid AS pid, usename, application_name, client_addr, backend_start, xact_start AS state_change,
@@ -21,20 +21,21 @@ pub(super) fn activity(session: &Session) -> &'static str {
     }
 }
 
-pub(super) async fn has_schema(session: &Session, name: &str) -> Result<bool, Fault> {
+pub(super) async fn has_schema(session: &PgSession, name: &str) -> Result<bool, Fault> {
     let sql = "SELECT EXISTS (SELECT 1 FROM pg_namespace WHERE nspname::text = $1::text)";
     Ok(session.row(sql, &[&name]).await.map_err(|error| fault(&error))?.get(0))
 }
 
-pub(super) async fn has_relation(session: &Session, schema: &str, name: &str) -> Result<bool, Fault> {
+pub(super) async fn has_relation(session: &PgSession, schema: &str, name: &str) -> Result<bool, Fault> {
     let sql = "SELECT EXISTS (SELECT 1 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
                                WHERE n.nspname::text = $1::text AND c.relname::text = $2::text)";
     Ok(session.row(sql, &[&schema, &name]).await.map_err(|error| fault(&error))?.get(0))
 }
 
-/// The table that is being copied, and the number of rows so far; `None` if there is none, or the server cannot tell.
-pub(super) async fn copying(session: &Session) -> Result<Option<(String, i64)>, Fault> {
-    if !session.is_since(140_000) {
+/// The table being copied and its row count so far. `None` if no copy is running or the server does not report
+/// progress.
+pub(super) async fn read_copy_progress(session: &PgSession) -> Result<Option<(String, i64)>, Fault> {
+    if !session.is_version_at_least(140_000) {
         return Ok(None);
     }
     let sql =
@@ -43,39 +44,40 @@ pub(super) async fn copying(session: &Session) -> Result<Option<(String, i64)>, 
     Ok(rows.first().map(|row| (row.get(0), row.get(1))))
 }
 
-/// The present state of a sequence.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Sequence {
-    /// Qualified and quoted.
+pub(super) struct PgSequenceState {
+    /// The sequence's name, schema-qualified and quoted.
     pub name: String,
-    /// The number that was given out last. For a sequence that was never used, or was reset, it is the first one.
+    /// The last value issued. For an unused or reset sequence, its start value.
     pub last: i64,
     pub increment: i64,
     pub min: i64,
     pub max: i64,
 }
 
-/// Every sequence that could be replicated. Each is read from its own relation, because the catalogue does not show the
-/// current number of one that was reset.
-pub(super) async fn sequences(session: &Session, node: &Node) -> Result<Vec<Sequence>, Fault> {
-    let relations = relations(session, node).await?;
-    let names: Vec<String> = relations.into_iter().filter(|one| !one.is_table).map(|one| one.name).collect();
-    let has_catalogue = session.is_since(100_000);
+/// Reads every sequence that could be replicated. Each is read from its own relation, because the catalog does not show
+/// the current value of a reset sequence.
+pub(super) async fn read_sequences(session: &PgSession, node: &SlonyNode) -> Result<Vec<PgSequenceState>, Fault> {
+    let relations = read_relations(session, node).await?;
+    let names: Vec<String> =
+        relations.into_iter().filter(|relation| !relation.is_table).map(|relation| relation.name).collect();
+    let has_catalogue = session.is_version_at_least(100_000);
     let mut found = Vec::with_capacity(names.len());
-    for some in names.chunks(SEQUENCES_AT_ONCE) {
-        let all: Vec<String> =
-            some.iter().enumerate().map(|(number, name)| question(number, name, has_catalogue)).collect();
-        let rows = session.rows(&all.join(" UNION ALL "), &[]).await.map_err(|error| fault(&error))?;
+    for batch in names.chunks(SEQUENCE_BATCH_SIZE) {
+        let queries: Vec<String> =
+            batch.iter().enumerate().map(|(number, name)| sequence_query(number, name, has_catalogue)).collect();
+        let rows = session.rows(&queries.join(" UNION ALL "), &[]).await.map_err(|error| fault(&error))?;
         found.extend(rows.iter().filter_map(|row| {
-            let name = some.get(usize::try_from(row.get::<_, i32>(0)).ok()?)?.clone();
-            Some(Sequence { name, last: row.get(1), increment: row.get(2), min: row.get(3), max: row.get(4) })
+            let name = batch.get(usize::try_from(row.get::<_, i32>(0)).ok()?)?.clone();
+            Some(PgSequenceState { name, last: row.get(1), increment: row.get(2), min: row.get(3), max: row.get(4) })
         }));
     }
     Ok(found)
 }
 
-/// `has_catalogue` is true from PostgreSQL 10 on, where `pg_sequence` holds the increment and the limits.
-fn question(number: usize, name: &str, has_catalogue: bool) -> String {
+/// Builds the query that reads one sequence. `has_catalogue` is true for PostgreSQL 10 and later, where `pg_sequence`
+/// holds the increment and the limits.
+fn sequence_query(number: usize, name: &str, has_catalogue: bool) -> String {
     match has_catalogue {
         true => format!(
             "SELECT {number}, last_value, seqincrement, seqmin, seqmax FROM {name}, pg_sequence WHERE seqrelid = '{}'::regclass",
@@ -91,8 +93,8 @@ mod tests {
 
     use super::*;
 
-    /// Names with the version that added or changed them. No statement for an appliance's server may use them.
-    const LATER: [(&str, &str); 16] = [
+    /// SQL features and the PostgreSQL version that added or changed them. Statements for appliances must not use them.
+    const NEWER_SQL_FEATURES: [(&str, &str); 16] = [
         ("pg_stat_activity", "9.2, its columns"),
         ("SET lock_timeout", "9.3"),
         ("SET LOCAL lock_timeout", "9.3"),
@@ -111,8 +113,8 @@ mod tests {
         ("pg_stat_progress_copy", "14"),
     ];
 
-    fn sources(folder: &Path, found: &mut Vec<(String, String)>) {
-        for entry in fs::read_dir(folder).expect("a folder").flatten() {
+    fn sources(directory: &Path, found: &mut Vec<(String, String)>) {
+        for entry in fs::read_dir(directory).expect("a folder").flatten() {
             let path = entry.path();
             if path.is_dir() {
                 sources(&path, found);
@@ -123,25 +125,28 @@ mod tests {
     }
 
     #[test]
-    fn no_action_asks_an_old_server_for_what_came_after_it() {
+    fn slony_actions_use_only_postgres_9_1_features() {
         let mut files = Vec::new();
         sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/action/slony"), &mut files);
         assert!(files.len() > 15, "only {} files", files.len());
         files.retain(|(path, _)| !path.ends_with("catalogue.rs"));
         for (path, text) in files {
-            for (line, words) in text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//")) {
-                let later = LATER.iter().find(|(name, _)| words.contains(name));
-                assert_eq!(later, None, "{path}:{}: {words}", line + 1);
+            for (line, source_line) in text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//"))
+            {
+                let later = NEWER_SQL_FEATURES.iter().find(|(name, _)| source_line.contains(name));
+                assert_eq!(later, None, "{path}:{}: {source_line}", line + 1);
             }
         }
     }
 
     #[test]
-    fn a_sequence_is_asked_for_its_own_numbers_where_no_catalogue_has_them() {
+    fn sequence_query_reads_limits_from_relation_before_postgres_10() {
         assert_eq!(
-            question(3, "public.\"O'Hara_seq\"", false),
+            sequence_query(3, "public.\"O'Hara_seq\"", false),
             "SELECT 3, last_value, increment_by, min_value, max_value FROM public.\"O'Hara_seq\""
         );
-        assert!(question(3, "public.\"O'Hara_seq\"", true).ends_with("seqrelid = 'public.\"O''Hara_seq\"'::regclass"));
+        assert!(
+            sequence_query(3, "public.\"O'Hara_seq\"", true).ends_with("seqrelid = 'public.\"O''Hara_seq\"'::regclass")
+        );
     }
 }

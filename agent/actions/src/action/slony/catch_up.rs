@@ -1,6 +1,6 @@
-//! Checks that the subscriber has everything that the origin had, from the origin's log and the snapshot that the
-//! subscriber has applied. `sl_status` cannot show this: its confirmations arrive late, and on the subscriber it
-//! describes the other direction.
+//! Checks that the subscriber has applied all of the origin's changes, by comparing the origin's `sl_log` tables with
+//! the subscriber's applied snapshot. `sl_status` cannot show this: its confirmations lag, and on the subscriber it
+//! describes the opposite direction.
 
 use std::time::Duration;
 
@@ -8,48 +8,57 @@ use baton_model::outcome::Fault;
 
 use crate::{
     action::{
-        Context,
+        ActionContext,
         sql::{fault, limits},
     },
-    host::postgres::Session,
+    host::postgres::PgSession,
 };
 
 use super::{
-    coverage::{Coverage, abbreviate},
-    node::Node,
-    state::{View, look, read},
-    subscribe::fits,
+    coverage::{ReplicationSetCoverage, abbreviate},
+    node::SlonyNode,
+    state::{SlonyNodeStatus, connect_and_read_status, read_node_status},
+    subscribe::check_columns_match,
 };
 
-/// With slon's default intervals, the last SYNC of a healthy subscriber is up to 22 s old.
+/// Maximum age in seconds of the last applied SYNC for a subscriber to count as healthy. With slon's default intervals,
+/// that age reaches 22 s in normal operation.
 const HEALTHY_SYNC_AGE_MAX_S: f64 = 30.0;
 
-const POLL_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The two nodes of a database, with the direction proven by their own states.
-pub(super) struct Pair<'a> {
-    pub origin: (&'a Node, Session, View),
-    pub subscriber: (&'a Node, Session, View),
+/// A database's origin and subscriber nodes, with the replication direction confirmed by both.
+pub(super) struct SlonyNodePair<'a> {
+    pub origin: (&'a SlonyNode, PgSession, SlonyNodeStatus),
+    pub subscriber: (&'a SlonyNode, PgSession, SlonyNodeStatus),
 }
 
-impl<'a> Pair<'a> {
-    /// Fails unless the origin reports that it is the origin, and the subscriber that it receives from it.
-    pub async fn open(origin: &'a Node, subscriber: &'a Node, context: &Context) -> Result<Self, Fault> {
+impl<'a> SlonyNodePair<'a> {
+    /// Fails unless the origin reports being the origin and the subscriber reports a subscription to it.
+    pub async fn open(
+        origin: &'a SlonyNode,
+        subscriber: &'a SlonyNode,
+        context: &ActionContext,
+    ) -> Result<Self, Fault> {
         let ((session, view), (other_session, other_view)) =
-            tokio::try_join!(look(origin, context), look(subscriber, context))?;
-        let not = |node: &Node, what: String| {
-            Fault::new("BTN-0742", format!("{node} {what}"), "See slony.state for both nodes.")
+            tokio::try_join!(connect_and_read_status(origin, context), connect_and_read_status(subscriber, context))?;
+        let mismatch = |node: &SlonyNode, problem: String| {
+            Fault::new(
+                "BTN-0742",
+                format!("unexpected Slony replication state: {node} {problem}"),
+                "Check both nodes with slony.state.",
+            )
         };
-        let view = view.ok_or_else(|| not(origin, "has no Slony schema".to_owned()))?;
-        let other_view = other_view.ok_or_else(|| not(subscriber, "has no Slony schema".to_owned()))?;
+        let view = view.ok_or_else(|| mismatch(origin, "has no Slony schema".to_owned()))?;
+        let other_view = other_view.ok_or_else(|| mismatch(subscriber, "has no Slony schema".to_owned()))?;
         if !view.is_origin() {
-            return Err(not(origin, format!("is not the origin: {}", view.role().as_str())));
+            return Err(mismatch(origin, format!("is not the origin: {}", view.role().as_str())));
         }
         if other_view.is_origin() {
-            return Err(not(subscriber, "says that it is the origin too: split brain".to_owned()));
+            return Err(mismatch(subscriber, "also reports being the origin: split brain".to_owned()));
         }
         if !other_view.receives_from(view.local_id) {
-            return Err(not(
+            return Err(mismatch(
                 subscriber,
                 format!("has no active subscription to node {} ({})", view.local_id, origin.name),
             ));
@@ -57,14 +66,14 @@ impl<'a> Pair<'a> {
         Ok(Self { origin: (origin, session, view), subscriber: (subscriber, other_session, other_view) })
     }
 
-    /// The number of changes in the origin's log that the subscriber has not applied.
-    pub async fn pending(&self) -> Result<i64, Fault> {
+    /// The number of changes in the origin's `sl_log` tables that the subscriber has not applied.
+    pub async fn count_pending_changes(&self) -> Result<i64, Fault> {
         let (subscriber, session, _) = &self.subscriber;
-        let Some(applied) = read(session, subscriber).await?.and_then(|view| view.applied) else {
+        let Some(applied) = read_node_status(session, subscriber).await?.and_then(|view| view.applied) else {
             return Err(Fault::new(
                 "BTN-0743",
-                format!("{subscriber} does not say what it has applied"),
-                "See slony.state.",
+                format!("{subscriber} does not report its last applied SYNC"),
+                "Check the node with slony.state.",
             ));
         };
         let (origin, session, view) = &self.origin;
@@ -78,8 +87,8 @@ impl<'a> Pair<'a> {
         Ok(row.get(0))
     }
 
-    /// Whether both slons run and the subscriber has applied a recent SYNC, by the origin's clock. While clients write,
-    /// even such a subscriber always lacks the latest changes.
+    /// Whether both slon daemons are running and the subscriber has applied a recent SYNC, judged by the origin's
+    /// clock. Pending changes are not counted, because under write load even a healthy subscriber always has some.
     pub async fn is_keeping_up(&self) -> Result<bool, Fault> {
         let ((_, session, view), (_, _, other_view)) = (&self.origin, &self.subscriber);
         let applied_at = other_view.applied.as_ref().and_then(|applied| applied.at.as_ref());
@@ -89,22 +98,23 @@ impl<'a> Pair<'a> {
         Ok(age_s <= HEALTHY_SYNC_AGE_MAX_S)
     }
 
-    /// Fails if replication leaves data behind: no SYNC brings a table that is outside the set.
+    /// Fails if some data is not replicated: a SYNC never transfers tables outside the replication set.
     pub async fn check_coverage(&self) -> Result<(), Fault> {
         for (node, session, view) in [&self.origin, &self.subscriber] {
-            let coverage = Coverage::read(session, node, view).await?;
+            let coverage = ReplicationSetCoverage::read(session, node, view).await?;
             let names: Vec<String> = coverage.describe_not_replicated(&node.database).collect();
             if !names.is_empty() {
                 let message = format!("{} has data that Slony does not replicate: {}", node.name, abbreviate(&names));
-                let remedy = "Add it to the replication set, then retry. To leave it behind, skip this step.";
+                let remedy =
+                    "Add it to the replication set, then retry. To continue without that data, skip this step.";
                 return Err(Fault::new("BTN-0791", message, remedy));
             }
         }
-        fits(self.origin.0, &self.origin.1, self.subscriber.0, &self.subscriber.1).await
+        check_columns_match(self.origin.0, &self.origin.1, self.subscriber.0, &self.subscriber.1).await
     }
 
     /// Creates a SYNC now and waits until the subscriber has applied it.
-    pub async fn sync(&self, context: &Context, within: Duration) -> Result<i64, Fault> {
+    pub async fn sync(&self, context: &ActionContext, time_limit: Duration) -> Result<i64, Fault> {
         let (origin, session, view) = &self.origin;
         let schema = origin.schema();
         let row = session
@@ -113,7 +123,7 @@ impl<'a> Pair<'a> {
             .map_err(|error| fault(&error))?;
         let event: i64 = row.get(0);
         let (subscriber, other, _) = &self.subscriber;
-        let end = limits(context).at_most(within);
+        let end = limits(context).at_most(time_limit);
         let sql = format!("SELECT ssy_seqno FROM {schema}.sl_setsync WHERE ssy_setid = $1 AND ssy_origin = $2");
         loop {
             let rows = other.rows(&sql, &[&1i32, &(view.local_id as i32)]).await.map_err(|error| fault(&error))?;
@@ -121,20 +131,24 @@ impl<'a> Pair<'a> {
             if applied >= event {
                 return Ok(event);
             }
-            context.progress(format!("{subscriber}: waits for SYNC {event} of {}, has {applied}", origin.name), None);
-            if end.pause("catch up", POLL_EVERY).await.is_err() {
-                let slon = match read(other, subscriber).await {
+            context.progress(
+                format!("{subscriber}: waiting for SYNC {event} from {} (applied: {applied})", origin.name),
+                None,
+            );
+            if !end.sleep(POLL_INTERVAL).await {
+                let slon = match read_node_status(other, subscriber).await {
                     Ok(Some(view)) if view.slons == 0 => " (no slon is connected to it)",
                     _ => "",
                 };
                 let message = format!(
-                    "{subscriber} has applied SYNC {applied} of {} and not {event} within {within:?}{slon}",
+                    "{subscriber} did not apply SYNC {event} from {} within {time_limit:?}; its last applied \
+                     SYNC is {applied}{slon}",
                     origin.name
                 );
                 return Err(Fault::new(
                     "BTN-0744",
                     message,
-                    "Check that both slons run and what they log; then retry.",
+                    "Check that both slon daemons are running, check their logs, then retry.",
                 ));
             }
         }

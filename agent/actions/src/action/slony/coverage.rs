@@ -1,41 +1,43 @@
-//! Compares a database's catalogue with its replication set.
+//! Compares a database's catalog with its Slony replication set.
 //!
-//! Slony does not replicate DDL. A table that an upgrade creates is in no set, and nothing in Slony reports that.
+//! Slony does not replicate DDL. A table created by an upgrade is in no set, and Slony does not report that.
 
 use std::collections::BTreeSet;
 
+use baton_encoding::join_truncated;
 use baton_model::outcome::Fault;
 
-use crate::{action::sql::fault, host::postgres::Session};
+use crate::{action::sql::fault, host::postgres::PgSession};
 
 use super::{
-    node::Node,
-    state::{Relation, View, members, relations},
+    node::SlonyNode,
+    state::{ReplicableRelation, SlonyNodeStatus, read_relations, read_set_members},
 };
 
-/// The differences between the catalogue and the set on one node. All names are qualified and quoted.
+/// The differences between the catalog and the replication set on one node. All names are schema-qualified and quoted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Coverage {
+pub(super) struct ReplicationSetCoverage {
     /// Tables and sequences whose changes are not replicated: they are outside the set or, on the origin, have no
     /// enabled log trigger.
-    pub not_replicated: Vec<Relation>,
-    /// Empty tables without a primary key. They cannot be added to a set, and a move leaves nothing behind in them.
+    pub not_replicated: Vec<ReplicableRelation>,
+    /// Empty tables without a primary key. They cannot be added to a set, and have no rows for a switchover to lose.
     pub empty_keyless: Vec<String>,
-    /// Members of the set that the database lacks.
+    /// Members of the replication set that are missing from the database.
     pub missing: Vec<String>,
     /// Tables of the set that accept writes although the node is a subscriber.
     pub writable: Vec<String>,
 }
 
-impl Coverage {
-    /// Only meaningful on an origin or an active subscriber: other nodes do not know the members of the set.
-    pub async fn read(session: &Session, node: &Node, view: &View) -> Result<Self, Fault> {
-        let mut unseen: BTreeSet<String> = members(session, node, true).await?.into_iter().collect();
-        unseen.extend(members(session, node, false).await?);
+impl ReplicationSetCoverage {
+    /// Compares a node's catalog with its replication set. The result is meaningful only on an origin or an active
+    /// subscriber, because other nodes do not know the members of the set.
+    pub async fn read(session: &PgSession, node: &SlonyNode, view: &SlonyNodeStatus) -> Result<Self, Fault> {
+        let mut unseen: BTreeSet<String> = read_set_members(session, node, true).await?.into_iter().collect();
+        unseen.extend(read_set_members(session, node, false).await?);
         let trigger = if view.is_origin() { "logtrigger" } else { "denyaccess" };
         let with_trigger = tables_with_trigger(session, node, trigger).await?;
         let mut coverage = Self::default();
-        for relation in relations(session, node).await? {
+        for relation in read_relations(session, node).await? {
             let in_set = unseen.remove(&relation.name);
             if in_set && (!relation.is_table || with_trigger.contains(&relation.name)) {
                 continue;
@@ -52,7 +54,7 @@ impl Coverage {
         Ok(coverage)
     }
 
-    /// For example `table fdb.public.audit`.
+    /// Describes each table or sequence that is not replicated, for example as `table fdb.public.audit`.
     pub fn describe_not_replicated(&self, database: &str) -> impl Iterator<Item = String> {
         self.not_replicated.iter().map(move |relation| {
             format!("{} {database}.{}", if relation.is_table { "table" } else { "sequence" }, relation.name)
@@ -60,7 +62,7 @@ impl Coverage {
     }
 }
 
-async fn tables_with_trigger(session: &Session, node: &Node, kind: &str) -> Result<BTreeSet<String>, Fault> {
+async fn tables_with_trigger(session: &PgSession, node: &SlonyNode, kind: &str) -> Result<BTreeSet<String>, Fault> {
     let sql = "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname)
                  FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
                 WHERE t.tgname = $1::text::name AND t.tgenabled IN ('O', 'A')";
@@ -68,17 +70,12 @@ async fn tables_with_trigger(session: &Session, node: &Node, kind: &str) -> Resu
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
-async fn is_empty(session: &Session, table: &str) -> Result<bool, Fault> {
+async fn is_empty(session: &PgSession, table: &str) -> Result<bool, Fault> {
     let sql = format!("SELECT NOT EXISTS (SELECT 1 FROM ONLY {table})");
     Ok(session.row(&sql, &[]).await.map_err(|error| fault(&error))?.get(0))
 }
 
-/// The first few names, and the number of the others.
+/// Formats the first few names, followed by the number of names omitted.
 pub(super) fn abbreviate(names: &[String]) -> String {
-    const SHOWN: usize = 5;
-    let first = names[..names.len().min(SHOWN)].join(", ");
-    match names.len().saturating_sub(SHOWN) {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    }
+    join_truncated(names, 5)
 }

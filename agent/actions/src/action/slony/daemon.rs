@@ -1,6 +1,6 @@
-//! The slon processes of this host, from the process table. A slon's pid file is not reliable: a second start removes
-//! the first one's. One slon is two processes of the same name, and its worker ignores every signal but KILL. A process
-//! is signalled only if it is still the one that was found.
+//! Finds this host's slon daemons in the process table. A slon's pid file is unreliable, because a second start removes
+//! it. Each slon is two processes of the same name, and the worker ignores every signal except SIGKILL. A process is
+//! signalled only if its pid has not been reused.
 
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
@@ -8,48 +8,48 @@ use baton_model::outcome::Fault;
 use tokio::time::Instant;
 
 use crate::{
-    action::Context,
+    action::ActionContext,
     host::{
-        blocking::{Call, ask_around},
-        processes::{self, Seen, Signal},
+        blocking::{BlockingCallHandle, run_skipping_hung_paths},
+        processes::{self, ProcessInfo, Signal},
         program::line,
     },
 };
 
-/// The pause between two looks at the process table.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const PROCESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A process at the moment when it was read.
+/// A snapshot of a process from the process table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Process {
+pub(super) struct ProcessSnapshot {
     pub pid: i32,
     pub parent: i32,
-    /// The start in clock ticks since boot. Together with the pid it identifies the process.
+    /// The process's start time in clock ticks since boot. Together with the pid, it identifies the process.
     started: u64,
     pub program: String,
     pub arguments: Vec<String>,
     directory: String,
-    /// The content of the file that `-f` names.
-    file: Option<String>,
+    /// The contents of the configuration file passed with `-f`.
+    config_text: Option<String>,
 }
 
-impl Process {
-    fn new(seen: Seen) -> Self {
-        let directory = fs::read_link(format!("/proc/{}/cwd", seen.pid)).unwrap_or_default();
-        let program = seen.executable.unwrap_or_default();
+impl ProcessSnapshot {
+    fn new(info: ProcessInfo) -> Self {
+        let directory = fs::read_link(format!("/proc/{}/cwd", info.pid)).unwrap_or_default();
+        let program = info.executable.unwrap_or_default();
         Self {
-            pid: seen.pid,
-            parent: seen.parent,
-            started: seen.started_ticks,
+            pid: info.pid,
+            parent: info.parent,
+            started: info.started_ticks,
             program: program.to_string_lossy().trim_end_matches(" (deleted)").to_owned(),
-            arguments: seen.arguments.into_iter().filter(|argument| !argument.is_empty()).collect(),
+            arguments: info.arguments.into_iter().filter(|argument| !argument.is_empty()).collect(),
             directory: directory.to_string_lossy().into_owned(),
-            file: None,
+            config_text: None,
         }
     }
 
-    /// Whether this is the program: by the file name of its executable, or for a script by the interpreter's arguments.
-    pub fn is(&self, program: &str) -> bool {
+    /// Whether the process runs this program, judged by its executable's file name or, for a script, the interpreter's
+    /// arguments.
+    pub fn is_program(&self, program: &str) -> bool {
         let named =
             |text: &str| text == program || (!program.contains('/') && text.rsplit('/').next() == Some(program));
         named(&self.program) || self.arguments.iter().take(3).any(|argument| named(argument))
@@ -60,10 +60,10 @@ impl Process {
         self.arguments.join(" ").contains(text) || self.directory.contains(text) || self.program.contains(text)
     }
 
-    /// The conninfo with which it was started, from an argument or from the file that `-f` names.
+    /// The process's conninfo, from its arguments or its `-f` configuration file.
     pub fn conninfo(&self) -> Option<BTreeMap<String, String>> {
         let of_file = || {
-            let line = self.file.as_deref()?.lines().find(|line| line.trim_start().starts_with("conn_info"))?;
+            let line = self.config_text.as_deref()?.lines().find(|line| line.trim_start().starts_with("conn_info"))?;
             Some(line.split_once('=')?.1.trim().trim_matches(['\'', '"']).to_owned())
         };
         let argument = self.arguments.iter().skip(1).find(|argument| argument.contains("dbname=")).cloned();
@@ -72,75 +72,76 @@ impl Process {
         Some(pairs.map(|(key, value)| (key.to_owned(), value.trim_matches('\'').to_owned())).collect())
     }
 
-    /// The path of the file that `-f` names.
-    fn named_file(&self) -> Option<PathBuf> {
+    /// The path of the configuration file passed with `-f`.
+    fn config_path(&self) -> Option<PathBuf> {
         let at = self.arguments.iter().position(|argument| argument == "-f")?;
         Some(PathBuf::from(&self.directory).join(self.arguments.get(at + 1)?))
     }
 
-    /// Whether this slon works for a database of a server. Without a host, its conninfo means a server on this machine,
-    /// which may be the one. Without any conninfo the answer is unknown.
+    /// Whether this slon serves the given database. A conninfo without a host means a local server, which may be the
+    /// given one. `None` if there is no conninfo.
     pub fn serves(&self, host: &str, port: u16, database: &str) -> Option<bool> {
         let conninfo = self.conninfo()?;
         let field = |key: &str| conninfo.get(key).map(String::as_str);
-        let host_is = match field("hostaddr").or(field("host")) {
+        let host_matches = match field("hostaddr").or(field("host")) {
             Some(given) => given == host || given == "localhost" || given.starts_with('/'),
             None => true,
         };
-        let port_is = field("port").is_none_or(|given| given == port.to_string());
-        Some(host_is && port_is && field("dbname") == Some(database))
+        let port_matches = field("port").is_none_or(|given| given == port.to_string());
+        Some(host_matches && port_matches && field("dbname") == Some(database))
     }
 
-    /// For messages: the command line without passwords.
+    /// Formats the command line for messages, without passwords.
     pub fn describe(&self) -> String {
         format!("pid {} ({})", self.pid, line::long(&self.arguments))
     }
 
-    /// Sends a signal. A process that has ended needs none.
+    /// Sends a signal, unless the process has already exited.
     pub fn signal(&self, signal: Signal) -> Result<(), Fault> {
-        let is_it = || processes::started(self.pid) == Some(self.started);
-        processes::signal_if(self.pid, signal, is_it).map_err(|error| {
-            let message = format!("{} cannot be ended: {error}", self.describe());
-            Fault::new("BTN-0751", message, "End it by hand, then retry.")
+        let is_same_process = || processes::start_ticks(self.pid) == Some(self.started);
+        processes::signal_if(self.pid, signal, is_same_process).map_err(|error| {
+            let message = format!("cannot terminate {}: {error}", self.describe());
+            Fault::new("BTN-0751", message, "Stop the process manually, then retry.")
         })
     }
 }
 
-/// Every living process of this host outside of containers.
-async fn all() -> Result<Vec<Process>, Fault> {
-    Ok(processes::all().await?.into_iter().map(Process::new).collect())
+/// All running processes on this host, excluding those in containers.
+async fn list_processes() -> Result<Vec<ProcessSnapshot>, Fault> {
+    Ok(processes::all().await?.into_iter().map(ProcessSnapshot::new).collect())
 }
 
 /// All slon processes, both watchdogs and workers.
-pub(super) async fn slons(context: &Context) -> Result<Vec<Process>, Fault> {
-    let mut slons: Vec<Process> = all().await?.into_iter().filter(Process::is_slon).collect();
-    let files: Vec<Option<PathBuf>> = slons.iter().map(Process::named_file).collect();
+pub(super) async fn find_slons(context: &ActionContext) -> Result<Vec<ProcessSnapshot>, Fault> {
+    let mut slons: Vec<ProcessSnapshot> =
+        list_processes().await?.into_iter().filter(ProcessSnapshot::is_slon).collect();
+    let files: Vec<Option<PathBuf>> = slons.iter().map(ProcessSnapshot::config_path).collect();
     if files.iter().any(Option::is_some) {
-        let read = move |call: &Call| -> Vec<Option<String>> {
+        let read = move |call: &BlockingCallHandle| -> Vec<Option<String>> {
             let text = |path: &PathBuf| String::from_utf8(call.read(path).ok()?).ok();
             files.iter().map(|file| file.as_ref().and_then(text)).collect()
         };
-        let texts = ask_around(context.patience(), read).await?;
-        slons.iter_mut().zip(texts).for_each(|(slon, text)| slon.file = text);
+        let texts = run_skipping_hung_paths(context.lookup_timeout(), read).await?;
+        slons.iter_mut().zip(texts).for_each(|(slon, text)| slon.config_text = text);
     }
     Ok(slons)
 }
 
-/// Which processes to find. The agent itself is never among them.
-pub(super) struct Choice<'a> {
-    /// Programs by name or path; `None` means the slons.
+/// Selects processes. Never matches the agent itself.
+pub(super) struct ProcessFilter<'a> {
+    /// Programs by name or path. `None` selects the slon daemons.
     pub programs: Option<&'a [String]>,
     pub arguments_contain: Option<&'a str>,
 }
 
-impl Choice<'_> {
-    pub async fn find(&self, context: &Context) -> Result<Vec<Process>, Fault> {
+impl ProcessFilter<'_> {
+    pub async fn find(&self, context: &ActionContext) -> Result<Vec<ProcessSnapshot>, Fault> {
         let mut found = match self.programs {
-            None => slons(context).await?,
+            None => find_slons(context).await?,
             Some([]) => Vec::new(),
             Some(programs) => {
-                let named = |process: &Process| programs.iter().any(|program| process.is(program));
-                all().await?.into_iter().filter(named).collect()
+                let named = |process: &ProcessSnapshot| programs.iter().any(|program| process.is_program(program));
+                list_processes().await?.into_iter().filter(named).collect()
             }
         };
         found.retain(|process| {
@@ -151,47 +152,49 @@ impl Choice<'_> {
     }
 }
 
-impl Process {
+impl ProcessSnapshot {
     fn is_slon(&self) -> bool {
         self.program.rsplit('/').next() == Some("slon")
             || self.arguments.first().and_then(|name| name.rsplit('/').next()) == Some("slon")
     }
 }
 
-/// Ends the chosen processes, including new ones, and waits until none has appeared for `settle`. TERM goes only to
-/// processes whose parent is not among them, because a slon's worker ignores it. KILL goes to those that are left after
-/// `grace`. Returns all that were ended.
-pub(super) async fn end(
-    choice: &Choice<'_>,
+/// Terminates the matching processes, including ones that start meanwhile, until none has appeared for `settle`.
+/// Returns all terminated processes.
+///
+/// SIGTERM is sent only to processes whose parent does not match, because slon workers ignore it. Processes still
+/// running after `grace` get SIGKILL.
+pub(super) async fn terminate_matching(
+    filter: &ProcessFilter<'_>,
     grace: Duration,
     settle: Duration,
-    context: &Context,
-) -> Result<Vec<Process>, Fault> {
-    let mut ended: Vec<Process> = Vec::new();
+    context: &ActionContext,
+) -> Result<Vec<ProcessSnapshot>, Fault> {
+    let mut ended: Vec<ProcessSnapshot> = Vec::new();
     let started = Instant::now();
     let mut gone_since: Option<Instant> = None;
     loop {
-        let now = choice.find(context).await?;
-        for process in &now {
+        let current = filter.find(context).await?;
+        for process in &current {
             if !ended.contains(process) {
-                if !now.iter().any(|other| other.pid == process.parent) {
+                if !current.iter().any(|other| other.pid == process.parent) {
                     process.signal(Signal::TERM)?;
-                    context.output().line(format!("TERM to {}", process.describe()));
+                    context.output().line(format!("sending SIGTERM to {}", process.describe()));
                 }
                 ended.push(process.clone());
             }
         }
-        // A worker without its parent ignores TERM, so waiting for it is pointless.
-        let orphans_only = !now.is_empty()
+        // An orphaned slon worker ignores SIGTERM, so there is no point in waiting for it.
+        let orphans_only = !current.is_empty()
             && started.elapsed() > Duration::from_secs(2)
-            && now.iter().all(|one| one.parent == 1 && one.is_slon());
-        if !now.is_empty() && (started.elapsed() > grace || orphans_only) {
-            for process in &now {
-                context.output().line(format!("KILL to {}", process.describe()));
+            && current.iter().all(|candidate| candidate.parent == 1 && candidate.is_slon());
+        if !current.is_empty() && (started.elapsed() > grace || orphans_only) {
+            for process in &current {
+                context.output().line(format!("sending SIGKILL to {}", process.describe()));
                 process.signal(Signal::KILL)?;
             }
         }
-        if now.is_empty() {
+        if current.is_empty() {
             let since = *gone_since.get_or_insert_with(Instant::now);
             if ended.is_empty() || since.elapsed() >= settle {
                 return Ok(ended);
@@ -199,12 +202,13 @@ pub(super) async fn end(
         } else {
             gone_since = None;
         }
-        tokio::select! {
-            () = context.cancelled() => {
-                let left: Vec<String> = choice.find(context).await?.iter().map(Process::describe).collect();
-                return Err(Fault::new("BTN-0751", format!("not all processes ended in time; left: {}", left.join(", ")), "Something may be restarting them: name it under watchdogs."));
-            }
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+        if !context.sleep(PROCESS_POLL_INTERVAL).await {
+            let remaining: Vec<String> = filter.find(context).await?.iter().map(ProcessSnapshot::describe).collect();
+            return Err(Fault::new(
+                "BTN-0751",
+                format!("processes did not exit in time: {}", remaining.join(", ")),
+                "If another process restarts them, list it under watchdogs.",
+            ));
         }
     }
 }
@@ -213,20 +217,20 @@ pub(super) async fn end(
 mod tests {
     use super::*;
 
-    fn slon(arguments: &[&str]) -> Process {
-        Process {
+    fn slon(arguments: &[&str]) -> ProcessSnapshot {
+        ProcessSnapshot {
             pid: 1,
             parent: 0,
             started: 0,
             program: "/usr/bin/slon".into(),
-            arguments: arguments.iter().map(|one| (*one).to_owned()).collect(),
+            arguments: arguments.iter().map(|process| (*process).to_owned()).collect(),
             directory: "/srv/a".into(),
-            file: None,
+            config_text: None,
         }
     }
 
     #[test]
-    fn a_slon_is_told_from_the_other_appliances() {
+    fn slon_process_is_matched_by_host_port_and_database() {
         let process = slon(&["slon", "-p", "/run/x.pid", "slony", "host=127.0.21.1 port=5432 dbname=fdb user=slony"]);
         assert_eq!(process.serves("127.0.21.1", 5432, "fdb"), Some(true));
         assert_eq!(process.serves("127.0.21.2", 5432, "fdb"), Some(false), "another appliance");
@@ -244,9 +248,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn this_process_is_seen() {
-        let all = all().await.expect("they are told");
-        let me = all.iter().find(|one| one.pid == std::process::id().cast_signed()).expect("it runs");
+    async fn process_list_includes_current_process() {
+        let all = list_processes().await.expect("the process table is readable");
+        let me = all.iter().find(|process| process.pid == std::process::id().cast_signed()).expect("it runs");
         assert!(me.arguments[0].contains("baton"), "{me:?}");
     }
 }

@@ -1,96 +1,102 @@
-//! `slony.failover`: Slony's own FAILOVER to a subscriber, for an origin that is dead. It does not stop the old origin:
-//! if that were alive, both sides would take writes and both would report that they are the origin. So it is refused
-//! while the old origin's server answers.
+//! `slony.failover`: runs Slony's FAILOVER from a dead origin to a subscriber. It does not fence the old origin: if
+//! that were alive, both nodes would be origins and accept writes. So the action is refused while the old origin
+//! accepts connections.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::slony::Failover,
-    outcome::{Fault, Observation},
+    action::slony::SlonyFailoverParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
 use crate::{
-    action::{Context, Effect, Failure, Perform, sql::limits},
-    host::postgres::Session,
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::limits},
+    host::postgres::PgSession,
 };
 
 use super::{
-    node::Node,
-    observed, pairs, sentence,
-    slonik::Script,
-    state::{Role, look},
+    combine_observations, join_summaries,
+    node::SlonyNode,
+    node_pairs,
+    slonik::SlonikScript,
+    state::{SlonyNodeRole, connect_and_read_status},
 };
 
-const WITHIN: Duration = Duration::from_secs(90);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Whether the failover is still needed. Fails if it makes no sense.
-async fn wanted(
-    failed: &Node,
-    backup: &Node,
-    context: &Context,
+/// Returns the failover's parameters if it is still needed. Fails if it is unsafe or impossible.
+async fn plan_failover(
+    failed: &SlonyNode,
+    backup: &SlonyNode,
+    context: &ActionContext,
 ) -> Result<Option<(i64, i64, serde_json::Value)>, Fault> {
-    let (_, view) = look(backup, context).await?;
-    let wrong = |message: String, remedy: &str| Fault::new("BTN-0774", message, remedy);
+    let (_, view) = connect_and_read_status(backup, context).await?;
+    let reject = |message: String, remedy: &str| Fault::new("BTN-0774", message, remedy);
     let Some(view) = view else {
-        return Err(wrong(format!("{backup} has no Slony schema"), "Initialise it instead (slony.init)."));
+        return Err(reject(format!("{backup} has no Slony schema"), "Initialize the node instead (slony.init)."));
     };
     match (view.role(), view.set()) {
-        (Role::Origin | Role::OriginLocked, _) => Ok(None),
-        (Role::Subscriber, Some(set)) => {
-            // A server that is only slow would go on taking writes.
-            if Session::open(&failed.target, &limits(context)).await.is_ok() {
-                let message = format!("{failed} answers: FAILOVER would make two origins");
-                return Err(wrong(message, "Move the set (slony.move_set), or stop that server first."));
+        (SlonyNodeRole::Origin | SlonyNodeRole::OriginLocked, _) => Ok(None),
+        (SlonyNodeRole::Subscriber, Some(set)) => {
+            // Refuse the failover if the old origin still accepts connections. A server that is merely slow would keep
+            // accepting writes.
+            if PgSession::open(&failed.target, &limits(context)).await.is_ok() {
+                let message = format!(
+                    "cannot fail over: {failed} still accepts connections, so FAILOVER would create two origins"
+                );
+                return Err(reject(message, "Move the set (slony.move_set), or stop that server first."));
             }
             let applied = serde_json::to_value(&view.applied).unwrap_or_default();
             Ok(Some((set.origin, view.local_id, applied)))
         }
-        (role, _) => Err(wrong(format!("{backup} is no subscriber: {}", role.as_str()), "See slony.state.")),
+        (role, _) => {
+            Err(reject(format!("{backup} is not a subscriber: {}", role.as_str()), "Check the node with slony.state."))
+        }
     }
 }
 
 #[async_trait]
-impl Perform for Failover {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for SlonyFailoverParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut parts = Vec::new();
-        for (failed, backup) in pairs(&self.failed, &self.backup, &self.databases, &self.cluster, context).await? {
+        for (failed, backup) in node_pairs(&self.failed, &self.backup, &self.databases, &self.cluster, context).await? {
             parts.push((
                 backup.label(),
-                match wanted(&failed, &backup, context).await? {
+                match plan_failover(&failed, &backup, context).await? {
                     None => Ok("is the origin".to_owned()),
                     Some((from, to, _)) => Err(format!("fail over from node {from} to node {to}")),
                 },
             ));
         }
-        Ok(observed(parts))
+        Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
         let mut changed = false;
-        for (failed, backup) in pairs(&self.failed, &self.backup, &self.databases, &self.cluster, context).await? {
-            let Some((from, to, applied)) = wanted(&failed, &backup, context).await? else {
-                parts.push((backup.label(), "was the origin already".to_owned()));
+        for (failed, backup) in node_pairs(&self.failed, &self.backup, &self.databases, &self.cluster, context).await? {
+            let Some((from, to, applied)) = plan_failover(&failed, &backup, context).await? else {
+                parts.push((backup.label(), "already the origin".to_owned()));
                 continue;
             };
-            // FAILOVER deletes the subscriber's record of what it had applied, so it is kept in the output.
-            context.output().line(format!("{backup}: had applied {applied}"));
-            let mut script = Script::new(&[(to, &backup)]);
-            script.say(format!("failover (id = {from}, backup node = {to});"));
-            script.run(&format!("{backup}: failover"), WITHIN.min(context.time_left()), context).await?;
+            // FAILOVER deletes the subscriber's record of its last applied SYNC, so save it in the task output.
+            context.output().line(format!("{backup}: last applied SYNC: {applied}"));
+            let mut script = SlonikScript::new(&[(to, &backup)]);
+            script.add_statement(format!("failover (id = {from}, backup node = {to});"));
+            script.run(&format!("{backup}: failover"), FAILOVER_TIMEOUT.min(context.time_left()), context).await?;
             changed = true;
-            let (_, view) = look(&backup, context).await?;
+            let (_, view) = connect_and_read_status(&backup, context).await?;
             if !view.is_some_and(|view| view.is_origin()) {
-                let message = format!("{backup}: slonik said that all went well, and it is not the origin");
-                return Err(Fault::new("BTN-0775", message, "See slony.state and the task's output.").into());
+                let message = format!("{backup} is not the origin, although slonik reported a successful FAILOVER");
+                return Err(Fault::new("BTN-0775", message, "Check slony.state and the task output.").into());
             }
             data.insert(backup.database.clone(), json!({ "applied": applied, "failed_node": from }));
-            parts.push((backup.label(), format!("is the origin, node {from} was given up")));
+            parts.push((backup.label(), format!("is now the origin; node {from} was abandoned")));
         }
-        Ok(Effect { summary: sentence(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {

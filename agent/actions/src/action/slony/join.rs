@@ -1,166 +1,193 @@
-//! `slony.join`: adds a second node and the paths between both. The old origin often comes back hours after
-//! `slony.init`. A schema that it still has is the only record of what was lost, so the node is refused then, and the
-//! schema stays.
+//! `slony.join`: adds a second node and the paths between the two. The old origin often returns hours after
+//! `slony.init`. If it still has its Slony schema, that is the only record of the lost rows, so the join is refused and
+//! the schema is kept.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::slony::Join,
-    outcome::{Fault, Observation},
+    action::slony::SlonyJoinParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
 use super::{
-    advance, canary,
+    advance, canary, check_origin_is_primary, combine_observations,
     init::drop_leftover,
-    node::Node,
-    observed, pairs, proven_by_role, sentence,
-    slonik::Script,
-    state::{View, look, members},
+    join_summaries,
+    node::SlonyNode,
+    node_pairs,
+    slonik::SlonikScript,
+    state::{SlonyNodeStatus, connect_and_read_status, read_set_members},
 };
 
-const WITHIN: Duration = Duration::from_secs(90);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What to do to join a node.
-pub(super) enum Plan {
-    /// It has joined with this id, and both paths are right.
+/// The work needed to join a node.
+pub(super) enum SlonyJoinPlan {
+    /// The node has already joined the Slony cluster with this node id, and the connection paths in both directions are
+    /// correct.
     Done(i64),
-    /// Both sides know the node, but a path is missing or wrong.
+    /// The node is registered on both servers with this node id, but a Slony connection path is missing or wrong.
     Paths(i64),
-    /// The node is to be added with this id. `forgotten` is an id that the origin still lists for it, although its
-    /// schema is gone.
+    /// The node must be added with this `id`. `forgotten` is its previous node id, if the origin still lists one
+    /// although the node's Slony schema is gone.
     Store { id: i64, forgotten: Option<i64>, leftover: bool },
 }
 
-/// Whether both paths are right. Each is read from its client, because the other side learns of it only when the slons
-/// run.
-fn paths_lead(origin: (&Node, &View), other: (&Node, &View)) -> bool {
-    let leads = |server: (&Node, &View), client: &View| {
+/// Whether the Slony connection paths in both directions are correct. Each path is read from the node that uses it as a
+/// client, because the other node learns of it only once the slon daemons run.
+fn has_correct_paths(origin: (&SlonyNode, &SlonyNodeStatus), other: (&SlonyNode, &SlonyNodeStatus)) -> bool {
+    let has_path = |server: (&SlonyNode, &SlonyNodeStatus), client: &SlonyNodeStatus| {
         let ids = (server.1.local_id, client.local_id);
         client.paths.iter().any(|path| (path.server, path.client) == ids && path.conninfo == server.0.conninfo())
     };
-    leads(origin, other.1) && leads(other, origin.1)
+    has_path(origin, other.1) && has_path(other, origin.1)
 }
 
-/// Decides from the state of both sides. Fails if joining would destroy something.
-pub(super) async fn plan(origin: &Node, other: &Node, context: &Context) -> Result<Plan, Fault> {
-    let (_, view) = look(origin, context).await?;
-    let Some(view) = view.filter(View::is_origin) else {
+/// Plans the join from the state of both nodes. Fails if joining would destroy information.
+pub(super) async fn plan_join(
+    origin: &SlonyNode,
+    other: &SlonyNode,
+    context: &ActionContext,
+) -> Result<SlonyJoinPlan, Fault> {
+    let (_, view) = connect_and_read_status(origin, context).await?;
+    let Some(view) = view.filter(SlonyNodeStatus::is_origin) else {
         return Err(Fault::new(
             "BTN-0764",
-            format!("{origin} is not the origin of a set"),
-            "Initialise it first (slony.init).",
+            format!("{origin} is not the origin of a replication set"),
+            "Initialize it first (slony.init).",
         ));
     };
-    let (_, other_view) = look(other, context).await?;
-    let free = |taken: Option<i64>| {
+    let (_, other_view) = connect_and_read_status(other, context).await?;
+    let free_id = |taken: Option<i64>| {
         (1..)
             .find(|id| *id != view.local_id && (Some(*id) == taken || !view.nodes.contains_key(id)))
             .expect("there are enough numbers")
     };
-    // The node is found by its comment, which is the appliance's name.
-    let known =
+    // Look up the node's id by its Slony comment, which holds the appliance's name.
+    let known_id =
         view.nodes.iter().find(|(id, comment)| **id != view.local_id && **comment == other.name).map(|(id, _)| *id);
     match other_view {
-        None => Ok(Plan::Store { id: free(known), forgotten: known, leftover: false }),
-        Some(mine) => {
-            let member = mine.nodes.get(&view.local_id).is_some_and(|comment| *comment == origin.name)
-                && view.nodes.contains_key(&mine.local_id)
-                && mine.local_id != view.local_id
-                && !mine.is_origin();
-            if member && known == Some(mine.local_id) {
-                let lead = paths_lead((origin, &view), (other, &mine));
-                return Ok(if lead { Plan::Done(mine.local_id) } else { Plan::Paths(mine.local_id) });
+        None => Ok(SlonyJoinPlan::Store { id: free_id(known_id), forgotten: known_id, leftover: false }),
+        Some(node_view) => {
+            let member = node_view.nodes.get(&view.local_id).is_some_and(|comment| *comment == origin.name)
+                && view.nodes.contains_key(&node_view.local_id)
+                && node_view.local_id != view.local_id
+                && !node_view.is_origin();
+            if member && known_id == Some(node_view.local_id) {
+                let paths_ok = has_correct_paths((origin, &view), (other, &node_view));
+                return Ok(if paths_ok {
+                    SlonyJoinPlan::Done(node_view.local_id)
+                } else {
+                    SlonyJoinPlan::Paths(node_view.local_id)
+                });
             }
-            if is_leftover(&mine) {
-                return Ok(Plan::Store { id: free(known), forgotten: known, leftover: true });
+            if is_leftover(&node_view) {
+                return Ok(SlonyJoinPlan::Store { id: free_id(known_id), forgotten: known_id, leftover: true });
             }
-            Err(of_the_past(other, &mine))
+            Err(old_schema_fault(other, &node_view))
         }
     }
 }
 
 /// Whether the schema is left from an interrupted join: no set, nothing applied, no subscription.
-fn is_leftover(view: &View) -> bool {
+fn is_leftover(view: &SlonyNodeStatus) -> bool {
     view.sets.is_empty() && view.applied.is_none() && view.subscriptions.is_empty()
 }
 
-fn of_the_past(node: &Node, view: &View) -> Fault {
-    let message =
-        format!("{node} still has the Slony schema of its past: {}, node {}", view.role().as_str(), view.local_id);
-    Fault::new("BTN-0765", message, "List what was lost first (slony.lost_rows), then slony.drop there, then retry.")
+fn old_schema_fault(node: &SlonyNode, view: &SlonyNodeStatus) -> Fault {
+    let message = format!(
+        "{node} still has the Slony schema of a previous cluster: {}, node {}",
+        view.role().as_str(),
+        view.local_id
+    );
+    Fault::new("BTN-0765", message, "Save the lost rows with slony.lost_rows, run slony.drop on that node, then retry.")
 }
 
-/// Lets `slony.init` check the other node before it changes anything.
-pub(super) async fn free_of_the_past(other: &Node, origin: &Node, context: &Context) -> Result<(), Fault> {
-    match look(other, context).await?.1 {
+/// Fails if the other node has a Slony schema of a previous cluster. `slony.init` calls this before any change.
+pub(super) async fn check_no_old_schema(
+    other: &SlonyNode,
+    origin: &SlonyNode,
+    context: &ActionContext,
+) -> Result<(), Fault> {
+    match connect_and_read_status(other, context).await?.1 {
         None => Ok(()),
         Some(view) if is_leftover(&view) => Ok(()),
         Some(view) if !view.is_origin() && view.nodes.get(&1).is_some_and(|comment| *comment == origin.name) => Ok(()),
-        Some(view) => Err(of_the_past(other, &view)),
+        Some(view) => Err(old_schema_fault(other, &view)),
     }
 }
 
 /// Joins the node. Returns its id, and whether anything was changed.
-pub(super) async fn join(origin: &Node, other: &Node, context: &Context) -> Result<(i64, bool), Fault> {
-    let plan = plan(origin, other, context).await?;
-    let (origin_session, view) = look(origin, context).await?;
+pub(super) async fn join(origin: &SlonyNode, other: &SlonyNode, context: &ActionContext) -> Result<(i64, bool), Fault> {
+    let plan = plan_join(origin, other, context).await?;
+    let (origin_session, view) = connect_and_read_status(origin, context).await?;
     let origin_id = view.map_or(1, |view| view.local_id);
     let id = match plan {
-        Plan::Done(id) => return Ok((id, false)),
-        Plan::Paths(id) => id,
-        Plan::Store { id, forgotten, leftover } => {
+        SlonyJoinPlan::Done(id) => return Ok((id, false)),
+        SlonyJoinPlan::Paths(id) => id,
+        SlonyJoinPlan::Store { id, forgotten, leftover } => {
             let session = other.open(context).await?;
             if leftover {
                 drop_leftover(&session, other, context).await?;
             }
-            advance::forget(&session, None).await?;
-            // A set that Baton did not create has no canary, and the table would count as not replicated.
-            if members(&origin_session, origin, true).await?.iter().any(|table| table == canary::TABLE) {
+            advance::delete_recorded_targets(&session, None).await?;
+            // Create the canary table only if it is in the replication set. In a set that Baton did not create, it
+            // would be reported as an unreplicated table.
+            if read_set_members(&origin_session, origin, true).await?.iter().any(|table| table == canary::TABLE) {
                 canary::create(&session).await?;
             }
-            if let Some(gone) = forgotten {
-                let mut script = Script::new(&[(origin_id, origin)]);
-                script.say(format!("drop node (id = {gone}, event node = {origin_id});"));
-                script.run(&format!("{origin}: forget node {gone}"), WITHIN, context).await?;
+            if let Some(stale_id) = forgotten {
+                let mut script = SlonikScript::new(&[(origin_id, origin)]);
+                script.add_statement(format!("drop node (id = {stale_id}, event node = {origin_id});"));
+                script.run(&format!("{origin}: forget node {stale_id}"), JOIN_TIMEOUT, context).await?;
             }
-            let mut script = Script::new(&[(origin_id, origin), (id, other)]);
-            script.say(format!("store node (id = {id}, comment = '{}', event node = {origin_id});", other.name));
-            script.run(&format!("{other}: store node {id}"), WITHIN, context).await?;
+            let mut script = SlonikScript::new(&[(origin_id, origin), (id, other)]);
+            script.add_statement(format!(
+                "store node (id = {id}, comment = '{}', event node = {origin_id});",
+                other.name
+            ));
+            script.run(&format!("{other}: store node {id}"), JOIN_TIMEOUT, context).await?;
             id
         }
     };
-    let mut script = Script::new(&[(origin_id, origin), (id, other)]);
-    script.say(format!("store path (server = {origin_id}, client = {id}, conninfo = '{}');", origin.conninfo()));
-    script.say(format!("store path (server = {id}, client = {origin_id}, conninfo = '{}');", other.conninfo()));
-    script.run(&format!("{other}: store paths"), WITHIN, context).await?;
+    let mut script = SlonikScript::new(&[(origin_id, origin), (id, other)]);
+    script.add_statement(format!(
+        "store path (server = {origin_id}, client = {id}, conninfo = '{}');",
+        origin.conninfo()
+    ));
+    script
+        .add_statement(format!("store path (server = {id}, client = {origin_id}, conninfo = '{}');", other.conninfo()));
+    script.run(&format!("{other}: store paths"), JOIN_TIMEOUT, context).await?;
     Ok((id, true))
 }
 
 #[async_trait]
-impl Perform for Join {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        proven_by_role(&self.origin.name, &self.primary)?;
+impl HostAction for SlonyJoinParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        check_origin_is_primary(&self.origin.name, &self.primary)?;
         let mut parts = Vec::new();
-        for (origin, other) in pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await? {
-            let one = match plan(&origin, &other, context).await? {
-                Plan::Done(id) => Ok(format!("{} is node {id}", other.name)),
-                Plan::Paths(id) => Err(format!("store the paths between {} and node {id}", origin.name)),
-                Plan::Store { id, .. } => Err(format!("store {} as node {id}", other.name)),
+        for (origin, other) in
+            node_pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?
+        {
+            let result = match plan_join(&origin, &other, context).await? {
+                SlonyJoinPlan::Done(id) => Ok(format!("{} is node {id}", other.name)),
+                SlonyJoinPlan::Paths(id) => Err(format!("store the paths between {} and node {id}", origin.name)),
+                SlonyJoinPlan::Store { id, .. } => Err(format!("store {} as node {id}", other.name)),
             };
-            parts.push((other.label(), one));
+            parts.push((other.label(), result));
         }
-        Ok(observed(parts))
+        Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        proven_by_role(&self.origin.name, &self.primary)?;
-        let pairs = pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?;
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        check_origin_is_primary(&self.origin.name, &self.primary)?;
+        let pairs = node_pairs(&self.origin, &self.subscriber, &self.databases, &self.cluster, context).await?;
         for (origin, other) in &pairs {
-            plan(origin, other, context).await?;
+            plan_join(origin, other, context).await?;
         }
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
@@ -171,7 +198,7 @@ impl Perform for Join {
             data.insert(origin.database.clone(), json!({ "node": id }));
             parts.push((other.label(), format!("node {id} of {}'s cluster", origin.name)));
         }
-        Ok(Effect { summary: sentence(&parts), data: data.into(), changed: Some(changed) })
+        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {

@@ -1,177 +1,199 @@
-//! `slony.lost_rows`: lists everything that the old origin had and the new one never received. That is what was lost in
-//! the crash and what was written there afterwards. The list comes from the old origin's log and the new origin's
-//! evidence. Rows that the log does not cover are read from their tables.
+//! `slony.lost_rows`: lists all changes on the old origin that the new origin never received, both those lost in the
+//! crash and those written afterwards. The list comes from the old origin's Slony log and the new origin's evidence.
+//! Rows that the Slony log does not cover are read from their tables.
 //!
-//! It must run before anything is dropped on the old origin, and while none of its slons runs: a slon may trim the log,
-//! or obey a DROP NODE and delete it. This action only reads.
+//! It must run before anything is dropped on the old origin, and while its slon daemons are stopped: a slon may trim
+//! the log, or apply a DROP NODE and delete it. This action is read-only.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::slony::LostRows,
-    outcome::{Fault, Observation},
+    action::slony::SlonyLostRowsParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
 use crate::{
-    action::{Context, Effect, Failure, Perform, sql::fault},
-    host::postgres::Session,
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, sql::fault},
+    host::postgres::PgSession,
 };
 
 use super::{
-    coverage::{Coverage, abbreviate},
-    daemon::slons,
-    evidence::entry,
-    node::Node,
-    sentence,
-    state::{View, look, relations},
+    coverage::{ReplicationSetCoverage, abbreviate},
+    daemon::find_slons,
+    evidence::find_database_entry,
+    join_summaries,
+    node::SlonyNode,
+    state::{SlonyNodeStatus, connect_and_read_status, read_relations},
 };
 
 mod change;
-mod kept;
+mod archive;
 mod lists;
 mod unlogged;
 
-use change::{Change, Tally};
-use kept::{Kept, Place};
-use lists::Lists;
-use unlogged::Unlogged;
+use archive::{ArchivedLostRows, LostRowsArchive};
+use change::{LostChangeSummary, SlonyLogEntry};
+use lists::LostRowsWriter;
+use unlogged::RowsOutsideSlonyLog;
 
-/// What to do if there is no usable log.
-const WITHOUT_LOG: &str =
-    "To go on without a list, skip this step: slony.subscribe saves a dump before it overwrites the data.";
+/// The remedy if there is no usable Slony log.
+const NO_LOG_REMEDY: &str = "To continue without a list of lost rows, skip this step: slony.subscribe saves a dump before it \
+     overwrites the data.";
 
-/// What the new origin had applied, from its evidence.
-struct Mark {
+/// The last SYNC that the new origin applied, as recorded by `slony.evidence`.
+struct LastAppliedSync {
     origin: i64,
     seqno: i64,
     snapshot: String,
 }
 
-fn mark(evidence: &Value, node: &Node) -> Result<Mark, Fault> {
-    let missing = |why: String| {
-        let message = format!("{node}: what was lost cannot be told: {why}");
-        Fault::new("BTN-0780", message, format!("Give the data of the failover's slony.evidence step. {WITHOUT_LOG}"))
+fn parse_last_applied_sync(evidence: &Value, node: &SlonyNode) -> Result<LastAppliedSync, Fault> {
+    let missing = |reason: String| {
+        let message = format!("{node}: cannot determine which rows were lost: {reason}");
+        Fault::new(
+            "BTN-0780",
+            message,
+            format!("Pass the result of the failover's slony.evidence step. {NO_LOG_REMEDY}"),
+        )
     };
-    let entry =
-        entry(evidence, &node.database).ok_or_else(|| missing("there is no evidence for this database".to_owned()))?;
+    let entry = find_database_entry(evidence, &node.database)
+        .ok_or_else(|| missing("there is no evidence for this database".to_owned()))?;
     let applied = &entry["applied"];
     match (applied["origin"].as_i64(), applied["seqno"].as_i64(), applied["snapshot"].as_str()) {
-        (Some(origin), Some(seqno), Some(snapshot)) => Ok(Mark { origin, seqno, snapshot: snapshot.to_owned() }),
+        (Some(origin), Some(seqno), Some(snapshot)) => {
+            Ok(LastAppliedSync { origin, seqno, snapshot: snapshot.to_owned() })
+        }
         _ => Err(missing(entry["why"].as_str().unwrap_or("the evidence has no snapshot").to_owned())),
     }
 }
 
-/// Checks that the evidence is about this log.
-async fn belongs(mark: &Mark, node: &Node, session: &Session, view: &View) -> Result<(), Fault> {
-    let wrong = |why: String| {
+/// Checks that the result of `slony.evidence` refers to this node's Slony log.
+async fn check_evidence_matches(
+    last_sync: &LastAppliedSync,
+    node: &SlonyNode,
+    session: &PgSession,
+    view: &SlonyNodeStatus,
+) -> Result<(), Fault> {
+    let mismatch = |reason: String| {
         Fault::new(
             "BTN-0781",
-            format!("{node}: {why}"),
-            format!("This is not the log that the evidence is about. Nothing was changed. {WITHOUT_LOG}"),
+            format!("{node}: {reason}"),
+            format!("The evidence does not match this Slony log. Nothing was changed. {NO_LOG_REMEDY}"),
         )
     };
-    if view.local_id != mark.origin {
-        return Err(wrong(format!("it is node {}, and the evidence is about node {}", view.local_id, mark.origin)));
+    if view.local_id != last_sync.origin {
+        return Err(mismatch(format!(
+            "its Slony node id is {}, but the evidence is for node {}",
+            view.local_id, last_sync.origin
+        )));
     }
     let sql = format!(
         "SELECT (SELECT last_value FROM {}.sl_event_seq), txid_snapshot_xmax($1::text::txid_snapshot) <= txid_current()",
         node.schema()
     );
-    let row = session.row(&sql, &[&mark.snapshot]).await.map_err(|error| fault(&error))?;
+    let row = session.row(&sql, &[&last_sync.snapshot]).await.map_err(|error| fault(&error))?;
     let (last, known): (i64, bool) = (row.get(0), row.get(1));
-    if last < mark.seqno || !known {
-        return Err(wrong(format!("its last event is {last}, and the evidence is about event {}", mark.seqno)));
+    if last < last_sync.seqno || !known {
+        return Err(mismatch(format!(
+            "its last Slony event is {last}, but the evidence is for event {}",
+            last_sync.seqno
+        )));
     }
     Ok(())
 }
 
-/// Checks that no slon of this node runs. It would change the log that is being read.
-async fn quiet(node: &Node, view: &View, context: &Context) -> Result<(), Fault> {
-    let running = slons(context)
+/// Checks that no slon is running for this node, since it would modify the Slony log while it is read.
+async fn check_slon_stopped(node: &SlonyNode, view: &SlonyNodeStatus, context: &ActionContext) -> Result<(), Fault> {
+    let running = find_slons(context)
         .await?
         .into_iter()
         .find(|slon| slon.serves(&node.target.host, node.target.port, &node.database) == Some(true));
-    let seen = match running {
+    let description = match running {
         Some(slon) => slon.describe(),
-        None if view.slons > 0 => format!("{} sessions of its own", view.slons),
+        None if view.slons > 0 => format!("{} sessions connected", view.slons),
         None => return Ok(()),
     };
-    let message = format!("{node}: a slon of it runs ({seen}), and could change the log while it is read");
-    Err(Fault::new("BTN-0782", message, "Stop it first (slony.stop), then retry."))
+    let message = format!("{node}: slon is running ({description}) and could modify the Slony log while it is read");
+    Err(Fault::new("BTN-0782", message, "Stop slon first (slony.stop), then retry."))
 }
 
-/// The source of one database's list.
-enum Source {
-    Log(Box<(Session, View)>),
-    /// The list was made before, and its log has been dropped since. A schema that exists now holds no lost rows.
-    Before(Box<(Place, Kept, Session, Option<View>)>),
+/// Where a database's list of lost rows comes from.
+enum LostRowsSource {
+    Log(Box<(PgSession, SlonyNodeStatus)>),
+    /// The list comes from the archive of an earlier attempt, because the Slony log has since been dropped. Any current
+    /// Slony schema holds no lost rows.
+    Archived(Box<(LostRowsArchive, ArchivedLostRows, PgSession, Option<SlonyNodeStatus>)>),
 }
 
-fn unkept(node: &Node, error: &std::io::Error) -> Fault {
-    let message = format!("{node}: the list of lost rows cannot be kept or read: {error}");
-    Fault::new("BTN-0784", message, "Make room on the disk, then retry.")
+fn archive_fault(node: &SlonyNode, error: &std::io::Error) -> Fault {
+    let message = format!("{node}: cannot save or read the list of lost rows: {error}");
+    Fault::new("BTN-0784", message, "Free up disk space, then retry.")
 }
 
-/// The list that was made earlier from the same evidence, if its log no longer exists.
-fn made_before(
-    node: &Node,
-    mark: &Mark,
-    view: Option<&View>,
-    context: &Context,
-) -> Result<Option<(Place, Kept)>, Fault> {
-    let Some(place) = Place::of(node, mark, context) else { return Ok(None) };
-    let Some(kept) = place.read().map_err(|error| unkept(node, &error))? else { return Ok(None) };
-    let gone = view.is_none_or(|view| view.schema_oid != kept.schema_oid && !view.is_origin());
-    Ok(gone.then_some((place, kept)))
+/// Finds the list of lost rows that an earlier attempt archived for the same `slony.evidence` result, if the Slony log
+/// no longer exists.
+fn find_archived_list(
+    node: &SlonyNode,
+    last_sync: &LastAppliedSync,
+    view: Option<&SlonyNodeStatus>,
+    context: &ActionContext,
+) -> Result<Option<(LostRowsArchive, ArchivedLostRows)>, Fault> {
+    let Some(archive) = LostRowsArchive::of(node, last_sync, context) else { return Ok(None) };
+    let Some(saved) = archive.read().map_err(|error| archive_fault(node, &error))? else { return Ok(None) };
+    let is_log_dropped = view.is_none_or(|view| view.schema_oid != saved.schema_oid && !view.is_origin());
+    Ok(is_log_dropped.then_some((archive, saved)))
 }
 
-async fn readable(params: &LostRows, context: &Context) -> Result<Vec<(Node, Source, Mark)>, Fault> {
+async fn find_sources(
+    params: &SlonyLostRowsParams,
+    context: &ActionContext,
+) -> Result<Vec<(SlonyNode, LostRowsSource, LastAppliedSync)>, Fault> {
     let mut all = Vec::new();
-    for node in Node::all(&params.server, &params.databases, &params.cluster, context).await? {
-        let mark = mark(&params.evidence, &node)?;
-        let (session, view) = look(&node, context).await?;
-        if let Some((place, kept)) = made_before(&node, &mark, view.as_ref(), context)? {
-            all.push((node, Source::Before(Box::new((place, kept, session, view))), mark));
+    for node in SlonyNode::all(&params.server, &params.databases, &params.cluster, context).await? {
+        let last_sync = parse_last_applied_sync(&params.evidence, &node)?;
+        let (session, view) = connect_and_read_status(&node, context).await?;
+        if let Some((archive, saved)) = find_archived_list(&node, &last_sync, view.as_ref(), context)? {
+            all.push((node, LostRowsSource::Archived(Box::new((archive, saved, session, view))), last_sync));
             continue;
         }
         let Some(view) = view else {
-            let message = format!("{node} has no Slony schema: its log is gone");
-            return Err(Fault::new("BTN-0783", message, WITHOUT_LOG));
+            let message = format!("cannot list lost rows: {node} has no Slony schema, so its Slony log is gone");
+            return Err(Fault::new("BTN-0783", message, NO_LOG_REMEDY));
         };
-        quiet(&node, &view, context).await?;
-        belongs(&mark, &node, &session, &view).await?;
-        all.push((node, Source::Log(Box::new((session, view))), mark));
+        check_slon_stopped(&node, &view, context).await?;
+        check_evidence_matches(&last_sync, &node, &session, &view).await?;
+        all.push((node, LostRowsSource::Log(Box::new((session, view))), last_sync));
     }
     Ok(all)
 }
 
 #[async_trait]
-impl Perform for LostRows {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let nodes = readable(self, context).await?;
+impl HostAction for SlonyLostRowsParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let nodes = find_sources(self, context).await?;
         let parts: Vec<(String, String)> = nodes
             .iter()
-            .map(|(node, source, mark)| {
+            .map(|(node, source, last_sync)| {
                 let text = match source {
-                    Source::Log(_) => format!("its log can be read from SYNC {} on", mark.seqno),
-                    Source::Before(_) => "was listed before".to_owned(),
+                    LostRowsSource::Log(_) => format!("its Slony log is readable from SYNC {} onward", last_sync.seqno),
+                    LostRowsSource::Archived(_) => "already listed".to_owned(),
                 };
                 (node.label(), text)
             })
             .collect();
-        Ok(Observation::Differs { change: format!("save what was lost: {}", sentence(&parts)) })
+        Ok(DryRunObservation::Differs { change: format!("save the lost rows: {}", join_summaries(&parts)) })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut parts = Vec::new();
         let mut data = serde_json::Map::new();
         let mut rows = 0;
-        for (node, source, mark) in readable(self, context).await? {
+        for (node, source, last_sync) in find_sources(self, context).await? {
             let (entry, text) = match source {
-                Source::Log(log) => list_from_log(&node, &log.0, &log.1, &mark, context).await?,
-                Source::Before(before) => {
-                    let (place, kept, session, view) = *before;
-                    list_again(&node, &session, view.as_ref(), (&place, kept), context).await?
+                LostRowsSource::Log(log) => list_from_log(&node, &log.0, &log.1, &last_sync, context).await?,
+                LostRowsSource::Archived(before) => {
+                    let (archive, saved, session, view) = *before;
+                    list_from_archive(&node, &session, view.as_ref(), (&archive, saved), context).await?
                 }
             };
             rows += entry["count"].as_u64().unwrap_or(0);
@@ -180,47 +202,48 @@ impl Perform for LostRows {
             parts.push((node.label(), text));
         }
         data.insert("rows".to_owned(), json!(rows));
-        Ok(Effect { summary: sentence(&parts), data: data.into(), changed: Some(false) })
+        Ok(ActionEffect { summary: join_summaries(&parts), data: data.into(), changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-/// Lists the log and the tables that it does not cover, and keeps the list. Returns the result's entry and summary.
+/// Lists lost rows from the Slony log and from tables that it does not cover, and archives the list. Returns the result
+/// entry and a summary.
 async fn list_from_log(
-    node: &Node,
-    session: &Session,
-    view: &View,
-    mark: &Mark,
-    context: &Context,
+    node: &SlonyNode,
+    session: &PgSession,
+    view: &SlonyNodeStatus,
+    last_sync: &LastAppliedSync,
+    context: &ActionContext,
 ) -> Result<(Value, String), Fault> {
     let sql = "SELECT txid_snapshot_xmin(txid_current_snapshot())";
     let horizon: i64 = session.row(sql, &[]).await.map_err(|error| fault(&error))?.get(0);
-    let mut lists = Lists::open(&node.database, context)?;
-    let tally = save(node, session, view, mark, &mut lists, context).await?;
-    let coverage = Coverage::read(session, node, view).await?;
-    let unlogged = Unlogged::list(node, session, &coverage.not_replicated, None, &mut lists).await?;
-    lists.finish().await.map_err(|error| unkept(node, &error))?;
-    let count = tally.total() + unlogged.total();
-    let entry = json!({ "server": node.name, "schema_oid": view.schema_oid, "count": count, "tables": tally.tables,
-        "scripts": tally.scripts, "since": mark.seqno, "unlogged": unlogged.tables, "complete": unlogged.omitted == 0 });
-    if let (Some(place), Some(directory)) = (Place::of(node, mark, context), context.directory()) {
-        let kept = Kept { schema_oid: view.schema_oid, entry: entry.clone(), horizon: Some(horizon) };
-        place.keep(kept, directory, &node.database).await.map_err(|error| unkept(node, &error))?;
+    let mut writer = LostRowsWriter::open(&node.database, context)?;
+    let counts = write_logged_changes(node, session, view, last_sync, &mut writer, context).await?;
+    let coverage = ReplicationSetCoverage::read(session, node, view).await?;
+    let unlogged = RowsOutsideSlonyLog::list(node, session, &coverage.not_replicated, None, &mut writer).await?;
+    writer.finish().await.map_err(|error| archive_fault(node, &error))?;
+    let count = counts.total() + unlogged.total();
+    let entry = json!({ "server": node.name, "schema_oid": view.schema_oid, "count": count, "tables": counts.tables,
+        "scripts": counts.scripts, "since": last_sync.seqno, "unlogged": unlogged.tables, "complete": unlogged.omitted == 0 });
+    if let (Some(archive), Some(directory)) = (LostRowsArchive::of(node, last_sync, context), context.directory()) {
+        let saved = ArchivedLostRows { schema_oid: view.schema_oid, entry: entry.clone(), horizon: Some(horizon) };
+        archive.store(saved, directory, &node.database).await.map_err(|error| archive_fault(node, &error))?;
     }
     if count == 0 {
-        return Ok((entry, "nothing was lost".to_owned()));
+        return Ok((entry, "no rows were lost".to_owned()));
     }
     let text = format!(
         "{} changes in {} tables were lost{}; saved as lost-rows-{}.sql and .csv{}",
-        tally.total(),
-        tally.tables.len(),
+        counts.total(),
+        counts.tables.len(),
         describe_unlogged(&unlogged, "were never replicated"),
         node.database,
         describe_completeness(&entry)
@@ -228,25 +251,28 @@ async fn list_from_log(
     Ok((entry, text))
 }
 
-/// Repeats the earlier list, and adds the rows written since: a database without its schema accepts writes and logs
-/// nothing.
-async fn list_again(
-    node: &Node,
-    session: &Session,
-    view: Option<&View>,
-    (place, kept): (&Place, Kept),
-    context: &Context,
+/// Returns the archived list of lost rows, plus the rows written since it was made. A database without its Slony schema
+/// accepts writes but does not log them.
+async fn list_from_archive(
+    node: &SlonyNode,
+    session: &PgSession,
+    view: Option<&SlonyNodeStatus>,
+    (archive, saved): (&LostRowsArchive, ArchivedLostRows),
+    context: &ActionContext,
 ) -> Result<(Value, String), Fault> {
-    let Kept { mut entry, horizon, .. } = kept;
-    let mut lists = Lists::open(&node.database, context)?;
-    lists.add_files(place.files()).await.map_err(|error| unkept(node, &error))?;
-    // The recent rows of a subscriber came from its origin.
+    let ArchivedLostRows { mut entry, horizon, .. } = saved;
+    let mut writer = LostRowsWriter::open(&node.database, context)?;
+    writer.add_files(archive.files()).await.map_err(|error| archive_fault(node, &error))?;
+    // If the database is now a subscriber, its recent rows were replicated from its origin and are not lost rows.
     let is_subscribed = view.is_some_and(|view| view.set().is_some_and(|set| view.receives_from(set.origin)));
     let unlogged = match horizon.filter(|_| !is_subscribed) {
-        Some(since) => Unlogged::list(node, session, &relations(session, node).await?, Some(since), &mut lists).await?,
-        None => Unlogged::default(),
+        Some(since) => {
+            RowsOutsideSlonyLog::list(node, session, &read_relations(session, node).await?, Some(since), &mut writer)
+                .await?
+        }
+        None => RowsOutsideSlonyLog::default(),
     };
-    lists.finish().await.map_err(|error| unkept(node, &error))?;
+    writer.finish().await.map_err(|error| archive_fault(node, &error))?;
     let before = entry["count"].as_u64().unwrap_or(0);
     entry["count"] = json!(before + unlogged.total());
     entry["complete"] = json!(entry["complete"] == true && unlogged.omitted == 0);
@@ -254,22 +280,23 @@ async fn list_again(
         entry["unlogged"][table] = json!(count + entry["unlogged"][table].as_u64().unwrap_or(0));
     }
     if let Some(view) = view {
-        // Tells `slony.drop` that the present schema was checked too and holds no lost rows.
+        // Record the current schema's OID, which tells `slony.drop` that this schema was checked too and holds no lost
+        // rows.
         entry["schema_oid"] = json!(view.schema_oid);
     }
     let text = format!(
-        "{before} changes were lost, listed before{}; later deletions are not recorded{}",
+        "{before} changes were lost (listed earlier){}; later deletions are not recorded{}",
         describe_unlogged(&unlogged, "were written since"),
         describe_completeness(&entry)
     );
     Ok((entry, text))
 }
 
-fn describe_unlogged(unlogged: &Unlogged, what: &str) -> String {
+fn describe_unlogged(unlogged: &RowsOutsideSlonyLog, detail: &str) -> String {
     let tables: Vec<String> = unlogged.tables.keys().cloned().collect();
     match unlogged.total() {
         0 => String::new(),
-        rows => format!(", and {rows} rows of {} {what}", abbreviate(&tables)),
+        rows => format!(", and {rows} rows of {} {detail}", abbreviate(&tables)),
     }
 }
 
@@ -277,57 +304,55 @@ fn describe_completeness(entry: &Value) -> &'static str {
     if entry["complete"] == true { "" } else { "; the list is INCOMPLETE, so keep the dump that slony.subscribe saves" }
 }
 
-/// The changes in the log after the evidence. `@` is the schema.
-const PAIRS: &str = "
+/// Selects the logged changes that were made after the last SYNC that the new origin applied. `@` is a placeholder for
+/// the Slony schema.
+const CHANGES_QUERY: &str = "
 SELECT log_actionseq, log_txid, log_tablenspname::text, log_tablerelname::text, log_cmdtype::text, coalesce(log_cmdupdncols, 0), log_cmdargs,
        NULL::text
   FROM (SELECT * FROM @.sl_log_1 UNION ALL SELECT * FROM @.sl_log_2) l
  WHERE log_origin = $1 AND NOT txid_visible_in_snapshot(log_txid, $2::text::txid_snapshot) ORDER BY log_actionseq";
-/// The same for Slony 2.0 and 2.1.
-const WORDS: &str = "
+/// The changes query for Slony 2.0 and 2.1.
+const LEGACY_CHANGES_QUERY: &str = "
 SELECT log_actionseq, log_txid, tab_nspname::text, tab_relname::text, log_cmdtype::text, 0, '{}'::text[], log_cmddata
   FROM (SELECT * FROM @.sl_log_1 UNION ALL SELECT * FROM @.sl_log_2) l LEFT JOIN @.sl_table ON tab_id = log_tableid
  WHERE log_origin = $1 AND NOT txid_visible_in_snapshot(log_txid, $2::text::txid_snapshot) ORDER BY log_actionseq";
-const SCRIPTS: &str = "
+const DDL_SCRIPTS_QUERY: &str = "
 SELECT log_cmdargs::text FROM @.sl_log_script
  WHERE log_origin = $1 AND NOT txid_visible_in_snapshot(log_txid, $2::text::txid_snapshot) ORDER BY log_actionseq";
-/// In those versions each script is an event.
-const SCRIPT_EVENTS: &str = "SELECT ev_data2 FROM @.sl_event WHERE ev_type = 'DDL_SCRIPT' AND ev_origin = $1 AND ev_seqno > $2 ORDER BY ev_seqno";
+/// Selects the DDL scripts in Slony 2.0 and 2.1, which store each script as an event.
+const LEGACY_DDL_SCRIPTS_QUERY: &str = "SELECT ev_data2 FROM @.sl_event WHERE ev_type = 'DDL_SCRIPT' AND ev_origin = $1 AND ev_seqno > $2 ORDER BY ev_seqno";
 
-async fn save(
-    node: &Node,
-    session: &Session,
-    view: &View,
-    mark: &Mark,
-    lists: &mut Lists,
-    context: &Context,
-) -> Result<Tally, Fault> {
+async fn write_logged_changes(
+    node: &SlonyNode,
+    session: &PgSession,
+    view: &SlonyNodeStatus,
+    last_sync: &LastAppliedSync,
+    writer: &mut LostRowsWriter,
+    context: &ActionContext,
+) -> Result<LostChangeSummary, Fault> {
     let schema = node.schema();
-    let broken = |error: std::io::Error| {
-        Fault::new(
-            "BTN-0784",
-            format!("{node}: the lost rows cannot be saved: {error}"),
-            "Make room on the disk, then retry.",
-        )
+    let write_fault = |error: std::io::Error| {
+        Fault::new("BTN-0784", format!("{node}: cannot save the lost rows: {error}"), "Free up disk space, then retry.")
     };
     let lines = [
-        format!("-- What {} had committed and the new origin never got, in the order of its log.", node.label()),
-        "-- Read it before you run it: the new origin has gone on since. It is one transaction, and a row that is there".to_owned(),
-        "-- already stops all of it. TRUNCATE and DDL are comments, on purpose.".to_owned(),
-        // An old Slony doubles each backslash.
+        format!("-- Changes committed in {} that the new origin never received, in Slony log order.", node.label()),
+        "-- Review before running: the new origin has changed since. This is one transaction, so a row that already"
+            .to_owned(),
+        "-- exists aborts all of it. TRUNCATE and DDL are commented out on purpose.".to_owned(),
+        // Slony 2.0 and 2.1 double each backslash.
         format!("SET standard_conforming_strings = {};", if view.logs_pairs() { "on" } else { "off" }),
         "BEGIN;".to_owned(),
     ];
-    lists.add(&(lines.join("\n") + "\n"), change::CSV_HEADER).await.map_err(broken)?;
-    let mut tally = Tally::default();
-    let changes = if view.logs_pairs() { PAIRS } else { WORDS };
-    let origin = mark.origin as i32;
+    writer.add(&(lines.join("\n") + "\n"), change::CSV_HEADER).await.map_err(write_fault)?;
+    let mut counts = LostChangeSummary::default();
+    let changes = if view.logs_pairs() { CHANGES_QUERY } else { LEGACY_CHANGES_QUERY };
+    let origin = last_sync.origin as i32;
     let mut stream = session
-        .stream(&changes.replace('@', &schema), &[&origin, &mark.snapshot])
+        .stream(&changes.replace('@', &schema), &[&origin, &last_sync.snapshot])
         .await
         .map_err(|error| fault(&error))?;
     while let Some(row) = session.next(&mut stream).await.map_err(|error| fault(&error))? {
-        let change = Change {
+        let change = SlonyLogEntry {
             sequence: row.get(0),
             transaction: row.get(1),
             schema: row.get::<_, Option<String>>(2).unwrap_or_default(),
@@ -335,32 +360,32 @@ async fn save(
             kind: row.get(4),
             updated: row.get(5),
             arguments: row.get(6),
-            words: row.get(7),
+            statement_tail: row.get(7),
         };
-        let statement = change.sql().map_err(|why| {
+        let statement = change.sql().map_err(|reason| {
             Fault::new(
                 "BTN-0785",
-                format!("{node}: entry {} of the log is not understood: {why}", change.sequence),
-                "Do not drop this schema. Read the log by hand.",
+                format!("{node}: cannot parse Slony log entry {}: {reason}", change.sequence),
+                "Do not drop this schema. Inspect the Slony log manually.",
             )
         })?;
-        lists.add(&statement, &change.csv()).await.map_err(broken)?;
-        tally.add(&change);
-        if tally.total() % 10_000 == 0 {
-            context.progress(format!("{node}: {} changes so far", tally.total()), None);
+        writer.add(&statement, &change.csv()).await.map_err(write_fault)?;
+        counts.add(&change);
+        if counts.total() % 10_000 == 0 {
+            context.progress(format!("{node}: {} changes so far", counts.total()), None);
         }
     }
     let scripts = match view.logs_pairs() {
-        true => session.rows(&SCRIPTS.replace('@', &schema), &[&origin, &mark.snapshot]).await,
-        false => session.rows(&SCRIPT_EVENTS.replace('@', &schema), &[&origin, &mark.seqno]).await,
+        true => session.rows(&DDL_SCRIPTS_QUERY.replace('@', &schema), &[&origin, &last_sync.snapshot]).await,
+        false => session.rows(&LEGACY_DDL_SCRIPTS_QUERY.replace('@', &schema), &[&origin, &last_sync.seqno]).await,
     };
     let scripts = scripts.map_err(|error| fault(&error))?;
     for row in scripts {
-        tally.scripts += 1;
+        counts.scripts += 1;
         let text: Option<String> = row.get(0);
         let comment = format!("-- DDL: {}\n", text.unwrap_or_default().replace('\n', "\n-- "));
-        lists.add(&comment, "").await.map_err(broken)?;
+        writer.add(&comment, "").await.map_err(write_fault)?;
     }
-    lists.add("COMMIT;\n", "").await.map_err(broken)?;
-    Ok(tally)
+    writer.add("COMMIT;\n", "").await.map_err(write_fault)?;
+    Ok(counts)
 }

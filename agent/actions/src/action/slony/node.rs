@@ -1,89 +1,99 @@
-//! One database of one appliance as a Slony node, and how the agent and the slons connect to it. This is the only place
-//! where names from an order become part of statements and slonik scripts. They are checked when the node is created,
-//! and unsuitable ones are refused. A password is never part of a conninfo, because Slony stores that in clear text in
-//! `sl_path`.
+//! A Slony node (one database on one appliance) and how the agent and slon connect to it. This is the only place where
+//! names from an order enter SQL statements and slonik scripts, so they are validated when the node is created. A
+//! conninfo never contains a password, because Slony stores it in clear text in `sl_path`.
 
 use std::time::Duration;
 
-use baton_model::{action::slony::Server, outcome::Fault};
+use baton_model::{action::slony::SlonyServer, outcome::Fault};
 
 use crate::{
     action::{
-        Context,
+        ActionContext,
         sql::{fault, limits},
     },
-    host::postgres::{Encryption, Session, Target},
+    host::postgres::{PgConnectParams, PgSession, PgTlsMode},
 };
 
-/// The limit for connecting to a server that may be frozen. Slonik tries twice.
+/// Connection timeout, in case a server is frozen. Slonik tries twice.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A checked cluster name. Its schema has the same name after a `_`.
+/// A validated Slony cluster name. Its schema is the name prefixed with `_`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Cluster(String);
+pub(super) struct SlonyClusterName(String);
 
-impl Cluster {
+impl SlonyClusterName {
     pub fn parse(name: &str) -> Result<Self, Fault> {
-        let fits = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
+        let is_valid = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
             && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
             && name.len() <= 60;
-        if fits {
+        if is_valid {
             return Ok(Self(name.to_owned()));
         }
-        let message = format!("{name:?} is no name of a Slony cluster: lower-case letters, digits and underscores");
-        Err(Fault::new("BTN-0730", message, "Correct the step's cluster."))
+        let message =
+            format!("{name:?} is not a valid Slony cluster name: use lower-case letters, digits and underscores");
+        Err(Fault::new("BTN-0730", message, "Correct the step's cluster parameter."))
     }
     pub fn name(&self) -> &str {
         &self.0
     }
-    /// For example `_slony`; it needs no quotes.
+    /// Returns the name of the cluster's schema, for example `_slony`. The name never needs quoting.
     pub fn schema(&self) -> String {
         format!("_{}", self.0)
     }
 }
 
-/// One database of one appliance.
+/// One database on one appliance.
 #[derive(Debug, Clone)]
-pub(super) struct Node {
+pub(super) struct SlonyNode {
     /// The appliance's name.
     pub name: String,
     pub database: String,
-    pub cluster: Cluster,
-    pub target: Target,
+    pub cluster: SlonyClusterName,
+    pub target: PgConnectParams,
 }
 
-impl Node {
-    /// Checks the names and fills in the password.
-    pub async fn of(server: &Server, database: &str, cluster: &str, context: &Context) -> Result<Self, Fault> {
-        let plain = |what: &str, value: &str| {
-            let fits = !value.is_empty()
+impl SlonyNode {
+    /// Validates the names and resolves the password.
+    pub async fn of(
+        server: &SlonyServer,
+        database: &str,
+        cluster: &str,
+        context: &ActionContext,
+    ) -> Result<Self, Fault> {
+        let validate = |field: &str, value: &str| {
+            let is_valid = !value.is_empty()
                 && !value.contains(|c: char| c.is_whitespace() || c.is_control() || "'\"\\;=".contains(c));
-            let message = format!("the {what} {value:?} cannot be part of a connection");
-            if fits { Ok(()) } else { Err(Fault::new("BTN-0730", message, "Correct the group file.")) }
+            let message = format!("the {field} {value:?} is not valid in a connection string");
+            if is_valid { Ok(()) } else { Err(Fault::new("BTN-0730", message, "Correct the group file.")) }
         };
-        plain("address", &server.address)?;
-        plain("user", &server.user)?;
-        plain("database", database)?;
-        plain("appliance name", &server.name)?;
-        let target = Target {
+        validate("address", &server.address)?;
+        validate("user", &server.user)?;
+        validate("database", database)?;
+        validate("appliance name", &server.name)?;
+        let target = PgConnectParams {
             host: server.address.clone(),
             port: server.port,
             database: database.to_owned(),
             user: server.user.clone(),
             password: context.password(server.password.as_ref()).await?,
-            // The same as for slonik and the slons.
-            encryption: Encryption::Prefer,
+            // Use the same TLS mode as slonik and the slon daemons.
+            encryption: PgTlsMode::Prefer,
             connect_timeout: CONNECT_TIMEOUT,
         };
-        Ok(Self { name: server.name.clone(), database: database.to_owned(), cluster: Cluster::parse(cluster)?, target })
+        Ok(Self {
+            name: server.name.clone(),
+            database: database.to_owned(),
+            cluster: SlonyClusterName::parse(cluster)?,
+            target,
+        })
     }
 
     /// The nodes of several databases on one server.
     pub async fn all(
-        server: &Server,
+        server: &SlonyServer,
         databases: &[String],
         cluster: &str,
-        context: &Context,
+        context: &ActionContext,
     ) -> Result<Vec<Self>, Fault> {
         let mut nodes = Vec::with_capacity(databases.len());
         for database in databases {
@@ -95,28 +105,28 @@ impl Node {
         Ok(nodes)
     }
 
-    /// Opens a session that ends with the task.
-    pub async fn open(&self, context: &Context) -> Result<Session, Fault> {
-        Session::open(&self.target, &limits(context)).await.map_err(|error| fault(&error))
+    /// Opens a session that is closed when the task ends.
+    pub async fn open(&self, context: &ActionContext) -> Result<PgSession, Fault> {
+        PgSession::open(&self.target, &limits(context)).await.map_err(|error| fault(&error))
     }
 
     pub fn schema(&self) -> String {
         self.cluster.schema()
     }
 
-    /// The connection string for slonik and the slons.
+    /// The connection string for slonik and slon.
     pub fn conninfo(&self) -> String {
-        let Target { host, port, database, user, connect_timeout, .. } = &self.target;
+        let PgConnectParams { host, port, database, user, connect_timeout, .. } = &self.target;
         format!("host={host} port={port} dbname={database} user={user} connect_timeout={}", connect_timeout.as_secs())
     }
 
-    /// For messages: `fdb on A`.
+    /// Formats the database and appliance names for messages, for example `fdb on A`.
     pub fn label(&self) -> String {
         format!("{} on {}", self.database, self.name)
     }
 }
 
-impl std::fmt::Display for Node {
+impl std::fmt::Display for SlonyNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.label())
     }

@@ -1,6 +1,5 @@
-//! Runs slonik with a script and returns what it printed. Slonik itself may wait for ever, so the deadline, a cancelled
-//! task and a dropped future all end it, with everything that it started. Passwords are in a password file for this
-//! call alone, and never in the script.
+//! Runs a slonik script and captures its output. Slonik can wait forever, so a timeout, a cancelled task or a dropped
+//! future kills it and its children. Passwords go in a temporary password file, never in the script.
 
 use std::{
     cmp::Reverse,
@@ -17,18 +16,18 @@ use tokio::{
 };
 
 use crate::{
-    action::Context,
+    action::ActionContext,
     host::{
         postgres::version_number,
-        program::{self, Session},
+        program::{self, ProgramSession},
     },
     secrets::Secret,
 };
 
-use super::node::Node;
+use super::node::SlonyNode;
 
-/// Where Slony's programs may be, besides the PATH.
-const DIRECTORIES: [&str; 6] = [
+/// Directories searched for Slony programs in addition to PATH.
+const SEARCH_DIRECTORIES: [&str; 6] = [
     "/usr/bin",
     "/usr/sbin",
     "/usr/local/bin",
@@ -36,48 +35,52 @@ const DIRECTORIES: [&str; 6] = [
     "/usr/local/pgsql/bin",
     "/usr/lib/postgresql/bin",
 ];
-/// The packages of Debian and of PostgreSQL have a folder for each version.
-const OF_VERSIONS: [&str; 2] = ["/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin"];
-/// How many lines of slonik's output an error repeats.
-const SHOWN_LINES: usize = 8;
+/// Debian and PGDG packages use one directory per PostgreSQL version.
+const VERSIONED_DIRECTORY_PATTERNS: [&str; 2] = ["/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin"];
+/// Number of slonik output lines included in an error.
+const ERROR_OUTPUT_LINES: usize = 8;
 
-/// The path of a program of Slony or PostgreSQL.
-pub(super) fn program(name: &str) -> Result<PathBuf, Fault> {
+/// Finds a Slony or PostgreSQL program.
+pub(super) fn find_program(name: &str) -> Result<PathBuf, Fault> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let places = std::env::split_paths(&path).chain(DIRECTORIES.iter().map(PathBuf::from));
-    let found = places.chain(newest_first(&OF_VERSIONS)).map(|place| place.join(name)).find(|file| file.is_file());
+    let directories = std::env::split_paths(&path).chain(SEARCH_DIRECTORIES.iter().map(PathBuf::from));
+    let found = directories
+        .chain(newest_first(&VERSIONED_DIRECTORY_PATTERNS))
+        .map(|location| location.join(name))
+        .find(|file| file.is_file());
     found.ok_or_else(|| {
         Fault::new(
             "BTN-0732",
-            format!("the program {name} is not on this host"),
-            "Install Slony-I's programs, or put them in the agent's PATH.",
+            format!("program {name} was not found on this host"),
+            "Install Slony-I, or add its programs to the agent's PATH.",
         )
     })
 }
 
-/// `pg_dump` must be at least as new as its server.
+/// Returns the program directories that match the patterns, newest PostgreSQL version first, because `pg_dump` must be
+/// at least as new as its server.
 fn newest_first(patterns: &[&str]) -> Vec<PathBuf> {
-    let version = |place: &Path| {
-        let name = place.parent()?.file_name()?.to_str()?;
+    let version = |location: &Path| {
+        let name = location.parent()?.file_name()?.to_str()?;
         version_number(&name[name.find(|c: char| c.is_ascii_digit())?..])
     };
     let found = patterns.iter().filter_map(|pattern| glob::glob(pattern).ok());
-    let mut places: Vec<PathBuf> = found.flat_map(Iterator::flatten).collect();
-    places.sort_by_key(|place| Reverse(version(place)));
-    places
+    let mut directories: Vec<PathBuf> = found.flat_map(Iterator::flatten).collect();
+    directories.sort_by_key(|location| Reverse(version(location)));
+    directories
 }
 
-/// A script for a cluster. Each statement is a transaction of its own.
-pub(super) struct Script {
+/// A slonik script for one cluster. Each statement runs in its own transaction.
+pub(super) struct SlonikScript {
     text: String,
     passwords: Vec<(String, Secret)>,
     /// How long a statement may wait for locks.
     pub lock_timeout: Option<Duration>,
 }
 
-impl Script {
+impl SlonikScript {
     /// Starts a script with the cluster's name and its nodes' connections.
-    pub fn new(nodes: &[(i64, &Node)]) -> Self {
+    pub fn new(nodes: &[(i64, &SlonyNode)]) -> Self {
         let cluster = nodes.first().map(|(_, node)| node.cluster.name()).unwrap_or_default();
         let mut text = format!("cluster name = {cluster};\n");
         let mut passwords = Vec::new();
@@ -85,15 +88,14 @@ impl Script {
             text.push_str(&format!("node {id} admin conninfo = '{}';\n", node.conninfo()));
             if let Some(password) = &node.target.password {
                 let fields = [&node.target.host, &node.target.port.to_string(), &node.database, &node.target.user];
-                let place = fields.map(|field| escaped(field)).join(":");
-                passwords.push((place, password.clone()));
+                let location = fields.map(|field| escaped(field)).join(":");
+                passwords.push((location, password.clone()));
             }
         }
         Self { text, passwords, lock_timeout: None }
     }
 
-    /// Adds a statement.
-    pub fn say(&mut self, statement: impl AsRef<str>) -> &mut Self {
+    pub fn add_statement(&mut self, statement: impl AsRef<str>) -> &mut Self {
         self.text.push_str(statement.as_ref());
         self.text.push('\n');
         self
@@ -104,11 +106,12 @@ impl Script {
         &self.text
     }
 
-    /// Runs the script. Slonik's output goes into the task's output as it comes, and an error contains the last lines.
-    pub async fn run(&self, what: &str, within: Duration, context: &Context) -> Result<(), Fault> {
+    /// Runs the script, streaming slonik's output to the task output. An error includes the last lines.
+    pub async fn run(&self, label: &str, time_limit: Duration, context: &ActionContext) -> Result<(), Fault> {
         let password_file = self.password_file(context)?;
-        let slonik = self::program("slonik")?;
-        // Slonik buffers its output if that is a pipe, and the operator could not see what it waits for.
+        let slonik = self::find_program("slonik")?;
+        // Run slonik through `stdbuf` if available. Slonik buffers output to a pipe, which would hide what it is
+        // waiting for.
         let mut command = match Path::new("/usr/bin/stdbuf").is_file() {
             true => {
                 let mut command = Command::new("/usr/bin/stdbuf");
@@ -118,64 +121,75 @@ impl Script {
             false => Command::new(slonik),
         };
         let mut options = "-c client_min_messages=warning".to_owned();
-        if let Some(bound) = self.lock_timeout {
-            options.push_str(&format!(" -c lock_timeout={}", bound.as_millis()));
+        if let Some(lock_limit) = self.lock_timeout {
+            options.push_str(&format!(" -c lock_timeout={}", lock_limit.as_millis()));
         }
         command.env("PGPASSFILE", password_file.path()).env("PGOPTIONS", options).env("PGCONNECT_TIMEOUT", "5");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         program::bind_to_agent(&mut command, context);
-        let failed = |why: String| {
-            Fault::new("BTN-0733", format!("{what}: {why}"), "Look at the task's output for all that slonik said.")
+        let failed = |reason: String| {
+            Fault::new(
+                "BTN-0733",
+                format!("the slonik script failed ({label}): {reason}"),
+                "See the task output for slonik's full output.",
+            )
         };
-        let mut child = command.spawn().map_err(|error| failed(format!("slonik could not be started: {error}")))?;
-        // If the agent were killed, a slonik that goes on would work at the same time as the next one.
-        let mut session = Session::noted(&child, context).map_err(|error| failed(error.to_string()))?;
+        let mut child = command.spawn().map_err(|error| failed(format!("cannot start slonik: {error}")))?;
+        // Record the process: if the agent were killed, a surviving slonik would run concurrently with the next one.
+        let mut session = ProgramSession::recorded(&child, context).map_err(|error| failed(error.to_string()))?;
         let mut input = child.stdin.take().expect("piped above");
         // If slonik stops reading early, its exit code and its output show why.
         drop(input.write_all(self.text.as_bytes()).await);
         drop(input);
         let (out, err) = (child.stdout.take().expect("piped above"), child.stderr.take().expect("piped above"));
         let ended = async {
-            let (mut said, more) = tokio::join!(listen(what, out, context), listen(what, err, context));
-            said.extend(more);
-            (child.wait().await, said)
+            let (mut output_lines, more) =
+                tokio::join!(forward_output(label, out, context), forward_output(label, err, context));
+            output_lines.extend(more);
+            (child.wait().await, output_lines)
         };
         let ended = tokio::select! {
             () = context.cancelled() => Err("cancelled".to_owned()),
-            () = tokio::time::sleep(within) => Err(format!("no end within {within:?}")),
+            () = tokio::time::sleep(time_limit) => Err(format!("timed out after {time_limit:?}")),
             ended = ended => Ok(ended),
         };
-        let (status, said) = match ended {
+        let (status, output_lines) = match ended {
             Ok(ended) => ended,
-            Err(why) => {
-                let how = if session.end().await.is_empty() { "slonik was killed" } else { "slonik cannot be ended" };
-                return Err(failed(format!("{why}, and {how}")));
+            Err(reason) => {
+                let outcome = if session.terminate().await.is_empty() {
+                    "slonik was killed"
+                } else {
+                    "slonik could not be killed"
+                };
+                return Err(failed(format!("{reason}, and {outcome}")));
             }
         };
-        session.reaped();
+        session.mark_reaped();
         match status {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => {
-                let tail = said[said.len().saturating_sub(SHOWN_LINES)..].join(" | ");
-                Err(failed(format!("slonik ended with {status}: {tail}")))
+                let tail = output_lines[output_lines.len().saturating_sub(ERROR_OUTPUT_LINES)..].join(" | ");
+                Err(failed(format!("slonik failed with {status}: {tail}")))
             }
             Err(error) => Err(failed(error.to_string())),
         }
     }
 
-    fn password_file(&self, context: &Context) -> Result<tempfile::NamedTempFile, Fault> {
+    fn password_file(&self, context: &ActionContext) -> Result<tempfile::NamedTempFile, Fault> {
         let failed = |error: std::io::Error| {
             Fault::new("BTN-0733", format!("cannot write the password file for slonik: {error}"), "")
         };
         // Only its owner can read the file, and it is removed when this call ends.
         let mut builder = tempfile::Builder::new();
-        // Files of a task that begin with a dot cannot be fetched.
+        // Task files whose names begin with a dot cannot be downloaded.
         builder.prefix(".baton-pgpass-");
-        // A killed agent leaves the file behind, so it is in the task's directory, which only the agent can read.
-        let made = context.directory().map_or_else(|| builder.tempfile(), |directory| builder.tempfile_in(directory));
-        let mut file = made.map_err(failed)?;
-        for (place, password) in &self.passwords {
-            writeln!(file, "{place}:{}", escaped(password.expose())).map_err(failed)?;
+        // Create the password file in the task's directory, which only the agent can read, because a killed agent would
+        // leave the file behind.
+        let created =
+            context.directory().map_or_else(|| builder.tempfile(), |directory| builder.tempfile_in(directory));
+        let mut file = created.map_err(failed)?;
+        for (location, password) in &self.passwords {
+            writeln!(file, "{location}:{}", escaped(password.expose())).map_err(failed)?;
         }
         file.flush().map_err(failed)?;
         Ok(file)
@@ -187,45 +201,45 @@ pub(super) fn escaped(field: &str) -> String {
     field.replace('\\', "\\\\").replace(':', "\\:")
 }
 
-async fn listen(what: &str, from: impl AsyncRead + Unpin, context: &Context) -> Vec<String> {
+async fn forward_output(label: &str, from: impl AsyncRead + Unpin, context: &ActionContext) -> Vec<String> {
     let mut lines = BufReader::new(from).lines();
-    let mut said = Vec::new();
+    let mut output_lines = Vec::new();
     while let Ok(Some(line)) = lines.next_line().await {
-        context.output().line(format!("{what}: {line}"));
-        if said.len() >= 2 * SHOWN_LINES {
-            said.remove(0);
+        context.output().line(format!("{label}: {line}"));
+        if output_lines.len() >= 2 * ERROR_OUTPUT_LINES {
+            output_lines.remove(0);
         }
-        said.push(line);
+        output_lines.push(line);
     }
-    said
+    output_lines
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::action::{context::is_plain_name, trial::Trial};
+    use crate::action::{context::is_valid_file_name, test_support::ActionTestFixture};
 
     #[test]
-    fn of_several_versions_the_newest_is_taken() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn versioned_program_directories_are_sorted_newest_first() {
+        let directory = tempfile::tempdir().expect("a folder");
         for name in ["pgsql-9.6", "pgsql-15", "pgsql-9.10"] {
-            std::fs::create_dir_all(folder.path().join(name).join("bin")).expect("made");
+            std::fs::create_dir_all(directory.path().join(name).join("bin")).expect("made");
         }
-        let found = newest_first(&[&format!("{}/pgsql-*/bin", folder.path().display())]);
-        let expected = ["pgsql-15", "pgsql-9.10", "pgsql-9.6"].map(|name| folder.path().join(name).join("bin"));
+        let found = newest_first(&[&format!("{}/pgsql-*/bin", directory.path().display())]);
+        let expected = ["pgsql-15", "pgsql-9.10", "pgsql-9.6"].map(|name| directory.path().join(name).join("bin"));
         assert_eq!(found, expected);
     }
 
     #[tokio::test]
-    async fn the_password_file_cannot_be_fetched_as_a_file_of_the_task() {
-        let trial = Trial::new();
-        let context = trial.context("1", Duration::from_secs(10));
+    async fn slonik_password_file_is_not_downloadable_as_attachment() {
+        let fixture = ActionTestFixture::new();
+        let context = fixture.context("1", Duration::from_secs(10));
         let passwords = vec![("db1:5432:fdb:slony".to_owned(), Secret::new("hun:ter2".to_owned()))];
-        let script = Script { text: String::new(), passwords, lock_timeout: None };
+        let script = SlonikScript { text: String::new(), passwords, lock_timeout: None };
         let file = script.password_file(&context).expect("written");
-        assert_eq!(file.path().parent(), context.directory(), "a run's files go with it");
+        assert_eq!(file.path().parent(), context.directory(), "the file is removed with the run's files");
         let name = file.path().file_name().and_then(|name| name.to_str()).expect("a name");
-        assert!(!is_plain_name(name), "{name}");
+        assert!(!is_valid_file_name(name), "{name}");
         assert_eq!(std::fs::read_to_string(file.path()).expect("read"), "db1:5432:fdb:slony:hun\\:ter2\n");
     }
 }

@@ -1,103 +1,105 @@
-//! `slony.start`: starts the slons that do not run. A second slon for the same node would die and delete the first
-//! one's pid file, so both the process table and the database's sessions are checked first.
+//! `slony.start`: starts the slon daemons that are not running. A second slon for the same node would exit and delete
+//! the first one's pid file, so both the process table and the database's sessions are checked first.
 
 use std::{io::Write, path::PathBuf, process::Stdio, time::Duration};
 
 use async_trait::async_trait;
 use baton_model::{
-    action::slony::Start,
-    outcome::{Fault, Observation},
+    action::slony::SlonyStartParams,
+    outcome::{DryRunObservation, Fault},
 };
-use baton_platform::private;
+use baton_platform::private_files;
 use serde_json::json;
 use tokio::process::Command;
 
 use crate::{
-    action::{Context, Effect, Failure, Perform, sql::limits},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
     host::{
         ownership,
-        program::set_apart,
-        users::{self, User},
+        program::detach,
+        users::{self, OsUser},
     },
 };
 
 use super::{
-    daemon::{Choice, Process, slons},
-    node::Node,
-    observed, sentence,
-    slonik::{escaped, program},
-    state::look,
+    combine_observations,
+    daemon::{ProcessFilter, ProcessSnapshot, find_slons},
+    join_summaries,
+    node::SlonyNode,
+    slonik::{escaped, find_program},
+    state::connect_and_read_status,
 };
 
-const POLL_EVERY: Duration = Duration::from_millis(100);
-/// A start script that takes longer is left alone: it may be the slon itself.
-const SCRIPT_WITHIN: Duration = Duration::from_secs(20);
-/// The interval at which the origin makes a SYNC, and the time that an idle slon sleeps. With Slony's defaults, several
-/// seconds of changes would be at risk.
-const TUNING: [&str; 4] = ["-s", "200", "-t", "1000"];
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long to wait for a start script. A script that takes longer is left running, because it may be running slon in
+/// the foreground.
+const START_SCRIPT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Sets the origin's SYNC interval and the idle slon's sleep time. With Slony's defaults, several seconds of changes
+/// would be at risk.
+const SLON_TUNING_ARGUMENTS: [&str; 4] = ["-s", "200", "-t", "1000"];
 /// The directory for the password file and the log of a slon that the agent starts itself.
 const RUN_DIRECTORY: &str = "/run/baton/slon";
 
-enum Running {
-    Yes(String),
-    No,
+enum SlonProcessState {
+    Running(String),
+    NotRunning,
 }
 
-async fn running(node: &Node, context: &Context) -> Result<Running, Fault> {
+async fn check_slon_running(node: &SlonyNode, context: &ActionContext) -> Result<SlonProcessState, Fault> {
     let target = &node.target;
-    let mut unclear = Vec::new();
-    for slon in slons(context).await? {
+    let mut unidentified = Vec::new();
+    for slon in find_slons(context).await? {
         match slon.serves(&target.host, target.port, &target.database) {
-            Some(true) => return Ok(Running::Yes(slon.describe())),
+            Some(true) => return Ok(SlonProcessState::Running(slon.describe())),
             Some(false) => {}
-            None => unclear.push(slon.describe()),
+            None => unidentified.push(slon.describe()),
         }
     }
-    // A slon that was started in another way, or on another host, shows by its sessions.
-    if look(node, context).await?.1.is_some_and(|view| view.slons > 0) {
-        return Ok(Running::Yes("seen by its sessions".to_owned()));
+    // A slon started in another way, or on another host, is detected by its database sessions.
+    if connect_and_read_status(node, context).await?.1.is_some_and(|view| view.slons > 0) {
+        return Ok(SlonProcessState::Running("detected by its database sessions".to_owned()));
     }
-    if unclear.is_empty() {
-        return Ok(Running::No);
+    if unidentified.is_empty() {
+        return Ok(SlonProcessState::NotRunning);
     }
-    let message = format!("{node}: it cannot be told whether these slons are its own: {}", unclear.join(", "));
+    let message = format!("cannot determine whether these slon processes serve {node}: {}", unidentified.join(", "));
     Err(Fault::new(
         "BTN-0752",
         message,
-        "End them (slony.stop), then retry: a second slon for one node harms the first.",
+        "Stop them (slony.stop), then retry. A second slon for the same node would disrupt the first.",
     ))
 }
 
 #[async_trait]
-impl Perform for Start {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
+impl HostAction for SlonyStartParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
         let mut parts = Vec::new();
-        for node in Node::all(&self.server, &self.databases, &self.cluster, context).await? {
-            let one = match running(&node, context).await? {
-                Running::Yes(how) => Ok(format!("slon runs: {how}")),
-                Running::No => Err(match self.scripts.get(&node.database) {
+        for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
+            let result = match check_slon_running(&node, context).await? {
+                SlonProcessState::Running(detail) => Ok(format!("slon is running: {detail}")),
+                SlonProcessState::NotRunning => Err(match self.scripts.get(&node.database) {
                     Some(script) => format!("run {script}"),
                     None => "start slon".to_owned(),
                 }),
             };
-            parts.push((node.label(), one));
+            parts.push((node.label(), result));
         }
         for (name, script) in &self.watchdogs {
-            let one = match watchdogs(name, self, context).await?.first() {
-                Some(process) => Ok(format!("runs: {}", process.describe())),
+            let result = match find_watchdog_processes(name, self, context).await?.first() {
+                Some(process) => Ok(format!("running: {}", process.describe())),
                 None => Err(format!("run {script}")),
             };
-            parts.push((name.clone(), one));
+            parts.push((name.clone(), result));
         }
-        Ok(observed(parts))
+        Ok(combine_observations(parts))
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let mut parts = Vec::new();
         let mut changed = false;
-        for node in Node::all(&self.server, &self.databases, &self.cluster, context).await? {
-            if let Running::Yes(how) = running(&node, context).await? {
-                parts.push((node.label(), format!("ran already ({how})")));
+        for node in SlonyNode::all(&self.server, &self.databases, &self.cluster, context).await? {
+            if let SlonProcessState::Running(detail) = check_slon_running(&node, context).await? {
+                parts.push((node.label(), format!("already running ({detail})")));
                 continue;
             }
             match self.scripts.get(&node.database) {
@@ -105,13 +107,13 @@ impl Perform for Start {
                 None => start_directly(self.user.as_deref(), &node)?,
             }
             changed = true;
-            parts.push((node.label(), working(&node, context).await?));
+            parts.push((node.label(), wait_for_slon(&node, context).await?));
         }
-        for (name, was_started) in watch(self, context).await? {
+        for (name, was_started) in start_watchdogs(self, context).await? {
             changed |= was_started;
-            parts.push((name, if was_started { "started" } else { "ran already" }.to_owned()));
+            parts.push((name, if was_started { "started" } else { "already running" }.to_owned()));
         }
-        Ok(Effect { summary: sentence(&parts), data: json!(null), changed: Some(changed) })
+        Ok(ActionEffect { summary: join_summaries(&parts), data: json!(null), changed: Some(changed) })
     }
 
     fn repeatable(&self) -> bool {
@@ -119,90 +121,99 @@ impl Perform for Start {
     }
 }
 
-/// The processes of one watchdog, which restarts slons.
-async fn watchdogs(name: &str, start: &Start, context: &Context) -> Result<Vec<Process>, Fault> {
+/// Finds the processes of a watchdog that restarts slon.
+async fn find_watchdog_processes(
+    name: &str,
+    start: &SlonyStartParams,
+    context: &ActionContext,
+) -> Result<Vec<ProcessSnapshot>, Fault> {
     let (programs, arguments_contain) = ([name.to_owned()], start.arguments_contain.as_deref());
-    Choice { programs: Some(&programs), arguments_contain }.find(context).await
+    ProcessFilter { programs: Some(&programs), arguments_contain }.find(context).await
 }
 
 /// Starts the watchdogs. Returns for each whether it had to be started.
-async fn watch(start: &Start, context: &Context) -> Result<Vec<(String, bool)>, Fault> {
-    let mut seen = Vec::new();
+async fn start_watchdogs(start: &SlonyStartParams, context: &ActionContext) -> Result<Vec<(String, bool)>, Fault> {
+    let mut results = Vec::new();
     for (name, script) in &start.watchdogs {
-        let is_missing = watchdogs(name, start, context).await?.is_empty();
+        let is_missing = find_watchdog_processes(name, start, context).await?.is_empty();
         if is_missing {
             run_script(script, start.user.as_deref(), name, context).await?;
         }
-        while watchdogs(name, start, context).await?.is_empty() {
-            if limits(context).pause("start a watchdog", POLL_EVERY).await.is_err() {
-                let message = format!("{script} has ended, and no process {name} is there");
-                return Err(Fault::new("BTN-0753", message, "Run the script by hand to see what it says."));
+        while find_watchdog_processes(name, start, context).await?.is_empty() {
+            if !context.sleep(POLL_INTERVAL).await {
+                let message = format!("{script} finished, but no {name} process is running");
+                return Err(Fault::new("BTN-0753", message, "Run the script manually and check its output."));
             }
         }
-        seen.push((name.clone(), is_missing));
+        results.push((name.clone(), is_missing));
     }
-    Ok(seen)
+    Ok(results)
 }
 
-/// Waits until the slon works. If the database has no Slony schema yet, its process is enough.
-async fn working(node: &Node, context: &Context) -> Result<String, Fault> {
-    let (session, _) = look(node, context).await?;
+/// Waits until slon is connected. If the database has no Slony schema yet, a running process is enough.
+async fn wait_for_slon(node: &SlonyNode, context: &ActionContext) -> Result<String, Fault> {
+    let (session, _) = connect_and_read_status(node, context).await?;
     loop {
-        let view = super::state::read(&session, node).await?;
-        let process = slons(context)
+        let view = super::state::read_node_status(&session, node).await?;
+        let process = find_slons(context)
             .await?
             .into_iter()
             .find(|slon| slon.serves(&node.target.host, node.target.port, &node.database) == Some(true));
         match (&view, &process) {
             (Some(view), _) if view.slons > 0 => return Ok("slon started".to_owned()),
             (None, Some(process)) => {
-                return Ok(format!("slon started, waits for Slony's schema ({})", process.describe()));
+                return Ok(format!("slon started and is waiting for the Slony schema ({})", process.describe()));
             }
             _ => {}
         }
-        if limits(context).pause("start slon", POLL_EVERY).await.is_err() {
-            let seen = process
-                .map_or("there is no such process".to_owned(), |process| format!("it runs as {}", process.describe()));
+        if !context.sleep(POLL_INTERVAL).await {
+            let results = process.map_or("no slon process is running".to_owned(), |process| {
+                format!("it is running as {}", process.describe())
+            });
             return Err(Fault::new(
                 "BTN-0753",
-                format!("{node}: slon was started and is not at work; {seen}"),
-                "Look at slon's log.",
+                format!("{node}: slon was started but did not connect in time; {results}"),
+                "Check the slon log.",
             ));
         }
     }
 }
 
-fn account(user: &str) -> Result<User, Fault> {
-    users::of_this_host(user).ok_or_else(|| {
+fn lookup_user(user: &str) -> Result<OsUser, Fault> {
+    users::find_local(user).ok_or_else(|| {
         Fault::new("BTN-0754", format!("there is no user {user:?} on this host"), "Correct the step's user.")
     })
 }
 
-fn detached(command: &mut Command, user: Option<&str>) -> Result<(), Fault> {
+fn detach_command(command: &mut Command, user: Option<&str>) -> Result<(), Fault> {
     // The slon must outlive the task.
-    set_apart(command, user.map(account).transpose()?.as_ref());
+    detach(command, user.map(lookup_user).transpose()?.as_ref());
     command.current_dir("/").stdin(Stdio::null());
     Ok(())
 }
 
-/// Runs a start script. `what` names its purpose in messages.
-async fn run_script(script: &str, user: Option<&str>, what: &str, context: &Context) -> Result<(), Fault> {
-    let path = context.policy().program_within(script, context.patience()).await?;
-    let failed = |why: String| {
-        Fault::new("BTN-0753", format!("{what}: {script}: {why}"), "Run the script by hand to see what it says.")
+/// Runs a start script. `label` names its purpose in error messages.
+async fn run_script(script: &str, user: Option<&str>, label: &str, context: &ActionContext) -> Result<(), Fault> {
+    let path = context.policy().check_program_with_timeout(script, context.lookup_timeout()).await?;
+    let failed = |reason: String| {
+        Fault::new(
+            "BTN-0753",
+            format!("cannot run the start script {script} ({label}): {reason}"),
+            "Run the script manually and check its output.",
+        )
     };
-    // The output goes to a file, because the slon inherits it. A pipe would be kept open, or break when the task ends.
-    let said = tempfile::NamedTempFile::new().map_err(|error| failed(error.to_string()))?;
-    let file = || said.as_file().try_clone().map(Stdio::from).map_err(|error| failed(error.to_string()));
+    // Send the output to a file, because slon inherits it. A pipe would stay open, or break when the task ends.
+    let output = tempfile::NamedTempFile::new().map_err(|error| failed(error.to_string()))?;
+    let file = || output.as_file().try_clone().map(Stdio::from).map_err(|error| failed(error.to_string()));
     let mut command = Command::new(path);
     command.stdout(file()?).stderr(file()?);
-    detached(&mut command, user)?;
+    detach_command(&mut command, user)?;
     let mut child = command.spawn().map_err(|error| failed(error.to_string()))?;
     let ended = tokio::select! {
-        () = context.cancelled() => return Err(failed("cancelled while it ran; it was left alone".to_owned())),
-        ended = tokio::time::timeout(SCRIPT_WITHIN, child.wait()) => ended,
+        () = context.cancelled() => return Err(failed("the task was cancelled; the script was left running".to_owned())),
+        ended = tokio::time::timeout(START_SCRIPT_TIMEOUT, child.wait()) => ended,
     };
-    let text = std::fs::read_to_string(said.path()).unwrap_or_default();
+    let text = std::fs::read_to_string(output.path()).unwrap_or_default();
     context.output().bytes(text.as_bytes());
     match ended {
         Ok(Ok(status)) if !status.success() => {
@@ -210,37 +221,39 @@ async fn run_script(script: &str, user: Option<&str>, what: &str, context: &Cont
             Err(failed(format!("{status}: {}", tail.into_iter().rev().collect::<Vec<_>>().join(" | "))))
         }
         Ok(Err(error)) => Err(failed(error.to_string())),
-        // The script may still run in the foreground. The caller checks next whether a slon works.
+        // The script may still be running in the foreground. The caller then checks whether slon is connected.
         Err(_) | Ok(Ok(_)) => Ok(()),
     }
 }
 
-fn start_directly(user: Option<&str>, node: &Node) -> Result<(), Fault> {
-    let failed = |error: std::io::Error| Fault::new("BTN-0753", format!("{node}: slon cannot be started: {error}"), "");
-    let mut command = Command::new(program("slon")?);
+fn start_directly(user: Option<&str>, node: &SlonyNode) -> Result<(), Fault> {
+    let failed = |error: std::io::Error| Fault::new("BTN-0753", format!("cannot start slon for {node}: {error}"), "");
+    let mut command = Command::new(find_program("slon")?);
     let directory = PathBuf::from(RUN_DIRECTORY);
     std::fs::create_dir_all(&directory).map_err(failed)?;
     let name = format!("{}-{}-{}", node.target.host, node.target.port, node.database);
-    let log =
-        private::options().create(true).append(true).open(directory.join(format!("{name}.log"))).map_err(failed)?;
+    let log = private_files::options()
+        .create(true)
+        .append(true)
+        .open(directory.join(format!("{name}.log")))
+        .map_err(failed)?;
     if let Some(password) = &node.target.password {
-        // The slon reads this file at each connection. That includes the other node, whose address it takes from
-        // sl_path.
+        // Write a password file, which slon reads for every connection, including those to the other node.
         let path = directory.join(format!("{name}.pgpass"));
-        let opened = private::options().create(true).write(true).truncate(true).open(&path);
+        let opened = private_files::options().create(true).write(true).truncate(true).open(&path);
         let mut file = opened.map_err(failed)?;
         writeln!(file, "*:*:*:{}:{}", escaped(&node.target.user), escaped(password.expose())).map_err(failed)?;
         if let Some(user) = user {
-            let account = account(user)?;
-            ownership::give(&path, (account.uid, account.gid)).map_err(failed)?;
+            let account = lookup_user(user)?;
+            ownership::set_owner(&path, (account.uid, account.gid)).map_err(failed)?;
         }
         command.env("PGPASSFILE", path);
     }
-    command.args(TUNING).arg(node.cluster.name()).arg(node.conninfo());
+    command.args(SLON_TUNING_ARGUMENTS).arg(node.cluster.name()).arg(node.conninfo());
     command.stdout(log.try_clone().map_err(failed)?).stderr(log);
-    detached(&mut command, user)?;
+    detach_command(&mut command, user)?;
     let mut child = command.spawn().map_err(failed)?;
-    // Waited for in the background, so that no zombie stays behind.
+    // Reap the child in the background to avoid a zombie.
     tokio::spawn(async move { child.wait().await });
     Ok(())
 }
@@ -248,43 +261,46 @@ fn start_directly(user: Option<&str>, node: &Node) -> Result<(), Fault> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::action::trial::{Trial, is_root};
+    use crate::action::test_support::{ActionTestFixture, is_root};
 
-    /// A second watchdog would fight with the first.
+    /// A watchdog must not be started twice, because a second one would conflict with the first.
     #[tokio::test]
-    async fn what_restarts_slons_is_started_once_and_by_what_it_mentions() {
-        let (trial, elsewhere) = (Trial::new(), Trial::new());
-        let started: Vec<Start> = [&trial, &elsewhere]
+    async fn matching_slon_watchdog_is_not_started_twice() {
+        let (fixture, elsewhere) = (ActionTestFixture::new(), ActionTestFixture::new());
+        let started: Vec<SlonyStartParams> = [&fixture, &elsewhere]
             .into_iter()
-            .map(|trial| {
-                let dog = trial.script("slon_dog", "mkfifo $0.fifo; exec 3<> $0.fifo; read -r _ <&3");
-                let script = trial.script("start", &format!("setsid '{dog}' </dev/null >/dev/null 2>&1 &"));
+            .map(|fixture| {
+                let watchdog = fixture.script("slon_dog", "mkfifo $0.fifo; exec 3<> $0.fifo; read -r _ <&3");
+                let script = fixture.script("start", &format!("setsid '{watchdog}' </dev/null >/dev/null 2>&1 &"));
                 let server = json!({ "name": "A", "address": "127.0.0.1", "user": "slony" });
-                let params = json!({ "server": server, "databases": [], "watchdogs": { "slon_dog": script }, "arguments_contain": dog });
+                let params = json!({ "server": server, "databases": [], "watchdogs": { "slon_dog": script }, "arguments_contain": watchdog });
                 serde_json::from_value(params).expect("parameters")
             })
             .collect();
-        let context = trial.context("1", Duration::from_secs(20));
+        let context = fixture.context("1", Duration::from_secs(20));
         for (start, was_missing) in [(&started[0], true), (&started[1], true), (&started[0], false)] {
-            assert_eq!(watch(start, &context).await.expect("it runs"), [("slon_dog".to_owned(), was_missing)]);
+            assert_eq!(
+                start_watchdogs(start, &context).await.expect("it runs"),
+                [("slon_dog".to_owned(), was_missing)]
+            );
         }
         for start in &started {
-            let dogs = watchdogs("slon_dog", start, &context).await.expect("a list");
-            assert_eq!(dogs.len(), 1, "{dogs:?}");
-            dogs[0].signal(rustix::process::Signal::KILL).expect("it is ours");
+            let processes = find_watchdog_processes("slon_dog", start, &context).await.expect("a list");
+            assert_eq!(processes.len(), 1, "{processes:?}");
+            processes[0].signal(rustix::process::Signal::KILL).expect("it is ours");
         }
     }
 
     #[tokio::test]
-    async fn a_slon_is_started_as_the_user_whom_the_step_names() {
+    async fn slon_starts_as_configured_user() {
         let mut id = Command::new("id");
-        let unknown = detached(&mut id, Some("no-such-user-here")).expect_err("nobody knows this one");
+        let unknown = detach_command(&mut id, Some("no-such-user-here")).expect_err("the user does not exist");
         assert_eq!(unknown.code, "BTN-0754");
         if !is_root() {
             return;
         }
-        detached(id.arg("-un"), Some("nobody")).expect("every system has nobody");
-        let said = id.output().await.expect("it starts").stdout;
-        assert_eq!(String::from_utf8_lossy(&said).trim(), "nobody");
+        detach_command(id.arg("-un"), Some("nobody")).expect("every system has nobody");
+        let output = id.output().await.expect("it starts").stdout;
+        assert_eq!(String::from_utf8_lossy(&output).trim(), "nobody");
     }
 }

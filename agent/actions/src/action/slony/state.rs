@@ -1,5 +1,5 @@
-//! The state that a node reports, read in one statement. Every other action decides from it. A node cannot know
-//! everything: `sub_active` is reliable only on the subscriber, and each side knows only what its slon has applied.
+//! Reads a Slony node's state in one statement. All other Slony actions decide from it. A node's view is partial:
+//! `sub_active` is reliable only on the subscriber, and each node knows only what its slon has applied.
 
 use std::collections::BTreeMap;
 
@@ -7,41 +7,41 @@ use baton_model::outcome::Fault;
 use serde::Serialize;
 use tokio_postgres::{Row, error::SqlState};
 
-use crate::{action::sql::fault, host::postgres::Session};
+use crate::{action::sql::fault, host::postgres::PgSession};
 
 use super::{
-    catalogue::{activity, has_relation, has_schema},
-    node::Node,
+    catalogue::{activity_view, has_relation, has_schema},
+    node::SlonyNode,
 };
 
-/// The set with all tables and sequences; Horizon has only one.
-pub(super) const SET: i64 = 1;
+/// The id of the replication set with all tables and sequences. Horizon has only one.
+pub(super) const SET_ID: i64 = 1;
 
-/// The state of a node as it reports it.
+/// A Slony node's state as reported by that node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct View {
-    /// Distinguishes one installation of Slony from the next in the same database.
+pub(super) struct SlonyNodeStatus {
+    /// The OID of the Slony schema, which distinguishes successive Slony installations in the same database.
     pub schema_oid: i64,
     pub version: String,
-    /// -1 if the node is not initialised.
+    /// This node's Slony node id, or -1 if the node is not initialized.
     pub local_id: i64,
-    pub sets: Vec<SetView>,
-    pub subscriptions: Vec<Subscription>,
+    pub sets: Vec<ReplicationSetStatus>,
+    pub subscriptions: Vec<SlonySubscription>,
     pub nodes: BTreeMap<i64, String>,
-    pub paths: Vec<Path>,
+    pub paths: Vec<SlonyConnectionPath>,
     /// The number of triggers by kind (`logtrigger`, `denyaccess` …) and enabled state (`O`, `D`).
     pub triggers: BTreeMap<String, BTreeMap<String, i64>>,
     /// The number of sessions of this node's own slon.
     pub slons: i64,
-    /// What this node has applied from the set's origin.
-    pub applied: Option<Applied>,
-    /// Whether the server knows `lock_timeout`.
+    /// The last SYNC that this node applied from the set's origin.
+    pub applied: Option<AppliedSyncEvent>,
+    /// Whether the server supports `lock_timeout`.
     #[serde(skip)]
     pub bounds_locks: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct SetView {
+pub(super) struct ReplicationSetStatus {
     pub id: i64,
     pub origin: i64,
     pub locked: bool,
@@ -51,69 +51,72 @@ pub(super) struct SetView {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct Subscription {
+pub(super) struct SlonySubscription {
     pub provider: i64,
     pub receiver: i64,
-    /// Reliable only on the subscriber: the origin reports true at once.
+    /// Whether the subscription is active. This is reliable only on the subscriber, because the origin reports true
+    /// immediately.
     pub active: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct Path {
+pub(super) struct SlonyConnectionPath {
     pub server: i64,
     pub client: i64,
     pub conninfo: String,
 }
 
-/// The last SYNC that was applied. The node has everything that the origin had committed in that snapshot.
+/// The last SYNC event that a node applied. The node has every change that the origin had committed as of that event's
+/// snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct Applied {
+pub(super) struct AppliedSyncEvent {
     pub origin: i64,
     pub seqno: i64,
     pub snapshot: String,
-    /// When the origin made it, by the origin's clock; `None` once the event was trimmed.
+    /// When the origin created the SYNC, by its own clock. `None` once the event has been trimmed.
     pub at: Option<String>,
     pub age_s: Option<f64>,
-    /// `sl_setsync`, or `sl_event` if a FAILOVER has removed the former.
+    /// The Slony table from which the event was read: `sl_setsync`, or `sl_event` if a FAILOVER has removed the
+    /// `sl_setsync` row.
     pub source: String,
 }
 
-/// The role of a database in its cluster.
+/// A database's role in its Slony cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Role {
-    /// The database has no Slony, so every client can write.
+pub(super) enum SlonyNodeRole {
+    /// The database has no Slony schema, so any client can write.
     Standalone,
-    /// It is initialised, but has no set.
+    /// Slony is initialized, but there is no replication set.
     Empty,
     Origin,
-    /// It is the origin, and LOCK SET blocks writes.
+    /// The origin, with writes blocked by LOCK SET.
     OriginLocked,
     Subscriber,
 }
 
-impl Role {
+impl SlonyNodeRole {
     pub fn as_str(self) -> &'static str {
         match self {
-            Role::Standalone => "standalone (no Slony)",
-            Role::Empty => "initialised without a set",
-            Role::Origin => "origin",
-            Role::OriginLocked => "origin, locked",
-            Role::Subscriber => "subscriber",
+            SlonyNodeRole::Standalone => "standalone (no Slony)",
+            SlonyNodeRole::Empty => "initialised without a set",
+            SlonyNodeRole::Origin => "origin",
+            SlonyNodeRole::OriginLocked => "origin, locked",
+            SlonyNodeRole::Subscriber => "subscriber",
         }
     }
 }
 
-impl View {
-    pub fn set(&self) -> Option<&SetView> {
-        self.sets.iter().find(|set| set.id == SET)
+impl SlonyNodeStatus {
+    pub fn set(&self) -> Option<&ReplicationSetStatus> {
+        self.sets.iter().find(|set| set.id == SET_ID)
     }
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> SlonyNodeRole {
         match self.set() {
-            None => Role::Empty,
-            Some(set) if set.origin != self.local_id => Role::Subscriber,
-            Some(set) if set.locked => Role::OriginLocked,
-            Some(_) => Role::Origin,
+            None => SlonyNodeRole::Empty,
+            Some(set) if set.origin != self.local_id => SlonyNodeRole::Subscriber,
+            Some(set) if set.locked => SlonyNodeRole::OriginLocked,
+            Some(_) => SlonyNodeRole::Origin,
         }
     }
     pub fn is_origin(&self) -> bool {
@@ -121,9 +124,11 @@ impl View {
     }
     /// Whether this node itself reports an active subscription from the provider.
     pub fn receives_from(&self, provider: i64) -> bool {
-        self.subscriptions.iter().any(|one| one.receiver == self.local_id && one.provider == provider && one.active)
+        self.subscriptions.iter().any(|subscription| {
+            subscription.receiver == self.local_id && subscription.provider == provider && subscription.active
+        })
     }
-    /// Whether this is Slony 2.2 or later, which logs changes in another form.
+    /// Whether this is Slony 2.2 or later, which logs changes as column/value pairs.
     pub fn logs_pairs(&self) -> bool {
         !["1.", "2.0.", "2.1."].iter().any(|old| self.version.starts_with(old))
     }
@@ -131,55 +136,60 @@ impl View {
     pub fn trigger_count(&self, kind: &str, enabled: &str) -> i64 {
         self.triggers.get(kind).and_then(|states| states.get(enabled)).copied().unwrap_or(0)
     }
-    /// The number of triggers of this kind in any other state.
-    pub fn trigger_others(&self, kind: &str, enabled: &str) -> i64 {
+    /// Returns the number of triggers of this kind whose enabled state is not `enabled`.
+    pub fn trigger_count_in_other_states(&self, kind: &str, enabled: &str) -> i64 {
         self.triggers
             .get(kind)
             .map_or(0, |states| states.iter().filter(|(state, _)| *state != enabled).map(|(_, n)| n).sum())
     }
 }
 
-/// The role of a database that may have no Slony.
-pub(super) fn role(view: Option<&View>) -> Role {
-    view.map_or(Role::Standalone, View::role)
+/// The role of a database that may have no Slony schema.
+pub(super) fn role(view: Option<&SlonyNodeStatus>) -> SlonyNodeRole {
+    view.map_or(SlonyNodeRole::Standalone, SlonyNodeStatus::role)
 }
 
 /// A table or sequence that could be replicated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Relation {
-    /// Qualified and quoted.
+pub(super) struct ReplicableRelation {
+    /// The relation's name, schema-qualified and quoted.
     pub name: String,
     pub is_table: bool,
     pub has_key: bool,
 }
 
 /// Reads the node's state; `None` if the database has no schema of this cluster.
-pub(super) async fn read(session: &Session, node: &Node) -> Result<Option<View>, Fault> {
+pub(super) async fn read_node_status(session: &PgSession, node: &SlonyNode) -> Result<Option<SlonyNodeStatus>, Fault> {
     let schema = node.schema();
     if !has_relation(session, &schema, "sl_local_node_id").await? {
         if !has_schema(session, &schema).await? {
             return Ok(None);
         }
-        let message = format!("{node}: there is a schema {schema} that is not Slony's");
-        return Err(Fault::new("BTN-0731", message, "Look at it: nothing was changed, and it is not touched."));
+        let message = format!("{node}: schema {schema} exists but is not a Slony schema");
+        return Err(Fault::new("BTN-0731", message, "Inspect the schema manually. Baton has not changed it."));
     }
-    let sql = VIEW.replace('@', &schema).replace('#', activity(session));
-    match session.rows(&sql, &[&schema, &(SET as i32)]).await {
-        Ok(rows) => Ok(Some(View { bounds_locks: session.bounds_locks(), ..View::of(&rows) })),
+    let sql = NODE_STATUS_QUERY.replace('@', &schema).replace('#', activity_view(session));
+    match session.rows(&sql, &[&schema, &(SET_ID as i32)]).await {
+        Ok(rows) => Ok(Some(SlonyNodeStatus {
+            bounds_locks: session.supports_lock_timeout(),
+            ..SlonyNodeStatus::from_rows(&rows)
+        })),
         // If the schema is dropped between the queries, the database is standalone.
         Err(error) if error.state() == Some(&SqlState::UNDEFINED_TABLE) => Ok(None),
         Err(error) if error.state() == Some(&SqlState::UNDEFINED_COLUMN) => {
-            let message = format!("{node}: Slony's tables are not as 2.0 and later have them: {error}");
-            Err(Fault::new("BTN-0731", message, "Nothing was changed. Use the tools of that version of Slony."))
+            let message = format!("{node}: the Slony tables do not have the layout of Slony 2.0 or later: {error}");
+            Err(Fault::new("BTN-0731", message, "Nothing was changed. Use the tools of that Slony version."))
         }
         Err(error) => Err(fault(&error)),
     }
 }
 
-/// One row for each item: its kind, four numbers, a boolean, two texts and an age. These are plain columns, which every
-/// server has. `@` is the schema and `#` the list of sessions. Slony 2.0 does not name its sessions; there a slon is
-/// recognised by the lock on its node.
-const VIEW: &str = r#"
+/// Reads a Slony node's status. Each row is one item: its kind, four numbers, a boolean, two texts and an age. Only
+/// plain column types are used, so that old servers can run the query.
+///
+/// `@` is a placeholder for the Slony schema, and `#` for the session list. Slony 2.0 sets no `application_name`, so
+/// its slon is identified by its node lock.
+const NODE_STATUS_QUERY: &str = r#"
 SELECT 'local'::text, (SELECT oid::int8 FROM pg_namespace WHERE nspname::text = $1::text),
        (SELECT last_value FROM @.sl_local_node_id),
        (SELECT count(*) FROM # WHERE datname = current_database() AND (application_name LIKE 'slon.local%'
@@ -214,8 +224,8 @@ UNION ALL
     AND NOT EXISTS (SELECT 1 FROM @.sl_setsync WHERE ssy_setid = $2::int4)
   ORDER BY ev_timestamp DESC LIMIT 1)"#;
 
-impl View {
-    fn of(rows: &[Row]) -> Self {
+impl SlonyNodeStatus {
+    fn from_rows(rows: &[Row]) -> Self {
         let mut view = Self {
             schema_oid: 0,
             version: String::new(),
@@ -230,40 +240,46 @@ impl View {
             bounds_locks: true,
         };
         for row in rows {
-            let what: String = row.get(0);
+            let kind: String = row.get(0);
             let number = |column: usize| row.get::<_, Option<i64>>(column).unwrap_or_default();
-            let is_so = row.get::<_, Option<bool>>(5) == Some(true);
+            let flag = row.get::<_, Option<bool>>(5) == Some(true);
             let text = |column: usize| row.get::<_, Option<String>>(column);
-            let words = text(6).unwrap_or_default();
-            match what.as_str() {
+            let value = text(6).unwrap_or_default();
+            match kind.as_str() {
                 "local" => {
                     (view.schema_oid, view.local_id, view.slons) = (number(1), number(2), number(3));
-                    view.version = words;
+                    view.version = value;
                 }
-                "set" => view.sets.push(SetView {
+                "set" => view.sets.push(ReplicationSetStatus {
                     id: number(1),
                     origin: number(2),
-                    locked: is_so,
-                    comment: words,
+                    locked: flag,
+                    comment: value,
                     tables: number(3),
                     sequences: number(4),
                 }),
                 "subscription" => {
-                    view.subscriptions.push(Subscription { provider: number(1), receiver: number(2), active: is_so });
+                    view.subscriptions.push(SlonySubscription {
+                        provider: number(1),
+                        receiver: number(2),
+                        active: flag,
+                    });
                 }
                 "node" => {
-                    view.nodes.insert(number(1), words);
+                    view.nodes.insert(number(1), value);
                 }
-                "path" => view.paths.push(Path { server: number(1), client: number(2), conninfo: words }),
+                "path" => {
+                    view.paths.push(SlonyConnectionPath { server: number(1), client: number(2), conninfo: value })
+                }
                 "trigger" => {
-                    let states = view.triggers.entry(words).or_default();
+                    let states = view.triggers.entry(value).or_default();
                     states.insert(text(7).unwrap_or_default(), number(1));
                 }
                 source => {
-                    view.applied = Some(Applied {
+                    view.applied = Some(AppliedSyncEvent {
                         origin: number(1),
                         seqno: number(2),
-                        snapshot: words,
+                        snapshot: value,
                         at: text(7),
                         age_s: row.get(8),
                         source: source.to_owned(),
@@ -276,13 +292,12 @@ impl View {
     }
 }
 
-/// Every table and sequence that could be replicated, from the catalogue. Baton's own schema is left out.
-pub(super) async fn relations(session: &Session, node: &Node) -> Result<Vec<Relation>, Fault> {
+/// Lists every table and sequence that could be replicated, except those in Baton's own schema.
+pub(super) async fn read_relations(session: &PgSession, node: &SlonyNode) -> Result<Vec<ReplicableRelation>, Fault> {
     // Older servers do not show which tables are permanent (`relpersistence`).
-    if !session.is_since(90_100) {
-        let message =
-            format!("{node}: its server is older than PostgreSQL 9.1, and cannot say what would be replicated");
-        return Err(Fault::new("BTN-0479", message, "Nothing was changed. Take a newer server, or Slony's own tools."));
+    if !session.is_version_at_least(90_100) {
+        let message = format!("cannot list the tables to replicate in {node}: the server is older than PostgreSQL 9.1");
+        return Err(Fault::new("BTN-0479", message, "Nothing was changed. Use a newer server, or Slony's own tools."));
     }
     let rows = session
         .rows(
@@ -295,11 +310,18 @@ pub(super) async fn relations(session: &Session, node: &Node) -> Result<Vec<Rela
         )
         .await
         .map_err(|error| fault(&error))?;
-    Ok(rows.iter().map(|row| Relation { name: row.get(0), is_table: row.get(1), has_key: row.get(2) }).collect())
+    Ok(rows
+        .iter()
+        .map(|row| ReplicableRelation { name: row.get(0), is_table: row.get(1), has_key: row.get(2) })
+        .collect())
 }
 
-/// The set's tables or sequences, qualified and quoted.
-pub(super) async fn members(session: &Session, node: &Node, tables: bool) -> Result<Vec<String>, Fault> {
+/// The replication set's tables or sequences, schema-qualified and quoted.
+pub(super) async fn read_set_members(
+    session: &PgSession,
+    node: &SlonyNode,
+    tables: bool,
+) -> Result<Vec<String>, Fault> {
     let schema = node.schema();
     let sql = if tables {
         format!(
@@ -310,13 +332,16 @@ pub(super) async fn members(session: &Session, node: &Node, tables: bool) -> Res
             "SELECT quote_ident(seq_nspname) || '.' || quote_ident(seq_relname) FROM {schema}.sl_sequence WHERE seq_set = $1 ORDER BY 1"
         )
     };
-    let rows = session.rows(&sql, &[&(SET as i32)]).await.map_err(|error| fault(&error))?;
+    let rows = session.rows(&sql, &[&(SET_ID as i32)]).await.map_err(|error| fault(&error))?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
 /// Opens a session and reads the node's state.
-pub(super) async fn look(node: &Node, context: &crate::action::Context) -> Result<(Session, Option<View>), Fault> {
+pub(super) async fn connect_and_read_status(
+    node: &SlonyNode,
+    context: &crate::action::ActionContext,
+) -> Result<(PgSession, Option<SlonyNodeStatus>), Fault> {
     let session = node.open(context).await?;
-    let view = read(&session, node).await?;
+    let view = read_node_status(&session, node).await?;
     Ok((session, view))
 }

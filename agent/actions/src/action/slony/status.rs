@@ -2,29 +2,35 @@
 //!
 //! It has no positions: with slon's default intervals, an idle subscriber needs up to 17 s to apply a SYNC.
 
+use baton_encoding::truncate_list;
 use baton_model::{
     digest::Digest,
     outcome::Fault,
     replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus},
-    time::Span,
+    time::TimeSpan,
 };
 
-use crate::{action::sql::fault, host::postgres::Session};
+use crate::{action::sql::fault, host::postgres::PgSession};
 
 use super::{
-    catalogue::activity,
-    coverage::{Coverage, abbreviate},
-    node::Node,
-    state::{Role, SET, View},
+    catalogue::activity_view,
+    coverage::{ReplicationSetCoverage, abbreviate},
+    node::SlonyNode,
+    state::{SET_ID, SlonyNodeRole, SlonyNodeStatus},
 };
 
-/// Keeps the result below the size limit of a sample.
+/// Maximum number of entries in a status list. It keeps the result below the size limit of a replication sample.
 const LISTED_MAX: usize = 20;
-/// An idle origin creates a SYNC every 12 s by default. A longer gap between two SYNCs was an outage.
+/// The longest normal interval between two SYNC events, in seconds. An idle origin creates one every 12 s by default,
+/// so a longer gap indicates an outage.
 const SYNC_INTERVAL_MAX_S: f64 = 15.0;
 
 /// Reads the status of one database.
-pub(super) async fn read(session: &Session, node: &Node, view: Option<&View>) -> Result<ReplicationStatus, Fault> {
+pub(super) async fn read(
+    session: &PgSession,
+    node: &SlonyNode,
+    view: Option<&SlonyNodeStatus>,
+) -> Result<ReplicationStatus, Fault> {
     let database = &node.database;
     let Some((view, set)) = view.and_then(|view| Some((view, view.set()?))) else {
         let lacks = if view.is_some() { "replication set" } else { "Slony schema" };
@@ -44,7 +50,7 @@ pub(super) async fn read(session: &Session, node: &Node, view: Option<&View>) ->
             return Ok(ReplicationStatus { state: ReplicationState::Broken, reason, ..status });
         }
     }
-    let coverage = Coverage::read(session, node, view).await?;
+    let coverage = ReplicationSetCoverage::read(session, node, view).await?;
     status.not_replicated = coverage.describe_not_replicated(database).collect();
     status.objects.insert(describe_columns(session, node).await?);
     if !coverage.empty_keyless.is_empty() {
@@ -57,8 +63,8 @@ pub(super) async fn read(session: &Session, node: &Node, view: Option<&View>) ->
         if view.slons == 0 {
             status.warnings.push(format!("no slon is running for {database}"));
         }
-        if view.role() == Role::OriginLocked {
-            status.warnings.push(format!("the set of {database} is locked, so it refuses writes"));
+        if view.role() == SlonyNodeRole::OriginLocked {
+            status.warnings.push(format!("the replication set of {database} is locked, so writes are rejected"));
         }
         return Ok(status);
     }
@@ -68,14 +74,17 @@ pub(super) async fn read(session: &Session, node: &Node, view: Option<&View>) ->
 }
 
 async fn subscriber_state(
-    session: &Session,
+    session: &PgSession,
     database: &str,
-    view: &View,
-    coverage: &Coverage,
+    view: &SlonyNodeStatus,
+    coverage: &ReplicationSetCoverage,
 ) -> Result<(ReplicationState, String), Fault> {
     Ok(if !coverage.missing.is_empty() {
         let missing = abbreviate(&coverage.missing);
-        (ReplicationState::Broken, format!("{database} lacks {missing} of the replication set. Create it, then rejoin"))
+        (
+            ReplicationState::Broken,
+            format!("{database} is missing {missing} from the replication set. Create it, then rejoin"),
+        )
     } else if !coverage.writable.is_empty() {
         let tables = abbreviate(&coverage.writable);
         let reason = format!("{database} may have diverged: Slony's trigger does not protect {tables}. Rejoin it");
@@ -89,21 +98,23 @@ async fn subscriber_state(
     })
 }
 
-/// The origin creates no SYNC without its slon, and that slon keeps a session on every other node.
-async fn origin_slon_is_connected(session: &Session, view: &View) -> Result<bool, Fault> {
-    // Slony 2.0 does not name its sessions. There, only the lag shows a stopped slon.
+/// Whether the origin's slon daemon has a session on this node. Without that daemon, the origin creates no SYNC events.
+async fn origin_slon_is_connected(session: &PgSession, view: &SlonyNodeStatus) -> Result<bool, Fault> {
+    // Slony 2.0 sets no `application_name` on its sessions, so a stopped slon can be detected only from the replication
+    // lag.
     if view.version.starts_with("2.0.") {
         return Ok(true);
     }
     let sql = format!(
         "SELECT count(*) > 0 FROM {} WHERE datname = current_database() AND application_name LIKE 'slon.node%'",
-        activity(session)
+        activity_view(session)
     );
     Ok(session.row(&sql, &[]).await.map_err(|error| fault(&error))?.get(0))
 }
 
-/// How long the next SYNC is overdue. The plain age of the applied SYNC would show an idle pair as lagging.
-async fn lag(session: &Session, node: &Node, view: &View) -> Result<Option<Span>, Fault> {
+/// Returns the replication lag as the time by which the next SYNC is overdue. Using the age of the last applied SYNC
+/// would make an idle subscriber look lagging.
+async fn lag(session: &PgSession, node: &SlonyNode, view: &SlonyNodeStatus) -> Result<Option<TimeSpan>, Fault> {
     let Some((applied, age_s)) = view.applied.as_ref().and_then(|applied| Some((applied, applied.age_s?))) else {
         return Ok(None);
     };
@@ -115,22 +126,22 @@ async fn lag(session: &Session, node: &Node, view: &View) -> Result<Option<Span>
     );
     let row = session.row(&sql, &[&applied.origin, &applied.seqno]).await.map_err(|error| fault(&error))?;
     let interval_s = row.get::<_, f64>(0).min(SYNC_INTERVAL_MAX_S);
-    Ok(Some(Span::from_secs((age_s - interval_s).max(0.0) as u64)))
+    Ok(Some(TimeSpan::from_secs((age_s - interval_s).max(0.0) as u64)))
 }
 
-/// One object that stands for all replicated columns of a database. A list of them would not fit into a sample.
-/// The text appears only if the standby has other columns than the primary.
-async fn describe_columns(session: &Session, node: &Node) -> Result<String, Fault> {
+/// Summarizes all replicated columns of a database in one string, because the full list would not fit in a replication
+/// sample. The string is shown only if the standby's columns differ from the primary's.
+async fn describe_columns(session: &PgSession, node: &SlonyNode) -> Result<String, Fault> {
     let sql = format!(
         "SELECT quote_ident(n.nspname) || '.' || quote_ident(c.relname) || '.' || quote_ident(a.attname)
            FROM {}.sl_table t JOIN pg_namespace n ON n.nspname = t.tab_nspname
            JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = t.tab_relname
            JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
-          WHERE t.tab_set = {SET}",
+          WHERE t.tab_set = {SET_ID}",
         node.schema()
     );
     let rows = session.rows(&sql, &[]).await.map_err(|error| fault(&error))?;
-    // Sorted here, because the servers may have different collations.
+    // Sort the columns in the agent instead of in SQL, because the servers may have different collations.
     let mut columns: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
     columns.sort();
     let checksum = Digest::of(&columns);
@@ -142,8 +153,8 @@ async fn describe_columns(session: &Session, node: &Node) -> Result<String, Faul
     ))
 }
 
-/// Combines the statuses of a server's databases. One origin makes the server a primary, because it accepts writes.
-/// Otherwise the worst database decides.
+/// Combines the statuses of a server's databases. If any database is an origin, the server counts as a primary, because
+/// it accepts writes. Otherwise the result is the worst database's status.
 pub(super) fn combine(databases: &[(String, ReplicationStatus)]) -> ReplicationStatus {
     let statuses = || databases.iter().map(|(_, status)| status);
     let Some(decisive) = statuses().min_by_key(|status| precedence(status)) else {
@@ -152,8 +163,11 @@ pub(super) fn combine(databases: &[(String, ReplicationStatus)]) -> ReplicationS
     let mut combined = ReplicationStatus {
         lag: statuses().filter_map(|status| status.lag).max(),
         objects: statuses().flat_map(|status| status.objects.clone()).collect(),
-        not_replicated: truncate(statuses().flat_map(|status| status.not_replicated.clone()).collect()),
-        warnings: truncate(statuses().flat_map(|status| status.warnings.clone()).collect()),
+        not_replicated: truncate_list(
+            statuses().flat_map(|status| status.not_replicated.clone()).collect(),
+            LISTED_MAX,
+        ),
+        warnings: truncate_list(statuses().flat_map(|status| status.warnings.clone()).collect(), LISTED_MAX),
         ..decisive.clone()
     };
     if statuses().any(|status| status.role != combined.role) {
@@ -184,14 +198,6 @@ fn precedence(status: &ReplicationStatus) -> (u8, u8) {
     (role, state)
 }
 
-fn truncate(mut list: Vec<String>) -> Vec<String> {
-    if list.len() > LISTED_MAX {
-        let more = list.split_off(LISTED_MAX).len();
-        list.push(format!("{more} more"));
-    }
-    list
-}
-
 #[cfg(test)]
 mod tests {
     use ReplicationRole::{Primary, Standalone, Standby};
@@ -204,14 +210,14 @@ mod tests {
     }
 
     #[test]
-    fn worst_database_decides_the_state() {
+    fn combined_slony_status_uses_worst_database_state() {
         let all = [("fdb", Disconnected), ("edb", Paused), ("avdb", Replicating)];
         let status = combine(&all.map(|(name, state)| database(name, Standby, state)));
         assert_eq!((status.role, status.state, status.reason.as_str()), (Standby, Paused, "of edb"));
     }
 
     #[test]
-    fn one_writable_database_decides_the_role() {
+    fn single_writable_database_determines_server_role() {
         for role in [Primary, Standalone] {
             let status = combine(&[database("fdb", Standby, Replicating), database("edb", role, Unknown)]);
             assert_eq!((status.role, status.state), (role, Broken));
@@ -220,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lists_are_truncated_with_a_count() {
+    fn long_status_lists_are_truncated_with_count() {
         let (name, mut status) = database("fdb", Primary, Unknown);
         status.not_replicated = (0..500).map(|number| format!("table fdb.public.t{number}")).collect();
         let listed = combine(&[(name, status)]).not_replicated;

@@ -1,63 +1,66 @@
-//! `slony.stop`: ends the watchdogs that restart slons, and then the slons. It relies on the process table and never on
-//! a pid file. Without `arguments_contain` this is the vendor's `killall slon`. With it, slons of other appliances on
+//! `slony.stop`: terminates the slon watchdogs, then the slon daemons. It uses the process table, never a pid file.
+//! Without `arguments_contain` this is the vendor's `killall slon`. With it, the slon daemons of other appliances on
 //! the same machine keep running.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::slony::Stop,
-    outcome::{Fault, Observation},
+    action::slony::SlonyStopParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
-use super::daemon::{Choice, Process, end};
+use super::daemon::{ProcessFilter, ProcessSnapshot, terminate_matching};
 
-/// How long they must stay away before they count as stopped for good.
-const SETTLE: Duration = Duration::from_secs(1);
+/// How long slon must stay down to count as stopped.
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// Chooses the watchdogs and the slons.
-fn chosen(stop: &Stop) -> (Choice<'_>, Choice<'_>) {
+/// The process filters for the watchdogs and the slon daemons.
+fn process_filters(stop: &SlonyStopParams) -> (ProcessFilter<'_>, ProcessFilter<'_>) {
     let arguments_contain = stop.arguments_contain.as_deref();
-    let watchdogs = Choice { programs: Some(&stop.watchdogs), arguments_contain };
-    (watchdogs, Choice { programs: None, arguments_contain })
+    let watchdogs = ProcessFilter { programs: Some(&stop.watchdogs), arguments_contain };
+    (watchdogs, ProcessFilter { programs: None, arguments_contain })
 }
 
 #[async_trait]
-impl Perform for Stop {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let (watchdogs, slons) = chosen(self);
+impl HostAction for SlonyStopParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let (watchdogs, slons) = process_filters(self);
         let (watchdogs, slons) = (watchdogs.find(context).await?, slons.find(context).await?);
-        let found: Vec<String> = watchdogs.iter().chain(&slons).map(Process::describe).collect();
+        let found: Vec<String> = watchdogs.iter().chain(&slons).map(ProcessSnapshot::describe).collect();
         Ok(match found.is_empty() {
-            true => Observation::InPlace { note: "no slon runs".to_owned() },
-            false => Observation::Differs { change: format!("end {}", found.join(", ")) },
+            true => DryRunObservation::InPlace { note: "no slon is running".to_owned() },
+            false => DryRunObservation::Differs { change: format!("terminate {}", found.join(", ")) },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let grace = self.grace.to_std();
-        let (guarding, running) = chosen(self);
-        let watchdogs = end(&guarding, grace, Duration::ZERO, context).await?;
-        let slons = end(&running, grace, SETTLE, context).await?;
-        // A watchdog that came back (from cron or init) would soon restart the slons.
-        let again = guarding.find(context).await?;
-        if !again.is_empty() {
-            let list: Vec<String> = again.iter().map(Process::describe).collect();
-            let message = format!("something restarted the watchdogs: {}", list.join(", "));
-            return Err(
-                Fault::new("BTN-0751", message, "Stop what restarts them (cron, an init script), then retry.").into()
-            );
+        let (watchdog_filter, slon_filter) = process_filters(self);
+        let watchdogs = terminate_matching(&watchdog_filter, grace, Duration::ZERO, context).await?;
+        let slons = terminate_matching(&slon_filter, grace, SETTLE_TIME, context).await?;
+        // A watchdog restarted by cron or init would soon restart slon.
+        let restarted = watchdog_filter.find(context).await?;
+        if !restarted.is_empty() {
+            let list: Vec<String> = restarted.iter().map(ProcessSnapshot::describe).collect();
+            let message = format!("the slon watchdogs were restarted after being stopped: {}", list.join(", "));
+            return Err(Fault::new(
+                "BTN-0751",
+                message,
+                "Stop the cron job or init script that restarts them, then retry.",
+            )
+            .into());
         }
         let summary = match (slons.len(), watchdogs.len()) {
-            (0, 0) => "no slon ran".to_owned(),
-            (slons, 0) => format!("{slons} slon processes ended"),
-            (slons, watchdogs) => format!("{watchdogs} watchdogs and {slons} slon processes ended"),
+            (0, 0) => "no slon was running".to_owned(),
+            (slons, 0) => format!("terminated {slons} slon processes"),
+            (slons, watchdogs) => format!("terminated {watchdogs} watchdogs and {slons} slon processes"),
         };
         let changed = !slons.is_empty() || !watchdogs.is_empty();
-        Ok(Effect {
+        Ok(ActionEffect {
             summary,
             data: json!({ "slons": slons.len(), "watchdogs": watchdogs.len() }),
             changed: Some(changed),

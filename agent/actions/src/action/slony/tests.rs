@@ -1,4 +1,4 @@
-//! Tests of the actions' parameters, without a server: an impossible value is refused before any server is contacted.
+//! Tests of the actions' parameters, without a server: invalid values are rejected before any connection is made.
 
 use std::{
     os::unix::process::CommandExt as _,
@@ -9,12 +9,12 @@ use std::{
 use serde_json::{Value, json};
 
 use super::{
-    init::{self, Wanted},
-    node::Node,
+    init::{self, ReplicationSetCandidates},
+    node::SlonyNode,
 };
 use crate::action::{
-    Failure,
-    trial::{Trial, action, wait_for},
+    ActionFailure,
+    test_support::{ActionTestFixture, action, wait_for},
 };
 
 const LONG: Duration = Duration::from_secs(20);
@@ -23,7 +23,7 @@ fn server(name: &str, port: usize) -> Value {
     json!({ "name": name, "address": "127.0.0.1", "port": port, "user": "slony" })
 }
 
-/// Each action with its server parameters, in the order in which they are checked, and with its other parameters.
+/// Lists each Slony action as its name, its server parameters in validation order, and its other parameters.
 fn actions() -> Vec<(&'static str, Vec<&'static str>, Value)> {
     let with_role = || json!({ "primary": "A0" });
     vec![
@@ -45,16 +45,16 @@ fn actions() -> Vec<(&'static str, Vec<&'static str>, Value)> {
     ]
 }
 
-async fn refusal(name: &str, params: Value) -> String {
-    let trial = Trial::new();
-    match action(name, params).act(&trial.context("1", LONG)).await {
-        Err(Failure::Failed(fault) | Failure::Unclear(fault)) => fault.to_string(),
+async fn rejection_message(name: &str, params: Value) -> String {
+    let fixture = ActionTestFixture::new();
+    match action(name, params).act(&fixture.context("1", LONG)).await {
+        Err(ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault)) => fault.to_string(),
         Ok(effect) => panic!("{name}: {effect:?}"),
     }
 }
 
 #[tokio::test]
-async fn each_action_goes_to_the_cluster_the_databases_and_the_servers_that_it_names() {
+async fn slony_actions_reject_invalid_parameters() {
     for (name, servers, mut params) in actions() {
         for (number, key) in servers.iter().enumerate() {
             params[*key] = server(&format!("A{number}"), number + 1);
@@ -65,68 +65,77 @@ async fn each_action_goes_to_the_cluster_the_databases_and_the_servers_that_it_n
             changed[key] = value;
             changed
         };
-        let unnamed = refusal(name, changed("cluster", json!("no name"))).await;
-        assert!(unnamed.starts_with("BTN-0730 \"no name\" is no name of a Slony cluster"), "{name}: {unnamed}");
-        let nowhere = refusal(name, changed("databases", json!([]))).await;
-        assert!(nowhere.starts_with("BTN-0730 the list of databases is empty"), "{name}: {nowhere}");
+        let bad_cluster = rejection_message(name, changed("cluster", json!("no name"))).await;
+        assert!(
+            bad_cluster.starts_with("BTN-0730 \"no name\" is not a valid Slony cluster name"),
+            "{name}: {bad_cluster}"
+        );
+        let no_databases = rejection_message(name, changed("databases", json!([]))).await;
+        assert!(no_databases.starts_with("BTN-0730 the list of databases is empty"), "{name}: {no_databases}");
         for key in servers {
-            let mut lost = params[key].clone();
-            lost["address"] = json!("no address");
-            let lost = refusal(name, changed(key, lost)).await;
-            assert!(lost.starts_with("BTN-0730 the address \"no address\""), "{name}, {key}: {lost}");
+            let mut bad_server = params[key].clone();
+            bad_server["address"] = json!("no address");
+            let bad_server = rejection_message(name, changed(key, bad_server)).await;
+            assert!(bad_server.starts_with("BTN-0730 the address \"no address\""), "{name}, {key}: {bad_server}");
         }
         if params.get("primary").is_some() {
-            let turned = refusal(name, changed("primary", json!("B"))).await;
-            assert!(turned.starts_with("BTN-0740 A0 is not the primary, B is"), "{name}: {turned}");
+            let wrong_direction = rejection_message(name, changed("primary", json!("B"))).await;
+            assert!(
+                wrong_direction.starts_with("BTN-0740 refusing to copy from A0: the primary is B"),
+                "{name}: {wrong_direction}"
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn a_cluster_is_made_under_the_name_and_with_the_comment_that_the_step_gives() {
-    let trial = Trial::new();
+async fn slony_init_script_uses_configured_cluster_name_and_comment() {
+    let fixture = ActionTestFixture::new();
     let server = serde_json::from_value(server("A", 5433)).expect("a server");
-    let node = Node::of(&server, "fdb", "shop", &trial.context("1", LONG)).await.expect("a node");
+    let node = SlonyNode::of(&server, "fdb", "shop", &fixture.context("1", LONG)).await.expect("a node");
     let conninfo = "host=127.0.0.1 port=5433 dbname=fdb user=slony connect_timeout=5";
     assert_eq!((node.schema().as_str(), node.conninfo().as_str()), ("_shop", conninfo));
-    let nothing = Wanted { tables: Vec::new(), sequences: Vec::new(), keyless: Vec::new() };
-    let script = init::script(&node, &nothing, "Everything").expect("a script");
+    let empty = ReplicationSetCandidates { tables: Vec::new(), sequences: Vec::new(), keyless: Vec::new() };
+    let script = init::build_init_script(&node, &empty, "Everything").expect("a script");
     let text = script.text();
     assert!(text.starts_with("cluster name = shop;\n") && text.contains("comment = 'Everything');"), "{text}");
 }
 
-/// A process that ends with the test.
-struct Started(Child);
+/// A child process that is killed when the test ends.
+struct ChildGuard(Child);
 
-impl Drop for Started {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Starts a process with this name that ignores TERM.
-async fn stubborn(trial: &Trial, name: &str, script: &str) -> Started {
+/// Starts a process with this name that ignores SIGTERM.
+async fn spawn_ignoring_sigterm(fixture: &ActionTestFixture, name: &str, script: &str) -> ChildGuard {
     let body = "trap '' TERM; mkfifo $0.fifo; exec 3<> $0.fifo; : > $0.up; read -r _ <&3";
-    let path = trial.script(script, body);
-    let started = Started(Command::new("/bin/bash").arg0(name).arg(path).spawn().expect("started"));
-    let up = trial.path(&format!("{script}.up"));
+    let path = fixture.script(script, body);
+    let started = ChildGuard(Command::new("/bin/bash").arg0(name).arg(path).spawn().expect("started"));
+    let up = fixture.path(&format!("{script}.up"));
     wait_for(|| up.exists()).await;
     started
 }
 
 #[tokio::test]
-async fn slons_are_ended_by_what_they_mention_whatever_their_database_and_watchdogs_first() {
-    let (trial, elsewhere) = (Trial::new(), Trial::new());
-    let _own = [stubborn(&trial, "slon", "edb").await, stubborn(&trial, "bash", "watchdog").await];
-    let mut other = stubborn(&elsewhere, "slon", "edb").await;
+async fn slony_stop_terminates_only_processes_with_matching_arguments() {
+    let (fixture, elsewhere) = (ActionTestFixture::new(), ActionTestFixture::new());
+    let _own = [
+        spawn_ignoring_sigterm(&fixture, "slon", "edb").await,
+        spawn_ignoring_sigterm(&fixture, "bash", "watchdog").await,
+    ];
+    let mut other = spawn_ignoring_sigterm(&elsewhere, "slon", "edb").await;
     let stop = json!({
-        "server": server("A", 1), "databases": ["fdb"], "arguments_contain": trial.path(""),
-        "watchdogs": [trial.path("watchdog")], "grace": "300ms",
+        "server": server("A", 1), "databases": ["fdb"], "arguments_contain": fixture.path(""),
+        "watchdogs": [fixture.path("watchdog")], "grace": "300ms",
     });
-    // Shorter than the default grace.
-    let context = trial.context("1", Duration::from_secs(9));
+    // The timeout is shorter than the default grace period, so the test passes only if the step's `grace` is used.
+    let context = fixture.context("1", Duration::from_secs(9));
     let effect = action("slony.stop", stop).act(&context).await.expect("they are ended");
     assert_eq!(effect.data, json!({ "slons": 1, "watchdogs": 1 }));
-    assert!(other.0.try_wait().expect("a child").is_none(), "another one was ended");
+    assert!(other.0.try_wait().expect("a child").is_none(), "an unrelated slon was terminated");
 }

@@ -1,17 +1,18 @@
-//! Converts a cell of a result to JSON. Types that JSON lacks become the text that PostgreSQL itself would show. If
-//! that is not certain, the error asks for a cast to text. Numbers that JSON would round become text too.
+//! Converts a PostgreSQL result value to JSON. Types that JSON lacks become the text that PostgreSQL would show. Where
+//! that is uncertain, the error asks for a cast to text. Numbers that JSON would round also become text.
 
+use baton_encoding::to_hex;
 use serde_json::{Value, json};
 use tokio_postgres::{
     Row,
     types::{FromSql, Kind, Type},
 };
 
-/// A result's row as a JSON object, in the order of its columns.
+/// Converts a row to a JSON object, in column order.
 pub fn object(row: &Row) -> Result<Value, String> {
     let mut object = serde_json::Map::new();
     for (at, column) in row.columns().iter().enumerate() {
-        let cell: Cell = row.try_get(at).map_err(|error| {
+        let cell: PgValueAsJson = row.try_get(at).map_err(|error| {
             let cause = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
             format!("column {:?} of type {}: {cause}; cast it to text in the query", column.name(), column.type_())
         })?;
@@ -20,25 +21,25 @@ pub fn object(row: &Row) -> Result<Value, String> {
     Ok(Value::Object(object))
 }
 
-struct Cell(Value);
+struct PgValueAsJson(Value);
 
-type Failure = Box<dyn std::error::Error + Sync + Send>;
+type DecodeError = Box<dyn std::error::Error + Sync + Send>;
 
-impl<'a> FromSql<'a> for Cell {
-    fn from_sql(kind: &Type, raw: &'a [u8]) -> Result<Self, Failure> {
-        decode(kind, raw).map(Cell)
+impl<'a> FromSql<'a> for PgValueAsJson {
+    fn from_sql(kind: &Type, raw: &'a [u8]) -> Result<Self, DecodeError> {
+        decode(kind, raw).map(PgValueAsJson)
     }
-    fn from_sql_null(_: &Type) -> Result<Self, Failure> {
-        Ok(Cell(Value::Null))
+    fn from_sql_null(_: &Type) -> Result<Self, DecodeError> {
+        Ok(PgValueAsJson(Value::Null))
     }
     fn accepts(_: &Type) -> bool {
         true
     }
 }
 
-fn decode(kind: &Type, raw: &[u8]) -> Result<Value, Failure> {
+fn decode(kind: &Type, raw: &[u8]) -> Result<Value, DecodeError> {
     if let Kind::Array(_) = kind.kind() {
-        let cells = <Vec<Cell> as FromSql>::from_sql(kind, raw)?;
+        let cells = <Vec<PgValueAsJson> as FromSql>::from_sql(kind, raw)?;
         return Ok(Value::Array(cells.into_iter().map(|cell| cell.0).collect()));
     }
     if let Kind::Domain(base) = kind.kind() {
@@ -56,43 +57,46 @@ fn decode(kind: &Type, raw: &[u8]) -> Result<Value, Failure> {
         Type::JSON => serde_json::from_slice(raw)?,
         Type::JSONB => serde_json::from_slice(raw.get(1..).unwrap_or_default())?,
         Type::UUID => json!(uuid(raw)?),
-        Type::BYTEA => json!(format!("\\x{}", raw.iter().map(|byte| format!("{byte:02x}")).collect::<String>())),
-        Type::TIMESTAMPTZ => json!(moment(raw)?.to_string()),
-        Type::TIMESTAMP => json!(jiff::tz::TimeZone::UTC.to_datetime(moment(raw)?).to_string()),
+        Type::BYTEA => json!(format!("\\x{}", to_hex(raw))),
+        Type::TIMESTAMPTZ => json!(decode_timestamp(raw)?.to_string()),
+        Type::TIMESTAMP => json!(jiff::tz::TimeZone::UTC.to_datetime(decode_timestamp(raw)?).to_string()),
         Type::DATE => json!(date(raw)?),
         Type::CHAR => json!((raw.first().copied().unwrap_or_default() as char).to_string()),
         _ if <&str as FromSql>::accepts(kind) || matches!(kind.kind(), Kind::Enum(_)) => {
             json!(std::str::from_utf8(raw)?)
         }
-        _ => return Err("this type is not understood".into()),
+        _ => return Err("unsupported column type".into()),
     })
 }
 
-/// PostgreSQL counts microseconds since 2000.
-fn moment(raw: &[u8]) -> Result<jiff::Timestamp, Failure> {
+/// Decodes a PostgreSQL timestamp: microseconds since 2000.
+fn decode_timestamp(raw: &[u8]) -> Result<jiff::Timestamp, DecodeError> {
     const EPOCH_2000_US: i64 = 946_684_800_000_000;
-    let micros = i64::from_be_bytes(raw.try_into()?).checked_add(EPOCH_2000_US).ok_or("infinity is no moment")?;
+    let micros = i64::from_be_bytes(raw.try_into()?)
+        .checked_add(EPOCH_2000_US)
+        .ok_or("an infinite timestamp is not supported")?;
     Ok(jiff::Timestamp::from_microsecond(micros)?)
 }
 
-fn date(raw: &[u8]) -> Result<String, Failure> {
+fn date(raw: &[u8]) -> Result<String, DecodeError> {
     let days = i32::from_be_bytes(raw.try_into()?);
     let date = jiff::civil::date(2000, 1, 1).checked_add(jiff::Span::new().try_days(i64::from(days))?)?;
     Ok(date.to_string())
 }
 
-fn uuid(raw: &[u8]) -> Result<String, Failure> {
-    let hex: String = raw.iter().map(|byte| format!("{byte:02x}")).collect();
+fn uuid(raw: &[u8]) -> Result<String, DecodeError> {
+    let hex = to_hex(raw);
     if hex.len() != 32 {
-        return Err("a uuid of the wrong length".into());
+        return Err("invalid uuid length".into());
     }
     Ok(format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]))
 }
 
-/// The format is a list of base-10000 digits with a weight and a display scale.
-fn numeric(raw: &[u8]) -> Result<String, Failure> {
-    let word =
-        |at: usize| raw.get(at * 2..at * 2 + 2).map(|two| u16::from_be_bytes([two[0], two[1]])).ok_or("short numeric");
+/// Decodes a `numeric`: a list of base-10000 digits with a weight and a display scale.
+fn numeric(raw: &[u8]) -> Result<String, DecodeError> {
+    let word = |at: usize| {
+        raw.get(at * 2..at * 2 + 2).map(|two| u16::from_be_bytes([two[0], two[1]])).ok_or("truncated numeric value")
+    };
     let (count, weight, sign, scale) = (word(0)? as usize, word(1)? as i16, word(2)?, word(3)? as usize);
     match sign {
         0xC000 => return Ok("NaN".to_owned()),
@@ -100,7 +104,7 @@ fn numeric(raw: &[u8]) -> Result<String, Failure> {
         0xF000 => return Ok("-Infinity".to_owned()),
         _ => {}
     }
-    let digit = |at: i32| -> Result<u16, Failure> {
+    let digit = |at: i32| -> Result<u16, DecodeError> {
         if at < 0 || at as usize >= count { Ok(0) } else { Ok(word(4 + at as usize)?) }
     };
     let mut whole = String::new();

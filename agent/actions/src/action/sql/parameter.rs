@@ -1,15 +1,14 @@
-//! Sends JSON values as statement parameters. Each value goes as text and the server converts it like a literal, so
-//! every type that the server knows can be given. The value never becomes part of the statement.
+//! Sends JSON values as statement parameters. Each is sent as text and converted by the server like a literal, so any
+//! server type works. Values are never interpolated into the statement.
 
 use bytes::BytesMut;
 use serde_json::Value;
 use tokio_postgres::types::{Format, IsNull, Kind, ToSql, Type};
 
-/// A JSON value as a parameter.
 #[derive(Debug)]
-pub struct Parameter<'a>(pub &'a Value);
+pub struct JsonSqlParameter<'a>(pub &'a Value);
 
-impl ToSql for Parameter<'_> {
+impl ToSql for JsonSqlParameter<'_> {
     fn to_sql(&self, kind: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
         let json = [Type::JSON, Type::JSONB].contains(kind);
         let text = match self.0 {
@@ -19,7 +18,7 @@ impl ToSql for Parameter<'_> {
             Value::Number(value) => value.to_string(),
             Value::String(value) => value.clone(),
             Value::Array(values) if matches!(kind.kind(), Kind::Array(_)) => array_literal(values)?,
-            other => return Err(format!("{other} does not fit a parameter of type {kind}").into()),
+            other => return Err(format!("cannot convert {other} to a parameter of type {kind}").into()),
         };
         out.extend_from_slice(text.as_bytes());
         Ok(IsNull::No)
@@ -62,14 +61,14 @@ mod tests {
 
     fn sent(value: Value, kind: &Type) -> Option<String> {
         let mut out = BytesMut::new();
-        match Parameter(&value).to_sql(kind, &mut out).ok()? {
+        match JsonSqlParameter(&value).to_sql(kind, &mut out).ok()? {
             IsNull::Yes => Some("NULL".to_owned()),
             IsNull::No => Some(String::from_utf8(out.to_vec()).expect("text")),
         }
     }
 
     #[test]
-    fn values_go_as_the_server_reads_them() {
+    fn json_values_are_encoded_as_postgres_text_parameters() {
         let cases = [
             (json!(null), Type::INT4, "NULL"),
             (json!(true), Type::BOOL, "true"),

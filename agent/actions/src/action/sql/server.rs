@@ -1,89 +1,91 @@
-//! One server of either product, as `sql.exec` and `sql.query` use it. Statements are never translated: the server gets
-//! what the runbook's author wrote.
+//! A common interface to PostgreSQL and SQL Server for `sql.exec` and `sql.query`. Statements are never translated: the
+//! server gets the runbook's text.
 
 use baton_model::{
-    action::sql::{Connection, Kind},
+    action::sql::{Connection, DatabaseKind},
     outcome::Fault,
-    time::Span,
+    time::TimeSpan,
 };
 use serde_json::Value;
 
 use super::{postgres, sqlserver};
 use crate::{
-    action::{Context, Failure},
+    action::{ActionContext, ActionFailure},
     host,
 };
 
-/// A session on either product.
-pub(super) enum Server {
-    Postgres(Box<host::postgres::Session>),
-    Sqlserver(Box<host::sqlserver::Session>),
+/// A session on PostgreSQL or SQL Server.
+pub(super) enum SqlSession {
+    Postgres(Box<host::postgres::PgSession>),
+    Sqlserver(Box<host::sqlserver::SqlServerSession>),
 }
 
-impl Server {
-    pub(super) async fn open(connection: &Connection, context: &Context) -> Result<Self, Fault> {
+impl SqlSession {
+    pub(super) async fn open(connection: &Connection, context: &ActionContext) -> Result<Self, Fault> {
         Ok(match connection.kind {
-            Kind::Postgres => Server::Postgres(Box::new(postgres::open(connection, context).await?)),
-            Kind::Sqlserver => Server::Sqlserver(Box::new(sqlserver::open(connection, context).await?)),
+            DatabaseKind::Postgres => SqlSession::Postgres(Box::new(postgres::open(connection, context).await?)),
+            DatabaseKind::Sqlserver => SqlSession::Sqlserver(Box::new(sqlserver::open(connection, context).await?)),
         })
     }
 
     pub(super) fn label(&self) -> String {
         match self {
-            Server::Postgres(session) => session.label().to_owned(),
-            Server::Sqlserver(session) => session.who().target.clone(),
+            SqlSession::Postgres(session) => session.label().to_owned(),
+            SqlSession::Sqlserver(session) => session.session_label().target.clone(),
         }
     }
 
     pub(super) async fn rows(&mut self, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
         match self {
-            Server::Postgres(session) => postgres::rows(session, sql, params).await,
-            Server::Sqlserver(session) => sqlserver::rows(session, sql, params).await,
+            SqlSession::Postgres(session) => postgres::rows(session, sql, params).await,
+            SqlSession::Sqlserver(session) => sqlserver::rows(session, sql, params).await,
         }
     }
 
-    /// The rows of a query that must not change anything.
-    pub(super) async fn look(&mut self, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
+    /// Runs a query that must not change anything.
+    pub(super) async fn query_read_only(&mut self, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
         match self {
-            Server::Postgres(session) => postgres::look(session, sql, params).await,
-            Server::Sqlserver(session) => sqlserver::look(session, sql, params).await,
+            SqlSession::Postgres(session) => postgres::query_read_only(session, sql, params).await,
+            SqlSession::Sqlserver(session) => sqlserver::query_read_only(session, sql, params).await,
         }
     }
 
     /// Returns the number of affected rows.
     pub(super) async fn execute(&mut self, sql: &str, params: &[Value]) -> Result<u64, Fault> {
         match self {
-            Server::Postgres(session) => postgres::execute(session, sql, params).await,
-            Server::Sqlserver(session) => sqlserver::execute(session, sql, params).await,
+            SqlSession::Postgres(session) => postgres::execute(session, sql, params).await,
+            SqlSession::Sqlserver(session) => sqlserver::execute(session, sql, params).await,
         }
     }
 
-    /// Takes a lock with this number, which lasts until the session ends.
-    pub(super) async fn hold(&mut self, number: i64, within: Span) -> Result<(), Fault> {
+    /// Takes a lock with this key, held until the session closes.
+    pub(super) async fn acquire_lock(&mut self, number: i64, within: TimeSpan) -> Result<(), Fault> {
         match self {
-            Server::Postgres(session) => postgres::hold(session, number, within).await,
-            Server::Sqlserver(session) => sqlserver::hold(session, number, within).await,
+            SqlSession::Postgres(session) => postgres::acquire_lock(session, number, within).await,
+            SqlSession::Sqlserver(session) => sqlserver::acquire_lock(session, number, within).await,
         }
     }
 
-    pub(super) async fn begin(&mut self, within: Span) -> Result<(), Fault> {
+    pub(super) async fn begin(&mut self, within: TimeSpan) -> Result<(), Fault> {
         match self {
-            Server::Postgres(session) => postgres::begin(session, within).await,
-            Server::Sqlserver(session) => sqlserver::begin(session, within).await,
+            SqlSession::Postgres(session) => postgres::begin(session, within).await,
+            SqlSession::Sqlserver(session) => sqlserver::begin(session, within).await,
         }
     }
 
-    /// The failure is `Unclear` if the session broke off before the answer.
-    pub(super) async fn commit(&mut self) -> Result<(), Failure> {
+    /// Fails with `UnknownOutcome` if the connection was lost before the response.
+    pub(super) async fn commit(&mut self) -> Result<(), ActionFailure> {
         match self {
-            Server::Postgres(session) => session.batch("COMMIT").await.map_err(|error| match error.is_uncertain() {
-                true => Failure::Unclear(postgres::fault(&error)),
-                false => Failure::Failed(postgres::fault(&error)),
-            }),
-            Server::Sqlserver(session) => {
+            SqlSession::Postgres(session) => {
+                session.batch("COMMIT").await.map_err(|error| match error.is_uncertain() {
+                    true => ActionFailure::UnknownOutcome(postgres::fault(&error)),
+                    false => ActionFailure::Failed(postgres::fault(&error)),
+                })
+            }
+            SqlSession::Sqlserver(session) => {
                 session.batch("COMMIT TRANSACTION").await.map_err(|error| match error.is_uncertain() {
-                    true => Failure::Unclear(sqlserver::fault(&error)),
-                    false => Failure::Failed(sqlserver::fault(&error)),
+                    true => ActionFailure::UnknownOutcome(sqlserver::fault(&error)),
+                    false => ActionFailure::Failed(sqlserver::fault(&error)),
                 })
             }
         }

@@ -1,162 +1,190 @@
-//! SQL on SQL Server, and the faults for an operator if an instance cannot be asked.
+//! SQL on SQL Server, and the user-facing errors for its failures.
 
 use baton_model::{
-    action::sql::{Connection, Impact, Kind, Tls},
+    action::sql::{Connection, DatabaseKind, SqlQuerySideEffect, SqlTlsMode},
     outcome::Fault,
-    time::Span,
+    time::TimeSpan,
 };
 use futures::future::BoxFuture;
 use serde_json::Value;
 
-use super::{limits, look};
+use super::{limits, read_only};
 use crate::{
-    action::Context,
-    host::sqlserver::{Authority, Encryption, Error, Parameter, Session, Target, number, number::Class},
+    action::ActionContext,
+    host::sqlserver::{
+        CertificateVerificationSettings, SqlServerConnectionTarget, SqlServerEncryption, SqlServerError,
+        SqlServerParameter, SqlServerSession, number, number::SqlServerErrorClass,
+    },
 };
 
 const NO_SUCH_PROCEDURE: u32 = 2812;
-/// Errors of statements and procedures that cannot run in a transaction, or end it (266, 3902, 3903).
+/// SQL Server error numbers for statements and procedures that cannot run in a transaction, or that end it (266, 3902,
+/// 3903).
 const REFUSES_TRANSACTIONS: [u32; 8] = [226, 266, 574, 3021, 3902, 3903, 6115, 15002];
-/// The query reads from a linked server, and the coordinator of distributed transactions is missing or refuses this
-/// one.
-const NEEDS_COORDINATOR: [u32; 4] = [627, 3933, 7391, 8501];
+/// Errors of a linked-server query when the Distributed Transaction Coordinator is unavailable or rejects the
+/// transaction.
+const MSDTC_ERRORS: [u32; 4] = [627, 3933, 7391, 8501];
 
-/// The fault for an operator if an instance cannot be asked or refuses.
-pub(in crate::action) fn fault(error: &Error) -> Fault {
+/// Converts a SQL Server connection or statement error to a user-facing error.
+pub(in crate::action) fn fault(error: &SqlServerError) -> Fault {
     let (code, remedy) = match error {
-        Error::Unreachable { who, .. } if who.target.contains('\\') => (
+        SqlServerError::Unreachable { who, .. } if who.target.contains('\\') => (
             "BTN-0601",
-            "Check that the instance runs and listens on this port: a named one takes another at each start, unless SQL Server Configuration Manager gives it a static port. Then the firewall.",
+            "Check that the instance is running and listening on this port. A named instance changes its \
+             port at each start unless SQL Server Configuration Manager assigns a static one. Then check \
+             the firewall.",
         ),
-        Error::Unreachable { .. } => (
+        SqlServerError::Unreachable { .. } => (
             "BTN-0601",
-            "Check that the instance runs, that address and port are right, that TCP is enabled for it, and the firewall.",
+            "Check that the instance is running, that the address and port are correct, that TCP is \
+             enabled, and that the firewall allows the connection.",
         ),
-        Error::Authority { .. } => ("BTN-0602", "Correct ca_file of the connection."),
-        Error::Insecure { .. } => (
+        SqlServerError::CaFile { .. } => ("BTN-0602", "Correct the connection's ca_file."),
+        SqlServerError::Insecure { .. } => (
             "BTN-0602",
-            "Give the connection the authority that signed the instance's certificate (ca_file) and the name in it (certificate_name), or install a certificate that is good for the host's name. An instance that was never given one makes its own, which nobody signed: only tls: trust takes that.",
+            "Set ca_file to the CA that signed the instance's certificate and certificate_name to the name in it, or install a certificate that is valid for the host name. An instance without a configured certificate uses a self-signed one, which only tls: trust accepts.",
         ),
-        Error::Handshake { .. } => (
+        SqlServerError::Handshake { .. } => (
             "BTN-0616",
-            "Windows Server 2016 is the oldest whose ciphers Baton shares; before it, only a connection without tls works, with its password in clear. Where this comes only now and then the instance was starting or stopping: retry.",
+            "Baton shares TLS ciphers with Windows Server 2016 and later. Older versions work only without tls, which sends the password in clear text. If the error is intermittent, the instance was starting or stopping: retry.",
         ),
-        Error::Login { said, .. } if number::is_login(said.number) => (
+        SqlServerError::Login { said: server_error, .. } if number::is_login_error(server_error.number) => (
             "BTN-0603",
-            "Correct user and password of the connection; the reason is in the instance's error log. The instance must accept SQL Server logins (mixed mode): Baton knows no Windows logins.",
+            "Correct the connection's user and password; the instance's error log has the reason. The \
+             instance must accept SQL Server logins (mixed mode), because Baton does not support Windows \
+             authentication.",
         ),
-        Error::Login { said, .. } | Error::Statement { said, .. } => of_number(said.number),
-        Error::Routed { .. } => (
+        SqlServerError::Login { said: server_error, .. } | SqlServerError::Statement { said: server_error, .. } => {
+            code_and_remedy(server_error.number)
+        }
+        SqlServerError::Routed { .. } => (
             "BTN-0604",
-            "Name the instance itself in the connection, not a listener or a read-only route: an action must know whom it speaks to.",
+            "Connect to the instance directly, not through a listener or read-only routing: an action must \
+             know which instance it is connected to.",
         ),
-        Error::OtherInstance { .. } => (
+        SqlServerError::OtherInstance { .. } => (
             "BTN-0605",
-            "Correct host, port or server_name of the connection: server_name is what SELECT @@SERVERNAME returns there.",
+            "Correct the connection's host, port or server_name. server_name must match SELECT @@SERVERNAME \
+             on the instance.",
         ),
-        Error::Broken { .. } => (
+        SqlServerError::Broken { .. } => (
             "BTN-0608",
-            "Somebody ended the session (KILL, a failover, a restart), or the network broke. See the instance's error log; whether the last statement took effect is not known.",
+            "The session was terminated (KILL, failover or restart), or the network failed. Check the \
+             instance's error log. The last statement may or may not have taken effect.",
         ),
-        Error::Unsendable { .. } | Error::Unreadable { .. } => {
-            ("BTN-0613", "Cast the value to nvarchar in the statement, or give another.")
+        SqlServerError::Unsendable { .. } | SqlServerError::Unreadable { .. } => {
+            ("BTN-0613", "Cast the value to nvarchar in the statement, or use a different value.")
         }
-        Error::TooSlow { .. } => {
-            ("BTN-0611", "Find out what the instance waits for, or give the step a longer timeout.")
+        SqlServerError::TimedOut { .. } => {
+            ("BTN-0611", "Find out what the instance is waiting for, or increase the step's timeout.")
         }
-        Error::Cancelled { .. } => ("BTN-0612", ""),
+        SqlServerError::Cancelled { .. } => ("BTN-0612", ""),
     };
     Fault::new(code, error.to_string(), remedy)
 }
 
-fn of_number(number: u32) -> (&'static str, &'static str) {
+fn code_and_remedy(number: u32) -> (&'static str, &'static str) {
     match number {
         15151 => (
             "BTN-0606",
-            "Either it does not exist there, or the login may not see it: give the login ALTER ANY AVAILABILITY GROUP, VIEW SERVER STATE and VIEW ANY DEFINITION, or correct the name.",
+            "The object does not exist, or the login cannot see it. Correct the name, or grant the login ALTER ANY AVAILABILITY GROUP, VIEW SERVER STATE and VIEW ANY DEFINITION.",
         ),
-        297 | 300 => {
-            ("BTN-0606", "GRANT VIEW SERVER STATE to the login (from 2022 on: VIEW SERVER PERFORMANCE STATE).")
-        }
+        297 | 300 => (
+            "BTN-0606",
+            "GRANT VIEW SERVER STATE to the login (SQL Server 2022 and later: VIEW SERVER PERFORMANCE STATE).",
+        ),
         6102 => ("BTN-0606", "GRANT ALTER ANY CONNECTION to the login."),
         14260 | 21089 => {
-            ("BTN-0606", "Make the login a member of sysadmin on that instance: this procedure asks for it.")
+            ("BTN-0606", "Add the login to the sysadmin role on that instance, which this procedure requires.")
         }
-        _ if number::is_right(number) => ("BTN-0606", "Give the login the right that is named."),
-        911 | 4060 => {
-            ("BTN-0607", "Correct the database of the connection; for the instance's own affairs it is master.")
-        }
-        927 => ("BTN-0607", "The database is being restored, and nobody can connect to it: connect to master."),
+        _ if number::is_permission_error(number) => ("BTN-0606", "Grant the login the permission named in the error."),
+        911 | 4060 => ("BTN-0607", "Check the connection's database. Use master for instance-level statements."),
+        927 => ("BTN-0607", "Connect to master instead: the database is being restored and accepts no connections."),
         976 | 978 | 979 => (
             "BTN-0607",
-            "The instance holds a secondary copy that takes no such connection: ask the primary, or connect to master.",
+            "Connect to the primary replica or to master: this secondary replica does not accept the connection.",
         ),
-        988 => ("BTN-0607", "The cluster has no quorum: bring nodes back, or force quorum, before anything else."),
-        942 | 945 => ("BTN-0607", "The database is offline: see why in the instance's error log."),
+        988 => ("BTN-0607", "The failover cluster has no quorum. First bring nodes back online or force quorum."),
+        942 | 945 => ("BTN-0607", "The database is offline. Check the instance's error log for the reason."),
         1222 | 1205 => (
             "BTN-0609",
-            "Another session holds the lock: find it in sys.dm_exec_requests (blocking_session_id), then retry.",
+            "Another session holds the lock. Find it in sys.dm_exec_requests (blocking_session_id), then retry.",
         ),
         41105 => (
             "BTN-0610",
-            "The cluster does not know SQL Server's groups there: disable Always On for the instance and enable it again.",
+            "The availability group resource type is not registered in the failover cluster. Disable Always \
+             On for the instance and enable it again.",
         ),
         41146 => (
             "BTN-0610",
-            "The cluster's service does not run there, or has no quorum: start it, or force quorum, before anything else.",
+            "The Cluster service is not running on that node, or has no quorum. First start it or force quorum.",
         ),
         41161 | 41162 => (
             "BTN-0610",
-            "What the cluster knows of the group is damaged: see the error log; it may have to be made again.",
+            "The availability group's configuration in the failover cluster is corrupt. Check the error \
+             log; the group may have to be recreated.",
         ),
         1408 | 1412 | 1478 => (
             "BTN-0610",
-            "The copy lacks log that the primary does not give any more: restore a newer full backup and every log after it, then join it again.",
+            "The secondary database needs transaction log that the primary no longer has. Restore a newer \
+             full backup and all later log backups, then join it again.",
         ),
-        _ if number::is_database(number) => ("BTN-0607", "Wait until the database is open there, then retry."),
+        _ if number::is_database_unavailable(number) => {
+            ("BTN-0607", "Wait until the database is online on that instance, then retry.")
+        }
         _ => match number::class(number) {
-            Class::Retry => ("BTN-0610", "It should pass: retry."),
-            Class::Place => (
+            SqlServerErrorClass::Retry => ("BTN-0610", "The error should be transient. Retry the step."),
+            SqlServerErrorClass::WrongInstanceOrState => (
                 "BTN-0610",
-                "It was asked of the wrong instance, or too early: see the state of every instance (mssql.ag.role).",
+                "The statement ran on the wrong instance, or too early. Check the role of each instance \
+                 (mssql.ag.role).",
             ),
-            Class::Kill => ("BTN-0610", "Sessions are in the way: end them (mssql.kill_connections), then retry."),
-            Class::Permission => {
-                ("BTN-0610", "Rights or configuration forbid it: no retry helps before they are corrected.")
+            SqlServerErrorClass::Kill => {
+                ("BTN-0610", "Open sessions block the operation. Terminate them (mssql.kill_connections), then retry.")
+            }
+            SqlServerErrorClass::Permission => {
+                ("BTN-0610", "Correct the permissions or configuration that prevent the operation, then retry.")
             }
             _ => ("BTN-0610", ""),
         },
     }
 }
 
-/// The address of the instance, with secrets filled in.
+/// The connection parameters of the instance, with secrets resolved.
 pub(in crate::action) fn target<'a>(
     connection: &'a Connection,
-    context: &'a Context,
-) -> BoxFuture<'a, Result<Target, Fault>> {
+    context: &'a ActionContext,
+) -> BoxFuture<'a, Result<SqlServerConnectionTarget, Fault>> {
     Box::pin(async move {
-        if connection.kind != Kind::Sqlserver {
+        if connection.kind != DatabaseKind::Sqlserver {
             let message = format!(
-                "{}:{} is no SQL Server: its connection says kind: postgres",
+                "{}:{} is not a SQL Server connection: it has kind: postgres",
                 connection.host,
                 connection.port()
             );
-            return Err(Fault::new("BTN-0614", message, "Give the connection kind: sqlserver, or name another."));
+            return Err(Fault::new(
+                "BTN-0614",
+                message,
+                "Set kind: sqlserver on the connection, or use another connection.",
+            ));
         }
-        let authority = Authority { ca_file: connection.ca_file.clone(), name: connection.certificate_name.clone() };
-        Ok(Target {
+        let authority = CertificateVerificationSettings {
+            ca_file: connection.ca_file.clone(),
+            name: connection.certificate_name.clone(),
+        };
+        Ok(SqlServerConnectionTarget {
             host: connection.host.clone(),
             port: connection.port(),
             database: connection.database.clone(),
             user: connection.user.clone(),
             password: context.password(connection.password.as_ref()).await?,
             encryption: match connection.tls {
-                // A ca_file alone means that encryption is wanted but not required.
-                None if connection.ca_file.is_some() => Encryption::Attempt(authority),
-                None | Some(Tls::Off) => Encryption::Off,
-                Some(Tls::Verify) => Encryption::Verify(authority),
-                Some(Tls::Strict) => Encryption::Strict(authority),
-                Some(Tls::Trust) => Encryption::Trust,
+                // If the connection has a `ca_file` but no `tls` setting, try TLS but do not require it.
+                None if connection.ca_file.is_some() => SqlServerEncryption::Prefer(authority),
+                None | Some(SqlTlsMode::Off) => SqlServerEncryption::Off,
+                Some(SqlTlsMode::Verify) => SqlServerEncryption::Verify(authority),
+                Some(SqlTlsMode::Strict) => SqlServerEncryption::Strict(authority),
+                Some(SqlTlsMode::Trust) => SqlServerEncryption::Trust,
             },
             instance: connection.server_name.clone(),
             connect_timeout: connection.connect_timeout.to_std(),
@@ -164,116 +192,130 @@ pub(in crate::action) fn target<'a>(
     })
 }
 
-/// Opens a session that ends with the task.
+/// Opens a session that is closed when the task ends.
 pub(in crate::action) fn open<'a>(
     connection: &'a Connection,
-    context: &'a Context,
-) -> BoxFuture<'a, Result<Session, Fault>> {
+    context: &'a ActionContext,
+) -> BoxFuture<'a, Result<SqlServerSession, Fault>> {
     Box::pin(async move {
         let target = target(connection, context).await?;
-        let session = Session::open(&target, &limits(context)).await.map_err(|error| fault(&error))?;
-        if let Some(why) = session.open_because() {
-            context.output().line(format!("{}: the line is not encrypted: {why}", session.who().target));
+        let session = SqlServerSession::open(&target, &limits(context)).await.map_err(|error| fault(&error))?;
+        if let Some(reason) = session.unencrypted_reason() {
+            context
+                .output()
+                .line(format!("{}: the connection is not encrypted: {reason}", session.session_label().target));
         }
         Ok(session)
     })
 }
 
-pub(super) async fn rows(session: &mut Session, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
-    let found = session.rows(sql, &bound(sql, params)?).await.map_err(|error| fault(&error))?;
+pub(super) async fn rows(session: &mut SqlServerSession, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
+    let found = session.rows(sql, &bind_parameters(sql, params)?).await.map_err(|error| fault(&error))?;
     Ok(found.iter().map(|row| row.object()).collect())
 }
 
-/// Runs a query in a transaction that is always rolled back. Text that certainly only reads needs none. In a
-/// transaction, a SELECT from a linked server or a second database could need the coordinator of distributed
-/// transactions, which few sites have.
-pub(super) async fn look(session: &mut Session, sql: &str, params: &[Value]) -> Result<Vec<Value>, Fault> {
-    if Impact::of(Kind::Sqlserver, sql) == Impact::Reads {
+/// Runs a query in a transaction that is always rolled back.
+///
+/// A statement that is known to be read-only runs without a transaction. Inside one, a SELECT from a linked server or
+/// another database could require MSDTC, which few sites run.
+pub(super) async fn query_read_only(
+    session: &mut SqlServerSession,
+    sql: &str,
+    params: &[Value],
+) -> Result<Vec<Value>, Fault> {
+    if SqlQuerySideEffect::of(DatabaseKind::Sqlserver, sql) == SqlQuerySideEffect::Reads {
         return rows(session, sql, params).await;
     }
-    let bound = bound(sql, params)?;
+    let bound = bind_parameters(sql, params)?;
     session.batch("BEGIN TRANSACTION").await.map_err(|error| fault(&error))?;
-    let found = session.rows(sql, &bound).await.map_err(|error| not_looked(&error))?;
+    let found = session.rows(sql, &bound).await.map_err(|error| read_only_query_fault(&error))?;
     session.batch("IF @@TRANCOUNT > 0 ROLLBACK TRANSACTION").await.map_err(|error| fault(&error))?;
     Ok(found.iter().map(|row| row.object()).collect())
 }
 
-/// Why a query has no answer within its transaction.
-fn not_looked(error: &Error) -> Fault {
+/// Converts the error of a query in a rolled-back transaction.
+fn read_only_query_fault(error: &SqlServerError) -> Fault {
     match error.number() {
-        Some(number) if REFUSES_TRANSACTIONS.contains(&number) => look::changes(&error.to_string()),
-        Some(number) if NEEDS_COORDINATOR.contains(&number) => look::distributed(&error.to_string()),
+        Some(number) if REFUSES_TRANSACTIONS.contains(&number) => read_only::write_attempt_fault(&error.to_string()),
+        Some(number) if MSDTC_ERRORS.contains(&number) => read_only::distributed_transaction_fault(&error.to_string()),
         _ => fault(error),
     }
 }
 
-pub(super) async fn execute(session: &mut Session, sql: &str, params: &[Value]) -> Result<u64, Fault> {
-    session.execute(sql, &bound(sql, params)?).await.map_err(|error| fault(&error))
+pub(super) async fn execute(session: &mut SqlServerSession, sql: &str, params: &[Value]) -> Result<u64, Fault> {
+    session.execute(sql, &bind_parameters(sql, params)?).await.map_err(|error| fault(&error))
 }
 
 /// Takes an application lock for the session.
-pub(super) async fn hold(session: &mut Session, number: i64, within: Span) -> Result<(), Fault> {
+pub(super) async fn acquire_lock(
+    session: &mut SqlServerSession,
+    number: i64,
+    time_limit: TimeSpan,
+) -> Result<(), Fault> {
     let sql = format!(
         "DECLARE @got int; EXEC @got = sp_getapplock @Resource = N'baton-{number}', @LockMode = N'Exclusive', @LockOwner = N'Session', @LockTimeout = {}; SELECT @got AS got",
-        milliseconds(within)
+        milliseconds(time_limit)
     );
-    let sets = match session.sets(&sql).await {
-        // Some servers that speak the protocol have no application locks. There the condition alone has to do.
+    let sets = match session.result_sets(&sql).await {
+        // Some TDS-compatible servers have no application locks. On those, only the step's `unless` query prevents a
+        // duplicate execution.
         Err(error) if error.number() == Some(NO_SUCH_PROCEDURE) => return Ok(()),
         other => other.map_err(|error| fault(&error))?,
     };
     match sets.last().and_then(|rows| rows.first()).and_then(|row| row.int("got")) {
         Some(0..) => Ok(()),
         got => {
-            let message =
-                format!("{}: these statements are being executed by another session ({got:?})", session.who());
-            Err(Fault::new("BTN-0609", message, "Wait until that session has ended, then retry."))
+            let message = format!(
+                "{}: another session is running the same statements (sp_getapplock returned {got:?})",
+                session.session_label()
+            );
+            Err(Fault::new("BTN-0609", message, "Wait for that session to finish, then retry."))
         }
     }
 }
 
-/// Begins a transaction that any error rolls back completely, and limits its waits for locks.
-pub(super) async fn begin(session: &mut Session, within: Span) -> Result<(), Fault> {
-    let settings = format!("SET XACT_ABORT ON; SET LOCK_TIMEOUT {}", milliseconds(within));
+/// Begins a transaction with `XACT_ABORT` and a lock timeout.
+pub(super) async fn begin(session: &mut SqlServerSession, time_limit: TimeSpan) -> Result<(), Fault> {
+    let settings = format!("SET XACT_ABORT ON; SET LOCK_TIMEOUT {}", milliseconds(time_limit));
     session.batch(&settings).await.map_err(|error| fault(&error))?;
     session.batch("BEGIN TRANSACTION").await.map_err(|error| fault(&error))
 }
 
 /// The span in milliseconds, within the range of `SET LOCK_TIMEOUT`.
-fn milliseconds(span: Span) -> i64 {
+fn milliseconds(span: TimeSpan) -> i64 {
     i64::try_from(span.as_millis()).unwrap_or(i64::MAX).clamp(0, i64::from(i32::MAX))
 }
 
-/// The values of a statement, after checking their number.
-fn bound<'a>(sql: &str, params: &'a [Value]) -> Result<Vec<Parameter<'a>>, Fault> {
-    let takes = highest(sql);
-    if takes != params.len() {
-        let message = format!("{sql:?} takes {takes} parameters and {} were given", params.len());
-        return Err(Fault::new("BTN-0715", message, "Correct the step's params: they are @P1 and so on."));
+/// Converts a statement's parameters after checking their count.
+fn bind_parameters<'a>(sql: &str, params: &'a [Value]) -> Result<Vec<SqlServerParameter<'a>>, Fault> {
+    let expected = highest_parameter_index(sql);
+    if expected != params.len() {
+        let message = format!("{sql:?} takes {expected} parameters, but {} were given", params.len());
+        return Err(Fault::new("BTN-0715", message, "Correct the step's params. Refer to them as @P1, @P2 and so on."));
     }
     params.iter().map(parameter).collect()
 }
 
-fn parameter(value: &Value) -> Result<Parameter<'_>, Fault> {
+fn parameter(value: &Value) -> Result<SqlServerParameter<'_>, Fault> {
     Ok(match value {
-        Value::Null => Parameter::Null,
-        Value::Bool(value) => Parameter::Bit(*value),
-        Value::String(text) => Parameter::Text(text),
+        Value::Null => SqlServerParameter::Null,
+        Value::Bool(value) => SqlServerParameter::Bit(*value),
+        Value::String(text) => SqlServerParameter::Text(text),
         Value::Number(number) => match (number.as_i64(), number.as_f64()) {
-            (Some(whole), _) => Parameter::Int(whole),
-            (None, Some(value)) if !number.is_u64() => Parameter::Float(value),
-            _ => return Err(unfit(value)),
+            (Some(whole), _) => SqlServerParameter::Int(whole),
+            (None, Some(value)) if !number.is_u64() => SqlServerParameter::Float(value),
+            _ => return Err(unsupported_parameter_fault(value)),
         },
-        Value::Array(_) | Value::Object(_) => return Err(unfit(value)),
+        Value::Array(_) | Value::Object(_) => return Err(unsupported_parameter_fault(value)),
     })
 }
 
-fn unfit(value: &Value) -> Fault {
-    Fault::new("BTN-0715", format!("{value} does not fit a parameter of SQL Server"), "Give it as text.")
+fn unsupported_parameter_fault(value: &Value) -> Fault {
+    Fault::new("BTN-0715", format!("cannot convert {value} to a SQL Server parameter"), "Pass it as a string.")
 }
 
 /// The highest `@Pn` outside of strings, quoted names and comments.
-fn highest(sql: &str) -> usize {
+fn highest_parameter_index(sql: &str) -> usize {
     let bytes = sql.as_bytes();
     let mut at = 0;
     let mut highest = 0;
@@ -281,7 +323,7 @@ fn highest(sql: &str) -> usize {
         let ends_with = |end: &[u8], from: usize| {
             bytes[from.min(bytes.len())..]
                 .windows(end.len())
-                .position(|seen| seen == end)
+                .position(|window| window == end)
                 .map_or(bytes.len(), |found| from + found + end.len())
         };
         at = match bytes[at] {
@@ -309,21 +351,29 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::host::sqlserver::{Said, Who};
+    use crate::host::sqlserver::{SqlServerErrorMessage, SqlServerSessionLabel};
 
-    fn who() -> Who {
-        Who { target: "SQL2 at 10.0.0.2:1433".to_owned(), login: "baton".to_owned() }
+    fn who() -> SqlServerSessionLabel {
+        SqlServerSessionLabel { target: "SQL2 at 10.0.0.2:1433".to_owned(), login: "baton".to_owned() }
     }
 
-    fn refused(number: u32, message: &str) -> Error {
-        Error::Statement { who: who(), said: Said { number, state: 1, level: 14, message: message.to_owned() } }
+    fn refused(number: u32, message: &str) -> SqlServerError {
+        SqlServerError::Statement {
+            who: who(),
+            said: SqlServerErrorMessage { number, state: 1, level: 14, message: message.to_owned() },
+        }
     }
 
     #[test]
-    fn every_fault_names_the_instance_the_login_the_number_and_a_remedy() {
-        let login = Error::Login {
+    fn sql_server_errors_identify_instance_and_suggest_remedy() {
+        let login = SqlServerError::Login {
             who: who(),
-            said: Said { number: 18456, state: 1, level: 14, message: "Login failed for user 'baton'.".to_owned() },
+            said: SqlServerErrorMessage {
+                number: 18456,
+                state: 1,
+                level: 14,
+                message: "Login failed for user 'baton'.".to_owned(),
+            },
         };
         let table = [
             (login, "BTN-0603", "18456"),
@@ -336,23 +386,31 @@ mod tests {
             (refused(1222, "lock"), "BTN-0609", "1222"),
             (refused(41140, "not the primary"), "BTN-0610", "41140"),
             (
-                Error::Broken { who: who(), number: Some(596), reason: "error 596, level 21".to_owned() },
+                SqlServerError::Broken { who: who(), number: Some(596), reason: "error 596, level 21".to_owned() },
                 "BTN-0608",
                 "596",
             ),
-            (Error::Routed { who: who(), to: "SQL3:1433".to_owned() }, "BTN-0604", "SQL3:1433"),
+            (SqlServerError::Routed { who: who(), to: "SQL3:1433".to_owned() }, "BTN-0604", "SQL3:1433"),
             (
-                Error::OtherInstance { who: who(), expected: "SQL2".to_owned(), found: "SQL9".to_owned() },
+                SqlServerError::OtherInstance { who: who(), expected: "SQL2".to_owned(), found: "SQL9".to_owned() },
                 "BTN-0605",
                 "SQL9",
             ),
             (
-                Error::Insecure { who: who(), reason: "certificate not valid for name".to_owned() },
+                SqlServerError::Insecure { who: who(), reason: "certificate not valid for name".to_owned() },
                 "BTN-0602",
                 "certificate",
             ),
-            (Error::Unreachable { who: who(), reason: "connection refused".to_owned() }, "BTN-0601", "refused"),
-            (Error::Handshake { who: who(), reason: "tls handshake eof".to_owned() }, "BTN-0616", "no common cipher"),
+            (
+                SqlServerError::Unreachable { who: who(), reason: "connection refused".to_owned() },
+                "BTN-0601",
+                "refused",
+            ),
+            (
+                SqlServerError::Handshake { who: who(), reason: "tls handshake eof".to_owned() },
+                "BTN-0616",
+                "no common cipher",
+            ),
         ];
         for (error, code, named) in table {
             let fault = fault(&error);
@@ -365,14 +423,14 @@ mod tests {
     }
 
     #[test]
-    fn a_question_that_needs_the_coordinator_of_transactions_is_not_said_to_change_something() {
-        let code = |number: u32| not_looked(&refused(number, "no")).code;
+    fn msdtc_errors_are_not_reported_as_write_attempts() {
+        let code = |number: u32| read_only_query_fault(&refused(number, "no")).code;
         assert_eq!([7391, 8501].map(code), ["BTN-0477"; 2]);
         assert_eq!([code(226), code(1222)], ["BTN-0725", "BTN-0609"]);
     }
 
     #[test]
-    fn parameters_are_counted_outside_of_strings_and_comments() {
+    fn parameter_count_ignores_strings_and_comments() {
         let table = [
             ("SELECT 1", 0),
             ("SELECT @P1, @p2", 2),
@@ -382,27 +440,27 @@ mod tests {
             ("SELECT 'open", 0),
         ];
         for (sql, expected) in table {
-            assert_eq!(highest(sql), expected, "{sql}");
+            assert_eq!(highest_parameter_index(sql), expected, "{sql}");
         }
     }
 
     #[test]
-    fn values_are_bound_with_their_own_types() {
+    fn json_values_bind_as_matching_sql_server_types() {
         let values = [json!(null), json!(true), json!(-3), json!(1.5), json!("O'Hara")];
-        let kinds: Vec<Parameter> = values.iter().map(|value| parameter(value).expect("fits")).collect();
+        let kinds: Vec<SqlServerParameter> = values.iter().map(|value| parameter(value).expect("fits")).collect();
         assert_eq!(
             kinds,
             [
-                Parameter::Null,
-                Parameter::Bit(true),
-                Parameter::Int(-3),
-                Parameter::Float(1.5),
-                Parameter::Text("O'Hara")
+                SqlServerParameter::Null,
+                SqlServerParameter::Bit(true),
+                SqlServerParameter::Int(-3),
+                SqlServerParameter::Float(1.5),
+                SqlServerParameter::Text("O'Hara")
             ]
         );
         for value in [json!([1]), json!({"a": 1}), json!(u64::MAX)] {
             assert_eq!(parameter(&value).expect_err("no parameter").code, "BTN-0715", "{value}");
         }
-        assert_eq!(bound("SELECT @P1", &[]).expect_err("one is missing").code, "BTN-0715");
+        assert_eq!(bind_parameters("SELECT @P1", &[]).expect_err("one is missing").code, "BTN-0715");
     }
 }

@@ -1,7 +1,7 @@
-//! Fetches a page with HTTP/1.1, and with TLS if the URL says so (see `host/trust.rs`).
+//! A minimal HTTP/1.1 GET client, with TLS for https URLs (see `host/trust.rs`).
 //!
-//! This is our own client because a readiness page needs one request and a size limit, and a library would be the
-//! largest part of the agent. It reads at most [`BODY_BYTES_MAX`] and follows no redirects: the status is the answer.
+//! A readiness check needs only one request and a size limit, and an HTTP library would be the largest part of the
+//! agent. It reads at most [`BODY_BYTES_MAX`] and does not follow redirects: the status is the result.
 
 use std::{io, net::SocketAddr};
 
@@ -10,13 +10,13 @@ use baton_model::outcome::Fault;
 use baton_platform::dial;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::host::trust;
+use crate::host::tls_client;
 
 const BODY_BYTES_MAX: u64 = 1 << 20;
 
-/// The parts of a URL.
+/// A parsed HTTP URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct HttpTarget {
     pub host: String,
     pub port: u16,
     pub tls: bool,
@@ -25,22 +25,22 @@ pub struct Target {
     path: String,
 }
 
-impl Target {
+impl HttpTarget {
     pub fn parse(url: &str) -> Result<Self, Fault> {
-        let wrong = |why: &str| wrong(url, why);
+        let invalid = |reason: &str| invalid_url_fault(url, reason);
         let (rest, tls) = match (url.strip_prefix("http://"), url.strip_prefix("https://")) {
             (Some(rest), _) => (rest, false),
             (_, Some(rest)) => (rest, true),
-            _ => return Err(wrong("does not begin with http:// or https://")),
+            _ => return Err(invalid("does not begin with http:// or https://")),
         };
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let path = path.split('#').next().unwrap_or_default();
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
         if authority.contains('@') {
-            return Err(wrong("holds a user name, which would be shown everywhere"));
+            return Err(invalid("contains a user name, which would be exposed in logs and output"));
         }
         if url.contains(|c: char| c.is_whitespace() || c.is_control()) {
-            return Err(wrong("holds white space"));
+            return Err(invalid("contains whitespace"));
         }
         let after_host = authority.rfind(']').map_or(0, |at| at + 1);
         let (host, port) = match authority[after_host..].rfind(':') {
@@ -49,48 +49,48 @@ impl Target {
         };
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if host.is_empty() {
-            return Err(wrong("names no host"));
+            return Err(invalid("has no host"));
         }
-        let port = port.parse().map_err(|_| wrong("has a port that is no number up to 65535"))?;
+        let port = port.parse().map_err(|_| invalid("has an invalid port: expected a number up to 65535"))?;
         Ok(Self { host: host.to_owned(), port, tls, authority: authority.to_owned(), path })
     }
 }
 
-fn wrong(url: &str, why: &str) -> Fault {
+fn invalid_url_fault(url: &str, reason: &str) -> Fault {
     let remedy = "Write it as http://host:port/path or https://host:port/path.";
-    Fault::new("BTN-0542", format!("the URL {url:?} {why}."), remedy)
+    Fault::new("BTN-0542", format!("the URL {url:?} {reason}."), remedy)
 }
 
 /// Fails if the parameters contradict each other.
 pub fn check(probe: &HttpProbe) -> Result<(), Fault> {
-    let target = Target::parse(&probe.url)?;
+    let target = HttpTarget::parse(&probe.url)?;
     if !target.tls && (probe.ca_file.is_some() || !probe.verify) {
-        return Err(wrong(&probe.url, "has no TLS, so ca_file and verify mean nothing"));
+        return Err(invalid_url_fault(&probe.url, "does not use TLS, so ca_file and verify do not apply"));
     }
     if probe.ca_file.is_some() && !probe.verify {
-        return Err(wrong(&probe.url, "is given a ca_file and verify: false, which contradict each other"));
+        return Err(invalid_url_fault(&probe.url, "cannot be used with both ca_file and verify: false"));
     }
     Ok(())
 }
 
-/// A status and a body, cut at the size limit.
+/// An HTTP status and body, truncated at the size limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Page {
+pub struct HttpResponse {
     pub status: u16,
     pub body: Vec<u8>,
 }
 
-/// Gets a page from any address of the host that answers. The caller limits the time.
-pub async fn get(probe: &HttpProbe, target: &Target, addresses: Vec<SocketAddr>) -> io::Result<Page> {
+/// Sends a GET request to the first of the host's addresses that responds. The caller sets the timeout.
+pub async fn get(probe: &HttpProbe, target: &HttpTarget, addresses: Vec<SocketAddr>) -> io::Result<HttpResponse> {
     let stream = dial::connect_any(addresses).await?;
     if !target.tls {
         return exchange(stream, target).await;
     }
-    let stream = trust::shake_hands(stream, &target.host, probe.ca_file.as_deref(), probe.verify).await?;
+    let stream = tls_client::handshake(stream, &target.host, probe.ca_file.as_deref(), probe.verify).await?;
     exchange(stream, target).await
 }
 
-async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, target: &Target) -> io::Result<Page> {
+async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, target: &HttpTarget) -> io::Result<HttpResponse> {
     let request = format!(
         "GET {} HTTP/1.1\r\nHost: {}\r\nUser-Agent: baton-agent\r\nAccept: */*\r\nConnection: close\r\n\r\n",
         target.path, target.authority
@@ -104,22 +104,22 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, target: &Targ
             Ok(0) => break,
             Ok(read) => bytes.extend_from_slice(&chunk[..read]),
             // Some servers reset the connection instead of closing it after the last byte.
-            Err(_) if page(&bytes, true).is_some() => break,
+            Err(_) if parse_response(&bytes, true).is_some() => break,
             Err(error) => return Err(error),
         }
-        // If the server keeps the connection open, the length shows when the page is complete.
-        if let Some(page) = page(&bytes, false) {
+        // If the server keeps the connection open, the length shows when the response is complete.
+        if let Some(page) = parse_response(&bytes, false) {
             return Ok(page);
         }
         if bytes.len() as u64 > BODY_BYTES_MAX {
             break;
         }
     }
-    page(&bytes, true).ok_or_else(|| io::Error::other("the answer is not HTTP"))
+    parse_response(&bytes, true).ok_or_else(|| io::Error::other("the response is not valid HTTP"))
 }
 
-/// The page, if it is complete in what was read. `ended` means that nothing more comes.
-pub fn page(bytes: &[u8], ended: bool) -> Option<Page> {
+/// Parses the response if it is complete. `ended` means that no more bytes will arrive.
+pub fn parse_response(bytes: &[u8], ended: bool) -> Option<HttpResponse> {
     let head_end = bytes.windows(4).position(|window| window == b"\r\n\r\n")?;
     let head = String::from_utf8_lossy(&bytes[..head_end]);
     let mut lines = head.split("\r\n");
@@ -129,7 +129,7 @@ pub fn page(bytes: &[u8], ended: bool) -> Option<Page> {
     let raw = &bytes[head_end + 4..];
     // A server may send "100 Continue" or a similar status first.
     if (100..200).contains(&status) {
-        return page(raw, ended);
+        return parse_response(raw, ended);
     }
     let header = |name: &str| {
         head.split("\r\n").skip(1).find_map(|line| {
@@ -138,19 +138,19 @@ pub fn page(bytes: &[u8], ended: bool) -> Option<Page> {
         })
     };
     if header("transfer-encoding").is_some_and(|coding| coding.contains("chunked")) {
-        let (body, complete) = dechunked(raw);
-        return (complete || ended).then_some(Page { status, body });
+        let (body, complete) = decode_chunked(raw);
+        return (complete || ended).then_some(HttpResponse { status, body });
     }
     let length = header("content-length").and_then(|length| length.parse::<usize>().ok());
     match length {
-        Some(length) if raw.len() >= length => Some(Page { status, body: raw[..length].to_vec() }),
-        _ if ended => Some(Page { status, body: raw.to_vec() }),
-        _ if matches!(status, 204 | 304) => Some(Page { status, body: Vec::new() }),
+        Some(length) if raw.len() >= length => Some(HttpResponse { status, body: raw[..length].to_vec() }),
+        _ if ended => Some(HttpResponse { status, body: raw.to_vec() }),
+        _ if matches!(status, 204 | 304) => Some(HttpResponse { status, body: Vec::new() }),
         _ => None,
     }
 }
 
-fn dechunked(mut raw: &[u8]) -> (Vec<u8>, bool) {
+fn decode_chunked(mut raw: &[u8]) -> (Vec<u8>, bool) {
     let mut body = Vec::new();
     loop {
         let Some(line_end) = raw.windows(2).position(|window| window == b"\r\n") else { return (body, false) };
@@ -174,40 +174,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_is_taken_apart_or_refused_with_its_reason() {
-        let target = Target::parse("http://[::1]:8080/a?b=c#d").unwrap();
+    fn http_urls_are_parsed_or_rejected() {
+        let target = HttpTarget::parse("http://[::1]:8080/a?b=c#d").unwrap();
         assert_eq!((target.host.as_str(), target.port, target.path.as_str()), ("::1", 8080, "/a?b=c"));
-        let target = Target::parse("http://h?x").unwrap();
+        let target = HttpTarget::parse("http://h?x").unwrap();
         assert_eq!((target.host.as_str(), target.port, target.path.as_str()), ("h", 80, "/?x"));
-        let target = Target::parse("https://h/").unwrap();
+        let target = HttpTarget::parse("https://h/").unwrap();
         assert_eq!((target.host.as_str(), target.port, target.tls), ("h", 443, true));
         for bad in ["h:80", "ftp://h/", "http://", "http://h:x/", "http://h:70000/", "http://u:p@h/", "http://h/a b"] {
-            assert_eq!(Target::parse(bad).unwrap_err().code, "BTN-0542", "{bad}");
+            assert_eq!(HttpTarget::parse(bad).unwrap_err().code, "BTN-0542", "{bad}");
         }
     }
 
     #[test]
-    fn what_tls_alone_knows_is_refused_without_it_and_contradictions_always() {
-        let ask = |url: &str, ca_file: Option<&str>, verify| {
+    fn http_probe_rejects_inapplicable_or_contradictory_tls_options() {
+        let validate = |url: &str, ca_file: Option<&str>, verify| {
             let (url, ca_file) = (url.to_owned(), ca_file.map(str::to_owned));
             check(&HttpProbe { url, status: 200, body_contains: None, ca_file, verify }).map_err(|fault| fault.code)
         };
-        assert_eq!(ask("https://h/", Some("/ca.pem"), true), Ok(()));
-        assert_eq!(ask("https://h/", None, false), Ok(()));
+        assert_eq!(validate("https://h/", Some("/ca.pem"), true), Ok(()));
+        assert_eq!(validate("https://h/", None, false), Ok(()));
         for (url, ca_file, verify) in
             [("http://h/", Some("/ca.pem"), true), ("http://h/", None, false), ("https://h/", Some("/ca.pem"), false)]
         {
-            assert_eq!(ask(url, ca_file, verify), Err("BTN-0542".to_owned()));
+            assert_eq!(validate(url, ca_file, verify), Err("BTN-0542".to_owned()));
         }
     }
 
     #[test]
-    fn a_chunked_body_is_put_together_and_an_unfinished_one_waited_for() {
-        let answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nrea\r\n2;x=y\r\ndy\r\n0\r\n\r\n";
-        assert_eq!(page(answer, false), Some(Page { status: 200, body: b"ready".to_vec() }));
-        assert_eq!(page(&answer[..answer.len() - 8], false), None);
+    fn chunked_http_body_is_decoded_only_when_complete() {
+        let response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nrea\r\n2;x=y\r\ndy\r\n0\r\n\r\n";
+        assert_eq!(parse_response(response, false), Some(HttpResponse { status: 200, body: b"ready".to_vec() }));
+        assert_eq!(parse_response(&response[..response.len() - 8], false), None);
         let plain = b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 503 Busy\r\nContent-Length: 2\r\n\r\nno";
-        assert_eq!(page(plain, false), Some(Page { status: 503, body: b"no".to_vec() }));
-        assert_eq!(page(b"SSH-2.0-x\r\n\r\n", true), None);
+        assert_eq!(parse_response(plain, false), Some(HttpResponse { status: 503, body: b"no".to_vec() }));
+        assert_eq!(parse_response(b"SSH-2.0-x\r\n\r\n", true), None);
     }
 }

@@ -1,44 +1,39 @@
-//! `wait.pause`: waits for a fixed time. If there is anything to ask, the other waits end sooner and prove
-//! something.
+//! `wait.pause`: waits for a fixed time. Where a condition can be checked, the other waits finish sooner and verify it.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::wait::Pause,
-    outcome::{Fault, Observation},
-    time::Span,
+    action::wait::WaitPauseParams,
+    outcome::{DryRunObservation, Fault},
+    time::TimeSpan,
 };
 
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
 #[async_trait]
-impl Perform for Pause {
-    async fn observe(&self, _: &Context) -> Result<Observation, Fault> {
-        Ok(Observation::InPlace { note: format!("lets {} pass", self.lasts) })
+impl HostAction for WaitPauseParams {
+    async fn observe(&self, _: &ActionContext) -> Result<DryRunObservation, Fault> {
+        Ok(DryRunObservation::InPlace { note: format!("pause for {}", self.lasts) })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let left = context.time_left();
         if self.lasts.to_std() > left {
-            let left = Span(left.as_millis() as u64);
-            let message = format!("a pause of {} does not fit into the step, which has {left} left", self.lasts);
-            return Err(Fault::new("BTN-0557", message, "Give the step a longer timeout.").into());
+            let left = TimeSpan(left.as_millis() as u64);
+            let message = format!("a pause of {} exceeds the step's remaining time of {left}", self.lasts);
+            return Err(Fault::new("BTN-0557", message, "Increase the step's timeout.").into());
         }
-        tokio::select! {
-            () = tokio::time::sleep(self.lasts.to_std()) => {
-                Ok(Effect { changed: Some(false), ..Effect::new(format!("{} have passed", self.lasts)) })
-            }
-            () = context.cancelled() => {
-                let message = format!("a pause of {} was cut short", self.lasts);
-                Err(Fault::new("BTN-0557", message, "Retry the step, or skip it.").into())
-            }
+        if !context.sleep(self.lasts.to_std()).await {
+            let message = format!("a pause of {} was interrupted", self.lasts);
+            return Err(Fault::new("BTN-0557", message, "Retry the step, or skip it.").into());
         }
+        Ok(ActionEffect { changed: Some(false), ..ActionEffect::new(format!("paused for {}", self.lasts)) })
     }
 
     fn repeatable(&self) -> bool {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }

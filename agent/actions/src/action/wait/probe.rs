@@ -1,125 +1,146 @@
-//! Asks one question once: a port, a page or a program. Waits and the readiness of services share it. A network answer
-//! takes at most [`ANSWER`]. There are no errors: whatever went wrong is part of the answer.
+//! Runs one TCP, HTTP or command probe, for waits and service readiness checks. A network probe takes at most
+//! [`NETWORK_PROBE_TIMEOUT`]. It never returns an error: failures are part of the result.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use baton_model::action::wait::Probe;
-use baton_model::time::Span;
-use baton_platform::dial::{Resolve, SystemNames, connect_any, resolve};
+use baton_model::action::wait::ReadinessProbe;
+use baton_model::time::TimeSpan;
+use baton_platform::dial::{HostResolver, SystemResolver, connect_any, resolve};
 use tokio::time::{Instant, timeout_at};
 
 use super::http;
-use crate::action::Context;
-use crate::host::program::{Capture, Program, ProgramError, line};
+use crate::action::ActionContext;
+use crate::host::program::{OutputCaptureMode, ProgramError, ProgramSpec, line};
 
-/// How long an answer over the network may take.
-const ANSWER: Duration = Duration::from_secs(5);
+const NETWORK_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The answer in words.
+/// The outcome of a probe, with a description for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    Yes(String),
-    /// The host refused the connection, so nothing listens there.
+pub enum ProbeOutcome {
+    Passed(String),
+    /// The host refused the connection, so nothing is listening.
     Refused(String),
     NotYet(String),
-    /// The question could not be asked: a program, a secret or the address of a name is missing. This says nothing
-    /// about the service.
-    Unasked(String),
+    /// The probe could not run, because a program, secret or DNS record is missing. This says nothing about the
+    /// service.
+    NotRun(String),
 }
 
-pub fn described(probe: &Probe) -> String {
+pub fn describe_probe(probe: &ReadinessProbe) -> String {
     match probe {
-        Probe::Tcp(tcp) => format!("{}:{}", tcp.host, tcp.port),
-        Probe::Http(http) => http.url.clone(),
-        Probe::Command(command) => line::short(&command.argv),
+        ReadinessProbe::Tcp(tcp) => format!("{}:{}", tcp.host, tcp.port),
+        ReadinessProbe::Http(http) => http.url.clone(),
+        ReadinessProbe::Command(command) => line::short(&command.argv),
     }
 }
 
-/// Asks once.
-pub async fn ask(probe: &Probe, context: &Context) -> Answer {
-    ask_within(probe, ANSWER, context).await
+/// Runs the probe once.
+pub async fn run_probe(probe: &ReadinessProbe, context: &ActionContext) -> ProbeOutcome {
+    run_probe_with_timeout(probe, NETWORK_PROBE_TIMEOUT, context).await
 }
 
-/// As [`ask`], with another time limit than [`ANSWER`]. A program may take until the context's deadline.
-pub async fn ask_within(probe: &Probe, patience: Duration, context: &Context) -> Answer {
-    ask_over(&SystemNames, probe, patience, context).await
+/// Like [`run_probe`], with a timeout other than [`NETWORK_PROBE_TIMEOUT`]. A command may run until the context's deadline.
+pub async fn run_probe_with_timeout(
+    probe: &ReadinessProbe,
+    time_limit: Duration,
+    context: &ActionContext,
+) -> ProbeOutcome {
+    run_probe_with_resolver(&SystemResolver, probe, time_limit, context).await
 }
 
-/// The same with another resolver, for tests.
-pub(super) async fn ask_over(names: &dyn Resolve, probe: &Probe, patience: Duration, context: &Context) -> Answer {
-    let late = || format!("no answer within {}", Span(patience.as_millis() as u64));
-    let place = described(probe);
-    let until = Instant::now() + patience;
-    let asked = async {
+/// Runs the probe with a custom resolver, for tests.
+pub(super) async fn run_probe_with_resolver(
+    resolver: &dyn HostResolver,
+    probe: &ReadinessProbe,
+    time_limit: Duration,
+    context: &ActionContext,
+) -> ProbeOutcome {
+    let timeout_message = || format!("no response within {}", TimeSpan(time_limit.as_millis() as u64));
+    let endpoint = describe_probe(probe);
+    let deadline = Instant::now() + time_limit;
+    let probing = async {
         match probe {
-            Probe::Tcp(tcp) => {
-                let addresses = match addresses(names, &tcp.host, tcp.port, until).await {
+            ReadinessProbe::Tcp(tcp) => {
+                let addresses = match resolve_addresses(resolver, &tcp.host, tcp.port, deadline).await {
                     Ok(addresses) => addresses,
-                    Err(why) => return Answer::Unasked(format!("{place}: {why}")),
+                    Err(reason) => return ProbeOutcome::NotRun(format!("{endpoint}: {reason}")),
                 };
-                match timeout_at(until, connect_any(addresses)).await {
-                    Ok(Ok(_)) => Answer::Yes(format!("{place} answers")),
+                match timeout_at(deadline, connect_any(addresses)).await {
+                    Ok(Ok(_)) => ProbeOutcome::Passed(format!("{endpoint} accepts connections")),
                     Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                        Answer::Refused(format!("{place} refuses"))
+                        ProbeOutcome::Refused(format!("{endpoint} refuses connections"))
                     }
-                    Ok(Err(error)) => Answer::NotYet(format!("{place}: {error}")),
-                    Err(_) => Answer::NotYet(format!("{place}: {}", late())),
+                    Ok(Err(error)) => ProbeOutcome::NotYet(format!("{endpoint}: {error}")),
+                    Err(_) => ProbeOutcome::NotYet(format!("{endpoint}: {}", timeout_message())),
                 }
             }
-            Probe::Http(wanted) => {
-                let target = match http::Target::parse(&wanted.url) {
+            ReadinessProbe::Http(expected) => {
+                let target = match http::HttpTarget::parse(&expected.url) {
                     Ok(target) => target,
-                    Err(fault) => return Answer::Unasked(fault.to_string()),
+                    Err(fault) => return ProbeOutcome::NotRun(fault.to_string()),
                 };
-                let addresses = match addresses(names, &target.host, target.port, until).await {
+                let addresses = match resolve_addresses(resolver, &target.host, target.port, deadline).await {
                     Ok(addresses) => addresses,
-                    Err(why) => return Answer::Unasked(format!("{place}: {why}")),
+                    Err(reason) => return ProbeOutcome::NotRun(format!("{endpoint}: {reason}")),
                 };
-                match timeout_at(until, http::get(wanted, &target, addresses)).await {
-                    Err(_) => Answer::NotYet(format!("{place}: {}", late())),
-                    Ok(Err(error)) => Answer::NotYet(format!("{place}: {error}")),
-                    Ok(Ok(page)) if page.status != wanted.status => {
-                        Answer::NotYet(format!("{place} answers with status {}, not {}", page.status, wanted.status))
-                    }
-                    Ok(Ok(page)) => match &wanted.body_contains {
-                        Some(text) if !String::from_utf8_lossy(&page.body).contains(text.as_str()) => {
-                            Answer::NotYet(format!("{place} answers with status {}, without {text:?}", page.status))
+                match timeout_at(deadline, http::get(expected, &target, addresses)).await {
+                    Err(_) => ProbeOutcome::NotYet(format!("{endpoint}: {}", timeout_message())),
+                    Ok(Err(error)) => ProbeOutcome::NotYet(format!("{endpoint}: {error}")),
+                    Ok(Ok(response)) if response.status != expected.status => ProbeOutcome::NotYet(format!(
+                        "{endpoint} returned status {}, expected {}",
+                        response.status, expected.status
+                    )),
+                    Ok(Ok(response)) => match &expected.body_contains {
+                        Some(text) if !String::from_utf8_lossy(&response.body).contains(text.as_str()) => {
+                            ProbeOutcome::NotYet(format!(
+                                "{endpoint} returned status {}, but the body does not contain {text:?}",
+                                response.status
+                            ))
                         }
-                        _ => Answer::Yes(format!("{place} answers with status {}", page.status)),
+                        _ => ProbeOutcome::Passed(format!("{endpoint} returned status {}", response.status)),
                     },
                 }
             }
-            Probe::Command(command) => {
-                let program = match Program::from_command(command, context).await {
-                    Ok(program) => Program { capture: Capture::Answer, ..program },
-                    Err(fault) => return Answer::Unasked(fault.to_string()),
+            ReadinessProbe::Command(command) => {
+                let program = match ProgramSpec::from_command(command, context).await {
+                    Ok(program) => ProgramSpec { capture: OutputCaptureMode::Response, ..program },
+                    Err(fault) => return ProbeOutcome::NotRun(fault.to_string()),
                 };
                 match program.run(context).await {
-                    Ok(ended) if ended.is_success() => Answer::Yes(format!("{place}: exit code 0")),
-                    Ok(ended) => Answer::NotYet(format!("{place}: {}{}", ended.how(), ended.quoted(context))),
-                    Err(ProgramError::Ended(fault)) if context.is_overdue() => Answer::NotYet(fault.to_string()),
-                    Err(error) => Answer::Unasked(error.to_string()),
+                    Ok(ended) if ended.is_success() => ProbeOutcome::Passed(format!("{endpoint}: exit code 0")),
+                    Ok(ended) => ProbeOutcome::NotYet(format!(
+                        "{endpoint}: {}{}",
+                        ended.format_status(),
+                        ended.quoted_last_line(context)
+                    )),
+                    Err(ProgramError::Killed(fault)) if context.is_overdue() => ProbeOutcome::NotYet(fault.to_string()),
+                    Err(error) => ProbeOutcome::NotRun(error.to_string()),
                 }
             }
         }
     };
-    // When the task is cancelled, the program ends by itself, with everything that it started.
-    if matches!(probe, Probe::Command(_)) {
-        return asked.await;
+    // On cancellation, the command runner itself kills the program and its children.
+    if matches!(probe, ReadinessProbe::Command(_)) {
+        return probing.await;
     }
     tokio::select! {
         biased;
-        answer = asked => answer,
-        () = context.cancelled() => Answer::NotYet(format!("{place}: no answer yet")),
+        outcome = probing => outcome,
+        () = context.cancelled() => ProbeOutcome::NotYet(format!("{endpoint}: no response yet")),
     }
 }
 
-/// Resolves a name. If that fails or takes too long, it says nothing about the service.
-async fn addresses(names: &dyn Resolve, host: &str, port: u16, until: Instant) -> Result<Vec<SocketAddr>, String> {
-    match timeout_at(until, resolve(names, host, port)).await {
+/// Resolves a host name. A failure or timeout here says nothing about the service.
+async fn resolve_addresses(
+    resolver: &dyn HostResolver,
+    host: &str,
+    port: u16,
+    deadline: Instant,
+) -> Result<Vec<SocketAddr>, String> {
+    match timeout_at(deadline, resolve(resolver, host, port)).await {
         Ok(resolved) => resolved.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("{host} was not resolved in time")),
+        Err(_) => Err(format!("timed out resolving {host}")),
     }
 }

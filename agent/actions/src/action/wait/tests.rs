@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use baton_model::action::wait::Probe;
-use baton_model::outcome::Observation;
+use baton_model::action::wait::ReadinessProbe;
+use baton_model::outcome::DryRunObservation;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::probe::{Answer, ask_over};
-use crate::action::Failure;
-use crate::action::trial::{Trial, action, wait_for};
-use crate::host::loopback::{Names, Silent};
+use super::probe::{ProbeOutcome, run_probe_with_resolver};
+use crate::action::ActionFailure;
+use crate::action::test_support::{ActionTestFixture, action, wait_for};
+use crate::host::loopback::{StaticDnsResolver, UnresponsiveListener};
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -24,57 +24,58 @@ async fn free_port() -> (TcpListener, u16) {
 }
 
 #[tokio::test]
-async fn a_port_is_waited_for_and_progress_says_what_was_seen() {
-    let trial = Trial::new();
+async fn wait_tcp_reports_progress_until_port_opens() {
+    let fixture = ActionTestFixture::new();
     let (listener, port) = free_port().await;
     drop(listener);
     let wait = action("wait.tcp", json!({ "host": "127.0.0.1", "port": port, "every": "20ms" }));
-    let (context, mut notes) = trial.context_with_notes("1", LONG);
-    assert!(matches!(wait.observe(&context).await.unwrap(), Observation::Differs { .. }));
+    let (context, mut notes) = fixture.context_with_notes("1", LONG);
+    assert!(matches!(wait.observe(&context).await.unwrap(), DryRunObservation::Differs { .. }));
     let (effect, _listener) = tokio::join!(wait.act(&context), async {
         let note = notes.recv().await.unwrap();
-        assert_eq!(note.note, format!("127.0.0.1:{port} refuses"));
+        assert_eq!(note.note, format!("127.0.0.1:{port} refuses connections"));
         TcpListener::bind(("127.0.0.1", port)).await.unwrap()
     });
-    assert_eq!(effect.unwrap().summary, format!("127.0.0.1:{port} answers"));
+    assert_eq!(effect.unwrap().summary, format!("127.0.0.1:{port} accepts connections"));
 }
 
 #[tokio::test]
-async fn a_port_is_waited_for_until_it_refuses() {
-    let trial = Trial::new();
+async fn waiting_for_closed_port_succeeds_when_connection_is_refused() {
+    let fixture = ActionTestFixture::new();
     let (listener, port) = free_port().await;
     let wait = action("wait.tcp", json!({ "host": "127.0.0.1", "port": port, "closed": true, "every": "20ms" }));
-    let (context, mut notes) = trial.context_with_notes("1", LONG);
+    let (context, mut notes) = fixture.context_with_notes("1", LONG);
     let (effect, ()) = tokio::join!(wait.act(&context), async {
-        assert!(notes.recv().await.unwrap().note.ends_with("answers"));
+        assert!(notes.recv().await.unwrap().note.ends_with("accepts connections"));
         drop(listener);
     });
-    assert!(effect.unwrap().summary.ends_with("refuses"));
+    assert!(effect.unwrap().summary.ends_with("refuses connections"));
 }
 
 #[tokio::test]
-async fn at_the_deadline_the_fault_says_what_was_last_seen() {
-    let trial = Trial::new();
-    let script = trial.script("never", "echo not today; exit 7");
+async fn wait_timeout_error_includes_last_result() {
+    let fixture = ActionTestFixture::new();
+    let script = fixture.script("never", "echo not today; exit 7");
     let wait = action("wait.until", json!({ "argv": [script], "every": "200ms" }));
-    let failure = wait.act(&trial.context("1", Duration::from_secs(2))).await.unwrap_err();
-    let Failure::Failed(fault) = failure else { panic!("{failure}") };
+    let failure = wait.act(&fixture.context("1", Duration::from_secs(2))).await.unwrap_err();
+    let ActionFailure::Failed(fault) = failure else { panic!("{failure}") };
     assert_eq!(fault.code, "BTN-0541");
     assert!(fault.message.contains("exit code 7, \"not today\""), "{fault}");
 }
 
 #[tokio::test]
-async fn a_program_that_hangs_is_ended_at_the_deadline_and_what_was_seen_before_is_told() {
-    let trial = Trial::new();
-    let script = trial.script("once", "d=${0%/*}; if [ -e $d/been ]; then exec sleep 1000; fi; touch $d/been; exit 9");
+async fn timed_out_wait_reports_result_from_before_command_hung() {
+    let fixture = ActionTestFixture::new();
+    let script =
+        fixture.script("once", "d=${0%/*}; if [ -e $d/been ]; then exec sleep 1000; fi; touch $d/been; exit 9");
     let wait = action("wait.until", json!({ "argv": [script], "every": "20ms" }));
-    let failure = wait.act(&trial.context("1", Duration::from_secs(3))).await.unwrap_err();
+    let failure = wait.act(&fixture.context("1", Duration::from_secs(3))).await.unwrap_err();
     assert!(failure.to_string().contains("exit code 9"), "{failure}");
 }
 
 #[tokio::test]
-async fn a_page_is_waited_for_by_status_and_text() {
-    let trial = Trial::new();
+async fn wait_http_requires_matching_status_and_body() {
+    let fixture = ActionTestFixture::new();
     let (listener, port) = free_port().await;
     let server = tokio::spawn(async move {
         let answers = [
@@ -98,36 +99,37 @@ async fn a_page_is_waited_for_by_status_and_text() {
         "wait.http",
         json!({ "url": format!("http://127.0.0.1:{port}/ready?x=1"), "body_contains": "up", "every": "20ms" }),
     );
-    let (context, mut notes) = trial.context_with_notes("1", LONG);
-    assert!(wait.act(&context).await.unwrap().summary.ends_with("answers with status 200"));
-    assert!(notes.recv().await.unwrap().note.ends_with("answers with status 503, not 200"));
-    assert!(notes.recv().await.unwrap().note.ends_with("without \"up\""));
+    let (context, mut notes) = fixture.context_with_notes("1", LONG);
+    assert!(wait.act(&context).await.unwrap().summary.ends_with("returned status 200"));
+    assert!(notes.recv().await.unwrap().note.ends_with("returned status 503, expected 200"));
+    assert!(notes.recv().await.unwrap().note.ends_with("does not contain \"up\""));
     server.await.unwrap();
 }
 
 #[tokio::test]
-async fn a_pause_lasts_as_long_as_the_step_says() {
-    let begun = std::time::Instant::now();
+async fn wait_pause_lasts_configured_duration() {
+    let started = std::time::Instant::now();
     let pause = action("wait.pause", json!({ "lasts": "150ms" }));
-    pause.act(&Trial::new().context("1", LONG)).await.unwrap();
-    assert!(begun.elapsed() >= Duration::from_millis(150));
+    pause.act(&ActionTestFixture::new().context("1", LONG)).await.unwrap();
+    assert!(started.elapsed() >= Duration::from_millis(150));
 }
 
 #[tokio::test]
-async fn a_wait_that_is_cancelled_ends_at_once() {
-    let trial = Trial::new();
-    let wait = action("wait.until", json!({ "argv": [trial.script("never", "touch $0.ran; exit 1")], "every": "1h" }));
-    let context = trial.context("1", Duration::from_secs(3600));
+async fn cancelled_wait_returns_immediately() {
+    let fixture = ActionTestFixture::new();
+    let wait =
+        action("wait.until", json!({ "argv": [fixture.script("never", "touch $0.ran; exit 1")], "every": "1h" }));
+    let context = fixture.context("1", Duration::from_secs(3600));
     let (failure, ()) = tokio::join!(wait.act(&context), async {
-        wait_for(|| trial.path("never.ran").exists()).await;
-        trial.cancel.cancel();
+        wait_for(|| fixture.path("never.ran").exists()).await;
+        fixture.cancel.cancel();
     });
-    assert!(matches!(failure.unwrap_err(), Failure::Failed(_)));
+    assert!(matches!(failure.unwrap_err(), ActionFailure::Failed(_)));
 }
 
 #[tokio::test]
-async fn another_status_than_200_is_waited_for_where_the_step_says_so() {
-    let trial = Trial::new();
+async fn wait_http_accepts_configured_non_200_status() {
+    let fixture = ActionTestFixture::new();
     let (listener, port) = free_port().await;
     tokio::spawn(async move {
         loop {
@@ -139,15 +141,15 @@ async fn another_status_than_200_is_waited_for_where_the_step_says_so() {
     });
     for (status, holds) in [(503, true), (200, false)] {
         let wait = action("wait.http", json!({ "url": format!("http://127.0.0.1:{port}/"), "status": status }));
-        let seen = wait.observe(&trial.context("1", LONG)).await.unwrap();
-        assert_eq!(matches!(seen, Observation::InPlace { .. }), holds, "{status}: {seen:?}");
+        let observed = wait.observe(&fixture.context("1", LONG)).await.unwrap();
+        assert_eq!(matches!(observed, DryRunObservation::InPlace { .. }), holds, "{status}: {observed:?}");
     }
 }
 
 #[tokio::test]
-async fn nobody_is_asked_more_often_than_the_step_says() {
-    let trial = Trial::new();
-    let script = trial.script("ask", "echo asked >> $0.log; exit 1");
+async fn waits_respect_configured_poll_interval() {
+    let fixture = ActionTestFixture::new();
+    let script = fixture.script("ask", "echo asked >> $0.log; exit 1");
     let (listener, port) = free_port().await;
     let calls = Arc::new(AtomicUsize::new(0));
     let counted = calls.clone();
@@ -162,25 +164,25 @@ async fn nobody_is_asked_more_often_than_the_step_says() {
         ("wait.http", json!({ "url": format!("http://127.0.0.1:{port}/"), "every": "1h" })),
         ("wait.until", json!({ "argv": [script], "every": "1h" })),
     ];
-    // With the default interval each would ask three times.
-    let context = trial.context("1", Duration::from_millis(1200));
+    // The timeout is long enough for each wait to poll three times if it used the default interval.
+    let context = fixture.context("1", Duration::from_millis(1200));
     let all = waits.map(|(name, params)| action(name, params));
     futures::future::join_all(all.iter().map(|wait| wait.act(&context))).await;
     assert!(calls.load(Ordering::Relaxed) <= 2, "{calls:?}");
-    assert!(std::fs::read_to_string(trial.path("ask.log")).unwrap_or_default().lines().count() <= 1);
+    assert!(std::fs::read_to_string(fixture.path("ask.log")).unwrap_or_default().lines().count() <= 1);
 }
 
-fn questions() -> [Probe; 2] {
+fn network_probes() -> [ReadinessProbe; 2] {
     [json!({ "tcp": { "host": "db", "port": 1 } }), json!({ "http": { "url": "http://db:1/" } })]
-        .map(|question| serde_json::from_value(question).unwrap())
+        .map(|probe| serde_json::from_value(probe).unwrap())
 }
 
 #[tokio::test]
-async fn a_service_that_answers_on_the_second_address_of_its_name_is_found() {
-    let trial = Trial::new();
-    let silent = Silent::start().await;
+async fn probe_falls_back_to_second_resolved_address() {
+    let fixture = ActionTestFixture::new();
+    let unresponsive = UnresponsiveListener::start().await;
     let serving = TcpListener::bind("127.0.0.2:0").await.unwrap();
-    let names = Names(vec![silent.address, serving.local_addr().unwrap()]);
+    let resolver = StaticDnsResolver(vec![unresponsive.address, serving.local_addr().unwrap()]);
     tokio::spawn(async move {
         loop {
             let (mut stream, _) = serving.accept().await.unwrap();
@@ -189,17 +191,18 @@ async fn a_service_that_answers_on_the_second_address_of_its_name_is_found() {
             }
         }
     });
-    for question in questions() {
-        let answer = ask_over(&names, &question, LONG, &trial.context("1", LONG)).await;
-        assert!(matches!(answer, Answer::Yes(_)), "{answer:?}");
+    for probe in network_probes() {
+        let answer = run_probe_with_resolver(&resolver, &probe, LONG, &fixture.context("1", LONG)).await;
+        assert!(matches!(answer, ProbeOutcome::Passed(_)), "{answer:?}");
     }
 }
 
 #[tokio::test]
-async fn a_name_without_an_address_says_nothing_of_the_service() {
-    let trial = Trial::new();
-    for question in questions() {
-        let answer = ask_over(&Names(Vec::new()), &question, LONG, &trial.context("1", LONG)).await;
-        assert!(matches!(&answer, Answer::Unasked(why) if why.contains("db has no address")), "{answer:?}");
+async fn unresolvable_host_reports_probe_as_not_run() {
+    let fixture = ActionTestFixture::new();
+    for probe in network_probes() {
+        let answer =
+            run_probe_with_resolver(&StaticDnsResolver(Vec::new()), &probe, LONG, &fixture.context("1", LONG)).await;
+        assert!(matches!(&answer, ProbeOutcome::NotRun(why) if why.contains("db has no address")), "{answer:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Owners as Linux has them.
+//! File ownership on Linux.
 
 use std::{
     fs::{DirBuilder, Metadata},
@@ -10,7 +10,7 @@ use std::{
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 /// The effective user of this process.
-pub fn own() -> u32 {
+pub fn effective_uid() -> u32 {
     rustix::process::geteuid().as_raw()
 }
 
@@ -19,23 +19,23 @@ pub fn of(found: &Metadata) -> (u32, u32) {
     (found.uid(), found.gid())
 }
 
-/// Gives a file to a user and a group.
-pub fn give(path: &Path, (user, group): (u32, u32)) -> io::Result<()> {
+/// Changes a file's owner and group.
+pub fn set_owner(path: &Path, (user, group): (u32, u32)) -> io::Result<()> {
     chown(path, Some(user), Some(group))
 }
 
-/// Makes a folder that only this user can open.
-pub fn make_folder(path: &Path, owner: (u32, u32)) -> io::Result<()> {
+/// Creates a directory that only the given owner can access.
+pub fn create_private_directory(path: &Path, owner: (u32, u32)) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)?;
-    give(path, owner)
+    set_owner(path, owner)
 }
 
-/// The device that a file is on. Only folders on the same device can be exchanged.
+/// The device that a file is on. Only directories on the same device can be exchanged.
 pub fn device(found: &Metadata) -> u64 {
     found.dev()
 }
 
-/// Exchanges two folders atomically.
+/// Exchanges two directories atomically.
 pub fn exchange(one: &Path, other: &Path) -> io::Result<()> {
     Ok(renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
 }

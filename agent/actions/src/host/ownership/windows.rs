@@ -1,13 +1,13 @@
-//! Windows has no numbers for users, so all requests fail.
+//! Windows has no numeric user ids, so all requests fail.
 
 use std::{fs::Metadata, io, path::Path};
 
-fn unknown<T>() -> io::Result<T> {
-    Err(io::Error::new(io::ErrorKind::Unsupported, "Windows knows no users by number"))
+fn unsupported<T>() -> io::Result<T> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "numeric user ids are not supported on Windows"))
 }
 
-/// The user of this process: 0, as for every file.
-pub fn own() -> u32 {
+/// The uid of this process: always 0, as for every file.
+pub fn effective_uid() -> u32 {
     0
 }
 
@@ -16,22 +16,22 @@ pub fn of(_: &Metadata) -> (u32, u32) {
     (0, 0)
 }
 
-/// Fails: a file cannot be given to a number.
-pub fn give(_: &Path, _: (u32, u32)) -> io::Result<()> {
-    unknown()
+/// Always fails: Windows has no numeric user ids.
+pub fn set_owner(_: &Path, _: (u32, u32)) -> io::Result<()> {
+    unsupported()
 }
 
-/// Fails, for the same reason.
-pub fn make_folder(_: &Path, _: (u32, u32)) -> io::Result<()> {
-    unknown()
+/// Always fails: Windows has no numeric user ids.
+pub fn create_private_directory(_: &Path, _: (u32, u32)) -> io::Result<()> {
+    unsupported()
 }
 
-/// The device that a file is on is not known here.
+/// Always 0: the device is not determined on Windows.
 pub fn device(_: &Metadata) -> u64 {
     0
 }
 
-/// Fails: Windows cannot exchange two folders atomically.
+/// Always fails: Windows cannot exchange two directories atomically.
 pub fn exchange(_: &Path, _: &Path) -> io::Result<()> {
-    unknown()
+    unsupported()
 }

@@ -1,4 +1,4 @@
-//! Paths of Linux.
+//! Path rules on Linux.
 
 use std::{
     borrow::Cow,
@@ -6,18 +6,18 @@ use std::{
 };
 
 pub const SEPARATORS: [char; 1] = ['/'];
-pub(super) const CASE_COUNTS: bool = true;
-/// The beginning of an absolute path, for messages.
-pub const BEGINNING: &str = "/";
-/// A folder of programs, for examples in messages.
-pub const PROGRAMS: &str = "/usr/bin/";
+pub(super) const CASE_SENSITIVE: bool = true;
+/// The prefix of an absolute path, for messages.
+pub const ABSOLUTE_PREFIX: &str = "/";
+/// An example program directory, for messages.
+pub const EXAMPLE_PROGRAM_DIRECTORY: &str = "/usr/bin/";
 
 /// Whether a path, or a pattern of paths, is absolute.
-pub fn is_whole(text: &str) -> bool {
+pub fn is_absolute(text: &str) -> bool {
     text.starts_with('/')
 }
 
-/// Whether a path is absolute and has no `.` or `..`. Then only links can give the same file another path.
+/// Whether a path is absolute and has no `.` or `..` components. Only links can give such a file a second path.
 pub fn is_normal(path: &Path) -> bool {
     path.is_absolute() && path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)))
 }
@@ -27,17 +27,17 @@ pub fn is_same(one: &str, other: &str) -> bool {
     one == other
 }
 
-/// The folder's name for a group or a step. Different names get different folders.
-pub fn folder(name: &str) -> Cow<'_, str> {
+/// The directory name for a group or step. Different names map to different directories.
+pub fn directory_name(name: &str) -> Cow<'_, str> {
     Cow::Borrowed(name)
 }
 
-/// A program's name without its ending, if programs have one.
+/// A program's name without its extension, on platforms that have one.
 pub fn program_name(name: &str) -> &str {
     name
 }
 
-/// Whether a variable that only this system has decides what else a program runs.
-pub fn steers(_: &str) -> bool {
+/// Whether a platform-specific environment variable affects which code a program runs.
+pub fn affects_code_loading(_: &str) -> bool {
     false
 }

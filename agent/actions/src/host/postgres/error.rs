@@ -1,69 +1,63 @@
-//! Why PostgreSQL has no answer, in the server's own words as far as it sent any.
+//! PostgreSQL connection and statement errors, with the server's own message where there is one.
 
+use baton_platform::error_chain::sources;
 use tokio_postgres::error::{DbError, SqlState};
 
-/// Why the server could not be asked, or what error it returned.
+/// A failure to reach a PostgreSQL server, or an error that it returned.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// `insecure` is true if the two sides could not agree on encryption, and `refused` if no process listens on the
-    /// TCP port.
+pub enum PgError {
+    /// The connection failed. `insecure` means that TLS negotiation failed, and `refused` that nothing is listening on
+    /// the TCP port.
     #[error("cannot connect to {target}: {reason}")]
     Connect { target: String, reason: String, insecure: bool, refused: bool },
-    #[error("cannot use the certificate authority {path}: {reason}")]
+    #[error("cannot load the CA file {path}: {reason}")]
     Authority { path: String, reason: String },
-    #[error("{target}: its certificate is not believed: {reason}")]
+    #[error("{target}: the server's certificate is not trusted: {reason}")]
     Certificate { target: String, reason: String },
-    /// The server refused the statement.
-    #[error("{target}: {}", said(.error))]
+    /// The server rejected the statement.
+    #[error("{target}: {}", format_db_error(.error))]
     Statement { target: String, error: Box<DbError> },
-    /// The session broke off, so it is unknown whether the statement took effect.
-    #[error("{target}: the session broke: {reason}")]
+    /// The connection was lost, so it is unknown whether the statement took effect.
+    #[error("{target}: connection lost: {reason}")]
     Broken { target: String, reason: String },
-    #[error("{target}: the statement cannot be sent: {reason}")]
+    #[error("{target}: cannot send the statement: {reason}")]
     Unsendable { target: String, reason: String },
-    #[error("{what}: no answer before the task's deadline")]
+    #[error("{what}: no response before the task's deadline")]
     TooSlow { what: String },
     #[error("{what}: cancelled")]
     Cancelled { what: String },
 }
 
-impl Error {
-    /// The server's own error code, if it sent one.
+impl PgError {
+    /// The SQLSTATE, if the server sent one.
     pub fn state(&self) -> Option<&SqlState> {
         match self {
-            Error::Statement { error, .. } => Some(error.code()),
+            PgError::Statement { error, .. } => Some(error.code()),
             _ => None,
         }
     }
-    /// Whether the server may have executed the statement all the same.
+    /// Whether the server may have executed the statement despite the error.
     pub fn is_uncertain(&self) -> bool {
-        matches!(self, Error::Broken { .. } | Error::TooSlow { .. } | Error::Cancelled { .. })
+        matches!(self, PgError::Broken { .. } | PgError::TooSlow { .. } | PgError::Cancelled { .. })
     }
 }
 
-fn said(error: &DbError) -> String {
+fn format_db_error(error: &DbError) -> String {
     let mut text = format!("{}: {} ({})", error.severity(), error.message(), error.code().code());
-    for (label, more) in [("detail", error.detail()), ("hint", error.hint())] {
-        if let Some(more) = more {
-            text.push_str(&format!("; {label}: {more}"));
+    for (label, detail) in [("detail", error.detail()), ("hint", error.hint())] {
+        if let Some(detail) = detail {
+            text.push_str(&format!("; {label}: {detail}"));
         }
     }
     text
 }
 
-/// The error with all its causes: the first line of tokio-postgres says only "db error".
+/// Formats the error with all its causes, because tokio-postgres's own message is just "db error".
 pub(super) fn reason(error: &tokio_postgres::Error) -> String {
-    use std::error::Error as _;
-    if let Some(said_by_server) = error.as_db_error() {
-        return said(said_by_server);
+    if let Some(db_error) = error.as_db_error() {
+        return format_db_error(db_error);
     }
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(next) = cause {
-        text.push_str(&format!(": {next}"));
-        cause = next.source();
-    }
-    text
+    sources(error).fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
 pub(super) fn is_connection_refused(error: &tokio_postgres::Error) -> bool {
@@ -73,7 +67,7 @@ pub(super) fn is_connection_refused(error: &tokio_postgres::Error) -> bool {
 
 /// Whether the server has no TLS, its certificate is invalid, or it accepts this host and user only unencrypted
 /// (`hostnossl`).
-pub(super) fn is_about_encryption(error: &tokio_postgres::Error) -> bool {
+pub(super) fn is_tls_failure(error: &tokio_postgres::Error) -> bool {
     let refused = error.as_db_error().map(DbError::code) == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
     // The library does not expose the kind of its errors, so the text is compared.
     refused || error.to_string() == "error performing TLS handshake"

@@ -1,6 +1,6 @@
-//! A session over a server's socket on this host, as one of the host's users. It needs no password: by default a server
-//! accepts its own user there (`peer`), and the kernel tells it who connects. The agent is root, so the thread that
-//! connects switches to that user.
+//! A session over a local server's Unix socket, as a host user. No password is needed: by default PostgreSQL accepts
+//! its own OS user there (`peer` authentication). The agent runs as root, so the connecting thread switches to that
+//! user.
 
 use std::{
     io,
@@ -14,55 +14,58 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::{CancelToken, Config, NoTls};
 
-use super::{Error, Limits, SERVER_GRACE, Session, begun, reason};
-use crate::host::blocking::{self, Call};
+use super::{DatabaseOperationLimits, PgError, PgSession, SERVER_GRACE, reason, spawn_connection};
+use crate::host::blocking::{self, BlockingCallHandle};
 
-/// A server on the same machine answers at once, or hangs.
-const WITHIN: Duration = Duration::from_secs(5);
+/// Timeout for connecting to the Unix socket. It is short, because a local server either responds immediately or is
+/// hung.
+const SOCKET_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// This database exists in every installation.
 const DATABASE: &str = "postgres";
 
-/// A server's socket, and the user who connects to it.
+/// A server's Unix socket and the user to connect as.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Door {
+pub struct PgSocketLogin {
     pub socket: PathBuf,
-    /// The user's name, the same on the host and in the server.
+    /// The user name, which is the same in the OS and in PostgreSQL.
     pub user: String,
     pub uid: u32,
 }
 
-impl Session {
-    pub async fn at(door: &Door, limits: &Limits) -> Result<Self, Error> {
-        let entering: BoxFuture<'_, _> = Box::pin(Self::enter(door, limits));
-        entering.await
+impl PgSession {
+    pub async fn open_local(login: &PgSocketLogin, limits: &DatabaseOperationLimits) -> Result<Self, PgError> {
+        let connecting: BoxFuture<'_, _> = Box::pin(Self::connect_socket(login, limits));
+        connecting.await
     }
 
-    async fn enter(door: &Door, limits: &Limits) -> Result<Self, Error> {
-        let label = format!("{DATABASE} at {} as {}", door.socket.display(), door.user);
-        let failed = |reason: String| Error::Connect { target: label.clone(), reason, insecure: false, refused: false };
-        let until = limits.deadline.min(Instant::now() + WITHIN);
-        let (socket, uid) = (door.socket.clone(), door.uid);
-        let entered = blocking::ask(WITHIN, move |call: &Call| {
+    async fn connect_socket(login: &PgSocketLogin, limits: &DatabaseOperationLimits) -> Result<Self, PgError> {
+        let label = format!("{DATABASE} at {} as {}", login.socket.display(), login.user);
+        let failed =
+            |reason: String| PgError::Connect { target: label.clone(), reason, insecure: false, refused: false };
+        let deadline = limits.deadline.min(Instant::now() + SOCKET_CONNECT_TIMEOUT);
+        let (socket, uid) = (login.socket.clone(), login.uid);
+        let entered = blocking::run_blocking_call(SOCKET_CONNECT_TIMEOUT, move |call: &BlockingCallHandle| {
             call.enter(&socket)?;
             connect_as(uid, &socket)
         });
-        let stream = entered.await.map_err(|silence| failed(silence.to_string()))?;
+        let stream = entered.await.map_err(|blocking_error| failed(blocking_error.to_string()))?;
         let stream = stream.and_then(|stream| {
             stream.set_nonblocking(true)?;
             tokio::net::UnixStream::from_std(stream)
         });
         let stream = stream.map_err(|error| failed(error.to_string()))?;
         let mut config = Config::new();
-        config.user(&door.user).dbname(DATABASE).application_name("baton");
-        let statement_ms = (limits.left() + SERVER_GRACE).as_millis().min(i32::MAX as u128);
+        config.user(&login.user).dbname(DATABASE).application_name("baton");
+        let statement_ms = (limits.time_left() + SERVER_GRACE).as_millis().min(i32::MAX as u128);
         config.options(format!("-c statement_timeout={statement_ms}"));
-        let connecting =
-            async { config.connect_raw(stream, NoTls).await.map(|(client, connection)| (client, begun(connection))) };
-        let connected = tokio::select! {
-            () = limits.cancel.cancelled() => return Err(Error::Cancelled { what: format!("connect to {label}") }),
-            connected = timeout_at(until, connecting) => connected,
+        let connecting = async {
+            config.connect_raw(stream, NoTls).await.map(|(client, connection)| (client, spawn_connection(connection)))
         };
-        let connected = connected.map_err(|_| failed("no answer; the server may be frozen".to_owned()))?;
+        let connected = tokio::select! {
+            () = limits.cancel.cancelled() => return Err(PgError::Cancelled { what: format!("connect to {label}") }),
+            connected = timeout_at(deadline, connecting) => connected,
+        };
+        let connected = connected.map_err(|_| failed("no response; the server may be frozen".to_owned()))?;
         let (client, (connection, version)) = connected.map_err(|error| failed(reason(&error)))?;
         Ok(Self {
             client,
@@ -70,8 +73,8 @@ impl Session {
             limits: limits.clone(),
             connection,
             tls: None,
-            socket: Some(door.socket.clone()),
-            open_because: None,
+            socket: Some(login.socket.clone()),
+            unencrypted_reason: None,
             in_flight: Arc::default(),
             version,
         })
@@ -87,9 +90,9 @@ pub(super) async fn cancel(token: CancelToken, socket: &Path) -> Result<(), toki
     }
 }
 
-/// Connects as this user. It changes the calling thread for good, so that thread must end afterwards.
+/// Connects as this user. Permanently changes the calling thread's uid, so the thread must exit afterwards.
 fn connect_as(uid: u32, socket: &Path) -> io::Result<UnixStream> {
-    /// Leaves the real and the saved user id as they are.
+    /// Leaves the real and saved uid unchanged.
     const KEEP: libc::c_long = -1;
     if rustix::process::geteuid().as_raw() != uid {
         // SAFETY: this system call takes no pointers. Called directly, without the C library's wrapper, it changes this
@@ -108,13 +111,13 @@ mod tests {
 
     use super::*;
 
-    /// The user whom the server sees.
+    /// The peer uid that the server sees.
     fn peer(stream: &UnixStream) -> u32 {
         rustix::net::sockopt::socket_peercred(stream).expect("a peer").uid.as_raw()
     }
 
     #[test]
-    fn the_server_sees_the_user_whom_the_thread_became_and_the_agent_stays_who_it_is() {
+    fn socket_connection_switches_uid_of_calling_thread_only() {
         let directory = tempfile::tempdir().expect("a directory");
         std::fs::set_permissions(directory.path(), std::fs::Permissions::from_mode(0o755)).expect("set");
         let path = directory.path().join("socket");
@@ -122,11 +125,11 @@ mod tests {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o777)).expect("set");
         let own = rustix::process::geteuid().as_raw();
         // Without root the thread can only stay the same user.
-        let wanted = if own == 0 { 65_534 } else { own };
+        let expected_uid = if own == 0 { 65_534 } else { own };
         let connected =
-            std::thread::spawn(move || connect_as(wanted, &path)).join().expect("it ends").expect("connected");
+            std::thread::spawn(move || connect_as(expected_uid, &path)).join().expect("it ends").expect("connected");
         let (accepted, _) = listener.accept().expect("a caller");
-        assert_eq!(peer(&accepted), wanted);
+        assert_eq!(peer(&accepted), expected_uid);
         assert_eq!(rustix::process::geteuid().as_raw(), own);
         drop(connected);
     }

@@ -1,39 +1,39 @@
-//! Where timelines forked. A server can follow another on a later timeline only if its own log does not go beyond the
-//! fork.
+//! Timeline history. A server can follow another on a later timeline only if its own WAL does not extend past the fork
+//! point.
 
 use std::collections::BTreeSet;
 
 use super::Lsn;
 
-/// The length of a log segment's file name. It begins with the digits of the timeline.
-const SEGMENT: usize = 24;
-const TIMELINE: usize = 8;
+/// Length of a WAL segment's file name, which begins with the timeline's digits.
+const SEGMENT_NAME_LEN: usize = 24;
+const TIMELINE_DIGITS: usize = 8;
 
-/// Where this timeline ended, by a later one's history file; `None` if it is not an ancestor.
-pub fn left_at(history: &str, timeline: u32) -> Option<Lsn> {
+/// The LSN at which this timeline ended, according to a later timeline's history file. `None` if it is not an ancestor.
+pub fn switch_point(history: &str, timeline: u32) -> Option<Lsn> {
     history.lines().find_map(|line| {
-        let mut words = line.split_whitespace();
-        let is_meant = words.next()?.parse() == Ok(timeline);
-        words.next()?.parse().ok().filter(|_| is_meant)
+        let mut fields = line.split_whitespace();
+        let is_match = fields.next()?.parse() == Ok(timeline);
+        fields.next()?.parse().ok().filter(|_| is_match)
     })
 }
 
-/// Whether this file of the log's folder is a segment.
+/// Whether this file in `pg_wal` is a WAL segment.
 pub fn is_segment(name: &str) -> bool {
-    name.len() == SEGMENT
+    name.len() == SEGMENT_NAME_LEN
 }
 
-/// The newest timeline that a server is on, by the files of its log. A history file alone proves nothing: a standby
-/// gets it from its upstream, which may then refuse the standby because their logs have diverged.
+/// The newest timeline that a server is on, judged by the files in `pg_wal`. A history file alone is not enough: a
+/// standby fetches it from its upstream, which may then reject the standby because their WAL has diverged.
 pub fn newest(files: &[String]) -> Option<u32> {
     let segments = files.iter().filter(|name| is_segment(name));
-    let has_log: BTreeSet<u32> =
-        segments.filter_map(|name| u32::from_str_radix(name.get(..TIMELINE)?, 16).ok()).collect();
-    told(files).filter(|timeline| has_log.contains(timeline)).max()
+    let with_segments: BTreeSet<u32> =
+        segments.filter_map(|name| u32::from_str_radix(name.get(..TIMELINE_DIGITS)?, 16).ok()).collect();
+    timelines_with_history(files).filter(|timeline| with_segments.contains(timeline)).max()
 }
 
-/// All timelines for which it has a history file.
-pub fn told(files: &[String]) -> impl Iterator<Item = u32> {
+/// All timelines that have a history file.
+pub fn timelines_with_history(files: &[String]) -> impl Iterator<Item = u32> {
     files.iter().filter_map(|name| u32::from_str_radix(name.strip_suffix(".history")?, 16).ok())
 }
 
@@ -42,22 +42,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeline_that_a_server_has_only_heard_of_is_not_its_own() {
+    fn timeline_detection_requires_history_file_and_wal_segment() {
         let files = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<String>>();
         let diverged = files(&["000000010000000000000003", "00000002.history", "archive_status"]);
-        assert_eq!((newest(&diverged), told(&diverged).max()), (None, Some(2)));
+        assert_eq!((newest(&diverged), timelines_with_history(&diverged).max()), (None, Some(2)));
         let follows = files(&["000000010000000000000003", "000000020000000000000003", "00000002.history"]);
         assert_eq!(newest(&follows), Some(2));
-        // A promotion broke off before its history was written.
+        // A promotion was interrupted before its history file was written.
         assert_eq!(newest(&files(&["000000010000000000000003", "000000020000000000000003"])), None);
         assert_eq!(newest(&files(&["0000000A.history", "0000000A0000000000000003"])), Some(10));
     }
 
     #[test]
-    fn a_timeline_was_left_where_the_file_says() {
+    fn timeline_switch_point_is_parsed_from_history_file() {
         let history = "1\t0/3000158\tno recovery target specified\n\n2\t0/5000060\tno recovery target specified\n";
-        assert_eq!(left_at(history, 1), Some(Lsn(0x300_0158)));
-        assert_eq!(left_at(history, 2), Some(Lsn(0x500_0060)));
-        assert_eq!((left_at(history, 3), left_at("", 1)), (None, None));
+        assert_eq!(switch_point(history, 1), Some(Lsn(0x300_0158)));
+        assert_eq!(switch_point(history, 2), Some(Lsn(0x500_0060)));
+        assert_eq!((switch_point(history, 3), switch_point("", 1)), (None, None));
     }
 }

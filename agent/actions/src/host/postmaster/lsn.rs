@@ -1,8 +1,8 @@
-//! A place in PostgreSQL's write-ahead log.
+//! The PostgreSQL log sequence number (LSN): a position in the WAL.
 
 use std::{fmt, str::FromStr};
 
-/// Bytes since the log began, written as `3/5A0012C8`.
+/// A byte offset in the WAL, written as `3/5A0012C8`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Lsn(pub u64);
 
@@ -12,9 +12,9 @@ impl fmt::Display for Lsn {
     }
 }
 
-/// The text is not a position in the log.
+/// The text is not a valid LSN.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no place in the write-ahead log")]
+#[error("{0:?} is not a valid LSN")]
 pub struct InvalidLsn(String);
 
 impl FromStr for Lsn {
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_read_as_it_is_written() {
+    fn lsn_round_trips_through_text() {
         for (text, bytes) in [("0/3000158", 0x300_0158), ("3/5A0012C8", 0x3_5A00_12C8), ("0/0", 0)] {
             assert_eq!(text.parse(), Ok(Lsn(bytes)));
             assert_eq!(Lsn(bytes).to_string(), text);

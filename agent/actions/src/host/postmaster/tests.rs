@@ -1,156 +1,177 @@
-//! The state of a server, derived from its files and processes alone.
+//! Tests that a PostgreSQL server's state is derived from its files and processes alone.
 
-use baton_model::action::pg::Installation;
+use baton_model::action::pg::PgInstallation;
 
 use super::*;
 
-fn process(pid: i32) -> Seen {
+fn process(pid: i32) -> ProcessInfo {
     let (parent, group, started_ticks, uid) = (1, pid, 1, 100);
-    Seen { pid, parent, group, started_ticks, executable: None, arguments: Vec::new(), uid, silent: false }
+    ProcessInfo { pid, parent, group, started_ticks, executable: None, arguments: Vec::new(), uid, unreadable: false }
 }
 
-/// A look at a server whose postmaster has pid 10. `pids` are the processes that live.
-pub(crate) fn look(state: State, pids: &[i32], status: &str, is_marked: bool) -> Look {
-    let control = Control { system: 1, state, checkpoint: Lsn(1), timeline: 1 };
-    let lock = Lock { pid: Some(10), port: Some(5432), socket: None, status: status.to_owned() };
-    Look { control, processes: pids.iter().map(|pid| process(*pid)).collect(), is_marked, promoted: None, lock }
+/// Builds the status of a server whose postmaster has pid 10. `pids` are the live processes.
+pub(crate) fn server_status(state: PgControlState, pids: &[i32], status: &str, is_marked: bool) -> PgServerSnapshot {
+    let control = PgControlData { system: 1, state, checkpoint: Lsn(1), timeline: 1 };
+    let lock = PostmasterPidFile { pid: Some(10), port: Some(5432), socket: None, status: status.to_owned() };
+    PgServerSnapshot {
+        control,
+        processes: pids.iter().map(|pid| process(*pid)).collect(),
+        has_standby_signal: is_marked,
+        promoted: None,
+        lock,
+    }
 }
 
-/// The same server after it was told to take writes.
-pub(crate) fn promoted(look: Look) -> Look {
-    Look { promoted: Some("10 1".to_owned()), ..look }
+/// Returns the same server status after a promotion request.
+pub(crate) fn promoted(snapshot: PgServerSnapshot) -> PgServerSnapshot {
+    PgServerSnapshot { promoted: Some("10 1".to_owned()), ..snapshot }
 }
 
 #[test]
-fn a_server_takes_writes_until_its_files_say_otherwise() {
-    let cases: [(State, &[i32], &str, bool, Mode); 13] = [
-        (State::InProduction, &[], "ready", false, Mode::Down),
-        (State::InProduction, &[10, 11], "ready", false, Mode::Writes),
-        // The standby mark was put there while it runs, and counts only from the next start.
-        (State::InProduction, &[10, 11], "ready", true, Mode::Writes),
-        (State::InRecovery, &[10, 11], "ready", true, Mode::Follows),
-        // It crashed as a primary and is started as a standby.
-        (State::InProduction, &[10], "starting", true, Mode::Follows),
-        (State::InProduction, &[10], "starting", false, Mode::Writes),
-        // It has not written its status yet. The guard once raised an alert for such a standby.
-        (State::InProduction, &[10], "", true, Mode::Follows),
-        (State::StoppedInRecovery, &[10], "", false, Mode::Writes),
-        (State::Stopped, &[10], "starting", false, Mode::Writes),
-        (State::StoppedInRecovery, &[10], "starting", false, Mode::Writes),
-        (State::StoppedInRecovery, &[10], "stopping", true, Mode::Follows),
-        // Its postmaster was killed, and a backend lives on.
-        (State::InProduction, &[11], "ready", false, Mode::Writes),
-        (State::InRecovery, &[11], "ready", true, Mode::Writes),
+fn server_counts_as_writable_unless_files_show_standby() {
+    let cases: [(PgControlState, &[i32], &str, bool, PgServerMode); 13] = [
+        (PgControlState::InProduction, &[], "ready", false, PgServerMode::Down),
+        (PgControlState::InProduction, &[10, 11], "ready", false, PgServerMode::Writable),
+        // The standby marker was created while the server runs, and applies only from the next start.
+        (PgControlState::InProduction, &[10, 11], "ready", true, PgServerMode::Writable),
+        (PgControlState::InRecovery, &[10, 11], "ready", true, PgServerMode::ReadOnly),
+        // The server crashed as a primary and is now starting as a standby.
+        (PgControlState::InProduction, &[10], "starting", true, PgServerMode::ReadOnly),
+        (PgControlState::InProduction, &[10], "starting", false, PgServerMode::Writable),
+        // The postmaster has not written its status yet. The supervisor once raised a false alert for such a standby.
+        (PgControlState::InProduction, &[10], "", true, PgServerMode::ReadOnly),
+        (PgControlState::StoppedInRecovery, &[10], "", false, PgServerMode::Writable),
+        (PgControlState::Stopped, &[10], "starting", false, PgServerMode::Writable),
+        (PgControlState::StoppedInRecovery, &[10], "starting", false, PgServerMode::Writable),
+        (PgControlState::StoppedInRecovery, &[10], "stopping", true, PgServerMode::ReadOnly),
+        // The postmaster was killed, but a backend is still running.
+        (PgControlState::InProduction, &[11], "ready", false, PgServerMode::Writable),
+        (PgControlState::InRecovery, &[11], "ready", true, PgServerMode::Writable),
     ];
     for (state, pids, status, is_marked, mode) in cases {
-        let look = look(state, pids, status, is_marked);
-        assert_eq!(look.mode(), mode, "{state:?} {pids:?} {status} {is_marked}: {}", look.told());
+        let snapshot = server_status(state, pids, status, is_marked);
+        assert_eq!(snapshot.mode(), mode, "{state:?} {pids:?} {status} {is_marked}: {}", snapshot.describe());
     }
 }
 
 #[test]
-fn one_that_was_told_to_take_writes_counts_as_one_that_does_until_it_ends() {
-    let told = |state: State, pids: &[i32], who: &str| {
-        let look = Look { promoted: Some(who.to_owned()), ..look(state, pids, "ready", true) };
-        (look.mode(), look.takes_writes())
+fn promoting_server_counts_as_primary_until_restart() {
+    let mode_of = |state: PgControlState, pids: &[i32], postmaster: &str| {
+        let snapshot =
+            PgServerSnapshot { promoted: Some(postmaster.to_owned()), ..server_status(state, pids, "ready", true) };
+        (snapshot.mode(), snapshot.accepts_writes())
     };
-    assert_eq!(told(State::InRecovery, &[10, 11], "10 1"), (Mode::Writes, false), "it still replays");
-    assert_eq!(told(State::InProduction, &[10, 11], "10 1"), (Mode::Writes, true));
-    assert_eq!(told(State::StoppedInRecovery, &[], "10 1"), (Mode::Down, false));
-    // The postmaster has started since, so the promotion is void.
-    assert_eq!(told(State::InRecovery, &[10, 11], "10 0"), (Mode::Follows, false));
+    assert_eq!(
+        mode_of(PgControlState::InRecovery, &[10, 11], "10 1"),
+        (PgServerMode::Writable, false),
+        "it still replays"
+    );
+    assert_eq!(mode_of(PgControlState::InProduction, &[10, 11], "10 1"), (PgServerMode::Writable, true));
+    assert_eq!(mode_of(PgControlState::StoppedInRecovery, &[], "10 1"), (PgServerMode::Down, false));
+    // The postmaster has restarted since the promotion was requested, so that request no longer applies.
+    assert_eq!(mode_of(PgControlState::InRecovery, &[10, 11], "10 0"), (PgServerMode::ReadOnly, false));
 }
 
-/// `pg_rewind` repairs a crashed server in single-user mode. On a host where nothing may take writes, the agent used to
-/// kill it again and again.
+/// `pg_rewind` recovers a crashed server in single-user mode. On a host that must not accept writes, the agent used to
+/// kill that process repeatedly.
 #[test]
-fn a_repair_in_single_user_mode_takes_no_writes_of_anybody() {
+fn single_user_recovery_does_not_count_as_writable() {
     let of = |pid: i32, pids: &[i32]| {
-        let known = look(State::InProduction, pids, "", false);
-        let lock = Lock { pid: Some(pid), ..known.lock.clone() };
-        Look { lock, ..known }.mode()
+        let known = server_status(PgControlState::InProduction, pids, "", false);
+        let lock = PostmasterPidFile { pid: Some(pid), ..known.lock.clone() };
+        PgServerSnapshot { lock, ..known }.mode()
     };
-    assert_eq!(of(-10, &[10]), Mode::Follows);
-    assert_eq!(of(-10, &[]), Mode::Down);
-    assert_eq!(of(-9, &[10]), Mode::Writes, "the file is of an earlier one");
-    assert_eq!(of(10, &[10]), Mode::Writes);
+    assert_eq!(of(-10, &[10]), PgServerMode::ReadOnly);
+    assert_eq!(of(-10, &[]), PgServerMode::Down);
+    assert_eq!(of(-9, &[10]), PgServerMode::Writable, "the lock file belongs to an earlier process");
+    assert_eq!(of(10, &[10]), PgServerMode::Writable);
 }
 
 #[test]
-fn only_one_that_took_writes_and_was_stopped_in_order_says_where_its_log_ends() {
+fn wal_end_is_known_only_for_cleanly_stopped_primary() {
     let cases = [
-        (State::Stopped, "stopped", Some(Lsn(2))),
-        // The last checkpoint is one that it replayed; what it received later lies behind that.
-        (State::StoppedInRecovery, "ended", None),
-        (State::InRecovery, "ended", None),
-        (State::InProduction, "dead", None),
-        (State::InCrashRecovery, "dead", None),
-        (State::Stopping, "dead", None),
+        (PgControlState::Stopped, "stopped", Some(Lsn(2))),
+        // A standby's last checkpoint is one that it replayed, and more WAL may follow it, so its end of WAL is
+        // unknown.
+        (PgControlState::StoppedInRecovery, "ended", None),
+        (PgControlState::InRecovery, "ended", None),
+        (PgControlState::InProduction, "dead", None),
+        (PgControlState::InCrashRecovery, "dead", None),
+        (PgControlState::Stopping, "dead", None),
     ];
     for (state, role, end) in cases {
-        let look = look(state, &[], "", true);
-        assert_eq!((look.role(), look.end()), (role, end), "{state:?}");
+        let snapshot = server_status(state, &[], "", true);
+        assert_eq!((snapshot.role(), snapshot.wal_end()), (role, end), "{state:?}");
     }
-    assert_eq!(look(State::Stopped, &[10], "starting", false).end(), None, "it goes on");
+    assert_eq!(
+        server_status(PgControlState::Stopped, &[10], "starting", false).wal_end(),
+        None,
+        "the server is starting again"
+    );
 }
 
 #[test]
-fn the_lock_file_tells_where_a_server_listens() {
+fn postmaster_pid_file_provides_port_and_socket() {
     let text = "4711\n/var/lib/postgresql/15/main\n1766200000\n5433\n/run/postgresql\nlocalhost\n  1234  5\nready   \n";
-    let lock = Lock::parse(text);
-    let expected =
-        Lock { pid: Some(4711), port: Some(5433), socket: Some("/run/postgresql".into()), status: "ready".to_owned() };
+    let lock = PostmasterPidFile::parse(text);
+    let expected = PostmasterPidFile {
+        pid: Some(4711),
+        port: Some(5433),
+        socket: Some("/run/postgresql".into()),
+        status: "ready".to_owned(),
+    };
     assert_eq!(lock, expected);
-    assert_eq!(Lock::parse("4711\n/data\n1\n5433\n\nlocalhost\n").socket, None, "it listens on none");
-    assert_eq!(Lock::parse(""), Lock::default());
+    assert_eq!(PostmasterPidFile::parse("4711\n/data\n1\n5433\n\nlocalhost\n").socket, None, "no Unix socket");
+    assert_eq!(PostmasterPidFile::parse(""), PostmasterPidFile::default());
 }
 
-/// A server that had come back as a copy showed its clients the certificate of the other host.
+/// Regression: a re-cloned server presented the other host's certificate to its clients.
 #[test]
-fn a_server_keeps_its_own_certificate_when_it_becomes_a_copy() {
+fn recloned_server_keeps_own_certificate() {
     let home = tempfile::tempdir().expect("a directory");
     let (uid, gid) = ownership::of(&home.path().metadata().expect("it is there"));
     let (data, copy) = (home.path().join("data"), home.path().join("copy"));
-    for (folder, host) in [(&data, "pg1"), (&copy, "pg2")] {
-        fs::create_dir(folder).expect("made");
-        fs::write(folder.join("server.crt"), host).expect("written");
+    for (directory, host) in [(&data, "pg1"), (&copy, "pg2")] {
+        fs::create_dir(directory).expect("made");
+        fs::write(directory.join("server.crt"), host).expect("written");
     }
     fs::write(data.join("server.key"), "pg1").expect("written");
     std::os::unix::fs::symlink(home.path().join("renewed.key"), copy.join("server.key")).expect("linked");
     let (name, service, owner) = ("15/main".to_owned(), String::new(), String::new());
-    let server = Server { name, data: data.clone(), service, version: 15, owner, uid, gid };
-    server.keep_own_files(&data, &copy).expect("kept");
+    let server = LocalPgServer { name, data: data.clone(), service, version: 15, owner, uid, gid };
+    server.copy_host_specific_files(&data, &copy).expect("kept");
     assert_eq!(fs::read_to_string(copy.join("server.crt")).expect("read"), "pg1");
-    assert!(copy.join("server.key").is_symlink(), "whoever renews the key writes elsewhere");
+    assert!(copy.join("server.key").is_symlink(), "the symlink to the renewed key is preserved");
 }
 
-/// A server of EDB took writes, and counted as one that was down.
+/// Regression: a writable EDB server was reported as down.
 #[tokio::test]
-async fn a_server_is_found_by_each_name_of_its_program() {
+async fn server_is_found_under_every_executable_name() {
     use std::process::Command;
     let home = tempfile::tempdir().expect("a directory");
-    let folder = home.path().canonicalize().expect("real");
-    for (name, is_server) in SERVERS.map(|name| (name, true)).into_iter().chain([("sleep", false)]) {
-        let program = folder.join(name);
-        // `fs::copy` would leave the file open for writing in a process that another test starts, and it could not run.
+    let directory = home.path().canonicalize().expect("real");
+    for (name, is_server) in SERVER_PROGRAM_NAMES.map(|name| (name, true)).into_iter().chain([("sleep", false)]) {
+        let program = directory.join(name);
+        // Copy the program with `cp`. With `fs::copy`, a process forked by another test could inherit the open file,
+        // which would prevent it from being executed.
         let copied = Command::new("cp").arg("/bin/sleep").arg(&program).status().expect("it starts");
         assert!(copied.success(), "{copied:?}");
-        let mut server = Command::new(&program).arg("600").current_dir(&folder).spawn().expect("it starts");
-        let found = processes::working_in(&folder, &SERVERS).await;
+        let mut server = Command::new(&program).arg("600").current_dir(&directory).spawn().expect("it starts");
+        let found = processes::find_by_working_directory(&directory, &SERVER_PROGRAM_NAMES).await;
         server.kill().expect("it lives");
         server.wait().expect("it ends");
         assert_eq!(found.expect("an answer").len(), usize::from(is_server), "{name}");
     }
 }
 
-/// The site was told to correct the name of a server that was there.
+/// Regression test: for a server with an unsupported version, the error told the user to correct the server's name.
 #[tokio::test]
-async fn a_server_that_is_too_old_is_told_from_one_that_is_not_there() {
+async fn unsupported_server_version_is_distinguished_from_missing_server() {
     let home = tempfile::tempdir().expect("a directory");
     let data = home.path().display().to_string();
-    let place = Place::Installation(Installation { data, service: "postgresql".to_owned() });
-    let find = || Server::find(&place, Duration::from_secs(10));
-    assert!(find().await.expect_err("there is none").remedy.contains("Correct server"));
+    let place = PgServer::Installation(PgInstallation { data, service: "postgresql".to_owned() });
+    let find = || LocalPgServer::find(&place, Duration::from_secs(10));
+    assert!(find().await.expect_err("there is none").remedy.contains("Set server to a cluster"));
     for (version, remedy) in [("9.6", Some("pg_upgrade")), ("12", Some("pg_upgrade")), ("13", None)] {
         fs::write(home.path().join("PG_VERSION"), format!("{version}\n")).expect("written");
         let refused = find().await.err().map(|fault| fault.remedy);

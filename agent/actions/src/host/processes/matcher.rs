@@ -1,5 +1,5 @@
-//! Which processes a selector means. The answer may be unknown: a process that hangs in the kernel cannot be read. It
-//! is never killed by mistake, and it never counts as gone.
+//! Matches processes against a selector. The result may be unknown: a process that is hung in the kernel cannot be
+//! read. It is never killed by mistake and never counts as exited.
 
 use std::{
     cell::Cell,
@@ -7,34 +7,34 @@ use std::{
     time::Duration,
 };
 
-use baton_model::action::process::Selector;
+use baton_model::action::process::ProcessSelector;
 use tokio::sync::OnceCell;
 
 use super::{
-    super::{blocking::Silence, users},
-    Seen,
+    super::{blocking::BlockingCallError, users},
+    ProcessInfo,
 };
-use crate::host::real_path::{Enter, real_path};
+use crate::host::real_path::{PathAccessHook, real_path};
 
-/// How long the directory of accounts may take to look up a user. After that, the last known answer counts.
-const USER_WITHIN: Duration = Duration::from_secs(3);
+/// Timeout for a user lookup in the directory service. After it, the cached result is used.
+const USER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why a selector cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SelectorError {
-    #[error("it names no program, no arguments and no user, so it would mean every process")]
+pub enum ProcessSelectorError {
+    #[error("the selector has no program, arguments or user, so it would match every process")]
     Empty,
-    #[error("there is no user {0:?} on this host")]
+    #[error("user {0:?} does not exist on this host")]
     NoSuchUser(String),
-    #[error("the user {user:?} cannot be looked up: {why}")]
-    UnknownUser { user: String, why: String },
+    #[error("cannot look up user {user:?}: {reason}")]
+    UnknownUser { user: String, reason: String },
     #[error(transparent)]
-    Unanswered(#[from] Silence),
+    Unresponsive(#[from] BlockingCallError),
 }
 
-/// A selector whose conditions can be matched.
+/// A validated process selector.
 #[derive(Debug, Clone)]
-pub struct Matcher {
+pub struct ProcessMatcher {
     program: Option<String>,
     arguments_contain: Option<String>,
     user: Option<String>,
@@ -42,67 +42,67 @@ pub struct Matcher {
     uid: OnceCell<u32>,
 }
 
-impl Matcher {
+impl ProcessMatcher {
     /// Checks that at least one condition is given.
-    pub fn new(selector: &Selector) -> Result<Self, SelectorError> {
+    pub fn new(selector: &ProcessSelector) -> Result<Self, ProcessSelectorError> {
         let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         let (program, arguments_contain) = (given(&selector.program), given(&selector.arguments_contain));
         let user = given(&selector.user);
         if program.is_none() && arguments_contain.is_none() && user.is_none() {
-            return Err(SelectorError::Empty);
+            return Err(ProcessSelectorError::Empty);
         }
         Ok(Self { program, arguments_contain, user, uid: OnceCell::new() })
     }
 
     /// The id of the selector's user, if it names one.
-    pub(super) async fn uid(&self) -> Result<Option<u32>, SelectorError> {
+    pub(super) async fn uid(&self) -> Result<Option<u32>, ProcessSelectorError> {
         let Some(user) = &self.user else { return Ok(None) };
         let look_up = || async move {
-            match users::find(user, USER_WITHIN).await {
+            match users::find(user, USER_LOOKUP_TIMEOUT).await {
                 Ok(Some(found)) => Ok(found.uid),
-                Ok(None) => Err(SelectorError::NoSuchUser(user.clone())),
-                Err(error) => Err(SelectorError::UnknownUser { user: user.clone(), why: error.to_string() }),
+                Ok(None) => Err(ProcessSelectorError::NoSuchUser(user.clone())),
+                Err(error) => Err(ProcessSelectorError::UnknownUser { user: user.clone(), reason: error.to_string() }),
             }
         };
         self.uid.get_or_try_init(look_up).await.copied().map(Some)
     }
 
-    /// Follows the program's links, for one look at the process table.
-    pub(super) fn resolved(&self, uid: Option<u32>, enter: Enter<'_>) -> Resolved<'_> {
-        let silence = Cell::new(None);
-        let told = |place: &Path| enter(place).inspect_err(|error| silence.set(Some(error.to_string())));
+    /// Resolves symlinks in the program's path, for one scan of the process table.
+    pub(super) fn resolved(&self, uid: Option<u32>, enter: PathAccessHook<'_>) -> ResolvedProcessMatcher<'_> {
+        let timeout_error = Cell::new(None);
+        let recording_enter = |path: &Path| enter(path).inspect_err(|error| timeout_error.set(Some(error.to_string())));
         let by_path = self.program.as_deref().map(Path::new).filter(|program| program.is_absolute());
-        let leads_to = by_path.and_then(|program| real_path(program, &told).ok());
-        Resolved { matcher: self, leads_to, uid, unclear: silence.take() }
+        let leads_to = by_path.and_then(|program| real_path(program, &recording_enter).ok());
+        ResolvedProcessMatcher { matcher: self, resolved_path: leads_to, uid, resolve_error: timeout_error.take() }
     }
 }
 
 /// A selector with the real path of its program.
-pub(super) struct Resolved<'a> {
-    matcher: &'a Matcher,
-    leads_to: Option<PathBuf>,
+pub(super) struct ResolvedProcessMatcher<'a> {
+    matcher: &'a ProcessMatcher,
+    resolved_path: Option<PathBuf>,
     uid: Option<u32>,
-    /// Why the links could not be followed to the end.
-    pub unclear: Option<String>,
+    /// Why the symlinks could not be fully resolved.
+    pub resolve_error: Option<String>,
 }
 
-impl Resolved<'_> {
-    pub fn matches(&self, process: &Seen) -> bool {
-        let Matcher { program, arguments_contain, .. } = self.matcher;
-        program.as_deref().is_none_or(|program| process.is_program(program, self.leads_to.as_deref()))
+impl ResolvedProcessMatcher<'_> {
+    pub fn matches(&self, process: &ProcessInfo) -> bool {
+        let ProcessMatcher { program, arguments_contain, .. } = self.matcher;
+        program.as_deref().is_none_or(|program| process.is_program(program, self.resolved_path.as_deref()))
             && arguments_contain.as_deref().is_none_or(|text| process.command_line().contains(text))
             && self.uid.is_none_or(|uid| process.uid == uid)
     }
 
-    /// Whether a process that cannot be read may match. A hanging process that has renamed itself to another program is
-    /// not considered.
-    pub fn may_match(&self, process: &Seen) -> bool {
+    /// Whether a hung, unreadable process might match the selector. A process whose executable is a different program
+    /// does not match, even if it could have renamed itself.
+    pub fn may_match(&self, process: &ProcessInfo) -> bool {
         let may_run = |program: &str| {
             process.executable.is_none()
                 || process.is_interpreter()
-                || process.is_program(program, self.leads_to.as_deref())
+                || process.is_program(program, self.resolved_path.as_deref())
         };
-        process.silent
+        process.unreadable
             && self.matcher.program.as_deref().is_none_or(may_run)
             && self.uid.is_none_or(|uid| process.uid == uid)
     }

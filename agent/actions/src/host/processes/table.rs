@@ -1,10 +1,11 @@
-//! The process table in /proc.
+//! Reads the process table in /proc.
 //!
-//! The kernel always answers for what it keeps itself (`stat`, `status`, namespaces). Files that need the process's
-//! memory (`cmdline`, `environ`, with old kernels `exe`) hang while that is locked, as for a process that waits for a
-//! share. So they are read only after `enter`.
+//! Reads of kernel-owned data (`stat`, `status`, namespaces) never block. Files that need the process's memory
+//! (`cmdline`, `environ`, and `exe` on old kernels) block while it is locked, as when the process waits for a network
+//! share, so they are read only after `enter`.
 //!
-//! An agent without a free file descriptor cannot read any process. That is an error and never means that none runs.
+//! An agent without a free file descriptor cannot read any process. That is an error and never means that none is
+//! running.
 
 use std::{
     collections::BTreeSet,
@@ -16,14 +17,14 @@ use std::{
 
 use rustix::io::Errno;
 
-use super::Seen;
-use crate::host::real_path::Enter;
+use super::ProcessInfo;
+use crate::host::real_path::PathAccessHook;
 
-/// The errors by which /proc says that a process has ended or may not be read by this user.
-const NOT_SHOWN: [Errno; 4] = [Errno::NOENT, Errno::SRCH, Errno::ACCESS, Errno::PERM];
+/// Errors from /proc that mean the process has exited or this user may not read it.
+const NOT_VISIBLE_ERRORS: [Errno; 4] = [Errno::NOENT, Errno::SRCH, Errno::ACCESS, Errno::PERM];
 
-/// What `stat` says about a process.
-pub struct Stat {
+/// The fields of `/proc/PID/stat` that the agent uses.
+pub struct ProcessStat {
     pub state: char,
     pub parent: i32,
     pub group: i32,
@@ -32,33 +33,35 @@ pub struct Stat {
     pub started_ticks: u64,
 }
 
-impl Stat {
-    pub fn ended(&self) -> bool {
+impl ProcessStat {
+    pub fn has_exited(&self) -> bool {
         matches!(self.state, 'Z' | 'X' | 'x') && self.threads <= 1
     }
 }
 
-/// `None` if the process has ended, and also if it cannot be read. For callers that do nothing in both cases.
-pub fn stat(pid: i32) -> Option<Stat> {
-    look_up(pid).ok().flatten()
+/// Returns `None` if the process has exited or cannot be read. For callers that ignore both cases.
+pub fn stat(pid: i32) -> Option<ProcessStat> {
+    try_stat(pid).ok().flatten()
 }
 
-/// `None` if the process has ended; an error if it cannot be read.
-pub fn look_up(pid: i32) -> io::Result<Option<Stat>> {
-    let raw = shown(fs::read(format!("/proc/{pid}/stat")))?;
+/// Returns `None` if the process has exited, and an error if it cannot be read.
+pub fn try_stat(pid: i32) -> io::Result<Option<ProcessStat>> {
+    let raw = none_if_gone(fs::read(format!("/proc/{pid}/stat")))?;
     Ok(raw.and_then(|raw| parse(&String::from_utf8_lossy(&raw))))
 }
 
-/// Turns "has ended" into `None`. Any other error says nothing about the process.
-fn shown<T>(read: io::Result<T>) -> io::Result<Option<T>> {
+/// Maps "process has exited" errors to `None`. Other errors say nothing about the process.
+fn none_if_gone<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     match read {
         Ok(read) => Ok(Some(read)),
-        Err(error) if NOT_SHOWN.iter().any(|known| error.raw_os_error() == Some(known.raw_os_error())) => Ok(None),
+        Err(error) if NOT_VISIBLE_ERRORS.iter().any(|known| error.raw_os_error() == Some(known.raw_os_error())) => {
+            Ok(None)
+        }
         Err(error) => Err(error),
     }
 }
 
-fn parse(text: &str) -> Option<Stat> {
+fn parse(text: &str) -> Option<ProcessStat> {
     // The name in brackets may contain anything, even brackets and spaces.
     let mut fields = text[text.rfind(')')? + 1..].split_ascii_whitespace();
     let state = fields.next()?.chars().next()?;
@@ -67,7 +70,7 @@ fn parse(text: &str) -> Option<Stat> {
     let session = fields.next()?.parse().ok()?;
     let threads = fields.nth(13)?.parse().ok()?;
     let started_ticks = fields.nth(1)?.parse().ok()?;
-    Some(Stat { state, parent, group, session, threads, started_ticks })
+    Some(ProcessStat { state, parent, group, session, threads, started_ticks })
 }
 
 pub fn pids() -> io::Result<Vec<i32>> {
@@ -79,23 +82,23 @@ pub fn pids() -> io::Result<Vec<i32>> {
 }
 
 /// Every process with its pid.
-pub fn all() -> io::Result<Vec<(i32, Stat)>> {
+pub fn all() -> io::Result<Vec<(i32, ProcessStat)>> {
     let mut all = Vec::new();
     for pid in pids()? {
-        all.extend(look_up(pid)?.map(|stat| (pid, stat)));
+        all.extend(try_stat(pid)?.map(|stat| (pid, stat)));
     }
     Ok(all)
 }
 
-/// The living processes of a session. The number belongs to this session as long as its leader has not been waited for,
-/// or any member lives.
-pub fn of_session(session: i32) -> io::Result<Vec<i32>> {
-    let living = all()?.into_iter().filter(|(_, stat)| stat.session == session && !stat.ended());
-    Ok(living.map(|(pid, _)| pid).collect())
+/// Returns the live processes of a session. The session id is not reused while the leader is unreaped or any member is
+/// alive.
+pub fn session_pids(session: i32) -> io::Result<Vec<i32>> {
+    let alive = all()?.into_iter().filter(|(_, stat)| stat.session == session && !stat.has_exited());
+    Ok(alive.map(|(pid, _)| pid).collect())
 }
 
 /// This process, its ancestors and pid 1.
-pub fn own_line() -> BTreeSet<i32> {
+pub fn protected_pids() -> BTreeSet<i32> {
     let mut line = BTreeSet::from([1]);
     let mut pid = std::process::id() as i32;
     while pid > 1 && line.insert(pid) {
@@ -104,18 +107,18 @@ pub fn own_line() -> BTreeSet<i32> {
     line
 }
 
-/// One process; `None` if it has ended, is a zombie or is a kernel thread, and an error if it cannot be read. If
-/// `enter` times out, the process is returned as `silent`.
-pub fn read(pid: i32, enter: Enter<'_>) -> io::Result<Option<Seen>> {
-    let Some(stat) = look_up(pid)?.filter(|stat| !stat.ended()) else { return Ok(None) };
+/// Reads one process from /proc. Returns `None` if it has exited, is a zombie or is a kernel thread, and an error if it
+/// cannot be read. If the `enter` hook times out, the process is marked `unreadable`.
+pub fn read(pid: i32, enter: PathAccessHook<'_>) -> io::Result<Option<ProcessInfo>> {
+    let Some(stat) = try_stat(pid)?.filter(|stat| !stat.has_exited()) else { return Ok(None) };
     let directory = PathBuf::from(format!("/proc/{pid}"));
     // Lossy, since Linux may cut the name in the middle of a character.
-    let status = shown(fs::read(directory.join("status")))?.unwrap_or_default();
-    let Some(uid) = user_of(&String::from_utf8_lossy(&status)) else { return Ok(None) };
+    let status = none_if_gone(fs::read(directory.join("status")))?.unwrap_or_default();
+    let Some(uid) = parse_effective_uid(&String::from_utf8_lossy(&status)) else { return Ok(None) };
     let command_line = directory.join("cmdline");
-    let (raw, silent) = match enter(&command_line).and_then(|()| fs::read(&command_line)) {
+    let (raw, unreadable) = match enter(&command_line).and_then(|()| fs::read(&command_line)) {
         Err(error) if error.kind() == io::ErrorKind::TimedOut => (Vec::new(), true),
-        read => match shown(read)? {
+        read => match none_if_gone(read)? {
             Some(raw) => (raw, false),
             None => return Ok(None),
         },
@@ -127,24 +130,26 @@ pub fn read(pid: i32, enter: Enter<'_>) -> io::Result<Option<Seen>> {
     }
     let link = directory.join("exe");
     let executable = enter(&link).and_then(|()| fs::read_link(&link)).ok();
-    if arguments.is_empty() && executable.is_none() && !silent {
+    if arguments.is_empty() && executable.is_none() && !unreadable {
         return Ok(None);
     }
     let (parent, group, started_ticks) = (stat.parent, stat.group, stat.started_ticks);
-    Ok(Some(Seen { pid, parent, group, started_ticks, executable, arguments, uid, silent }))
+    Ok(Some(ProcessInfo { pid, parent, group, started_ticks, executable, arguments, uid, unreadable }))
 }
 
-fn user_of(status: &str) -> Option<u32> {
+fn parse_effective_uid(status: &str) -> Option<u32> {
     let numbers = status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
     numbers.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
-/// Whether a process belongs to the host and not to a container: /proc shows both, with the same paths.
+/// Whether a process belongs to the host and not to a container. /proc shows both kinds, with the same paths.
 ///
-/// If the link of its namespace may not be read, its nesting depth decides. Kernels before 4.1 do not show that either,
-/// and the process then counts as the host's. This is safe: a running service is not called stopped, and a process
-/// whose executable cannot be read is never killed, which takes the same right as the link.
-pub fn is_ours(pid: i32) -> bool {
+/// If the process's namespace link is unreadable, its pid namespace depth is used. Kernels before 4.1 do not report the
+/// depth, so the process then counts as the host's.
+///
+/// That default is safe: a running service is not reported as stopped. The process is not killed either, because its
+/// executable is unreadable for the same reason as the link.
+pub fn is_host_process(pid: i32) -> bool {
     static OWN: LazyLock<(Option<PathBuf>, usize)> = LazyLock::new(|| {
         let own = Path::new("/proc/self");
         (namespace(own), depth(own))
@@ -167,7 +172,7 @@ fn depth(process: &Path) -> usize {
     numbers.map_or(1, |numbers| numbers.split_ascii_whitespace().count())
 }
 
-/// Clock ticks since boot, comparable with [`Seen::started_ticks`].
+/// Clock ticks since boot, comparable with [`ProcessInfo::started_ticks`].
 pub fn now_ticks() -> u64 {
     let boot = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     let per_second = ticks_per_second();
@@ -186,20 +191,20 @@ pub fn unit_of(pid: i32) -> Option<String> {
 }
 
 /// The working directory of a process. Relative paths in its arguments start there.
-pub fn folder_of(pid: i32) -> io::Result<PathBuf> {
+pub fn working_directory(pid: i32) -> io::Result<PathBuf> {
     fs::read_link(format!("/proc/{pid}/cwd"))
 }
 
-/// Whether the folder is the working directory of a process. The folder's path must have no links.
-pub fn works_in(pid: i32, folder: &Path, enter: Enter<'_>) -> bool {
+/// Whether `directory` is the working directory of a process. The path must not contain symlinks.
+pub fn has_working_directory(pid: i32, directory: &Path, enter: PathAccessHook<'_>) -> bool {
     let link = PathBuf::from(format!("/proc/{pid}/cwd"));
-    let is_named = fs::read_link(&link).is_ok_and(|place| place == folder);
-    // A container's folder may have the same path and still be another one. If the disk hangs, only the path
-    // can be compared.
-    is_named && (enter(folder).is_err() || is_same_place(&link, folder))
+    let is_named = fs::read_link(&link).is_ok_and(|location| location == directory);
+    // Compare inodes too, because a directory in a container may have the same path. If the disk hangs, compare only
+    // the paths.
+    is_named && (enter(directory).is_err() || is_same_inode(&link, directory))
 }
 
-fn is_same_place(one: &Path, other: &Path) -> bool {
-    let place = |path: &Path| path.metadata().map(|found| (found.dev(), found.ino()));
-    matches!((place(one), place(other)), (Ok(one), Ok(other)) if one == other)
+fn is_same_inode(one: &Path, other: &Path) -> bool {
+    let location = |path: &Path| path.metadata().map(|found| (found.dev(), found.ino()));
+    matches!((location(one), location(other)), (Ok(one), Ok(other)) if one == other)
 }

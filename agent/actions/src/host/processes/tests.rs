@@ -1,35 +1,35 @@
-//! These tests look at real processes, their own included.
+//! Tests against real processes, including the test process itself.
 
 use std::{
     os::unix::fs::PermissionsExt,
     process::{Command, Stdio},
 };
 
-use baton_model::action::process::Selector;
+use baton_model::action::process::ProcessSelector;
 use rustix::io::Errno;
 
 use super::*;
-use crate::action::trial::{is_root, wait_for};
+use crate::action::test_support::{is_root, wait_for};
 
-fn selector(program: &str) -> Selector {
-    Selector { program: Some(program.to_owned()), ..Selector::default() }
+fn selector(program: &str) -> ProcessSelector {
+    ProcessSelector { program: Some(program.to_owned()), ..ProcessSelector::default() }
 }
 
 #[test]
-fn a_selector_without_a_condition_is_refused() {
-    assert_eq!(Matcher::new(&Selector::default()).unwrap_err(), SelectorError::Empty);
-    assert_eq!(Matcher::new(&selector("")).unwrap_err(), SelectorError::Empty);
+fn selector_without_conditions_is_rejected() {
+    assert_eq!(ProcessMatcher::new(&ProcessSelector::default()).unwrap_err(), ProcessSelectorError::Empty);
+    assert_eq!(ProcessMatcher::new(&selector("")).unwrap_err(), ProcessSelectorError::Empty);
 }
 
 #[tokio::test]
-async fn a_user_that_nobody_knows_has_no_processes_to_look_for() {
-    let user = Selector { user: Some("nobody-such".into()), ..selector("slon") };
-    let asked = find(&Matcher::new(&user).unwrap()).await;
-    assert_eq!(asked.unwrap_err(), SelectorError::NoSuchUser("nobody-such".into()));
+async fn selector_with_unknown_user_returns_error() {
+    let user = ProcessSelector { user: Some("nobody-such".into()), ..selector("slon") };
+    let result = find(&ProcessMatcher::new(&user).unwrap()).await;
+    assert_eq!(result.unwrap_err(), ProcessSelectorError::NoSuchUser("nobody-such".into()));
 }
 
 #[test]
-fn a_process_whose_first_thread_has_ended_lives_until_its_last_one_has() {
+fn process_is_alive_until_last_thread_exits() {
     const PROGRAM: &str = "import ctypes, sys, threading, time\n\
         sys.stdin.read()\n\
         threading.Thread(target=time.sleep, args=(600,)).start()\n\
@@ -37,39 +37,39 @@ fn a_process_whose_first_thread_has_ended_lives_until_its_last_one_has() {
     let mut command = Command::new("python3");
     let mut child = command.args(["-c", PROGRAM]).stdin(Stdio::piped()).spawn().unwrap();
     let pid = child.id() as i32;
-    let seen = look(pid).unwrap();
+    let process = read_process(pid).unwrap();
     // The main thread ends when its input closes.
     drop(child.stdin.take());
     while stat(pid).unwrap().state != 'Z' {
         std::thread::yield_now();
     }
-    assert!(seen.alive(), "its other thread goes on");
+    assert!(process.is_alive(), "its other thread is still running");
     child.kill().unwrap();
-    while seen.alive() {
+    while process.is_alive() {
         std::thread::yield_now();
     }
-    assert!(is_unasked(pid) && is_gone(pid) && !is_gone(std::process::id() as i32));
+    assert!(is_zombie(pid) && is_gone(pid) && !is_gone(std::process::id() as i32));
     child.wait().unwrap();
-    assert!(!is_unasked(pid) && is_gone(pid));
+    assert!(!is_zombie(pid) && is_gone(pid));
 }
 
 #[tokio::test]
-async fn the_agent_and_its_ancestors_are_never_found() {
-    let own = look(std::process::id() as i32).unwrap();
-    let matcher = Matcher::new(&selector(own.executable.as_ref().unwrap().to_str().unwrap())).unwrap();
-    assert!(matcher.resolved(None, &anywhere).matches(&own), "the selector does mean this process");
-    assert!(find(&matcher).await.unwrap().seen.iter().all(|found| found.pid != own.pid));
+async fn process_search_excludes_agent_and_ancestors() {
+    let own = read_process(std::process::id() as i32).unwrap();
+    let matcher = ProcessMatcher::new(&selector(own.executable.as_ref().unwrap().to_str().unwrap())).unwrap();
+    assert!(matcher.resolved(None, &allow_any_path).matches(&own), "the selector does mean this process");
+    assert!(find(&matcher).await.unwrap().matching.iter().all(|found| found.pid != own.pid));
     let mut pid = own.pid;
     while pid > 0 {
-        assert!(own_line().contains(&pid));
+        assert!(protected_pids().contains(&pid));
         pid = stat(pid).map_or(0, |stat| stat.parent);
     }
-    assert!(Held::hold(&own).is_err());
+    assert!(ProcessHandle::open(&own).is_err());
 }
 
 #[test]
-fn a_program_is_known_by_path_by_name_and_as_a_script() {
-    let seen = |executable: &str, arguments: &[&str]| Seen {
+fn process_matches_program_by_path_or_name_or_script() {
+    let process = |executable: &str, arguments: &[&str]| ProcessInfo {
         pid: 9,
         parent: 1,
         group: 9,
@@ -77,20 +77,20 @@ fn a_program_is_known_by_path_by_name_and_as_a_script() {
         executable: Some(executable.into()),
         arguments: arguments.iter().map(|text| text.to_string()).collect(),
         uid: 0,
-        silent: false,
+        unreadable: false,
     };
-    let slon = seen("/usr/lib/slon (deleted)", &["slon", "-f", "/etc/slon.conf"]);
+    let slon = process("/usr/lib/slon (deleted)", &["slon", "-f", "/etc/slon.conf"]);
     assert!(slon.is_program("slon", None) && slon.is_program("/usr/lib/slon", None));
     assert!(!slon.is_program("slo", None) && !slon.is_program("/usr/bin/slon", None));
-    let script = seen("/usr/bin/bash", &["/bin/bash", "-e", "/opt/app/watchdog.sh", "slon"]);
+    let script = process("/usr/bin/bash", &["/bin/bash", "-e", "/opt/app/watchdog.sh", "slon"]);
     assert!(script.is_program("watchdog.sh", None) && script.is_program("/opt/app/watchdog.sh", None));
     assert!(!script.is_program("slon", None), "an argument is not the program");
-    assert!(!seen("/usr/bin/vim", &["vim", "/opt/app/watchdog.sh"]).is_program("watchdog.sh", None));
-    assert!(!seen("/bin/sh", &["sh", "-c", "slon"]).is_program("slon", None));
+    assert!(!process("/usr/bin/vim", &["vim", "/opt/app/watchdog.sh"]).is_program("watchdog.sh", None));
+    assert!(!process("/bin/sh", &["sh", "-c", "slon"]).is_program("slon", None));
 }
 
 #[tokio::test]
-async fn a_containers_process_is_not_the_hosts_although_its_path_is_the_same() {
+async fn container_process_with_same_path_is_listed_separately() {
     if !is_root() {
         return;
     }
@@ -103,25 +103,25 @@ async fn a_containers_process_is_not_the_hosts_although_its_path_is_the_same() {
     let mut contained = Command::new("unshare");
     let mut contained = contained.args(["--pid", "--fork", "--kill-child"]).arg(&script).spawn().unwrap();
     let mut own = Command::new(&script).spawn().unwrap();
-    // In its own namespace it has pid 1.
+    // The containerized process has pid 1 in its own pid namespace.
     wait_for(|| up(1) && up(own.id())).await;
-    let found = find(&Matcher::new(&selector(script.to_str().unwrap())).unwrap()).await;
+    let found = find(&ProcessMatcher::new(&selector(script.to_str().unwrap())).unwrap()).await;
     for child in [&mut contained, &mut own] {
         child.kill().unwrap();
         child.wait().unwrap();
     }
     let found = found.unwrap();
-    let pids: Vec<i32> = found.seen.iter().map(|seen| seen.pid).collect();
-    assert_eq!((pids, found.contained.len()), (vec![own.id() as i32], 1));
-    assert_eq!(found.elsewhere(), None, "one of the host's is there");
-    let alone = Found { seen: Vec::new(), ..found };
-    assert!(alone.elsewhere().is_some_and(|why| why.contains("runs in a container")), "{alone:?}");
+    let pids: Vec<i32> = found.matching.iter().map(|process| process.pid).collect();
+    assert_eq!((pids, found.in_containers.len()), (vec![own.id() as i32], 1));
+    assert_eq!(found.container_uncertainty(), None, "a host process matches");
+    let alone = ProcessMatches { matching: Vec::new(), ..found };
+    assert!(alone.container_uncertainty().is_some_and(|why| why.contains("runs in a container")), "{alone:?}");
 }
 
 #[test]
-fn a_process_that_cannot_be_read_for_want_of_a_descriptor_is_not_taken_for_gone() {
+fn descriptor_exhaustion_is_not_treated_as_process_exit() {
     let read = |errno: Errno| {
-        let enter = |place: &Path| if place.ends_with("cmdline") { Err(io::Error::from(errno)) } else { Ok(()) };
+        let enter = |path: &Path| if path.ends_with("cmdline") { Err(io::Error::from(errno)) } else { Ok(()) };
         table::read(std::process::id() as i32, &enter)
     };
     for errno in [Errno::MFILE, Errno::NFILE, Errno::NOMEM] {
@@ -133,24 +133,24 @@ fn a_process_that_cannot_be_read_for_want_of_a_descriptor_is_not_taken_for_gone(
 }
 
 #[test]
-fn a_process_that_hangs_is_neither_taken_for_another_nor_for_gone() {
-    let silent = |place: &Path| match place.ends_with("cmdline") {
+fn hung_process_makes_match_result_uncertain() {
+    let silent = |path: &Path| match path.ends_with("cmdline") {
         true => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer")),
         false => Ok(()),
     };
     let own = table::read(std::process::id() as i32, &silent).unwrap().unwrap();
-    assert!(own.silent && own.arguments.is_empty(), "{own:?}");
-    let asked = |selector: Selector| {
-        let matcher = Matcher::new(&selector).unwrap();
-        let wanted = matcher.resolved(None, &anywhere);
-        (wanted.matches(&own), wanted.may_match(&own))
+    assert!(own.unreadable && own.arguments.is_empty(), "{own:?}");
+    let result = |selector: ProcessSelector| {
+        let matcher = ProcessMatcher::new(&selector).unwrap();
+        let resolved = matcher.resolved(None, &allow_any_path);
+        (resolved.matches(&own), resolved.may_match(&own))
     };
     let program = own.executable.as_deref().and_then(Path::to_str).unwrap();
-    assert!(asked(selector(program)).0, "its executable is known");
-    assert_eq!(asked(selector("/usr/bin/slon")), (false, false));
-    let arguments = Selector { arguments_contain: Some("--data /srv".into()), ..selector(program) };
-    assert_eq!(asked(arguments), (false, true));
-    let doubtful = Found { silent: vec![own.clone()], ..Found::default() };
-    assert!(doubtful.doubt().is_some_and(|why| why.contains(&own.to_string())), "{doubtful:?}");
-    assert_eq!(Found { seen: vec![own], ..doubtful }.doubt(), None);
+    assert!(result(selector(program)).0, "its executable is known");
+    assert_eq!(result(selector("/usr/bin/slon")), (false, false));
+    let arguments = ProcessSelector { arguments_contain: Some("--data /srv".into()), ..selector(program) };
+    assert_eq!(result(arguments), (false, true));
+    let doubtful = ProcessMatches { unreadable: vec![own.clone()], ..ProcessMatches::default() };
+    assert!(doubtful.uncertainty().is_some_and(|why| why.contains(&own.to_string())), "{doubtful:?}");
+    assert_eq!(ProcessMatches { matching: vec![own], ..doubtful }.uncertainty(), None);
 }

@@ -1,38 +1,38 @@
-//! Command lines for a person to read: without passwords, and shortened. They appear in plans, faults and logs,
-//! and any program's arguments may contain a password.
+//! Formats command lines for display: redacted and truncated. They appear in plans, errors and logs, and any program's
+//! arguments may contain a password.
 
 use crate::secrets::passwords;
 
-/// In characters, for a line that also says other things.
-const BRIEF: usize = 80;
-/// For a fault or a note.
-const SHORT: usize = 160;
-/// For a plan. It must distinguish two processes of the same program, and a Java server's command line takes
-/// kilobytes.
-const LONG: usize = 600;
+/// Character limit for a status line that also contains other text.
+const BRIEF_CHARS_MAX: usize = 80;
+/// Character limit for an error or a note.
+const SHORT_CHARS_MAX: usize = 160;
+/// Character limit for a plan. It must distinguish two processes of the same program, and a Java server's command line
+/// can be kilobytes long.
+const LONG_CHARS_MAX: usize = 600;
 
-/// For one line of a status.
+/// Formats a command line for a status line.
 pub fn brief(arguments: &[String]) -> String {
-    within(&passwords::in_arguments(arguments), BRIEF)
+    elide_middle(&passwords::mask_arguments(arguments), BRIEF_CHARS_MAX)
 }
 
-/// For a fault or a note.
+/// Formats a command line for an error or a note.
 pub fn short(arguments: &[String]) -> String {
-    within(&passwords::in_arguments(arguments), SHORT)
+    elide_middle(&passwords::mask_arguments(arguments), SHORT_CHARS_MAX)
 }
 
 /// As [`short`], for a command line that is already one string.
 pub fn joined(command: &str) -> String {
-    within(&passwords::in_line(command), SHORT)
+    elide_middle(&passwords::mask_command_line(command), SHORT_CHARS_MAX)
 }
 
-/// For the list of processes that a step would end.
+/// Formats a command line for the list of processes that a step would stop.
 pub fn long(arguments: &[String]) -> String {
-    within(&passwords::in_arguments(arguments), LONG)
+    elide_middle(&passwords::mask_arguments(arguments), LONG_CHARS_MAX)
 }
 
-/// Puts the text on one line and cuts out its middle, since the end often names what a server serves.
-fn within(text: &str, characters_max: usize) -> String {
+/// Collapses the text to one line and elides its middle, since the end often identifies the server.
+fn elide_middle(text: &str, characters_max: usize) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let count = line.chars().count();
     if count <= characters_max {
@@ -49,13 +49,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_line_keeps_its_beginning_and_its_end_and_no_password() {
+    fn long_command_line_is_elided_and_redacted() {
         let mut arguments = vec!["/usr/bin/java".to_owned(), "-Ddb.password=hunter2".to_owned()];
         arguments.extend((0..200).map(|number| format!("-Dä{number}=1\n")));
         arguments.push("com.example.Server".to_owned());
         let shown = short(&arguments);
         assert!(shown.starts_with("/usr/bin/java -Ddb.password=[hidden] ") && shown.ends_with(" com.example.Server"));
-        assert_eq!(shown.chars().count(), SHORT + 3);
+        assert_eq!(shown.chars().count(), SHORT_CHARS_MAX + 3);
         assert!(!long(&arguments).contains(['\n']) && !long(&arguments).contains("hunter2"));
         assert_eq!(short(&["/bin/true".to_owned()]), "/bin/true");
     }

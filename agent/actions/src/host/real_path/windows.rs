@@ -1,39 +1,39 @@
-//! Resolves a path: the system follows links, short names and drives that stand for folders.
+//! Resolves a path on Windows, following links, short names and drives mapped to directories.
 //!
-//! A part that does not exist yet, or is on a share that does not answer, is kept as written.
+//! A part that does not exist yet, or is on an unresponsive network share, is kept as written.
 
 use std::{
     io,
     path::{Path, PathBuf},
 };
 
-/// Called with each place before it is read. An error from it counts as the result of reading that place.
-pub type Enter<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
+/// Hook called with each path before it is accessed. An error from it is treated as the result of that access.
+pub type PathAccessHook<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
 
 /// The errors for a share whose server does not answer, for a removed share, and for an unreachable network.
-const AWAY: [i32; 8] = [51, 53, 59, 64, 67, 121, 1231, 1232];
+const UNREACHABLE_ERRORS: [i32; 8] = [51, 53, 59, 64, 67, 121, 1231, 1232];
 
-/// Allows every place, for threads that may hang.
-pub fn anywhere(_: &Path) -> io::Result<()> {
+/// Allows every path. For threads that may block.
+pub fn allow_any_path(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
 /// The path must be absolute, and without `..`.
-pub fn real_path(path: &Path, enter: Enter<'_>) -> io::Result<PathBuf> {
+pub fn real_path(path: &Path, enter: PathAccessHook<'_>) -> io::Result<PathBuf> {
     let mut missing = Vec::new();
-    for place in path.ancestors() {
-        match enter(place).and_then(|()| place.canonicalize()) {
+    for ancestor in path.ancestors() {
+        match enter(ancestor).and_then(|()| ancestor.canonicalize()) {
             Ok(real) => {
-                let mut real = as_people_write(&real);
+                let mut real = strip_verbatim_prefix(&real);
                 real.extend(missing.iter().rev());
                 return Ok(real);
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound || is_away(&error) => {
+            Err(error) if error.kind() == io::ErrorKind::NotFound || is_share_unreachable(&error) => {
                 // Refused, because the target of a dangling link could be created later, unchecked.
-                if place.symlink_metadata().is_ok_and(|found| found.is_symlink()) {
-                    return Err(io::Error::other("it is a link to nothing"));
+                if ancestor.symlink_metadata().is_ok_and(|found| found.is_symlink()) {
+                    return Err(io::Error::other("the path is a dangling symlink"));
                 }
-                missing.extend(place.file_name());
+                missing.extend(ancestor.file_name());
             }
             Err(error) => return Err(error),
         }
@@ -42,7 +42,7 @@ pub fn real_path(path: &Path, enter: Enter<'_>) -> io::Result<PathBuf> {
 }
 
 /// `\\?\C:\a` is `C:\a`, and `\\?\UNC\server\share` is `\\server\share`.
-pub fn as_people_write(path: &Path) -> PathBuf {
+pub fn strip_verbatim_prefix(path: &Path) -> PathBuf {
     let text = path.to_string_lossy();
     let plain = match (text.strip_prefix(r"\\?\UNC\"), text.strip_prefix(r"\\?\")) {
         (Some(share), _) => format!(r"\\{share}"),
@@ -52,8 +52,9 @@ pub fn as_people_write(path: &Path) -> PathBuf {
     PathBuf::from(plain)
 }
 
-/// A caller that wants to read there gets the error then, and is not refused by the policy. A place that does not
-/// answer at all counts as one that reports an error.
-fn is_away(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::TimedOut || error.raw_os_error().is_some_and(|code| AWAY.contains(&code))
+/// Whether a network share is unreachable or timed out. The caller then gets the real I/O error and not a policy
+/// denial.
+fn is_share_unreachable(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::TimedOut
+        || error.raw_os_error().is_some_and(|code| UNREACHABLE_ERRORS.contains(&code))
 }

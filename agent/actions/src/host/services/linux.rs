@@ -2,40 +2,41 @@
 
 use std::path::Path;
 
-use baton_model::{action::service::Manager, outcome::Fault};
+use baton_model::{action::service::ServiceManagerSpec, outcome::Fault};
 
-use super::{ServiceManager, scripts::Sysv, systemd::Systemd};
-use crate::{action::Context, host::Host};
+use super::{ServiceManager, scripts::SysvServiceManager, systemd::SystemdManager};
+use crate::{action::ActionContext, host::HostEnvironment};
 
-pub use super::systemd::Changes;
+pub use super::systemd::ServiceStateChangeStream;
 
-/// What to do if a service's manager does not know its processes.
-pub const TO_KNOW_PROCESSES: &str = "Name the systemd unit, or give the component a process probe.";
+/// Remedy for a service whose manager does not track its processes.
+pub const UNTRACKED_PROCESSES_REMEDY: &str = "Specify the systemd unit, or add a process probe to the component.";
 
-/// `Auto` means systemd if it runs this host, and otherwise SysV. If systemd does not answer, only services with a
-/// script can be asked for.
-pub async fn manager(manager: &Manager, context: &Context) -> Result<Box<dyn ServiceManager>, Fault> {
+/// `Auto` means systemd if the host was booted with it, and SysV otherwise. If systemd does not respond, only services
+/// with an init script are available.
+pub async fn manager(manager: &ServiceManagerSpec, context: &ActionContext) -> Result<Box<dyn ServiceManager>, Fault> {
     let host = context.host();
-    let sysv = Sysv::new(&host.init_scripts);
+    let sysv = SysvServiceManager::new(&host.init_scripts);
     match manager {
-        Manager::Sysv => return Ok(Box::new(sysv)),
-        Manager::Systemd => return Ok(Box::new(Systemd::connect(host.bus.as_deref()).await?)),
-        Manager::Auto if !is_booted(host) => return Ok(Box::new(sysv)),
-        // The caller has handled a product's own commands.
-        Manager::Auto | Manager::Commands { .. } => {}
+        ServiceManagerSpec::Sysv => return Ok(Box::new(sysv)),
+        ServiceManagerSpec::Systemd => return Ok(Box::new(SystemdManager::connect(host.bus.as_deref()).await?)),
+        ServiceManagerSpec::Auto if !is_booted(host) => return Ok(Box::new(sysv)),
+        // The caller has already handled `Commands`, the variant for custom start and stop commands.
+        ServiceManagerSpec::Auto | ServiceManagerSpec::Commands { .. } => {}
     }
-    Ok(match Systemd::connect(host.bus.as_deref()).await {
+    Ok(match SystemdManager::connect(host.bus.as_deref()).await {
         Ok(systemd) => Box::new(systemd),
-        Err(silent) => Box::new(Sysv { unless_there: Some(silent), ..sysv }),
+        Err(error) => Box::new(SysvServiceManager { systemd_error: Some(error), ..sysv }),
     })
 }
 
-/// systemd itself; `None` if something else runs this host.
-pub async fn systemd_of(host: &Host) -> Result<Option<Systemd>, Fault> {
-    if is_booted(host) { Systemd::connect(host.bus.as_deref()).await.map(Some) } else { Ok(None) }
+/// Connects to systemd; `None` if the host uses another init system.
+pub async fn systemd_of(host: &HostEnvironment) -> Result<Option<SystemdManager>, Fault> {
+    if is_booted(host) { SystemdManager::connect(host.bus.as_deref()).await.map(Some) } else { Ok(None) }
 }
 
-/// Follows sd_booted(3). In a container a bus may answer without systemd.
-fn is_booted(host: &Host) -> bool {
+/// Whether the host was booted with systemd, checked as in sd_booted(3). A responding D-Bus is not enough, because a
+/// container may have one without systemd.
+fn is_booted(host: &HostEnvironment) -> bool {
     host.bus.is_some() || Path::new("/run/systemd/system").is_dir()
 }

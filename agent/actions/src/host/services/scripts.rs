@@ -1,12 +1,12 @@
-//! Services that are controlled by commands: SysV scripts, and a product's own start, stop and status.
+//! Services controlled by commands: SysV init scripts, and custom start, stop and status commands.
 //!
-//! Both answer with the exit codes of the Linux Standard Base: 0 running, 1 and 2 dead with remains, 3 stopped, 4
-//! unknown. Any other code counts as unknown and never as stopped. A program that itself fails also ends with 1 or 2.
-//! So for a product's own command only 3 means stopped, and a script that prints its usage says nothing.
+//! Both use the LSB exit codes: 0 running, 1 and 2 dead with a stale pid or lock file, 3 stopped, 4 unknown. Any other
+//! code counts as unknown, never as stopped. A command that itself fails also exits with 1 or 2, so for a custom
+//! command only 3 means stopped, and a script that prints its usage gives no information.
 //!
-//! The `status` of many scripts always ends with 0. If systemd sees no process of the service, that 0 counts only
-//! together with a text that says it runs. A daemon may also have left its control group: then the pid file that the
-//! script names decides, whatever the script says.
+//! The `status` of many scripts always exits with 0. If systemd sees no process of the service, that 0 counts only with
+//! output saying that it is running. A daemon may also have left its cgroup: then the pid file named in the script
+//! overrides the script's output.
 
 use std::{
     fs,
@@ -15,86 +15,92 @@ use std::{
 };
 
 use async_trait::async_trait;
-use baton_model::action::exec::Command;
+use baton_model::action::exec::CommandSpec;
 use baton_model::outcome::Fault;
 
-use super::{ServiceManager, Started, State, systemd_of, upstart, without_processes};
-use crate::action::{Context, Failure};
+use super::{ManagedServiceState, ServiceManager, ServiceStartOutcome, systemd_of, untracked_processes_error, upstart};
+use crate::action::{ActionContext, ActionFailure};
 use crate::host::processes;
-use crate::host::program::{Capture, Ended, Program, line};
+use crate::host::program::{OutputCaptureMode, ProgramOutput, ProgramSpec, line};
 use crate::secrets::Secret;
 
-/// Without this, scripts of Debian and Red Hat pass their verb on to systemd, and `status` would only repeat systemd's
-/// answer.
-const PAST_SYSTEMD: (&str, &str) = ("SYSTEMCTL_SKIP_REDIRECT", "1");
+/// Environment variable that stops Debian and Red Hat init scripts from redirecting to systemd. Without it, `status`
+/// would only repeat systemd's result.
+const SKIP_SYSTEMD_REDIRECT: (&str, &str) = ("SYSTEMCTL_SKIP_REDIRECT", "1");
 
-pub struct Sysv {
+pub struct SysvServiceManager {
     pub scripts: PathBuf,
-    /// The error of a systemd that did not answer. With it, a service without a script may still exist.
-    pub unless_there: Option<Fault>,
-    /// Starts and stops go to the script, not through systemd.
-    pub(super) past_systemd: bool,
+    /// The error from an unresponsive systemd. If set, a service without a script may still exist.
+    pub systemd_error: Option<Fault>,
+    /// Whether starts and stops run the init script directly instead of going through systemd.
+    pub(super) bypass_systemd: bool,
     /// The program that controls upstart's jobs, for a service that has a job but no script.
     pub(super) initctl: PathBuf,
 }
 
-/// A product's own commands.
-pub struct OwnCommands {
-    pub start: Command,
-    pub stop: Command,
-    pub status: Command,
+/// Controls a service through custom start, stop and status commands.
+pub struct CustomCommandServiceManager {
+    pub start: CommandSpec,
+    pub stop: CommandSpec,
+    pub status: CommandSpec,
 }
 
-/// The state by an exit code. `stopped` has the codes that mean stopped.
-fn state_of(ended: &Ended, stopped: std::ops::RangeInclusive<i32>, what: &str, context: &Context) -> State {
-    let (said, complaint) = (String::from_utf8_lossy(&ended.stdout), String::from_utf8_lossy(&ended.stderr));
-    let lines = || said.lines().chain(complaint.lines()).map(str::trim).filter(|line| !line.is_empty());
+/// Maps an exit code to a service state. `stopped` holds the codes that mean stopped.
+fn state_from_exit(
+    output: &ProgramOutput,
+    stopped: std::ops::RangeInclusive<i32>,
+    label: &str,
+    context: &ActionContext,
+) -> ManagedServiceState {
+    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let lines = || stdout.lines().chain(stderr.lines()).map(str::trim).filter(|line| !line.is_empty());
     let first: String = context.redact(lines().next().unwrap_or_default()).chars().take(200).collect();
-    let text = format!("{what}: {}{}{first}", ended.how(), if first.is_empty() { "" } else { ", " });
-    match ended.code() {
-        Some(0) => State::Running(text),
-        Some(code) if stopped.contains(&code) && !lines().any(is_usage) => State::Stopped(text),
-        _ => State::Unknown(text),
+    let text = format!("{label}: {}{}{first}", output.format_status(), if first.is_empty() { "" } else { ", " });
+    match output.code() {
+        Some(0) => ManagedServiceState::Running(text),
+        Some(code) if stopped.contains(&code) && !lines().any(is_usage) => ManagedServiceState::Stopped(text),
+        _ => ManagedServiceState::Unknown(text),
     }
 }
 
 /// Whether a line is a usage message. Scripts that do not know `status` print one and end with 1, 2 or 3.
 fn is_usage(line: &str) -> bool {
-    let words = line.trim_start_matches(|sign: char| !sign.is_alphanumeric());
+    let words = line.trim_start_matches(|character: char| !character.is_alphanumeric());
     words.get(..5).is_some_and(|begin| begin.eq_ignore_ascii_case("usage"))
 }
 
-/// Whether a status command ended with 1 or 2 because something that it needs is missing or not permitted. With any
-/// other message, it reports a service that is down.
-fn has_failed(ended: &Ended) -> bool {
-    let complaint = String::from_utf8_lossy(&ended.stderr).to_lowercase();
-    matches!(ended.code(), Some(1 | 2)) && complaint.lines().any(is_failure)
+/// Whether the status command exited with code 1 or 2 because it could not run properly, for example because a program
+/// or a permission is missing. With any other message, those codes mean that the service is down.
+fn status_command_failed(output: &ProgramOutput) -> bool {
+    let stderr = String::from_utf8_lossy(&output.stderr).to_lowercase();
+    matches!(output.code(), Some(1 | 2)) && stderr.lines().any(is_failure)
 }
 
-/// The messages of shells and `su`, in lower case.
+/// Matches the error messages of shells and `su`. The line must be in lower case.
 fn is_failure(line: &str) -> bool {
     let parts: Vec<&str> = line.trim().split(": ").collect();
-    // `/etc/init.d/pomd: 12: pomctl: not found`, by dash.
+    // Match dash's error format, such as `/etc/init.d/pomd: 12: pomctl: not found`.
     let is_of_dash = matches!(parts[..], [.., number, _, "not found"] if number.parse::<u32>().is_ok());
     // A missing pid file does not count: a service that is down has none.
     let is_missing = line.contains("does not exist") && !line.contains("pid");
     is_of_dash || is_missing || line.contains("command not found") || line.contains("permission denied")
 }
 
-/// How much later than its pid file a process may seem to have started: it writes the file right after its start.
-const SLACK: Duration = Duration::from_secs(2);
+/// How much later than its pid file's modification time a process may appear to have started. A tolerance is needed
+/// because the process writes the file right after it starts.
+const PID_FILE_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// The process that a pid file names.
-enum Daemon {
-    Lives(String),
-    /// By the clocks the process started after the file was written. Either it is another process, or the clock was set
-    /// in the meantime.
-    Perhaps(String),
+enum PidFileProcess {
+    Alive(String),
+    /// The process seems to have started after the file was written: either the pid was reused or the clock was
+    /// changed.
+    Uncertain(String),
 }
 
-/// The living process from the pid file that a script names, if any. The line is `# pidfile: /run/pomd.pid`, which
-/// systemd reads too.
-fn daemon_of(script: &Path) -> Option<Daemon> {
+/// Returns the live process named by an init script's pid file, if any. The script declares the file in a line such as
+/// `# pidfile: /run/pomd.pid`, which systemd reads too.
+fn pid_file_process(script: &Path) -> Option<PidFileProcess> {
     let script = fs::read(script).ok()?;
     let script = String::from_utf8_lossy(&script);
     let mut notes = script.lines().filter_map(|line| line.strip_prefix('#')?.trim_start().strip_prefix("pidfile:"));
@@ -102,209 +108,235 @@ fn daemon_of(script: &Path) -> Option<Daemon> {
     let pid = fs::read_to_string(file).ok()?.trim().parse().ok()?;
     let written = fs::metadata(file).ok()?.modified().ok()?;
     let age = processes::age(pid)?;
-    let lives = format!("process {pid} of {} lives", file.display());
-    if age + SLACK >= SystemTime::now().duration_since(written).unwrap_or_default() {
-        return Some(Daemon::Lives(lives));
+    let is_confirmed = format!("process {pid} from {} is alive", file.display());
+    if age + PID_FILE_TOLERANCE >= SystemTime::now().duration_since(written).unwrap_or_default() {
+        return Some(PidFileProcess::Alive(is_confirmed));
     }
-    (!is_of_an_earlier_boot(written)).then(|| {
-        Daemon::Perhaps(format!(
-            "{lives}, and by the clocks it began after that file was written: another's, or they were set"
+    (!predates_boot(written)).then(|| {
+        PidFileProcess::Uncertain(format!(
+            "{is_confirmed} but started after that file was written: the pid was reused or the clock was changed"
         ))
     })
 }
 
-/// Whether the file was written before this boot. If the clock was set since, everything from before that seems older
-/// than the boot, this file included. The age of `/proc` still shows how the clock stood at boot.
-fn is_of_an_earlier_boot(written: SystemTime) -> bool {
+/// Whether the file was written before this boot. After a clock change, older files may wrongly seem to predate the
+/// boot, so the mtime of `/proc`, which shows the clock at boot, is checked too.
+fn predates_boot(written: SystemTime) -> bool {
     let by_now = SystemTime::now().checked_sub(processes::uptime());
     let by_then = fs::metadata("/proc").and_then(|processes| processes.modified()).ok();
-    by_now.into_iter().chain(by_then).min().is_some_and(|begun| written + SLACK < begun)
+    by_now.into_iter().chain(by_then).min().is_some_and(|begun| written + PID_FILE_TOLERANCE < begun)
 }
 
 /// Whether a line says that the service runs: `pomd is running`, or `pomd: pid 123` if that process lives.
-fn tells_of_life(line: &str) -> bool {
+fn reports_running(line: &str) -> bool {
     let line = line.to_lowercase();
     let denies = |word: &str| {
-        let word = word.trim_matches(|sign: char| !sign.is_alphanumeric());
+        let word = word.trim_matches(|character: char| !character.is_alphanumeric());
         matches!(word, "no" | "not") || word.ends_with("n't")
     };
-    let is_said = line.split_once("running").is_some_and(|(before, _)| !before.split_whitespace().any(denies));
-    let mut words = line.split(|sign: char| !sign.is_alphanumeric());
+    let says_running = line.split_once("running").is_some_and(|(before, _)| !before.split_whitespace().any(denies));
+    let mut words = line.split(|character: char| !character.is_alphanumeric());
     let is_named = words.any(|word| word == "pid")
-        && words.filter_map(|word| word.parse().ok()).any(|pid| processes::started(pid).is_some());
-    is_said || is_named
+        && words.filter_map(|word| word.parse().ok()).any(|pid| processes::start_ticks(pid).is_some());
+    says_running || is_named
 }
 
-fn verdict(ended: &Ended, what: &str, verb: &str, context: &Context) -> Result<(), Failure> {
-    if ended.is_success() {
+fn check_exit_status(
+    output: &ProgramOutput,
+    label: &str,
+    verb: &str,
+    context: &ActionContext,
+) -> Result<(), ActionFailure> {
+    if output.is_success() {
         return Ok(());
     }
     let code = if verb == "start" { "BTN-0503" } else { "BTN-0504" };
-    Err(Failure::Failed(Fault::new(
+    Err(ActionFailure::Failed(Fault::new(
         code,
-        format!("{what} ended with {}{}", ended.how(), ended.last_words(context)),
-        "Put it right, then retry the step.",
+        format!("{label} ended with {}{}", output.format_status(), output.last_line_suffix(context)),
+        "Fix the cause, then retry the step.",
     )))
 }
 
-impl Sysv {
+impl SysvServiceManager {
     pub fn new(scripts: &Path) -> Self {
         let initctl = upstart::INITCTL.into();
-        Self { scripts: scripts.to_owned(), unless_there: None, past_systemd: false, initctl }
+        Self { scripts: scripts.to_owned(), systemd_error: None, bypass_systemd: false, initctl }
     }
 
-    /// For systemd's own use: the scripts must not ask systemd again.
-    pub fn past_systemd(scripts: &Path) -> Self {
-        Self { past_systemd: true, ..Self::new(scripts) }
+    /// Creates a manager whose scripts do not redirect to systemd. Used by the systemd manager itself.
+    pub fn bypassing_systemd(scripts: &Path) -> Self {
+        Self { bypass_systemd: true, ..Self::new(scripts) }
     }
 
-    fn is_job(&self, name: &str) -> bool {
+    fn is_upstart_job(&self, name: &str) -> bool {
         !self.scripts.join(name).is_file() && upstart::has_job(&self.scripts, name)
     }
 
-    /// The command line. It calls the script itself, because `service` would go through systemd, or upstart's tool for
-    /// a job without a script.
-    fn words(&self, name: &str, verb: &str) -> Vec<String> {
-        match self.is_job(name) {
+    /// Builds the command line that controls the service. It calls the init script directly, because `service` would go
+    /// through systemd. For an upstart job without a script, it calls `initctl`.
+    fn command_line(&self, name: &str, verb: &str) -> Vec<String> {
+        match self.is_upstart_job(name) {
             true => vec![self.initctl.display().to_string(), verb.to_owned(), name.to_owned()],
             false => vec![self.scripts.join(name).display().to_string(), verb.to_owned()],
         }
     }
 
-    fn program(&self, name: &str, verb: &str) -> Program {
-        let mut program = Program::new(self.words(name, verb));
-        if self.past_systemd || verb == "status" {
-            let (name, value) = PAST_SYSTEMD;
+    fn program(&self, name: &str, verb: &str) -> ProgramSpec {
+        let mut program = ProgramSpec::new(self.command_line(name, verb));
+        if self.bypass_systemd || verb == "status" {
+            let (name, value) = SKIP_SYSTEMD_REDIRECT;
             program.environment.push((name.to_owned(), Secret::new(value.to_owned())));
         }
         program
     }
 
-    /// Starts a service that may run already. A script starts nothing twice, and many report that as an error.
-    pub(super) async fn start_unseen(&self, name: &str, context: &Context) -> Result<(), Failure> {
-        let ended = self.program(name, "start").run(context).await?;
-        let line = ended.last_line(context).unwrap_or_default().to_lowercase();
+    /// Starts a service that may already be running. Scripts do not start it twice, and many report that as an error.
+    pub(super) async fn start_if_not_running(&self, name: &str, context: &ActionContext) -> Result<(), ActionFailure> {
+        let output = self.program(name, "start").run(context).await?;
+        let line = output.last_line(context).unwrap_or_default().to_lowercase();
         if line.contains("already running") || line.contains("already started") {
             return Ok(());
         }
-        verdict(&ended, &self.words(name, "start").join(" "), "start", context)
+        check_exit_status(&output, &self.command_line(name, "start").join(" "), "start", context)
     }
 
-    async fn ask(&self, name: &str, verb: &str, context: &Context) -> Result<(), Failure> {
-        let ended = self.program(name, verb).run(context).await?;
-        verdict(&ended, &self.words(name, verb).join(" "), verb, context)
+    async fn run_script(&self, name: &str, verb: &str, context: &ActionContext) -> Result<(), ActionFailure> {
+        let output = self.program(name, verb).run(context).await?;
+        check_exit_status(&output, &self.command_line(name, verb).join(" "), verb, context)
     }
 
     /// The state of a service for which systemd has no process: it was started by hand, has left its control group, or
     /// is down.
-    pub(super) async fn state_beside_systemd(&self, name: &str, context: &Context) -> Result<State, Fault> {
-        let (state, lives) = self.status(name, context).await?;
+    pub(super) async fn state_outside_systemd(
+        &self,
+        name: &str,
+        context: &ActionContext,
+    ) -> Result<ManagedServiceState, Fault> {
+        let (state, is_confirmed) = self.status(name, context).await?;
         Ok(match state {
-            State::Running(text) if !lives => State::Unknown(text),
+            ManagedServiceState::Running(text) if !is_confirmed => ManagedServiceState::Unknown(text),
             state => state,
         })
     }
 
-    /// Returns the state, and whether a text or a process confirms that it runs.
-    async fn status(&self, name: &str, context: &Context) -> Result<(State, bool), Fault> {
-        let (script, is_job) = (self.scripts.join(name), self.is_job(name));
+    /// Runs the status command. Returns the service's state, and whether the command's output or a live process
+    /// confirms that the service is running.
+    async fn status(&self, name: &str, context: &ActionContext) -> Result<(ManagedServiceState, bool), Fault> {
+        let (script, is_job) = (self.scripts.join(name), self.is_upstart_job(name));
         if !script.is_file() && !is_job {
-            let missing = State::Missing(format!("there is no script {}", script.display()));
-            return self.unless_there.clone().map_or(Ok((missing, false)), Err);
+            let missing = ManagedServiceState::Missing(format!("init script {} does not exist", script.display()));
+            return self.systemd_error.clone().map_or(Ok((missing, false)), Err);
         }
-        let program = Program { capture: Capture::Answer, ..self.program(name, "status") };
+        let program = ProgramSpec { capture: OutputCaptureMode::Response, ..self.program(name, "status") };
         Ok(match program.run(context).await {
-            Ok(ended) => {
-                let what = self.words(name, "status").join(" ");
-                let is_silent = ended.stdout.trim_ascii().is_empty() && ended.stderr.trim_ascii().is_empty();
-                if is_silent && ended.is_success() && is_masked(name, context).await {
-                    let why = "its unit is masked, and its script does nothing then";
-                    return Ok((State::Unknown(format!("{what} says nothing: {why} (\"systemctl unmask\")")), false));
+            Ok(output) => {
+                let label = self.command_line(name, "status").join(" ");
+                let is_empty = output.stdout.trim_ascii().is_empty() && output.stderr.trim_ascii().is_empty();
+                if is_empty && output.is_success() && is_masked(name, context).await {
+                    let reason = "its unit is masked, which disables the script";
+                    return Ok((
+                        ManagedServiceState::Unknown(format!(
+                            "{label} printed nothing: {reason} (run \"systemctl unmask\")"
+                        )),
+                        false,
+                    ));
                 }
-                let state = state_of(&ended, 1..=3, &what, context);
-                if let Some(state) = upstart::state_in(&String::from_utf8_lossy(&ended.stdout), name, state.text()) {
-                    let lives = matches!(state, State::Running(_));
-                    return Ok((state, lives));
+                let state = state_from_exit(&output, 1..=3, &label, context);
+                if let Some(state) = upstart::parse_status(&String::from_utf8_lossy(&output.stdout), name, state.text())
+                {
+                    let is_confirmed = matches!(state, ManagedServiceState::Running(_));
+                    return Ok((state, is_confirmed));
                 }
                 if is_job {
-                    return Ok((State::Unknown(state.text().to_owned()), false));
+                    return Ok((ManagedServiceState::Unknown(state.text().to_owned()), false));
                 }
-                let daemon = if matches!(state, State::Running(_)) { None } else { daemon_of(&script) };
+                let daemon =
+                    if matches!(state, ManagedServiceState::Running(_)) { None } else { pid_file_process(&script) };
                 match (state, daemon) {
-                    (state, Some(Daemon::Lives(lives))) => {
-                        (State::Running(format!("{}; but {lives}", state.text())), true)
+                    (state, Some(PidFileProcess::Alive(is_confirmed))) => {
+                        (ManagedServiceState::Running(format!("{}; but {is_confirmed}", state.text())), true)
                     }
-                    (state, Some(Daemon::Perhaps(why))) => {
-                        (State::Unknown(format!("{}; but {why}", state.text())), false)
+                    (state, Some(PidFileProcess::Uncertain(reason))) => {
+                        (ManagedServiceState::Unknown(format!("{}; but {reason}", state.text())), false)
                     }
                     // The status command itself has failed, so the answer is unknown. If systemd has a unit for the
                     // service, systemd's answer is used.
-                    (State::Stopped(text), None) if has_failed(&ended) => (State::Unknown(text), false),
-                    (State::Stopped(text), None) => (State::Stopped(text), false),
-                    (state, None) => (state, String::from_utf8_lossy(&ended.stdout).lines().any(tells_of_life)),
+                    (ManagedServiceState::Stopped(text), None) if status_command_failed(&output) => {
+                        (ManagedServiceState::Unknown(text), false)
+                    }
+                    (ManagedServiceState::Stopped(text), None) => (ManagedServiceState::Stopped(text), false),
+                    (state, None) => (state, String::from_utf8_lossy(&output.stdout).lines().any(reports_running)),
                 }
             }
-            Err(error) => (State::Unknown(error.to_string()), false),
+            Err(error) => (ManagedServiceState::Unknown(error.to_string()), false),
         })
     }
 }
 
 #[async_trait]
-impl ServiceManager for Sysv {
-    async fn state(&self, name: &str, context: &Context) -> Result<State, Fault> {
+impl ServiceManager for SysvServiceManager {
+    async fn state(&self, name: &str, context: &ActionContext) -> Result<ManagedServiceState, Fault> {
         Ok(self.status(name, context).await?.0)
     }
-    async fn start(&self, name: &str, context: &Context) -> Result<Started, Failure> {
-        self.ask(name, "start", context).await?;
-        Ok(Started::Lasts)
+    async fn start(&self, name: &str, context: &ActionContext) -> Result<ServiceStartOutcome, ActionFailure> {
+        self.run_script(name, "start", context).await?;
+        Ok(ServiceStartOutcome::LongRunning)
     }
-    async fn stop(&self, name: &str, context: &Context) -> Result<Option<String>, Failure> {
-        let stopped = self.ask(name, "stop", context).await;
-        forgiven(stopped, self.state(name, context).await)
+    async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure> {
+        let stopped = self.run_script(name, "stop", context).await;
+        ignore_already_stopped(stopped, self.state(name, context).await)
     }
-    async fn kill(&self, name: &str, _: &Context) -> Result<(), Fault> {
-        // A service without a script belongs to systemd, which knows its processes but does not answer.
-        let silent = self.unless_there.clone().filter(|_| !self.scripts.join(name).is_file());
-        Err(silent.unwrap_or_else(|| without_processes(name)))
+    async fn kill(&self, name: &str, _: &ActionContext) -> Result<(), Fault> {
+        // If systemd is not responding, a service without an init script may still exist as a systemd unit, so report
+        // systemd's error.
+        let systemd_error = self.systemd_error.clone().filter(|_| !self.scripts.join(name).is_file());
+        Err(systemd_error.unwrap_or_else(|| untracked_processes_error(name)))
     }
 }
 
-/// Whether systemd has masked the unit. Debian's scripts (`init-functions.d/40-systemd`) then exit with 0 at once,
-/// whatever runs.
-async fn is_masked(name: &str, context: &Context) -> bool {
+/// Whether systemd has masked the service's unit. If so, Debian's init scripts exit with 0 immediately (see
+/// `init-functions.d/40-systemd`), whether or not the service is running.
+async fn is_masked(name: &str, context: &ActionContext) -> bool {
     let Ok(Some(systemd)) = systemd_of(context.host()).await else { return false };
     systemd.is_masked(name.strip_suffix(".sh").unwrap_or(name)).await.unwrap_or(false)
 }
 
-/// Many scripts fail when they are told to stop a service that is stopped already. That is no failure.
-fn forgiven(stopped: Result<(), Failure>, state: Result<State, Fault>) -> Result<Option<String>, Failure> {
+/// Many scripts fail when asked to stop a service that is already stopped. That counts as success.
+fn ignore_already_stopped(
+    stopped: Result<(), ActionFailure>,
+    state: Result<ManagedServiceState, Fault>,
+) -> Result<Option<String>, ActionFailure> {
     match (stopped, state) {
-        (Err(Failure::Failed(_)), Ok(State::Stopped(_))) => Ok(None),
+        (Err(ActionFailure::Failed(_)), Ok(ManagedServiceState::Stopped(_))) => Ok(None),
         (stopped, _) => stopped.map(|()| None),
     }
 }
 
-async fn run(command: &Command, verb: &str, context: &Context) -> Result<(), Failure> {
-    let ended = Program::from_command(command, context).await?.run(context).await?;
-    verdict(&ended, &line::short(&command.argv), verb, context)
+async fn run(command: &CommandSpec, verb: &str, context: &ActionContext) -> Result<(), ActionFailure> {
+    let output = ProgramSpec::from_command(command, context).await?.run(context).await?;
+    check_exit_status(&output, &line::short(&command.argv), verb, context)
 }
 
 #[async_trait]
-impl ServiceManager for OwnCommands {
-    async fn state(&self, _: &str, context: &Context) -> Result<State, Fault> {
-        let program = Program { capture: Capture::Answer, ..Program::from_command(&self.status, context).await? };
+impl ServiceManager for CustomCommandServiceManager {
+    async fn state(&self, _: &str, context: &ActionContext) -> Result<ManagedServiceState, Fault> {
+        let program = ProgramSpec {
+            capture: OutputCaptureMode::Response,
+            ..ProgramSpec::from_command(&self.status, context).await?
+        };
         match program.run(context).await {
-            Ok(ended) => Ok(state_of(&ended, 3..=3, &line::short(&self.status.argv), context)),
-            Err(error) => Ok(State::Unknown(error.to_string())),
+            Ok(output) => Ok(state_from_exit(&output, 3..=3, &line::short(&self.status.argv), context)),
+            Err(error) => Ok(ManagedServiceState::Unknown(error.to_string())),
         }
     }
-    async fn start(&self, _: &str, context: &Context) -> Result<Started, Failure> {
+    async fn start(&self, _: &str, context: &ActionContext) -> Result<ServiceStartOutcome, ActionFailure> {
         run(&self.start, "start", context).await?;
-        Ok(Started::Lasts)
+        Ok(ServiceStartOutcome::LongRunning)
     }
-    async fn stop(&self, name: &str, context: &Context) -> Result<Option<String>, Failure> {
+    async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure> {
         let stopped = run(&self.stop, "stop", context).await;
-        forgiven(stopped, self.state(name, context).await)
+        ignore_already_stopped(stopped, self.state(name, context).await)
     }
 }
 

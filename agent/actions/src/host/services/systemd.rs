@@ -14,9 +14,9 @@ use zbus::{
     proxy::CacheProperties,
 };
 
-use super::{ServiceManager, Started, State, scripts::Sysv};
+use super::{ManagedServiceState, ServiceManager, ServiceStartOutcome, scripts::SysvServiceManager};
 use crate::{
-    action::{Context, Failure},
+    action::{ActionContext, ActionFailure},
     host::program::line,
 };
 
@@ -27,188 +27,215 @@ mod jobs;
 mod parts;
 mod startup;
 
-use bus::{ManagerProxy, ServiceProxy, UnitProxy, answer, broken, newer, systemds};
-pub use changes::Changes;
-use jobs::Job;
-use parts::{Own, Part};
-pub use startup::Startup;
+use bus::{ManagerProxy, ServiceProxy, UnitProxy, bus_failure, call_systemd, empty_if_unsupported, systemd_error_name};
+pub use changes::ServiceStateChangeStream;
+use jobs::SystemdJob;
+use parts::{SystemdPartOfUnit, SystemdWrapperUnitState};
+pub use startup::SystemdUnitStartupInfo;
 
-/// How deep wrappers of wrappers are followed. Units that are part of each other would otherwise never end.
+/// Maximum depth to which nested systemd wrapper units are followed. Without a limit, units that are `PartOf` each
+/// other would cause endless recursion.
 const DEPTH_MAX: u32 = 3;
-/// The most parts that are read of one unit. Debian's wrapper has one for each PostgreSQL cluster.
+/// Maximum number of `PartOf` units read per unit. Debian's wrapper has one per PostgreSQL cluster.
 const PARTS_MAX: usize = 200;
 
 /// A connection to the systemd of this host.
-pub struct Systemd {
+pub struct SystemdManager {
     connection: zbus::Connection,
     manager: ManagerProxy<'static>,
 }
 
-/// How a unit relates to the processes that it stands for.
-enum Kind {
-    /// It has processes of its own while it runs.
-    Own,
-    /// A target, or a service that stays active after its commands have ended. If `is_shared`, other groups' units are
-    /// part of it too, and it stays up for them.
-    Wrapper { parts: Vec<Part>, is_shared: bool },
-    /// It was made from this init script. Only the script knows of daemons that were started by hand or have left their
-    /// control group.
-    Script(Sysv, String),
+/// How a systemd unit relates to the processes of the service that it represents.
+enum SystemdUnitKind {
+    /// The unit has its own processes while it runs.
+    Plain,
+    /// A systemd target, or a service that stays active after its commands have exited. `parts` are the units that are
+    /// `PartOf` it. If `is_shared` is true, other groups' units are among them, so it must stay up.
+    Wrapper { parts: Vec<SystemdPartOfUnit>, is_shared: bool },
+    /// The unit was generated from this init script. Only the script knows about daemons that were started manually or
+    /// have left their cgroup.
+    Script(SysvServiceManager, String),
 }
 
-/// Adds the ending if there is none: `postgresql` means `postgresql.service`.
+/// Adds the unit suffix if missing: `postgresql` means `postgresql.service`.
 fn unit_name(name: &str) -> String {
     const KINDS: [&str; 7] = [".service", ".target", ".socket", ".timer", ".mount", ".path", ".scope"];
     if KINDS.iter().any(|kind| name.ends_with(kind)) { name.to_owned() } else { format!("{name}.service") }
 }
 
-fn stated(active: &str, sub: &str) -> String {
+fn format_unit_state(active: &str, sub: &str) -> String {
     format!("{active} ({sub})")
 }
 
-impl Systemd {
+impl SystemdManager {
     /// `bus` is a D-Bus address; without it the system bus is used.
     pub async fn connect(bus: Option<&str>) -> Result<Self, Fault> {
         let builder = match bus {
             Some(address) => zbus::connection::Builder::address(address),
             None => zbus::connection::Builder::system(),
         };
-        let connection = answer("connect", builder.build()).await?;
+        let connection = call_systemd("connect", builder.build()).await?;
         let proxy = ManagerProxy::builder(&connection).cache_properties(CacheProperties::No).build();
-        let manager = answer("connect", proxy).await?;
-        answer("say its version", manager.version()).await?;
+        let manager = call_systemd("connect", proxy).await?;
+        call_systemd("report its version", manager.version()).await?;
         Ok(Self { connection, manager })
     }
 
     async fn unit(&self, name: &str) -> Result<UnitProxy<'static>, Fault> {
-        let path = answer(&format!("load {name}"), self.manager.load_unit(&unit_name(name))).await?;
+        let path = call_systemd(&format!("load {name}"), self.manager.load_unit(&unit_name(name))).await?;
         let unit = UnitProxy::builder(&self.connection).path(path).cache_properties(CacheProperties::No).build();
-        answer(&format!("load {name}"), unit).await
+        call_systemd(&format!("load {name}"), unit).await
     }
 
-    /// The interface that only services have.
+    /// Returns a proxy for the unit's D-Bus `Service` interface, which only service units have.
     async fn service(&self, unit: &UnitProxy<'static>, name: &str) -> Result<ServiceProxy<'static>, Fault> {
         let path = unit.inner().path().to_owned();
         let service = ServiceProxy::builder(&self.connection).path(path).cache_properties(CacheProperties::No).build();
-        answer(&format!("load {name}"), service).await
+        call_systemd(&format!("load {name}"), service).await
     }
 
-    /// Asks systemd to send signals on this connection. It refuses a second request and keeps sending.
+    /// Asks systemd to send signals on this connection. If the connection is already subscribed, systemd rejects the
+    /// request but keeps sending signals.
     async fn subscribe(&self) -> Result<(), Fault> {
         let subscribed = async {
             match self.manager.subscribe().await {
-                Err(error) if systemds(&error) == Some("AlreadySubscribed") => Ok(()),
+                Err(error) if systemd_error_name(&error) == Some("AlreadySubscribed") => Ok(()),
                 other => other,
             }
         };
-        answer("subscribe", subscribed).await
+        call_systemd("subscribe", subscribed).await
     }
 
-    /// The state, and whether systemd itself knows it. A script's answer is only a guess.
-    fn judged<'a>(
+    /// Returns the service's state, and whether it comes from systemd itself. A state that comes from an init script is
+    /// less reliable.
+    fn evaluate_state<'a>(
         &'a self,
         name: &'a str,
-        context: &'a Context,
+        context: &'a ActionContext,
         depth: u32,
-    ) -> BoxFuture<'a, Result<(State, bool), Fault>> {
+    ) -> BoxFuture<'a, Result<(ManagedServiceState, bool), Fault>> {
         Box::pin(async move {
             let unit = self.unit(name).await?;
-            let what = format!("say the state of {name}");
-            let load = answer(&what, unit.load_state()).await?;
-            let active = answer(&what, unit.active_state()).await?;
-            let sub = answer(&what, unit.sub_state()).await?;
-            let text = stated(&active, &sub);
+            let operation = format!("report the state of {name}");
+            let load = call_systemd(&operation, unit.load_state()).await?;
+            let active = call_systemd(&operation, unit.active_state()).await?;
+            let sub = call_systemd(&operation, unit.sub_state()).await?;
+            let text = format_unit_state(&active, &sub);
             let is_up = match (load.as_str(), active.as_str()) {
-                // A unit whose file is gone may still run.
+                // A systemd unit whose file was removed may still be running, so it counts as missing only if it is
+                // also inactive or failed.
                 ("not-found", "inactive" | "failed") => {
-                    return Ok((State::Missing(format!("there is no unit {}", unit_name(name))), true));
+                    return Ok((
+                        ManagedServiceState::Missing(format!("unit {} does not exist", unit_name(name))),
+                        true,
+                    ));
                 }
                 (_, "active" | "reloading" | "refreshing") => true,
                 (_, "inactive" | "failed") => false,
-                (_, "activating" | "deactivating" | "maintenance") => return Ok((State::Changing(text), true)),
-                _ => return Ok((State::Unknown(text), true)),
-            };
-            // A target is "active (active)" and has no process either.
-            if is_up && sub != "exited" && sub != "active" {
-                return Ok((State::Running(text), true));
-            }
-            if !is_up && answer(&what, unit.unit_file_state()).await? == "alias" {
-                let why = format!(
-                    "{text}; {} is another name of a unit, and systemd does not know of which",
-                    unit_name(name)
-                );
-                return Ok((State::Unknown(why), true));
-            }
-            let state = match self.kind(&unit, name, context, depth).await? {
-                Kind::Script(sysv, script) if is_up => match sysv.state(&script, context).await? {
-                    State::Unknown(seen) | State::Missing(seen) => State::Unseen(format!("{text}; {seen}")),
-                    seen => return Ok((seen.after(&text), false)),
-                },
-                Kind::Script(sysv, script) => match sysv.state_beside_systemd(&script, context).await? {
-                    // The script cannot tell, so systemd's answer stands.
-                    State::Unknown(_) | State::Missing(_) => State::Stopped(text),
-                    // It was started by hand, or has left its control group.
-                    seen => return Ok((seen.after(&text), false)),
-                },
-                Kind::Wrapper { parts, is_shared } => {
-                    let own = if is_up && !self.processes(&unit_name(name)).await?.is_empty() {
-                        Own::AtWork
-                    } else if is_up && !is_shared {
-                        Own::Empty
-                    } else {
-                        Own::Down
-                    };
-                    parts::state(&text, own, &parts)
+                (_, "activating" | "deactivating" | "maintenance") => {
+                    return Ok((ManagedServiceState::Transitioning(text), true));
                 }
-                Kind::Own if is_up => State::Stopped(format!("{text}, its process has ended")),
-                Kind::Own => State::Stopped(text),
+                _ => return Ok((ManagedServiceState::Unknown(text), true)),
             };
-            Ok((self.with_triggers(state, &unit, &what).await?, true))
+            // Like an "active (exited)" service, a systemd target in the state "active (active)" has no process of its
+            // own.
+            if is_up && sub != "exited" && sub != "active" {
+                return Ok((ManagedServiceState::Running(text), true));
+            }
+            if !is_up && call_systemd(&operation, unit.unit_file_state()).await? == "alias" {
+                let reason = format!("{text}; {} is an alias that systemd cannot resolve to a unit", unit_name(name));
+                return Ok((ManagedServiceState::Unknown(reason), true));
+            }
+            let state = match self.classify_unit(&unit, name, context, depth).await? {
+                SystemdUnitKind::Script(sysv, script) if is_up => match sysv.state(&script, context).await? {
+                    ManagedServiceState::Unknown(observed) | ManagedServiceState::Missing(observed) => {
+                        ManagedServiceState::Untracked(format!("{text}; {observed}"))
+                    }
+                    observed => return Ok((observed.with_prefix(&text), false)),
+                },
+                SystemdUnitKind::Script(sysv, script) => match sysv.state_outside_systemd(&script, context).await? {
+                    // The script cannot determine the state, so systemd's result is used.
+                    ManagedServiceState::Unknown(_) | ManagedServiceState::Missing(_) => {
+                        ManagedServiceState::Stopped(text)
+                    }
+                    // The daemon was started manually or has left its cgroup.
+                    observed => return Ok((observed.with_prefix(&text), false)),
+                },
+                SystemdUnitKind::Wrapper { parts, is_shared } => {
+                    let own = if is_up && !self.processes(&unit_name(name)).await?.is_empty() {
+                        SystemdWrapperUnitState::HasProcesses
+                    } else if is_up && !is_shared {
+                        SystemdWrapperUnitState::Empty
+                    } else {
+                        SystemdWrapperUnitState::Down
+                    };
+                    parts::combine_states(&text, own, &parts)
+                }
+                SystemdUnitKind::Plain if is_up => {
+                    ManagedServiceState::Stopped(format!("{text}, its process has exited"))
+                }
+                SystemdUnitKind::Plain => ManagedServiceState::Stopped(text),
+            };
+            Ok((self.with_triggers(state, &unit, &operation).await?, true))
         })
     }
 
-    /// Finds out what shows the state of a unit that has no process itself.
-    async fn kind(&self, unit: &UnitProxy<'static>, name: &str, context: &Context, depth: u32) -> Result<Kind, Fault> {
-        let what = format!("say of what {name} consists");
-        let id = answer(&what, unit.id()).await?;
+    /// Classifies a unit, to decide where its state comes from when it has no process of its own.
+    async fn classify_unit(
+        &self,
+        unit: &UnitProxy<'static>,
+        name: &str,
+        context: &ActionContext,
+        depth: u32,
+    ) -> Result<SystemdUnitKind, Fault> {
+        let operation = format!("list the parts of {name}");
+        let id = call_systemd(&operation, unit.id()).await?;
         let mut wraps = id.ends_with(".target");
         if id.ends_with(".service") {
-            let source = answer(&what, unit.source_path()).await?;
+            let source = call_systemd(&operation, unit.source_path()).await?;
             let path = Path::new(&source);
             if let (Some(scripts), Some(script)) = (path.parent(), path.file_name().and_then(|name| name.to_str()))
                 && scripts.ends_with("init.d")
             {
-                return Ok(Kind::Script(Sysv::past_systemd(scripts), script.to_owned()));
+                return Ok(SystemdUnitKind::Script(SysvServiceManager::bypassing_systemd(scripts), script.to_owned()));
             }
             let service = self.service(unit, name).await?;
-            let kind = answer(&what, service.kind()).await?;
-            // A unit has no type any more once it is masked, or its file is gone. The servers that are part of it run on.
-            wraps = kind.is_empty() || kind == "oneshot" || answer(&what, service.remain_after_exit()).await?;
+            let kind = call_systemd(&operation, service.kind()).await?;
+            // A systemd unit no longer reports its type once it is masked or its file is removed, but the servers that
+            // are `PartOf` it keep running.
+            wraps =
+                kind.is_empty() || kind == "oneshot" || call_systemd(&operation, service.remain_after_exit()).await?;
         }
-        let consists = answer(&what, unit.consists_of()).await?;
+        let consists = call_systemd(&operation, unit.consists_of()).await?;
         if !wraps || depth >= DEPTH_MAX {
-            return Ok(if wraps { Kind::Wrapper { parts: Vec::new(), is_shared: false } } else { Kind::Own });
+            return Ok(if wraps {
+                SystemdUnitKind::Wrapper { parts: Vec::new(), is_shared: false }
+            } else {
+                SystemdUnitKind::Plain
+            });
         }
-        let mut wanted: BTreeSet<String> = answer(&what, unit.wants()).await?.into_iter().collect();
-        wanted.extend(answer(&what, unit.requires()).await?);
-        wanted.extend(answer(&what, unit.binds_to()).await?);
-        wanted.extend(answer(&what, newer(unit.upholds())).await?);
-        let is_apart = |unit: &String| context.host().apart.iter().any(|other| is_same_unit(other, unit));
-        let (others, own): (Vec<String>, Vec<String>) = consists.into_iter().partition(is_apart);
+        let mut wanted: BTreeSet<String> = call_systemd(&operation, unit.wants()).await?.into_iter().collect();
+        wanted.extend(call_systemd(&operation, unit.requires()).await?);
+        wanted.extend(call_systemd(&operation, unit.binds_to()).await?);
+        wanted.extend(call_systemd(&operation, empty_if_unsupported(unit.upholds())).await?);
+        let is_other_groups =
+            |unit: &String| context.host().other_groups_units.iter().any(|other| is_same_unit(other, unit));
+        let (others, own): (Vec<String>, Vec<String>) = consists.into_iter().partition(is_other_groups);
         let mut parts = Vec::new();
         for unit in own.into_iter().take(PARTS_MAX) {
-            let (state, _) = self.judged(&unit, context, depth + 1).await?;
-            parts.push(Part { wanted: wanted.contains(&unit), unit, state });
+            let (state, _) = self.evaluate_state(&unit, context, depth + 1).await?;
+            parts.push(SystemdPartOfUnit { wanted: wanted.contains(&unit), unit, state });
         }
-        Ok(Kind::Wrapper { parts, is_shared: !others.is_empty() })
+        Ok(SystemdUnitKind::Wrapper { parts, is_shared: !others.is_empty() })
     }
 
-    /// The parts of a wrapper. Other units have none, even if some units stop with them.
-    async fn parts(&self, name: &str, context: &Context) -> Result<Vec<Part>, Fault> {
+    /// Returns the systemd units that are `PartOf` a wrapper unit. For any other kind of unit the list is empty, even
+    /// if some units stop with it.
+    async fn parts(&self, name: &str, context: &ActionContext) -> Result<Vec<SystemdPartOfUnit>, Fault> {
         let unit = self.unit(name).await?;
-        Ok(match self.kind(&unit, name, context, 0).await? {
-            Kind::Wrapper { parts, .. } => parts,
-            Kind::Own | Kind::Script(..) => Vec::new(),
+        Ok(match self.classify_unit(&unit, name, context, 0).await? {
+            SystemdUnitKind::Wrapper { parts, .. } => parts,
+            SystemdUnitKind::Plain | SystemdUnitKind::Script(..) => Vec::new(),
         })
     }
 
@@ -217,129 +244,135 @@ impl Systemd {
         if unit.ends_with(".target") {
             return Ok(Vec::new());
         }
-        let what = format!("list the processes of {unit}");
+        let operation = format!("list the processes of {unit}");
         let listed = async {
             match self.manager.get_unit_processes(unit).await {
                 Ok(listed) => Ok(Some(listed)),
-                Err(error) if systemds(&error) == Some("NoSuchUnit") => Ok(Some(Vec::new())),
+                Err(error) if systemd_error_name(&error) == Some("NoSuchUnit") => Ok(Some(Vec::new())),
                 // This systemd is too old to list processes, as in RHEL 7.
                 Err(zbus::Error::FDO(error)) if matches!(*error, zbus::fdo::Error::UnknownMethod(_)) => Ok(None),
                 Err(error) => Err(error),
             }
         };
-        if let Some(listed) = answer(&what, listed).await? {
+        if let Some(listed) = call_systemd(&operation, listed).await? {
             return Ok(listed
                 .into_iter()
                 .map(|(_, pid, command)| format!("{}[{pid}]", line::joined(&command)))
                 .collect());
         }
         let proxy = self.unit(unit).await?;
-        let group = answer(&what, self.service(&proxy, unit).await?.control_group()).await?;
-        let found = cgroup::processes(&group).map_err(|error| broken(&what, &error.to_string()))?;
+        let group = call_systemd(&operation, self.service(&proxy, unit).await?.control_group()).await?;
+        let found = cgroup::processes(&group).map_err(|error| bus_failure(&operation, &error.to_string()))?;
         Ok(found.into_iter().map(|pid| format!("process {pid}")).collect())
     }
 
-    /// The main process of a service that systemd starts again if that process ends well, as after a TERM. `None` for
-    /// every other service, and if some exit codes or signals are exempt.
-    pub async fn revived(&self, name: &str) -> Result<Option<i32>, Fault> {
-        let what = format!("say whether it starts {name} again");
+    /// Returns the main pid of a service that systemd restarts after a clean exit, such as on TERM. `None` for other
+    /// services, and if any exit codes or signals are exempt from restart.
+    pub async fn auto_restarted_pid(&self, name: &str) -> Result<Option<i32>, Fault> {
+        let operation = format!("report the restart policy of {name}");
         let service = self.service(&self.unit(name).await?, name).await?;
-        let (codes, signals) = answer(&what, service.restart_prevent_exit_status()).await?;
-        let is_revived = matches!(answer(&what, service.restart()).await?.as_str(), "always" | "on-success");
-        let main = i32::try_from(answer(&what, service.main_pid()).await?).unwrap_or_default();
-        Ok((is_revived && codes.is_empty() && signals.is_empty() && main > 0).then_some(main))
+        let (codes, signals) = call_systemd(&operation, service.restart_prevent_exit_status()).await?;
+        let restarts = matches!(call_systemd(&operation, service.restart()).await?.as_str(), "always" | "on-success");
+        let main = i32::try_from(call_systemd(&operation, service.main_pid()).await?).unwrap_or_default();
+        Ok((restarts && codes.is_empty() && signals.is_empty() && main > 0).then_some(main))
     }
 
-    /// Whether a service has ended, and systemd starts it again after a pause (`RestartSec=`).
-    pub async fn comes_back(&self, name: &str) -> Result<bool, Fault> {
+    /// Whether a service has exited and is waiting to be restarted (`RestartSec=`).
+    pub async fn is_restart_pending(&self, name: &str) -> Result<bool, Fault> {
         let unit = self.unit(name).await?;
-        Ok(answer(&format!("say the state of {name}"), unit.sub_state()).await?.starts_with("auto-restart"))
+        Ok(call_systemd(&format!("report the state of {name}"), unit.sub_state()).await?.starts_with("auto-restart"))
     }
 
     /// Kills every process of a unit, and prevents systemd from restarting it.
-    async fn end_at_once(&self, unit: &str) -> Result<(), Fault> {
+    async fn kill_unit(&self, unit: &str) -> Result<(), Fault> {
         const KILL: i32 = 9;
         let killed = async {
-            // The stop comes first. Otherwise a unit with `Restart=` would start again, and since systemd 254 without
-            // checking its assertions.
+            // Queue a stop before killing. Otherwise systemd would restart a unit that has `Restart=`, and since
+            // version 254 it would not check the unit's assertions.
             self.manager.queue_stop(unit, "replace").await?;
             match self.manager.kill_unit(unit, "all", KILL).await {
                 // No process is left.
-                Err(error) if matches!(systemds(&error), Some("NoSuchUnit" | "NoSuchProcess")) => Ok(()),
+                Err(error) if matches!(systemd_error_name(&error), Some("NoSuchUnit" | "NoSuchProcess")) => Ok(()),
                 // The unit is a target and never has processes.
                 Err(zbus::Error::FDO(error)) if matches!(*error, zbus::fdo::Error::NotSupported(_)) => Ok(()),
                 other => other,
             }
         };
-        answer(&format!("kill {unit}"), killed).await
+        call_systemd(&format!("kill {unit}"), killed).await
     }
 }
 
 #[async_trait]
-impl ServiceManager for Systemd {
-    async fn state(&self, name: &str, context: &Context) -> Result<State, Fault> {
-        Ok(self.judged(name, context, 0).await?.0)
+impl ServiceManager for SystemdManager {
+    async fn state(&self, name: &str, context: &ActionContext) -> Result<ManagedServiceState, Fault> {
+        Ok(self.evaluate_state(name, context, 0).await?.0)
     }
 
-    async fn known_state(&self, name: &str, context: &Context) -> Result<(State, bool), Fault> {
-        self.judged(name, context, 0).await
+    async fn state_with_certainty(
+        &self,
+        name: &str,
+        context: &ActionContext,
+    ) -> Result<(ManagedServiceState, bool), Fault> {
+        self.evaluate_state(name, context, 0).await
     }
 
-    async fn start(&self, name: &str, context: &Context) -> Result<Started, Failure> {
+    async fn start(&self, name: &str, context: &ActionContext) -> Result<ServiceStartOutcome, ActionFailure> {
         let unit = self.unit(name).await?;
-        let active = answer(&format!("say the state of {name}"), unit.active_state()).await?;
-        let kind = self.kind(&unit, name, context, 0).await?;
+        let active = call_systemd(&format!("report the state of {name}"), unit.active_state()).await?;
+        let kind = self.classify_unit(&unit, name, context, 0).await?;
         if active != "active" {
-            self.job(name, Job::Start, context).await?;
-        } else if !matches!(&kind, Kind::Wrapper { parts, .. } if !parts.is_empty()) {
-            // If a unit stays active after its process has ended, a start has no effect, so it is restarted. Processes
-            // that may still run are not ended for that.
-            match (self.judged(name, context, 0).await?.0, &kind) {
-                (State::Stopped(_), _) => self.job(name, Job::Restart, context).await?,
-                (State::Unseen(_), Kind::Script(sysv, script)) => {
-                    self.permitted(&unit, name, context).await?;
-                    sysv.start_unseen(script, context).await?;
+            self.run_job(name, SystemdJob::Start, context).await?;
+        } else if !matches!(&kind, SystemdUnitKind::Wrapper { parts, .. } if !parts.is_empty()) {
+            // Starting a systemd unit that stayed active after its process exited has no effect. Restart it instead,
+            // unless its processes may still be running.
+            match (self.evaluate_state(name, context, 0).await?.0, &kind) {
+                (ManagedServiceState::Stopped(_), _) => self.run_job(name, SystemdJob::Restart, context).await?,
+                (ManagedServiceState::Untracked(_), SystemdUnitKind::Script(sysv, script)) => {
+                    self.wait_for_permit(&unit, name, context).await?;
+                    sysv.start_if_not_running(script, context).await?;
                 }
                 _ => {}
             }
         }
-        // The start of a wrapper triggers the units that it wants, but does not wait for them.
+        // Starting a wrapper unit triggers the units that it wants, but systemd does not wait for them, so handle each
+        // one here.
         for part in self.parts(name, context).await?.into_iter().filter(|part| part.wanted) {
-            if !matches!(part.state, State::Running(_)) {
-                self.job(&part.unit, Job::Start, context).await?;
-                self.fate(&part.unit, context).await?;
+            if !matches!(part.state, ManagedServiceState::Running(_)) {
+                self.run_job(&part.unit, SystemdJob::Start, context).await?;
+                self.verify_start(&part.unit, context).await?;
             }
         }
-        self.fate(name, context).await
+        self.verify_start(name, context).await
     }
 
-    async fn stop(&self, name: &str, context: &Context) -> Result<Option<String>, Failure> {
+    async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure> {
         let unit = self.unit(name).await?;
-        let active = answer(&format!("say the state of {name}"), unit.active_state()).await?;
-        let kind = self.kind(&unit, name, context, 0).await?;
+        let active = call_systemd(&format!("report the state of {name}"), unit.active_state()).await?;
+        let kind = self.classify_unit(&unit, name, context, 0).await?;
         let mut stopped = Vec::new();
-        // This also stops all units that are part of it.
-        if !matches!(kind, Kind::Wrapper { is_shared: true, .. }) {
-            self.job(name, Job::Stop, context).await?;
+        // Stopping a systemd unit also stops all units that are `PartOf` it, so do not stop a wrapper that other groups
+        // share.
+        if !matches!(kind, SystemdUnitKind::Wrapper { is_shared: true, .. }) {
+            self.run_job(name, SystemdJob::Stop, context).await?;
             if !matches!(active.as_str(), "inactive" | "failed") {
                 stopped.push(unit_name(name));
             }
         }
         match kind {
             // systemd reports the wrapper as stopped before the servers that are part of it have ended.
-            Kind::Wrapper { parts, .. } => {
-                for part in parts.into_iter().filter(|part| !matches!(part.state, State::Stopped(_))) {
-                    self.job(&part.unit, Job::Stop, context).await?;
+            SystemdUnitKind::Wrapper { parts, .. } => {
+                for part in parts.into_iter().filter(|part| !matches!(part.state, ManagedServiceState::Stopped(_))) {
+                    self.run_job(&part.unit, SystemdJob::Stop, context).await?;
                     stopped.push(part.unit);
                 }
             }
             // systemd does not stop a daemon that was started by hand.
-            Kind::Script(sysv, script) => {
-                if let State::Running(_) = sysv.state_beside_systemd(&script, context).await? {
+            SystemdUnitKind::Script(sysv, script) => {
+                if let ManagedServiceState::Running(_) = sysv.state_outside_systemd(&script, context).await? {
                     sysv.stop(&script, context).await?;
                 }
             }
-            Kind::Own => {}
+            SystemdUnitKind::Plain => {}
         }
         let mut forced = Vec::new();
         for unit in stopped {
@@ -347,67 +380,68 @@ impl ServiceManager for Systemd {
                 forced.push(unit);
             }
         }
-        let told = || format!("{} did not end in time, and systemd killed what was left", forced.join(", "));
-        Ok((!forced.is_empty()).then(told))
+        let note = || format!("{} did not stop in time, and systemd killed the remaining processes", forced.join(", "));
+        Ok((!forced.is_empty()).then(note))
     }
 
     /// With `KillMode=process` or `none`, a stopped unit may have left processes behind.
-    async fn remains(&self, name: &str, context: &Context) -> Result<Vec<String>, Fault> {
-        let mut left = self.processes(&unit_name(name)).await?;
+    async fn leftover_processes(&self, name: &str, context: &ActionContext) -> Result<Vec<String>, Fault> {
+        let mut leftovers = self.processes(&unit_name(name)).await?;
         for part in self.parts(name, context).await? {
-            left.extend(self.processes(&part.unit).await?);
+            leftovers.extend(self.processes(&part.unit).await?);
         }
-        Ok(left)
+        Ok(leftovers)
     }
 
-    async fn withheld(&self, name: &str, context: &Context) -> Result<Option<String>, Fault> {
-        self.obstacle(name, context).await
+    async fn start_denial_reason(&self, name: &str, context: &ActionContext) -> Result<Option<String>, Fault> {
+        self.permit_denial_reason(name, context).await
     }
 
-    async fn kill(&self, name: &str, context: &Context) -> Result<(), Fault> {
-        let kind = async { self.kind(&self.unit(name).await?, name, context, 0).await };
-        // If a part of this fails, the other units are still killed.
+    async fn kill(&self, name: &str, context: &ActionContext) -> Result<(), Fault> {
+        let kind = async { self.classify_unit(&self.unit(name).await?, name, context, 0).await };
+        // If killing one systemd unit fails, the others are still killed.
         let (mut units, mut ended) = (vec![unit_name(name)], Ok(()));
         match kind.await {
-            Ok(Kind::Wrapper { parts, is_shared }) => {
+            Ok(SystemdUnitKind::Wrapper { parts, is_shared }) => {
                 if is_shared {
                     units.clear();
                 }
                 units.extend(parts.into_iter().map(|part| part.unit));
             }
-            Ok(Kind::Own | Kind::Script(..)) => {}
+            Ok(SystemdUnitKind::Plain | SystemdUnitKind::Script(..)) => {}
             Err(fault) => {
-                // Without the list of parts, killing this unit could also end what belongs to other groups.
-                if !context.host().apart.is_empty() {
+                // If the unit's members cannot be listed, killing it could also kill services that belong to other
+                // groups.
+                if !context.host().other_groups_units.is_empty() {
                     units.clear();
                 }
                 ended = Err(fault);
             }
         }
         for unit in units {
-            ended = ended.and(self.end_at_once(&unit).await);
+            ended = ended.and(self.kill_unit(&unit).await);
         }
         ended
     }
 
-    async fn changes(&self, name: &str, context: &Context) -> Result<Option<Changes>, Fault> {
-        let what = format!("tell of changes of {name}");
+    async fn changes(&self, name: &str, context: &ActionContext) -> Result<Option<ServiceStateChangeStream>, Fault> {
+        let operation = format!("report state changes of {name}");
         self.subscribe().await?;
         let mut signals = SelectAll::new();
         let parts = self.parts(name, context).await?;
         for unit in std::iter::once(unit_name(name)).chain(parts.into_iter().map(|part| part.unit)) {
-            signals.push(self.signals(&unit, &what).await?);
+            signals.push(self.signals(&unit, &operation).await?);
         }
-        Ok(Some(Changes { signals }))
+        Ok(Some(ServiceStateChangeStream { signals }))
     }
 }
 
-impl Systemd {
-    async fn signals(&self, unit: &str, what: &str) -> Result<PropertiesChangedStream, Fault> {
-        let path = answer(what, self.manager.load_unit(unit)).await?;
+impl SystemdManager {
+    async fn signals(&self, unit: &str, operation: &str) -> Result<PropertiesChangedStream, Fault> {
+        let path = call_systemd(operation, self.manager.load_unit(unit)).await?;
         let builder = PropertiesProxy::builder(&self.connection).destination("org.freedesktop.systemd1").path(path);
-        let properties = answer(what, builder.cache_properties(CacheProperties::No).build()).await?;
+        let properties = call_systemd(operation, builder.cache_properties(CacheProperties::No).build()).await?;
         let of_units = [(0, "org.freedesktop.systemd1.Unit")];
-        answer(what, properties.receive_properties_changed_with_args(&of_units)).await
+        call_systemd(operation, properties.receive_properties_changed_with_args(&of_units)).await
     }
 }

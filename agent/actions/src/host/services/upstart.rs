@@ -1,29 +1,30 @@
-//! Jobs of upstart, the init system of Ubuntu before systemd. Their `status` ends with 0 in every state and names the
-//! state in words.
+//! Upstart jobs (Ubuntu's init system before systemd). Their `status` exits with 0 in every state and prints the state.
 
 use std::path::Path;
 
-use super::State;
+use super::ManagedServiceState;
 
 pub const INITCTL: &str = "/sbin/initctl";
 
 /// The states between `running` and `waiting`, which a job only passes through.
-const ON_THE_WAY: [&str; 8] =
+const TRANSIENT_STATES: [&str; 8] =
     ["starting", "pre-start", "spawned", "post-start", "pre-stop", "stopping", "killed", "post-stop"];
 
-/// Whether the host has a job of this name. `scripts` is the folder of the init scripts.
+/// Whether the host has a job of this name. `scripts` is the init script directory.
 pub fn has_job(scripts: &Path, name: &str) -> bool {
     scripts.with_file_name("init").join(format!("{name}.conf")).is_file()
 }
 
-/// The state in the output of `status`, as in `dtService stop/waiting`; `None` if the output is not upstart's. `text`
-/// is for a person.
-pub fn state_in(said: &str, name: &str, text: &str) -> Option<State> {
-    let words = said.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(' ')?.split(',').next())?;
+/// Parses the output of `status`, such as `dtService stop/waiting`; `None` if it is not upstart's. `text` becomes the
+/// state's description.
+pub fn parse_status(output: &str, name: &str, text: &str) -> Option<ManagedServiceState> {
+    let words = output.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(' ')?.split(',').next())?;
     match words.split_once('/')? {
-        ("start", "running") => Some(State::Running(text.to_owned())),
-        ("stop", "waiting") => Some(State::Stopped(text.to_owned())),
-        ("start" | "stop", state) if ON_THE_WAY.contains(&state) => Some(State::Changing(text.to_owned())),
+        ("start", "running") => Some(ManagedServiceState::Running(text.to_owned())),
+        ("stop", "waiting") => Some(ManagedServiceState::Stopped(text.to_owned())),
+        ("start" | "stop", state) if TRANSIENT_STATES.contains(&state) => {
+            Some(ManagedServiceState::Transitioning(text.to_owned()))
+        }
         _ => None,
     }
 }

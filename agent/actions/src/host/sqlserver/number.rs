@@ -1,21 +1,22 @@
-//! How to react to SQL Server's error numbers. The numbers are the only reliable part of an error, because the texts
-//! are translated. The list follows Microsoft's database engine errors; the classes are ours. An unlisted number never
-//! allows a caller to go on.
+//! Classifies SQL Server error numbers. The number is the only reliable part of an error, because the messages are
+//! localized. The list follows Microsoft's database engine errors; the classes are Baton's. An unlisted number never
+//! allows a caller to continue.
 
 /// How to react to an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Class {
-    /// The cause passes: ask again after a pause.
+pub enum SqlServerErrorClass {
+    /// The cause is transient: retry after a delay.
     Retry,
-    /// It is the wrong instance, or it is in the wrong state: look at the whole group again.
-    Place,
-    /// A person has to decide.
+    /// The statement ran on the wrong instance, or the instance is in the wrong state. Read the availability group's
+    /// state again.
+    WrongInstanceOrState,
+    /// An operator must decide.
     Operator,
-    /// A right or a setting is missing, so a retry does not help.
+    /// A permission or a setting is missing, so a retry does not help.
     Permission,
-    /// Another session is in the way.
+    /// Another session is blocking the statement.
     Kill,
-    /// Nothing went wrong.
+    /// Informational; not a failure.
     Information,
     /// The session ended, and its statement may or may not have taken effect.
     Ended,
@@ -23,18 +24,18 @@ pub enum Class {
 }
 
 /// The class of a number.
-pub fn class(number: u32) -> Class {
+pub fn class(number: u32) -> SqlServerErrorClass {
     match number {
-        // Access to a database.
-        921 | 922 | 952 | 982 | 983 | 1205 | 1222 | 3948 | 17187 | 17142 | 18401 => Class::Retry,
-        927 | 954 | 976 | 978 | 979 | 3906 => Class::Place,
-        942 | 945 | 988 => Class::Operator,
-        911 | 916 | 4060 | 15151 | 18452 | 18456 | 18470 | 18486 | 18487 | 18488 => Class::Permission,
-        924 => Class::Kill,
-        596 | 6005 | 233 | 10053 | 10054 => Class::Ended,
-        // Named rights.
-        229 | 230 | 262 | 297 | 300 | 371 | 5011 | 6102 | 14260 | 15247 | 21089 => Class::Permission,
-        // Availability groups.
+        // Transient errors while accessing a database.
+        921 | 922 | 952 | 982 | 983 | 1205 | 1222 | 3948 | 17187 | 17142 | 18401 => SqlServerErrorClass::Retry,
+        927 | 954 | 976 | 978 | 979 | 3906 => SqlServerErrorClass::WrongInstanceOrState,
+        942 | 945 | 988 => SqlServerErrorClass::Operator,
+        911 | 916 | 4060 | 15151 | 18452 | 18456 | 18470 | 18486 | 18487 | 18488 => SqlServerErrorClass::Permission,
+        924 => SqlServerErrorClass::Kill,
+        596 | 6005 | 233 | 10053 | 10054 => SqlServerErrorClass::Ended,
+        // Missing permissions.
+        229 | 230 | 262 | 297 | 300 | 371 | 5011 | 6102 | 14260 | 15247 | 21089 => SqlServerErrorClass::Permission,
+        // Errors about availability groups.
         35220
         | 35250
         | 35256
@@ -52,43 +53,47 @@ pub fn class(number: u32) -> Class {
         | 41184
         | 41190
         | 47106
-        | 35239 => Class::Retry,
+        | 35239 => SqlServerErrorClass::Retry,
         35240 | 35242 | 35244 | 35251 | 35252 | 35279 | 41100 | 41106 | 41140 | 41158 | 47109 | 47122 | 19504 => {
-            Class::Place
+            SqlServerErrorClass::WrongInstanceOrState
         }
-        1408 | 1412 | 1478 | 35253 | 41125 | 41134 | 41142..=41144 | 41146 | 41150 | 41160..=41162 => Class::Operator,
+        1408 | 1412 | 1478 | 35253 | 41125 | 41134 | 41142..=41144 | 41146 | 41150 | 41160..=41162 => {
+            SqlServerErrorClass::Operator
+        }
         35208 | 35210..=35213 | 35221 | 35248 | 41105 | 41148 | 41167 | 41191 | 47100..=47104 | 47115 => {
-            Class::Permission
+            SqlServerErrorClass::Permission
         }
         35201 | 35206 | 35262 | 35264 | 35265 | 35278 | 35285 | 35299 | 1480 | 41074 | 41075 | 41122 | 41133
-        | 41145 | 41185 | 47116 | 47119 => Class::Information,
-        // Backup, restore, sessions, log shipping.
-        3202 | 3203 | 3201 | 4319 | 5059 | 22022 => Class::Retry,
+        | 41145 | 41185 | 47116 | 47119 => SqlServerErrorClass::Information,
+        // Errors about backups, restores, sessions and log shipping.
+        3202 | 3203 | 3201 | 4319 | 5059 | 22022 => SqlServerErrorClass::Retry,
         3036 | 3059 | 3104 | 3117 | 3118 | 3180 | 3752 | 4305 | 5052 | 5063 | 32007 | 32009 | 32010 | 32023 | 32025 => {
-            Class::Place
+            SqlServerErrorClass::WrongInstanceOrState
         }
-        3159 | 3206 | 3241 | 4312 => Class::Operator,
-        3021 | 3102 | 3141 | 3154 | 3169 | 3170 | 4208 | 4214 | 6104 | 6107 | 6115 | 14262 => Class::Permission,
-        3101 | 5061 | 5064 => Class::Kill,
+        3159 | 3206 | 3241 | 4312 => SqlServerErrorClass::Operator,
+        3021 | 3102 | 3141 | 3154 | 3169 | 3170 | 4208 | 4214 | 6104 | 6107 | 6115 | 14262 => {
+            SqlServerErrorClass::Permission
+        }
+        3101 | 5061 | 5064 => SqlServerErrorClass::Kill,
         3014 | 3153 | 3211 | 3621 | 4326 | 5060 | 6101 | 6106 | 6109 | 6120 | 32014 | 14420 | 14421 => {
-            Class::Information
+            SqlServerErrorClass::Information
         }
-        _ => Class::Unlisted,
+        _ => SqlServerErrorClass::Unlisted,
     }
 }
 
-/// Whether the login lacks a right, as opposed to a configuration that forbids the statement.
-pub fn is_right(number: u32) -> bool {
+/// Whether the login lacks a permission, as opposed to a configuration that forbids the statement.
+pub fn is_permission_error(number: u32) -> bool {
     matches!(number, 229 | 230 | 262 | 297 | 300 | 371 | 916 | 5011 | 6102 | 14260 | 15151 | 15247 | 21089)
 }
 
 /// Whether the login itself was refused.
-pub fn is_login(number: u32) -> bool {
+pub fn is_login_error(number: u32) -> bool {
     matches!(number, 18452 | 18456 | 18470 | 18486..=18488)
 }
 
 /// Whether a database cannot be reached in its present state.
-pub fn is_database(number: u32) -> bool {
+pub fn is_database_unavailable(number: u32) -> bool {
     matches!(number, 911 | 921 | 922 | 924 | 927 | 942 | 945 | 952 | 954 | 976 | 978 | 979 | 982 | 983 | 988 | 4060)
 }
 
@@ -97,16 +102,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_ask_for_what_the_list_says() {
-        let table: &[(Class, &[u32])] = &[
-            (Class::Retry, &[921, 983, 1205, 1222, 35250, 41104, 41113, 41131, 41149, 41190]),
-            (Class::Place, &[927, 976, 35240, 41140, 47122]),
-            (Class::Operator, &[988, 41125, 41134, 41142, 41146, 41160, 41161, 41162]),
-            (Class::Permission, &[911, 18456, 15151, 300, 297, 229, 6102, 14260, 35208, 41105, 47104]),
-            (Class::Kill, &[924, 3101, 5061, 5064]),
-            (Class::Information, &[41122, 41185, 3153, 6106, 4326, 32014]),
-            (Class::Ended, &[596]),
-            (Class::Unlisted, &[50000, 3013, 5069, 102, 207]),
+    fn error_numbers_map_to_expected_classes() {
+        let table: &[(SqlServerErrorClass, &[u32])] = &[
+            (SqlServerErrorClass::Retry, &[921, 983, 1205, 1222, 35250, 41104, 41113, 41131, 41149, 41190]),
+            (SqlServerErrorClass::WrongInstanceOrState, &[927, 976, 35240, 41140, 47122]),
+            (SqlServerErrorClass::Operator, &[988, 41125, 41134, 41142, 41146, 41160, 41161, 41162]),
+            (SqlServerErrorClass::Permission, &[911, 18456, 15151, 300, 297, 229, 6102, 14260, 35208, 41105, 47104]),
+            (SqlServerErrorClass::Kill, &[924, 3101, 5061, 5064]),
+            (SqlServerErrorClass::Information, &[41122, 41185, 3153, 6106, 4326, 32014]),
+            (SqlServerErrorClass::Ended, &[596]),
+            (SqlServerErrorClass::Unlisted, &[50000, 3013, 5069, 102, 207]),
         ];
         for (expected, numbers) in table {
             for number in *numbers {
@@ -116,9 +121,9 @@ mod tests {
     }
 
     #[test]
-    fn what_says_that_it_happened_already_is_never_retried() {
+    fn errors_reporting_completed_work_are_classified_as_informational() {
         for number in [41122, 3153, 6106, 4326] {
-            assert_eq!(class(number), Class::Information, "{number}");
+            assert_eq!(class(number), SqlServerErrorClass::Information, "{number}");
         }
     }
 }

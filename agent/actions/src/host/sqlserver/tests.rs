@@ -1,11 +1,13 @@
-//! Sessions against a server that speaks the real protocol and answers as a test wants. The tests cover failures before
-//! a statement is understood, and in the middle of one.
+//! Session tests against a scripted server that speaks real TDS. They cover failures before and during a statement.
 
 use std::sync::{Arc, Mutex};
 
 use baton_sqlserver::{
-    answer::{Answer, Column, LoggedIn, Login, Message, Request, Server, Spid, Type, Value},
-    tds::{self, Certificate, Encryption as Offered, Options, prelogin},
+    interface::{
+        LoginRequest, LoginResult, ResultColumn, Spid, SqlBackend, SqlResponsePart, SqlServerMessage,
+        SqlSessionRequest, SqlType, SqlValue,
+    },
+    tds::{self, ServerCertificate, ServerEncryptionMode as Offered, TdsServerOptions, prelogin},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -16,84 +18,98 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How the server treats logins. It recognises statements by their text.
-enum Door {
+/// How the scripted server handles logins.
+enum ScriptedLoginBehavior {
     Open,
     Refuses(i32, &'static str),
     Routes(&'static str),
 }
 
-struct Scripted {
-    door: Door,
-    asked: Mutex<Vec<String>>,
+struct ScriptedSqlServer {
+    door: ScriptedLoginBehavior,
+    statements: Mutex<Vec<String>>,
     /// Ends the newest session, as KILL does.
     cut: Mutex<CancellationToken>,
     attention: CancellationToken,
 }
 
-fn message(number: i32, class: u8, text: &str) -> Message {
-    Message { number, state: 1, class, text: text.to_owned(), procedure: String::new(), line: 1 }
+fn message(number: i32, class: u8, text: &str) -> SqlServerMessage {
+    SqlServerMessage { number, state: 1, class, text: text.to_owned(), procedure: String::new(), line: 1 }
 }
 
 #[async_trait::async_trait]
-impl Server for Scripted {
+impl SqlBackend for ScriptedSqlServer {
     fn name(&self) -> &str {
         "SQL7"
     }
 
-    async fn log_in(&self, login: Login) -> LoggedIn {
+    async fn log_in(&self, login: LoginRequest) -> LoginResult {
         match &self.door {
-            Door::Open => LoggedIn::Welcome {
+            ScriptedLoginBehavior::Open => LoginResult::Accepted {
                 spid: 57,
                 database: if login.database.is_empty() { "master".to_owned() } else { login.database },
                 messages: Vec::new(),
-                cut: {
+                disconnect: {
                     let cut = CancellationToken::new();
                     *self.cut.lock().expect("not poisoned") = cut.clone();
                     cut
                 },
             },
-            Door::Refuses(number, text) => {
-                LoggedIn::Refused(vec![message(*number, 14, text), message(18456, 14, "Login failed.")])
+            ScriptedLoginBehavior::Refuses(number, text) => {
+                LoginResult::Refused(vec![message(*number, 14, text), message(18456, 14, "Login failed.")])
             }
-            Door::Routes(host) => LoggedIn::Routed { host: (*host).to_owned(), port: 1433 },
+            ScriptedLoginBehavior::Routes(host) => LoginResult::Routed { host: (*host).to_owned(), port: 1433 },
         }
     }
 
-    async fn execute(&self, _: Spid, request: Request, answers: mpsc::Sender<Answer>, cancelled: CancellationToken) {
+    async fn execute(
+        &self,
+        _: Spid,
+        request: SqlSessionRequest,
+        answers: mpsc::Sender<SqlResponsePart>,
+        cancelled: CancellationToken,
+    ) {
         let text = match request {
-            Request::Batch(text) => text,
-            Request::Procedure { parameters, .. } => match parameters.first().map(|one| &one.value) {
-                Some(Value::Text(text)) => text.clone(),
+            SqlSessionRequest::Batch(text) => text,
+            SqlSessionRequest::Procedure { parameters, .. } => match parameters.first().map(|one| &one.value) {
+                Some(SqlValue::Text(text)) => text.clone(),
                 other => panic!("sp_executesql without a statement: {other:?}"),
             },
         };
-        self.asked.lock().expect("not poisoned").push(text.clone());
-        let done = |failed| Answer::Done { rows: None, failed };
+        self.statements.lock().expect("not poisoned").push(text.clone());
+        let done = |failed| SqlResponsePart::Done { rows: None, failed };
         let script = match text.as_str() {
             text if text.contains("@@SERVERNAME") => vec![
-                Answer::Columns(vec![
-                    Column { name: "server_name".to_owned(), kind: Type::NVarChar { length: 128 }, nullable: true },
-                    Column { name: "session_id".to_owned(), kind: Type::SmallInt, nullable: false },
+                SqlResponsePart::Columns(vec![
+                    ResultColumn {
+                        name: "server_name".to_owned(),
+                        kind: SqlType::NVarChar { length: 128 },
+                        nullable: true,
+                    },
+                    ResultColumn { name: "session_id".to_owned(), kind: SqlType::SmallInt, nullable: false },
                 ]),
-                Answer::Row(vec![Value::Text("SQL7".to_owned()), Value::SmallInt(57)]),
-                Answer::Done { rows: Some(1), failed: false },
+                SqlResponsePart::Row(vec![SqlValue::Text("SQL7".to_owned()), SqlValue::SmallInt(57)]),
+                SqlResponsePart::Done { rows: Some(1), failed: false },
             ],
             "KILLED" => {
                 self.cut.lock().expect("not poisoned").cancel();
                 std::future::pending::<()>().await;
                 Vec::new()
             }
-            "CUT" => vec![Answer::Cut],
+            "CUT" => vec![SqlResponsePart::Disconnect],
             "DENIED" => vec![
-                Answer::Said(message(300, 14, "VIEW SERVER STATE permission was denied on object 'server'.")),
+                SqlResponsePart::Message(message(
+                    300,
+                    14,
+                    "VIEW SERVER STATE permission was denied on object 'server'.",
+                )),
                 done(true),
             ],
             "PAIR" => vec![
-                Answer::Said(message(3101, 16, "Exclusive access could not be obtained.")),
-                Answer::Said(message(3013, 16, "RESTORE DATABASE is terminating abnormally.")),
+                SqlResponsePart::Message(message(3101, 16, "Exclusive access could not be obtained.")),
+                SqlResponsePart::Message(message(3013, 16, "RESTORE DATABASE is terminating abnormally.")),
                 done(true),
             ],
             "SLOW" => {
@@ -105,10 +121,10 @@ impl Server for Scripted {
                 std::future::pending::<()>().await;
                 Vec::new()
             }
-            _ => vec![Answer::Done { rows: Some(3), failed: false }],
+            _ => vec![SqlResponsePart::Done { rows: Some(3), failed: false }],
         };
         for answer in script {
-            // Some of these tests are about a client that has disconnected.
+            // Ignore send errors, because in some tests the client has already disconnected.
             let _ = answers.send(answer).await;
         }
     }
@@ -117,230 +133,258 @@ impl Server for Scripted {
     async fn log_out(&self, _: Spid) {}
 }
 
-struct Instance {
-    server: Arc<Scripted>,
+struct TestSqlServerInstance {
+    server: Arc<ScriptedSqlServer>,
     port: u16,
     shutdown: CancellationToken,
 }
 
-impl Drop for Instance {
+impl Drop for TestSqlServerInstance {
     fn drop(&mut self) {
         self.shutdown.cancel();
     }
 }
 
-impl Instance {
-    async fn start(door: Door, encryption: Offered, certificate: Option<Certificate>) -> Self {
-        let server = Arc::new(Scripted {
+impl TestSqlServerInstance {
+    async fn start(door: ScriptedLoginBehavior, encryption: Offered, certificate: Option<ServerCertificate>) -> Self {
+        let server = Arc::new(ScriptedSqlServer {
             door,
-            asked: Mutex::default(),
+            statements: Mutex::default(),
             cut: Mutex::default(),
             attention: CancellationToken::new(),
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
         let shutdown = CancellationToken::new();
-        let options = Options { encryption, certificate, ..Options::default() };
-        tokio::spawn(tds::serve(listener, Arc::clone(&server) as Arc<dyn Server>, options, shutdown.clone()));
+        let options = TdsServerOptions { encryption, certificate, ..TdsServerOptions::default() };
+        tokio::spawn(tds::serve(listener, Arc::clone(&server) as Arc<dyn SqlBackend>, options, shutdown.clone()));
         Self { server, port, shutdown }
     }
 
     async fn open() -> Self {
-        Self::start(Door::Open, Offered::None, None).await
+        Self::start(ScriptedLoginBehavior::Open, Offered::None, None).await
     }
 
-    fn target(&self) -> Target {
-        Target {
+    fn target(&self) -> SqlServerConnectionTarget {
+        SqlServerConnectionTarget {
             host: "127.0.0.1".to_owned(),
             port: self.port,
             database: "master".to_owned(),
             user: "baton".to_owned(),
             password: Some(Secret::new("Geheim-1".to_owned())),
-            encryption: Encryption::Off,
+            encryption: SqlServerEncryption::Off,
             instance: Some("SQL7".to_owned()),
             connect_timeout: Duration::from_secs(5),
         }
     }
 
-    async fn session(&self) -> Session {
-        Session::open(&self.target(), &limits()).await.expect("a session")
+    async fn session(&self) -> SqlServerSession {
+        SqlServerSession::open(&self.target(), &limits()).await.expect("a session")
     }
 }
 
-fn limits() -> Limits {
-    Limits { cancel: CancellationToken::new(), deadline: Instant::now() + PATIENCE }
+fn limits() -> DatabaseOperationLimits {
+    DatabaseOperationLimits::detached(TEST_TIMEOUT)
 }
 
-async fn refused(target: &Target) -> Error {
-    match Session::open(target, &limits()).await {
-        Ok(_) => panic!("{target} was entered"),
+async fn open_error(target: &SqlServerConnectionTarget) -> SqlServerError {
+    match SqlServerSession::open(target, &limits()).await {
+        Ok(_) => panic!("connecting to {target} unexpectedly succeeded"),
         Err(error) => error,
     }
 }
 
 #[tokio::test]
-async fn a_refused_login_names_instance_login_and_the_first_number() {
-    let instance = Instance::start(Door::Refuses(18456, "Login failed for user 'baton'."), Offered::None, None).await;
-    let error = refused(&instance.target()).await;
-    assert!(matches!(&error, Error::Login { said, .. } if said.number == 18456), "{error}");
+async fn login_error_reports_first_server_error_number() {
+    let instance = TestSqlServerInstance::start(
+        ScriptedLoginBehavior::Refuses(18456, "Login failed for user 'baton'."),
+        Offered::None,
+        None,
+    )
+    .await;
+    let error = open_error(&instance.target()).await;
+    assert!(
+        matches!(&error, SqlServerError::Login { said: server_error, .. } if server_error.number == 18456),
+        "{error}"
+    );
     for part in ["SQL7 at 127.0.0.1", "login baton", "18456"] {
         assert!(error.to_string().contains(part), "{part:?} in {error}");
     }
     assert!(!format!("{error:?} {:?}", instance.target()).contains("Geheim"), "no password in what is shown");
-    let closed = Instance::start(Door::Refuses(4060, "Cannot open database \"POM\"."), Offered::None, None).await;
-    let error = refused(&closed.target()).await;
+    let closed = TestSqlServerInstance::start(
+        ScriptedLoginBehavior::Refuses(4060, "Cannot open database \"POM\"."),
+        Offered::None,
+        None,
+    )
+    .await;
+    let error = open_error(&closed.target()).await;
     assert_eq!(error.number(), Some(4060), "the reason, not the 18456 that follows it: {error}");
 }
 
 #[tokio::test]
-async fn a_listener_that_sends_elsewhere_is_not_followed() {
-    let instance = Instance::start(Door::Routes("SQL9"), Offered::None, None).await;
-    let error = refused(&instance.target()).await;
-    assert!(matches!(&error, Error::Routed { to, .. } if to == "SQL9:1433"), "{error}");
+async fn listener_redirect_is_not_followed() {
+    let instance = TestSqlServerInstance::start(ScriptedLoginBehavior::Routes("SQL9"), Offered::None, None).await;
+    let error = open_error(&instance.target()).await;
+    assert!(matches!(&error, SqlServerError::Routed { to, .. } if to == "SQL9:1433"), "{error}");
 }
 
 #[tokio::test]
-async fn another_instance_that_answers_is_refused() {
-    let instance = Instance::open().await;
-    let error = refused(&Target { instance: Some("SQL1".to_owned()), ..instance.target() }).await;
+async fn unexpected_instance_name_is_rejected() {
+    let instance = TestSqlServerInstance::open().await;
+    let error = open_error(&SqlServerConnectionTarget { instance: Some("SQL1".to_owned()), ..instance.target() }).await;
     assert!(
-        matches!(&error, Error::OtherInstance { expected, found, .. } if expected == "SQL1" && found == "SQL7"),
+        matches!(&error, SqlServerError::OtherInstance { expected, found, .. } if expected == "SQL1" && found == "SQL7"),
         "{error}"
     );
-    let session = Session::open(&Target { instance: Some("sql7".to_owned()), ..instance.target() }, &limits()).await;
+    let session = SqlServerSession::open(
+        &SqlServerConnectionTarget { instance: Some("sql7".to_owned()), ..instance.target() },
+        &limits(),
+    )
+    .await;
     assert_eq!(session.map(|session| session.id()).ok(), Some(57), "names are compared without regard to case");
 }
 
 #[tokio::test]
-async fn nobody_and_somebody_silent_are_not_reached() {
-    let instance = Instance::open().await;
-    let gone = Target { port: 1, ..instance.target() };
-    assert!(matches!(refused(&gone).await, Error::Unreachable { .. }));
-    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let port = silent.local_addr().expect("an address").port();
-    let patient = Target { port, connect_timeout: Duration::from_millis(200), ..instance.target() };
-    let error = refused(&patient).await;
-    assert!(matches!(&error, Error::Unreachable { reason, .. } if reason.contains("200ms")), "{error}");
+async fn closed_port_or_silent_server_is_reported_as_unreachable() {
+    let instance = TestSqlServerInstance::open().await;
+    let gone = SqlServerConnectionTarget { port: 1, ..instance.target() };
+    assert!(matches!(open_error(&gone).await, SqlServerError::Unreachable { .. }));
+    let unresponsive = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = unresponsive.local_addr().expect("an address").port();
+    let short_timeout =
+        SqlServerConnectionTarget { port, connect_timeout: Duration::from_millis(200), ..instance.target() };
+    let error = open_error(&short_timeout).await;
+    assert!(matches!(&error, SqlServerError::Unreachable { reason, .. } if reason.contains("200ms")), "{error}");
 }
 
 #[tokio::test]
-async fn a_killed_session_leaves_it_open_whether_the_statement_took_effect() {
-    let instance = Instance::open().await;
+async fn killed_session_makes_statement_outcome_unknown() {
+    let instance = TestSqlServerInstance::open().await;
     for (statement, number) in [("KILLED", Some(596)), ("CUT", None)] {
         let mut session = instance.session().await;
         let error = session.batch(statement).await.expect_err("the session ended");
-        assert!(matches!(&error, Error::Broken { number: seen, .. } if *seen == number), "{statement}: {error}");
-        assert!(error.is_uncertain() && session.is_over(), "{statement}");
+        assert!(
+            matches!(&error, SqlServerError::Broken { number: seen, .. } if *seen == number),
+            "{statement}: {error}"
+        );
+        assert!(error.is_uncertain() && session.is_closed(), "{statement}");
         let again = session.batch("ANYTHING").await.expect_err("nothing more can be asked");
-        assert!(matches!(again, Error::Broken { .. }), "{again}");
+        assert!(matches!(again, SqlServerError::Broken { .. }), "{again}");
     }
 }
 
 #[tokio::test]
-async fn a_refused_statement_leaves_the_session_and_tells_the_first_error() {
-    let instance = Instance::open().await;
+async fn failed_statement_reports_first_error_and_keeps_session() {
+    let instance = TestSqlServerInstance::open().await;
     let mut session = instance.session().await;
     let error = session.batch("DENIED").await.expect_err("refused");
-    assert!(matches!(&error, Error::Statement { said, .. } if said.number == 300) && !error.is_uncertain(), "{error}");
+    assert!(
+        matches!(&error, SqlServerError::Statement { said: server_error, .. } if server_error.number == 300)
+            && !error.is_uncertain(),
+        "{error}"
+    );
     assert_eq!(session.batch("PAIR").await.expect_err("refused").number(), Some(3101), "3013 only follows");
     assert_eq!(session.execute("UPDATE", &["x".into()]).await.expect("executed"), 3);
 }
 
 #[tokio::test]
-async fn a_statement_that_is_too_slow_is_ended_on_the_server_too() {
-    let instance = Instance::open().await;
+async fn timed_out_statement_is_cancelled_on_server() {
+    let instance = TestSqlServerInstance::open().await;
     let mut session = instance.session().await;
-    session.limit(Limits { cancel: CancellationToken::new(), deadline: Instant::now() + Duration::from_millis(100) });
+    session.set_limits(DatabaseOperationLimits {
+        cancel: CancellationToken::new(),
+        deadline: Instant::now() + Duration::from_millis(100),
+    });
     let error = session.batch("SLOW").await.expect_err("too slow");
-    assert!(matches!(error, Error::TooSlow { .. }), "{error}");
-    timeout(PATIENCE, instance.server.attention.cancelled()).await.expect("the server was told");
-    session.limit(limits());
+    assert!(matches!(error, SqlServerError::TimedOut { .. }), "{error}");
+    timeout(TEST_TIMEOUT, instance.server.attention.cancelled()).await.expect("the server was told");
+    session.set_limits(limits());
     session.batch("NEXT").await.expect("the session can be used again");
-    assert_eq!(instance.server.asked.lock().expect("not poisoned").last().map(String::as_str), Some("NEXT"));
+    assert_eq!(instance.server.statements.lock().expect("not poisoned").last().map(String::as_str), Some("NEXT"));
 }
 
 #[tokio::test]
-async fn a_frozen_server_is_left_behind() {
-    let instance = Instance::open().await;
+async fn session_to_frozen_server_is_dropped_on_cancel() {
+    let instance = TestSqlServerInstance::open().await;
     let mut session = instance.session().await;
     let cancel = CancellationToken::new();
-    session.limit(Limits { cancel: cancel.clone(), deadline: Instant::now() + PATIENCE });
-    let asked = || instance.server.asked.lock().expect("not poisoned").iter().any(|text| text == "FROZEN");
+    session.set_limits(DatabaseOperationLimits { cancel: cancel.clone(), deadline: Instant::now() + TEST_TIMEOUT });
+    let received = || instance.server.statements.lock().expect("not poisoned").iter().any(|text| text == "FROZEN");
     let cancelling = async {
-        crate::action::trial::wait_for(asked).await;
+        crate::action::test_support::wait_for(received).await;
         cancel.cancel();
     };
-    let began = Instant::now();
+    let started = Instant::now();
     let (answer, ()) = tokio::join!(session.batch("FROZEN"), cancelling);
     let error = answer.expect_err("cancelled");
-    assert!(matches!(error, Error::Cancelled { .. }), "{error}");
-    assert!(session.is_over() && began.elapsed() < PATIENCE / 2, "after {:?}", began.elapsed());
+    assert!(matches!(error, SqlServerError::Cancelled { .. }), "{error}");
+    assert!(session.is_closed() && started.elapsed() < TEST_TIMEOUT / 2, "after {:?}", started.elapsed());
 }
 
 /// A proxy in front of an instance that forwards everything and records what clients send.
-struct Listener {
+struct RecordingProxy {
     port: u16,
-    heard: Arc<Mutex<Vec<u8>>>,
+    recorded: Arc<Mutex<Vec<u8>>>,
 }
 
-impl Listener {
-    async fn before(instance: &Instance) -> Self {
+impl RecordingProxy {
+    async fn in_front_of(instance: &TestSqlServerInstance) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        let heard = Arc::new(Mutex::new(Vec::new()));
-        let (behind, keeps) = (instance.port, Arc::clone(&heard));
+        let recorded = Arc::new(Mutex::new(Vec::new()));
+        let (behind, recording) = (instance.port, Arc::clone(&recorded));
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let server = TcpStream::connect(("127.0.0.1", behind)).await.expect("the instance");
-                tokio::spawn(pass_on(client, server, Arc::clone(&keeps)));
+                tokio::spawn(forward(client, server, Arc::clone(&recording)));
             }
         });
-        Self { port, heard }
+        Self { port, recorded }
     }
 
-    fn heard(&self, text: &str) -> bool {
+    fn saw_plaintext(&self, text: &str) -> bool {
         let text: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        self.heard.lock().expect("not poisoned").windows(text.len()).any(|seen| seen == text)
+        self.recorded.lock().expect("not poisoned").windows(text.len()).any(|seen| seen == text)
     }
 }
 
-async fn pass_on(client: TcpStream, server: TcpStream, keeps: Arc<Mutex<Vec<u8>>>) {
+async fn forward(client: TcpStream, server: TcpStream, recording: Arc<Mutex<Vec<u8>>>) {
     let (mut from_client, mut to_client) = client.into_split();
     let (mut from_server, mut to_server) = server.into_split();
-    let there = async {
+    let upstream = async {
         let mut buffer = [0; 4096];
         while let Ok(count @ 1..) = from_client.read(&mut buffer).await {
-            keeps.lock().expect("not poisoned").extend_from_slice(&buffer[..count]);
+            recording.lock().expect("not poisoned").extend_from_slice(&buffer[..count]);
             if to_server.write_all(&buffer[..count]).await.is_err() {
                 break;
             }
         }
         let _ = to_server.shutdown().await;
     };
-    let back = async {
+    let downstream = async {
         let _ = tokio::io::copy(&mut from_server, &mut to_client).await;
         let _ = to_client.shutdown().await;
     };
-    tokio::join!(there, back);
+    tokio::join!(upstream, downstream);
 }
 
 #[tokio::test]
-async fn without_tls_the_login_cannot_be_read_all_the_same_where_the_server_can_encrypt() {
+async fn login_is_encrypted_when_possible_even_with_encryption_off() {
     for (offered, readable) in [(Offered::Available, false), (Offered::Forced, false), (Offered::None, true)] {
-        let instance = Instance::start(Door::Open, offered, None).await;
-        let listener = Listener::before(&instance).await;
-        let target = Target { port: listener.port, ..instance.target() };
-        assert_eq!(target.encryption, Encryption::Off);
+        let instance = TestSqlServerInstance::start(ScriptedLoginBehavior::Open, offered, None).await;
+        let listener = RecordingProxy::in_front_of(&instance).await;
+        let target = SqlServerConnectionTarget { port: listener.port, ..instance.target() };
+        assert_eq!(target.encryption, SqlServerEncryption::Off);
         for _ in 0..2 {
-            let opened = Session::open(&target, &limits()).await;
+            let opened = SqlServerSession::open(&target, &limits()).await;
             assert_eq!(opened.map(|session| session.id()).map_err(|error| error.to_string()), Ok(57), "{offered:?}");
         }
-        assert_eq!(listener.heard("baton"), readable, "{offered:?}");
+        assert_eq!(listener.saw_plaintext("baton"), readable, "{offered:?}");
     }
 }
 
-/// An instance that begins to negotiate encryption, and ends it with these bytes when it sees the client's ciphers.
-async fn without_our_ciphers(last: &'static [u8]) -> u16 {
+/// Starts a server that begins the TLS handshake and aborts it with these bytes on seeing the client's ciphers.
+async fn start_server_without_common_cipher(last: &'static [u8]) -> u16 {
     async fn packet(client: &mut TcpStream) -> std::io::Result<()> {
         let mut header = [0; 8];
         client.read_exact(&mut header).await?;
@@ -351,7 +395,7 @@ async fn without_our_ciphers(last: &'static [u8]) -> u16 {
     let port = listener.local_addr().expect("an address").port();
     tokio::spawn(async move {
         while let Ok((mut client, _)) = listener.accept().await {
-            let reply = prelogin::reply(prelogin::Wish::On, false);
+            let reply = prelogin::reply(prelogin::PreloginEncryptionOption::On, false);
             let length = u16::try_from(reply.len() + 8).expect("a short answer").to_be_bytes();
             let mut answer = vec![4, 1, length[0], length[1], 0, 0, 1, 0];
             answer.extend_from_slice(&reply);
@@ -365,23 +409,28 @@ async fn without_our_ciphers(last: &'static [u8]) -> u16 {
 }
 
 #[tokio::test]
-async fn a_server_that_knows_none_of_our_ciphers_is_told_from_one_that_is_not_there() {
+async fn cipher_mismatch_is_distinguished_from_unreachable_server() {
     /// A TLS alert in its own packet: handshake_failure.
     const ALERT: &[u8] = &[0x12, 1, 0, 15, 0, 0, 0, 0, 0x15, 3, 3, 0, 2, 2, 40];
-    let instance = Instance::open().await;
+    let instance = TestSqlServerInstance::open().await;
     for last in [ALERT, &[]] {
-        let port = without_our_ciphers(last).await;
-        let error = refused(&Target { port, encryption: Encryption::Trust, ..instance.target() }).await;
-        assert!(matches!(error, Error::Handshake { .. }), "{last:?}: {error}");
-        assert_eq!(error.class(), number::Class::Retry, "one that is being stopped says the same");
+        let port = start_server_without_common_cipher(last).await;
+        let error = open_error(&SqlServerConnectionTarget {
+            port,
+            encryption: SqlServerEncryption::Trust,
+            ..instance.target()
+        })
+        .await;
+        assert!(matches!(error, SqlServerError::Handshake { .. }), "{last:?}: {error}");
+        assert_eq!(error.class(), number::SqlServerErrorClass::Retry, "a server that is shutting down looks the same");
     }
 }
 
-struct Authority {
+struct SqlServerTestCa {
     directory: tempfile::TempDir,
 }
 
-impl Authority {
+impl SqlServerTestCa {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: String| std::fs::write(directory.path().join(name), text).expect("written");
@@ -397,55 +446,63 @@ impl Authority {
         Self { directory }
     }
 
-    fn certificate(&self) -> Certificate {
-        Certificate::read(&self.directory.path().join("server.pem"), &self.directory.path().join("server.key"))
+    fn certificate(&self) -> ServerCertificate {
+        ServerCertificate::read(&self.directory.path().join("server.pem"), &self.directory.path().join("server.key"))
             .expect("read")
     }
 
-    fn known_as(&self, name: Option<&str>) -> super::Authority {
+    fn verification_for(&self, name: Option<&str>) -> super::CertificateVerificationSettings {
         let ca_file = self.directory.path().join("ca.pem").to_str().expect("text").to_owned();
-        super::Authority { ca_file: Some(ca_file), name: name.map(str::to_owned) }
+        super::CertificateVerificationSettings { ca_file: Some(ca_file), name: name.map(str::to_owned) }
     }
 }
 
 #[tokio::test]
-async fn a_certificate_counts_only_with_its_authority_and_its_name() {
-    let ours = Authority::new();
-    let theirs = Authority::new();
-    let instance = Instance::start(Door::Open, Offered::Available, Some(ours.certificate())).await;
-    let with = |encryption: Encryption| Target { encryption, ..instance.target() };
+async fn certificate_requires_trusted_ca_and_matching_name() {
+    let ours = SqlServerTestCa::new();
+    let theirs = SqlServerTestCa::new();
+    let instance =
+        TestSqlServerInstance::start(ScriptedLoginBehavior::Open, Offered::Available, Some(ours.certificate())).await;
+    let with = |encryption: SqlServerEncryption| SqlServerConnectionTarget { encryption, ..instance.target() };
     for good in [
-        Encryption::Verify(ours.known_as(Some("sql7.example"))),
-        Encryption::Strict(ours.known_as(Some("sql7.example"))),
-        Encryption::Trust,
+        SqlServerEncryption::Verify(ours.verification_for(Some("sql7.example"))),
+        SqlServerEncryption::Strict(ours.verification_for(Some("sql7.example"))),
+        SqlServerEncryption::Trust,
     ] {
-        let opened = Session::open(&with(good.clone()), &limits()).await;
+        let opened = SqlServerSession::open(&with(good.clone()), &limits()).await;
         assert_eq!(opened.map(|session| session.id()).map_err(|error| error.to_string()), Ok(57), "{good:?}");
     }
     for bad in [
-        Encryption::Verify(ours.known_as(None)),
-        Encryption::Verify(ours.known_as(Some("sql8.example"))),
-        Encryption::Verify(theirs.known_as(Some("sql7.example"))),
-        Encryption::Strict(theirs.known_as(Some("sql7.example"))),
-        Encryption::Verify(super::Authority::default()),
+        SqlServerEncryption::Verify(ours.verification_for(None)),
+        SqlServerEncryption::Verify(ours.verification_for(Some("sql8.example"))),
+        SqlServerEncryption::Verify(theirs.verification_for(Some("sql7.example"))),
+        SqlServerEncryption::Strict(theirs.verification_for(Some("sql7.example"))),
+        SqlServerEncryption::Verify(super::CertificateVerificationSettings::default()),
     ] {
-        let error = refused(&with(bad.clone())).await;
-        assert!(matches!(error, Error::Insecure { .. }), "{bad:?}: {error}");
+        let error = open_error(&with(bad.clone())).await;
+        assert!(matches!(error, SqlServerError::Insecure { .. }), "{bad:?}: {error}");
         assert!(!error.to_string().contains("trust_cert"), "no advice about the client's own settings: {error}");
     }
-    let nowhere = super::Authority { ca_file: Some("/nowhere/ca.pem".to_owned()), name: None };
-    assert!(matches!(refused(&with(Encryption::Verify(nowhere))).await, Error::Authority { .. }));
-    let plain = Instance::open().await;
-    let error = refused(&Target { encryption: Encryption::Trust, ..plain.target() }).await;
-    assert!(matches!(error, Error::Insecure { .. }), "a server without TLS: {error}");
+    let nowhere = super::CertificateVerificationSettings { ca_file: Some("/nowhere/ca.pem".to_owned()), name: None };
+    assert!(matches!(open_error(&with(SqlServerEncryption::Verify(nowhere))).await, SqlServerError::CaFile { .. }));
+    let plain = TestSqlServerInstance::open().await;
+    let error =
+        open_error(&SqlServerConnectionTarget { encryption: SqlServerEncryption::Trust, ..plain.target() }).await;
+    assert!(matches!(error, SqlServerError::Insecure { .. }), "a server without TLS: {error}");
 
-    // With `Attempt`, encryption is tried and not required.
+    // With `Prefer`, encryption is tried and not required.
     for (target, open) in [
-        (with(Encryption::Attempt(ours.known_as(Some("sql7.example")))), false),
-        (with(Encryption::Attempt(theirs.known_as(Some("sql7.example")))), true),
-        (Target { encryption: Encryption::Attempt(ours.known_as(None)), ..plain.target() }, true),
+        (with(SqlServerEncryption::Prefer(ours.verification_for(Some("sql7.example")))), false),
+        (with(SqlServerEncryption::Prefer(theirs.verification_for(Some("sql7.example")))), true),
+        (
+            SqlServerConnectionTarget {
+                encryption: SqlServerEncryption::Prefer(ours.verification_for(None)),
+                ..plain.target()
+            },
+            true,
+        ),
     ] {
-        let session = Session::open(&target, &limits()).await.expect("a session");
-        assert_eq!(session.open_because().is_some(), open, "{:?}", target.encryption);
+        let session = SqlServerSession::open(&target, &limits()).await.expect("a session");
+        assert_eq!(session.unencrypted_reason().is_some(), open, "{:?}", target.encryption);
     }
 }

@@ -1,12 +1,12 @@
 //! Quotes names and text for statements that take no parameters (DDL, KILL, RESTORE). This is the only place where a
 //! value becomes part of a statement.
 
-/// `[name]`, with its closing brackets doubled.
+/// Quotes an identifier as `[name]`, doubling any closing brackets in it.
 pub fn name(text: &str) -> String {
     format!("[{}]", text.replace(']', "]]"))
 }
 
-/// `N'text'`, with its quotes doubled.
+/// Quotes a string as `N'text'`, doubling any single quotes in it.
 pub fn literal(text: &str) -> String {
     format!("N'{}'", text.replace('\'', "''"))
 }
@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_ends_a_name_or_a_literal_from_inside() {
+    fn quoting_escapes_brackets_and_single_quotes() {
         assert_eq!(name("a]; DROP DATABASE [b"), "[a]]; DROP DATABASE [b]");
         assert_eq!(literal("it's'; --"), "N'it''s''; --'");
     }

@@ -1,7 +1,7 @@
-//! The host's users. Windows identifies them by a SID such as `S-1-5-18`, which stays the same when the name changes.
+//! Looks up users on Windows, where they are identified by a SID such as `S-1-5-18` that survives a rename.
 //!
-//! A name may have to be asked of a domain's server, which may not answer. Each SID gets a number in this process, so
-//! that users are compared as on Linux.
+//! A lookup may need a domain controller, which may not respond. Each SID gets a process-local number, so that users
+//! are compared as on Linux.
 
 use std::{
     io,
@@ -11,17 +11,17 @@ use std::{
     time::Duration,
 };
 
-use baton_platform::private;
+use baton_platform::private_files;
 use windows_sys::Win32::{
     Foundation::{ERROR_INSUFFICIENT_BUFFER, ERROR_NONE_MAPPED},
     Security::{LookupAccountNameW, SID_NAME_USE},
 };
 
-use super::blocking::{Silence, ask};
+use super::blocking::{BlockingCallError, run_blocking_call};
 
 /// A user. Groups have no numbers here.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct User {
+pub struct OsUser {
     pub name: String,
     pub uid: u32,
     pub gid: u32,
@@ -30,74 +30,76 @@ pub struct User {
 }
 
 /// The number for a process whose user is not known.
-pub const NOBODY: u32 = u32::MAX;
+pub const UNKNOWN_UID: u32 = u32::MAX;
 
 /// Service accounts, under names that work in every language.
-const KNOWN: [(&str, &str); 3] = [("SYSTEM", "S-1-5-18"), ("LocalService", "S-1-5-19"), ("NetworkService", "S-1-5-20")];
+const WELL_KNOWN_ACCOUNTS: [(&str, &str); 3] =
+    [("SYSTEM", "S-1-5-18"), ("LocalService", "S-1-5-19"), ("NetworkService", "S-1-5-20")];
 
 /// All SIDs so far. The index of each is its number.
-static SEEN: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static SID_TABLE: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// The number of a SID in this process.
-pub fn number_of(text: &str) -> u32 {
-    let mut seen = SEEN.lock().unwrap_or_else(PoisonError::into_inner);
-    let number = seen.iter().position(|known| known == text).unwrap_or_else(|| {
-        seen.push(text.to_owned());
-        seen.len() - 1
+pub fn uid_of_sid(sid: &str) -> u32 {
+    let mut table = SID_TABLE.lock().unwrap_or_else(PoisonError::into_inner);
+    let number = table.iter().position(|known| known == sid).unwrap_or_else(|| {
+        table.push(sid.to_owned());
+        table.len() - 1
     });
-    u32::try_from(number).unwrap_or(NOBODY)
+    u32::try_from(number).unwrap_or(UNKNOWN_UID)
 }
 
 /// Finds a user by name, for threads that must not hang.
-pub async fn find(name: &str, patience: Duration) -> io::Result<Option<User>> {
-    let asked = name.to_owned();
-    let answer = ask(patience, move |call| {
-        call.enter(Path::new(&format!("accounts/{asked}")))?;
-        look_up(&asked)
+pub async fn find(name: &str, timeout: Duration) -> io::Result<Option<OsUser>> {
+    let account = name.to_owned();
+    let result = run_blocking_call(timeout, move |call| {
+        call.enter(Path::new(&format!("accounts/{account}")))?;
+        look_up(&account)
     });
-    answer.await.unwrap_or_else(|silence: Silence| Err(io::Error::new(io::ErrorKind::TimedOut, silence)))
+    result.await.unwrap_or_else(|error: BlockingCallError| Err(io::Error::new(io::ErrorKind::TimedOut, error)))
 }
 
 /// A user's name for messages, or the SID.
-pub fn shown(uid: u32) -> String {
-    let text = SEEN.lock().unwrap_or_else(PoisonError::into_inner).get(uid as usize).cloned();
-    let text = text.unwrap_or_else(|| "nobody".to_owned());
-    let known = KNOWN.iter().find(|(_, known)| *known == text);
-    known.map_or(text, |(name, _)| (*name).to_owned())
+pub fn display_name(uid: u32) -> String {
+    let sid = SID_TABLE.lock().unwrap_or_else(PoisonError::into_inner).get(uid as usize).cloned();
+    let sid = sid.unwrap_or_else(|| "nobody".to_owned());
+    let known = WELL_KNOWN_ACCOUNTS.iter().find(|(_, known)| *known == sid);
+    known.map_or(sid, |(name, _)| (*name).to_owned())
 }
 
-/// Whether this name means the agent's own user. This may ask a domain's server.
-pub fn is_own(name: &str) -> bool {
-    let own = own();
-    let known = KNOWN.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, text)| number_of(text));
-    known.or_else(|| by_name(name).map(|user| user.uid)) == Some(own)
+/// Whether this name is the agent's user. May query a domain controller.
+pub fn is_agent_user(name: &str) -> bool {
+    let agent_uid = agent_uid();
+    let known =
+        WELL_KNOWN_ACCOUNTS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, sid)| uid_of_sid(sid));
+    known.or_else(|| by_name(name).map(|user| user.uid)) == Some(agent_uid)
 }
 
 /// The number of the agent's own user.
-pub fn own() -> u32 {
-    private::own_user().map_or(NOBODY, |text| number_of(&text))
+pub fn agent_uid() -> u32 {
+    private_files::own_user().map_or(UNKNOWN_UID, |sid| uid_of_sid(&sid))
 }
 
 /// Finds a user in the host's own files. Windows has none.
-pub fn of_this_host(_: &str) -> Option<User> {
+pub fn find_local(_: &str) -> Option<OsUser> {
     None
 }
 
-/// Finds a user by name. This may take until a domain's server times out; see [`find`].
-pub fn by_name(name: &str) -> Option<User> {
+/// Finds a user by name. May block until a domain controller times out; see [`find`].
+pub fn by_name(name: &str) -> Option<OsUser> {
     look_up(name).ok().flatten()
 }
 
-fn look_up(name: &str) -> io::Result<Option<User>> {
-    if let Some((known, text)) = KNOWN.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
-        return Ok(Some(user(known, text)));
+fn look_up(name: &str) -> io::Result<Option<OsUser>> {
+    if let Some((known, sid)) = WELL_KNOWN_ACCOUNTS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
+        return Ok(Some(user(known, sid)));
     }
     let wide: Vec<u16> = name.encode_utf16().chain([0]).collect();
     let (mut id, mut domain) = ([0_u64; 16], vec![0_u16; 1024]);
     let (mut id_bytes, mut domain_length) = (size_of_val(&id) as u32, domain.len() as u32);
     let mut kind: SID_NAME_USE = 0;
-    // SAFETY: the name ends with 0, and the buffers are as long as stated.
-    let told = unsafe {
+    // SAFETY: the name is NUL-terminated, and the buffers are as long as stated.
+    let result = unsafe {
         LookupAccountNameW(
             ptr::null(),
             wide.as_ptr(),
@@ -108,19 +110,19 @@ fn look_up(name: &str) -> io::Result<Option<User>> {
             &mut kind,
         )
     };
-    if told == 0 {
+    if result == 0 {
         let error = io::Error::last_os_error();
         return match error.raw_os_error().map(i32::cast_unsigned) {
             Some(ERROR_NONE_MAPPED) => Ok(None),
-            Some(ERROR_INSUFFICIENT_BUFFER) => Err(io::Error::other("its name is longer than any is")),
+            Some(ERROR_INSUFFICIENT_BUFFER) => Err(io::Error::other("the account's SID or domain name is too long")),
             _ => Err(error),
         };
     }
     // SAFETY: the call above has filled in the SID.
-    let text = unsafe { private::name_of(id.as_mut_ptr().cast()) }?;
-    Ok(Some(user(name, &text)))
+    let sid = unsafe { private_files::name_of(id.as_mut_ptr().cast()) }?;
+    Ok(Some(user(name, &sid)))
 }
 
-fn user(name: &str, text: &str) -> User {
-    User { name: name.to_owned(), uid: number_of(text), gid: 0, home: String::new(), groups: Vec::new() }
+fn user(name: &str, sid: &str) -> OsUser {
+    OsUser { name: name.to_owned(), uid: uid_of_sid(sid), gid: 0, home: String::new(), groups: Vec::new() }
 }

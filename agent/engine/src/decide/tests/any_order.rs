@@ -1,4 +1,5 @@
-//! Orders, changes of leader, raised fences and crashes in any order, around the pure decisions.
+//! Property test: applies orders, leader changes, raised fences and crashes to the pure decision functions in random
+//! order.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +7,11 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What may happen to an agent, in any order. `term` and `index` are small so that they collide.
+/// An event that an agent may see. `term` and `index` are kept small so that they collide.
 #[derive(Debug, Clone)]
-enum Event {
+enum AgentEvent {
     Order { from: u8, term: u64, index: u64, run: u64, step: u64 },
-    Reign { from: u8, term: u64, index: u64, run: u64, floor: u64 },
+    AnnounceLeader { from: u8, term: u64, index: u64, run: u64, floor: u64 },
     Raise { from: u8, term: u64, index: u64, run: u64 },
     Begin { pick: usize },
     Finish { pick: usize },
@@ -18,38 +19,38 @@ enum Event {
     Crash,
 }
 
-fn event() -> impl Strategy<Value = Event> {
+fn event() -> impl Strategy<Value = AgentEvent> {
     let (from, term, index, run) = (0u8..2, 1u64..5, 0u64..8, 1u64..4);
     prop_oneof![
         6 => (from.clone(), term.clone(), index.clone(), run.clone(), 0u64..4)
-            .prop_map(|(from, term, index, run, step)| Event::Order { from, term, index, run, step }),
+            .prop_map(|(from, term, index, run, step)| AgentEvent::Order { from, term, index, run, step }),
         2 => (from.clone(), term.clone(), index.clone(), run.clone(), 0u64..4)
-            .prop_map(|(from, term, index, run, floor)| Event::Reign { from, term, index, run, floor }),
-        1 => (from, term, index, run).prop_map(|(from, term, index, run)| Event::Raise { from, term, index, run }),
-        3 => any::<usize>().prop_map(|pick| Event::Begin { pick }),
-        3 => any::<usize>().prop_map(|pick| Event::Finish { pick }),
-        2 => any::<usize>().prop_map(|pick| Event::Forget { pick }),
-        1 => Just(Event::Crash),
+            .prop_map(|(from, term, index, run, floor)| AgentEvent::AnnounceLeader { from, term, index, run, floor }),
+        1 => (from, term, index, run).prop_map(|(from, term, index, run)| AgentEvent::Raise { from, term, index, run }),
+        3 => any::<usize>().prop_map(|pick| AgentEvent::Begin { pick }),
+        3 => any::<usize>().prop_map(|pick| AgentEvent::Finish { pick }),
+        2 => any::<usize>().prop_map(|pick| AgentEvent::Forget { pick }),
+        1 => Just(AgentEvent::Crash),
     ]
 }
 
-/// A minimal agent around the pure decisions, and a record of what it did.
+/// A minimal agent built on the pure decision functions, with a record of its actions.
 #[derive(Default)]
-struct World {
-    ledger: Ledger,
+struct SimulatedAgent {
+    ledger: JournalLedger,
     alive: Vec<TaskId>,
     begun: BTreeMap<TaskId, u32>,
     acknowledged: Option<LeaderTerm>,
-    /// The highest index seen for each run. `raised` counts only announcements of leaders and raised fences.
+    /// The highest Raft log index seen for each run, in any message.
     marks: BTreeMap<RunId, u64>,
     raised: BTreeMap<RunId, u64>,
-    /// The newest index under which each task was ordered and not refused.
-    wanted: BTreeMap<TaskId, u64>,
+    /// For each task, the highest Raft log index of a task order that was accepted.
+    accepted_index: BTreeMap<TaskId, u64>,
     floor: u64,
     finished_runs: BTreeMap<TaskId, bool>,
 }
 
-impl World {
+impl SimulatedAgent {
     fn lift(&mut self, run: RunId, index: u64) {
         for marks in [&mut self.marks, &mut self.raised] {
             let mark = marks.entry(run.clone()).or_default();
@@ -57,26 +58,26 @@ impl World {
         }
     }
 
-    fn confirmed(&mut self, order: &Order, changes: Vec<Change>) {
+    fn confirmed(&mut self, order: &TaskOrder, changes: Vec<JournalChange>) {
         commit(&mut self.ledger, changes);
-        let wanted = self.wanted.entry(order.task.clone()).or_default();
+        let wanted = self.accepted_index.entry(order.task.clone()).or_default();
         *wanted = (*wanted).max(order.fence.index);
         let mark = self.marks.entry(order.task.run.clone()).or_default();
         *mark = (*mark).max(order.fence.index);
     }
 
-    fn step(&mut self, event: Event) -> Result<(), TestCaseError> {
+    fn step(&mut self, event: AgentEvent) -> Result<(), TestCaseError> {
         let name = |from: u8| format!("c{from}");
         match event {
-            Event::Order { from, term, index, run, step } => {
+            AgentEvent::Order { from, term, index, run, step } => {
                 let order = order(task(run, step), (1, term, index));
                 let alive = presence(self.alive.contains(&order.task));
                 let admission = admit(&self.ledger, &name(from), &host(), &order, alive, Moment(0));
-                if !matches!(admission, Admission::Refuse { .. }) {
+                if !matches!(admission, TaskOrderDecision::Refuse { .. }) {
                     prop_assert_eq!(Some(order.fence.leader_term()), self.acknowledged, "a deposed leader was obeyed");
                 }
                 match admission {
-                    Admission::Run(changes) => {
+                    TaskOrderDecision::Run(changes) => {
                         prop_assert_eq!(
                             Some(order.fence.leader_term()),
                             self.acknowledged,
@@ -86,7 +87,7 @@ impl World {
                             index >= self.marks.get(&order.task.run).copied().unwrap_or(0),
                             "older than the mark"
                         );
-                        prop_assert!(run >= self.floor, "a run that is over");
+                        prop_assert!(run >= self.floor, "accepted an order for a finished run");
                         prop_assert!(!self.finished_runs.contains_key(&order.task), "performed twice");
                         commit(&mut self.ledger, changes);
                         self.marks
@@ -94,28 +95,31 @@ impl World {
                             .and_modify(|mark| *mark = (*mark).max(index))
                             .or_insert(index);
                         self.floor = self.floor.max(run);
-                        self.wanted.insert(order.task.clone(), index);
+                        self.accepted_index.insert(order.task.clone(), index);
                         self.alive.push(order.task);
                     }
-                    Admission::ObserveFirst(changes) => {
+                    TaskOrderDecision::ObserveFirst(changes) => {
                         self.confirmed(&order, changes);
                         self.alive.push(order.task);
                     }
-                    Admission::AlreadyRunning(changes) => {
+                    TaskOrderDecision::AlreadyRunning(changes) => {
                         prop_assert!(self.alive.contains(&order.task));
                         self.confirmed(&order, changes);
                     }
-                    Admission::RepeatOutcome(_) => prop_assert!(self.finished_runs.contains_key(&order.task)),
-                    Admission::Refuse { .. } => {}
+                    TaskOrderDecision::RepeatOutcome(_) => prop_assert!(self.finished_runs.contains_key(&order.task)),
+                    TaskOrderDecision::Refuse { .. } => {}
                 }
             }
-            Event::Reign { from, term, index, run, floor } => {
+            AgentEvent::AnnounceLeader { from, term, index, run, floor } => {
                 let (leader_term, run) = (LeaderTerm { generation: 1, term }, task(run, 0).run);
                 let group = run.group.clone();
                 match accept_leader(&self.ledger, &name(from), leader_term, &[(run.clone(), index)], &[(group, floor)])
                 {
                     Ok(changes) => {
-                        prop_assert!(self.acknowledged.is_none_or(|seen| leader_term >= seen), "a leader term sank");
+                        prop_assert!(
+                            self.acknowledged.is_none_or(|seen| leader_term >= seen),
+                            "the leader term decreased"
+                        );
                         commit(&mut self.ledger, changes);
                         self.acknowledged = Some(leader_term);
                         self.floor = self.floor.max(floor);
@@ -124,41 +128,55 @@ impl World {
                     Err(_) => prop_assert!(self.acknowledged.is_some_and(|seen| leader_term <= seen)),
                 }
             }
-            Event::Raise { from, term, index, run } => {
+            AgentEvent::Raise { from, term, index, run } => {
                 let run = task(run, 0).run;
-                if let Ok(changes) = raise(&self.ledger, &name(from), &run, Fence { generation: 1, term, index }) {
+                if let Ok(changes) = raise(&self.ledger, &name(from), &run, FencingToken { generation: 1, term, index })
+                {
                     prop_assert_eq!(Some(LeaderTerm { generation: 1, term }), self.acknowledged);
                     commit(&mut self.ledger, changes);
                     self.lift(run, index);
                 }
             }
-            Event::Begin { pick } => {
+            AgentEvent::Begin { pick } => {
                 let Some(task) = pick_of(&self.alive, pick) else { return Ok(()) };
-                let Some(Entry::Received { order, received }) = self.ledger.tasks.get(&task).cloned() else {
+                let Some(JournaledTaskState::Received { order, received }) = self.ledger.tasks.get(&task).cloned()
+                else {
                     return Ok(());
                 };
                 let raised = self.raised.get(&task.run).copied().unwrap_or(0);
-                let good = task.run.number >= self.floor && self.wanted[&task] >= raised;
-                // This is checked in both directions. No task begins below a raised fence or in a run that has ended.
-                // Nothing else stops an accepted order, and certainly not another order of its run.
+                let good = task.run.number >= self.floor && self.accepted_index[&task] >= raised;
+                // A task must be allowed to start if and only if its fencing token is current and its run has not
+                // finished. In particular, another task order of the same run must not block it.
                 prop_assert_eq!(may_begin(&self.ledger, &task, order.fence).is_ok(), good);
                 if good {
                     *self.begun.entry(task.clone()).or_default() += 1;
                     prop_assert_eq!(self.begun[&task], 1, "begun twice");
                     commit(
                         &mut self.ledger,
-                        vec![Change::Task(task, Entry::Started { order, received, started: Moment(1) })],
+                        vec![JournalChange::Task(
+                            task,
+                            JournaledTaskState::Started { order, received, started: Moment(1) },
+                        )],
                     );
                 }
             }
-            Event::Finish { pick } => {
+            AgentEvent::Finish { pick } => {
                 let Some(task) = pick_of(&self.alive, pick) else { return Ok(()) };
-                let order = self.ledger.tasks.get(&task).and_then(Entry::order).cloned().expect("alive tasks have one");
+                let order = self
+                    .ledger
+                    .tasks
+                    .get(&task)
+                    .and_then(JournaledTaskState::order)
+                    .cloned()
+                    .expect("alive tasks have one");
                 self.alive.retain(|alive| *alive != task);
                 self.finished_runs.insert(task.clone(), true);
-                commit(&mut self.ledger, vec![Change::Task(task, Entry::Finished { order, report: report() })]);
+                commit(
+                    &mut self.ledger,
+                    vec![JournalChange::Task(task, JournaledTaskState::Finished { order, report: report() })],
+                );
             }
-            Event::Forget { pick } => {
+            AgentEvent::Forget { pick } => {
                 let all: Vec<TaskId> = self.ledger.tasks.keys().cloned().collect();
                 let Some(task) = pick_of(&all, pick) else { return Ok(()) };
                 let leader = self.ledger.leader.coordinator.clone();
@@ -167,8 +185,8 @@ impl World {
                 prop_assert!(!open || changes.is_empty(), "an open task was forgotten");
                 commit(&mut self.ledger, changes);
             }
-            // Memory is lost, and what was committed stays.
-            Event::Crash => self.alive.clear(),
+            // A crash loses in-memory state. The journal survives.
+            AgentEvent::Crash => self.alive.clear(),
         }
         Ok(())
     }
@@ -182,8 +200,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn nothing_runs_twice_and_nothing_older_than_the_marks_runs(events in prop::collection::vec(event(), 1..80)) {
-        let mut world = World::default();
+    fn tasks_never_run_twice_or_with_stale_fencing_token(events in prop::collection::vec(event(), 1..80)) {
+        let mut world = SimulatedAgent::default();
         for event in events {
             world.step(event)?;
         }

@@ -1,57 +1,104 @@
-//! Whether a run may start automatically. This is checked against the committed state, so that a
-//! leader that judged wrongly starts nothing.
+//! Checks whether a run may start automatically. The check uses the committed state, so that a leader's wrong decision
+//! starts nothing.
 
-use baton_model::{author::Actor, outcome::Fault, plan::Plan, time::Span};
+use baton_model::{author::ChangeActor, outcome::Fault, plan::ExecutionPlan, time::TimeSpan};
 
-use crate::{level::Level, state::State};
+use crate::{level::GatedClusterFeature, state::ReplicatedState};
 
-use super::super::{Context, no_group};
+use super::super::{LogApplyContext, group_not_found};
 
-pub(super) fn may_start(state: &State, context: &Context<'_>, plan: &Plan) -> Result<(), Fault> {
+pub(super) fn check_automatic_start(
+    state: &ReplicatedState,
+    context: &LogApplyContext<'_>,
+    plan: &ExecutionPlan,
+) -> Result<(), Fault> {
     let name = &plan.group;
-    let group = state.groups.get(name).ok_or_else(|| no_group(name))?;
+    let group = state.groups.get(name).ok_or_else(|| group_not_found(name))?;
     let refuse = |code: &str, message: String, remedy: String| Err(Fault::new(code, message, remedy));
-    if !matches!(context.author.who, Actor::Coordinator(_)) {
+    if !matches!(context.author.who, ChangeActor::Coordinator(_)) {
         return refuse(
             "BTN-0180",
             format!("{} asked for an automatic failover of {name}.", context.author.who),
-            "Only coordinators judge that; start the runbook yourself.".to_owned(),
+            text!(
+                context.level,
+                automatic_by_operator_remedy,
+                "Only coordinators can start an automatic failover. Start the runbook manually."
+            ),
         );
     }
     let Some(rule) = group.definition.automatic.as_ref().filter(|rule| rule.runbook == plan.runbook) else {
         return refuse(
             "BTN-0181",
-            format!("group {name} does not start {} by itself.", plan.runbook),
-            "Its file says so under automatic; apply another one to change that.".to_owned(),
+            text!(
+                context.level,
+                automatic_not_configured,
+                "group {name} is not configured to start {runbook} automatically.",
+                name,
+                runbook = plan.runbook
+            ),
+            text!(
+                context.level,
+                automatic_not_configured_remedy,
+                "Change \"automatic\" in the group file and apply it."
+            ),
         );
     };
     if let Some(paused) = &group.automatic.paused {
         return refuse(
             "BTN-0182",
             format!("automatic failover of {name} is paused by {}: {}.", paused.who, paused.why),
-            format!("Go on with \"baton auto resume {name}\"."),
+            text!(context.level, automatic_paused_remedy, "Resume it with \"baton auto resume {name}\".", name),
         );
     }
     if let Some(limited) = &group.automatic.limited {
         return refuse(
             "BTN-0183",
-            match state.level >= Level(4) {
+            match state.level.has(GatedClusterFeature::DetailedHistory) {
                 true => {
-                    format!("group {name} is limited since {}, which began by itself ({}).", limited.by, limited.why)
+                    text!(
+                        context.level,
+                        automatic_disarmed,
+                        "automatic failover of {name} has been disarmed since the automatic run {run} ({cause}).",
+                        name,
+                        run = limited.by,
+                        cause = limited.why
+                    )
                 }
                 false => {
-                    format!("group {name} is limited since {}: it failed over by itself ({}).", limited.by, limited.why)
+                    format!(
+                        released!(automatic_disarmed_before_level_4),
+                        name = name,
+                        run = limited.by,
+                        cause = limited.why
+                    )
                 }
             },
-            format!("Switch back, or arm it again with \"baton auto rearm {name} --reason …\"."),
+            text!(
+                context.level,
+                automatic_disarmed_remedy,
+                "Fail back, or rearm it with \"baton auto rearm {name} --reason …\".",
+                name
+            ),
         );
     }
-    if let Some(left) = group.automatic.cools(rule.cooldown, context.author.when) {
-        let since = Span(rule.cooldown.0 - left.0);
+    if let Some(remaining) = group.automatic.remaining_cooldown(rule.cooldown, context.author.when) {
+        let since = TimeSpan(rule.cooldown.0 - remaining.0);
         return refuse(
             "BTN-0184",
-            format!("group {name} started a run by itself {since} ago, and its cooldown is {}.", rule.cooldown),
-            "It is judged again afterwards.".to_owned(),
+            text!(
+                context.level,
+                automatic_cooldown,
+                "automatic failover of {name} is in its cooldown of {cooldown}: the last automatic run started \
+                 {since} ago.",
+                name,
+                since,
+                cooldown = rule.cooldown
+            ),
+            text!(
+                context.level,
+                automatic_cooldown_remedy,
+                "Wait until the cooldown ends, or start the runbook manually."
+            ),
         );
     }
     Ok(())

@@ -1,71 +1,78 @@
-//! What a query does besides reading, as far as its text shows.
+//! Detects the side effects of a query from its text.
 //!
-//! A dry run asks queries in a transaction that is taken back, but that does not undo everything: a promotion stays.
-//! Only the words of SQL are known here. What a database's own functions do is left to that transaction.
+//! A dry run executes queries in a transaction that is rolled back, but a rollback does not undo everything, such as a
+//! promotion. Only built-in SQL is recognized here; user-defined functions rely on the rollback.
 
 use serde_json::Value;
 
-use self::token::tokens;
-use super::Kind;
+use self::token::tokenize;
+use super::DatabaseKind;
 
 mod token;
 mod postgres;
 mod sqlserver;
 
-/// What the text of a query does.
+/// A query's side effects, as far as its text shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Impact {
+pub enum SqlQuerySideEffect {
     Reads,
-    /// The text does not show it: `EXEC dbo.check`, `CALL refresh()`.
-    Hidden(String),
-    /// A read-only transaction refuses it, or a rollback undoes it: `UPDATE`.
+    /// The effect is not visible in the text: `EXEC dbo.check`, `CALL refresh()`.
+    Opaque(String),
+    /// A write that a read-only transaction rejects or a rollback undoes: `UPDATE`.
     Writes(String),
-    /// It takes effect whatever becomes of its transaction: `pg_promote()`, `COMMIT`.
-    Acts(String),
+    /// An effect that a rollback does not undo: `pg_promote()`, `COMMIT`.
+    NonTransactional(String),
 }
 
-impl Impact {
-    pub fn of(kind: Kind, sql: &str) -> Self {
-        let tokens = tokens(kind, sql);
+impl SqlQuerySideEffect {
+    pub fn of(kind: DatabaseKind, sql: &str) -> Self {
+        let tokens = tokenize(kind, sql);
         let found = match kind {
-            Kind::Postgres => postgres::impacts(&tokens),
-            Kind::Sqlserver => sqlserver::impacts(&tokens),
+            DatabaseKind::Postgres => postgres::impacts(&tokens),
+            DatabaseKind::Sqlserver => sqlserver::impacts(&tokens),
         };
         found
             .into_iter()
-            .reduce(|worst, one| if one.rank() > worst.rank() { one } else { worst })
+            .reduce(|worst, impact| if impact.rank() > worst.rank() { impact } else { worst })
             .unwrap_or(Self::Reads)
     }
 
     fn rank(&self) -> u8 {
         match self {
-            Impact::Reads => 0,
-            Impact::Hidden(_) => 1,
-            Impact::Writes(_) => 2,
-            Impact::Acts(_) => 3,
+            SqlQuerySideEffect::Reads => 0,
+            SqlQuerySideEffect::Opaque(_) => 1,
+            SqlQuerySideEffect::Writes(_) => 2,
+            SqlQuerySideEffect::NonTransactional(_) => 3,
         }
     }
 
-    /// Why a dry run leaves the query out; none if it only reads.
-    pub fn doubt(&self) -> Option<String> {
+    /// Why a dry run skips the query; `None` if it is read-only.
+    pub fn skip_reason(&self) -> Option<String> {
         match self {
-            Impact::Reads => None,
-            Impact::Hidden(what) => Some(format!("the query's text does not show what {what} does")),
-            Impact::Writes(what) => Some(format!("the query changes something ({what})")),
-            Impact::Acts(what) => Some(format!("{what} takes effect wherever it is asked")),
+            SqlQuerySideEffect::Reads => None,
+            SqlQuerySideEffect::Opaque(construct) => {
+                Some(format!("cannot determine from the query text what {construct} does"))
+            }
+            SqlQuerySideEffect::Writes(construct) => Some(format!("the query modifies data ({construct})")),
+            SqlQuerySideEffect::NonTransactional(construct) => {
+                Some(format!("{construct} has effects that a rollback does not undo"))
+            }
         }
     }
 }
 
-/// Why a dry run leaves out this action's query; none if the query only reads, or the action has none from a runbook.
-pub fn doubt(action: &str, params: &Value) -> Option<String> {
+/// Why a dry run skips this action's query; `None` if the query is read-only or the action has no user-supplied query.
+pub fn dry_run_skip_reason(action: &str, params: &Value) -> Option<String> {
     let sql = match action {
         "sql.query" => params.get("sql"),
         "sql.exec" => params.pointer("/unless/sql"),
         _ => None,
     };
-    let kind = params.pointer("/connection/kind").and_then(Value::as_str).map_or(Kind::Postgres, Kind::named);
-    Impact::of(kind, sql?.as_str()?).doubt()
+    let kind = params
+        .pointer("/connection/kind")
+        .and_then(Value::as_str)
+        .map_or(DatabaseKind::Postgres, DatabaseKind::from_name);
+    SqlQuerySideEffect::of(kind, sql?.as_str()?).skip_reason()
 }
 
 #[cfg(test)]
@@ -74,21 +81,21 @@ mod tests {
 
     use super::*;
 
-    fn reads() -> Impact {
-        Impact::Reads
+    fn reads() -> SqlQuerySideEffect {
+        SqlQuerySideEffect::Reads
     }
-    fn hidden(what: &str) -> Impact {
-        Impact::Hidden(what.to_owned())
+    fn hidden(construct: &str) -> SqlQuerySideEffect {
+        SqlQuerySideEffect::Opaque(construct.to_owned())
     }
-    fn writes(what: &str) -> Impact {
-        Impact::Writes(what.to_owned())
+    fn writes(construct: &str) -> SqlQuerySideEffect {
+        SqlQuerySideEffect::Writes(construct.to_owned())
     }
-    fn acts(what: &str) -> Impact {
-        Impact::Acts(what.to_owned())
+    fn acts(construct: &str) -> SqlQuerySideEffect {
+        SqlQuerySideEffect::NonTransactional(construct.to_owned())
     }
 
     #[test]
-    fn queries_of_postgresql_are_known_by_their_words() {
+    fn postgres_queries_are_classified_by_side_effects() {
         for (sql, expected) in [
             ("select now() as seen", reads()),
             ("  -- update t\n (SELECT /* delete from /* nested */ t */ 1)", reads()),
@@ -116,12 +123,12 @@ mod tests {
             ("call refresh()", hidden("CALL")),
             ("select * from dblink('db', 'select 1') as t(n int)", hidden("dblink()")),
         ] {
-            assert_eq!(Impact::of(Kind::Postgres, sql), expected, "{sql}");
+            assert_eq!(SqlQuerySideEffect::of(DatabaseKind::Postgres, sql), expected, "{sql}");
         }
     }
 
     #[test]
-    fn batches_of_sql_server_are_known_by_their_words() {
+    fn sql_server_batches_are_classified_by_side_effects() {
         for (sql, expected) in [
             ("SELECT [update], [kill] FROM dbo.t WHERE command = 'BACKUP'", reads()),
             ("SELECT a FROM x INNER MERGE JOIN y ON x.a = y.a OPTION (MERGE JOIN)", reads()),
@@ -146,34 +153,34 @@ mod tests {
             ("ALTER AVAILABILITY GROUP [pom] FAILOVER", acts("ALTER AVAILABILITY")),
             ("SELECT NEXT VALUE FOR dbo.numbers AS n", acts("NEXT VALUE FOR")),
         ] {
-            assert_eq!(Impact::of(Kind::Sqlserver, sql), expected, "{sql}");
+            assert_eq!(SqlQuerySideEffect::of(DatabaseKind::Sqlserver, sql), expected, "{sql}");
         }
     }
 
     #[test]
-    fn a_text_that_ends_too_early_is_read_to_its_end() {
-        for kind in [Kind::Postgres, Kind::Sqlserver] {
+    fn sql_tokenizer_terminates_on_truncated_input() {
+        for kind in [DatabaseKind::Postgres, DatabaseKind::Sqlserver] {
             for sql in
                 ["'", "\"", "[", "/*", "/* /* */", "--", "$", "$a", "$a$", "$1", "E'\\", "é'ü", "1.5e", "@", "#", "."]
             {
-                assert!(tokens(kind, sql).len() <= sql.len(), "{sql}");
+                assert!(tokenize(kind, sql).len() <= sql.len(), "{sql}");
             }
         }
     }
 
     #[test]
-    fn a_dry_run_has_doubts_about_questions_that_do_more_than_ask() {
+    fn dry_run_skips_queries_with_side_effects() {
         let connection = json!({ "kind": "sqlserver", "host": "db" });
-        let told = |action: &str, params: Value| doubt(action, &params);
-        assert_eq!(told("sql.query", json!({ "sql": "select kill from t" })), None);
-        let kill = told("sql.query", json!({ "connection": connection, "sql": "KILL 53" }));
-        assert_eq!(kill.as_deref(), Some("KILL takes effect wherever it is asked"));
+        let skip_reason_for = |action: &str, params: Value| dry_run_skip_reason(action, &params);
+        assert_eq!(skip_reason_for("sql.query", json!({ "sql": "select kill from t" })), None);
+        let kill = skip_reason_for("sql.query", json!({ "connection": connection, "sql": "KILL 53" }));
+        assert_eq!(kill.as_deref(), Some("KILL has effects that a rollback does not undo"));
         let unless =
             json!({ "statements": [{ "sql": "update t set n = 1" }], "unless": { "sql": "select n = 1 from t" } });
-        assert_eq!(told("sql.exec", unless), None);
+        assert_eq!(skip_reason_for("sql.exec", unless), None);
         let unless = json!({ "statements": [], "unless": { "sql": "update t set n = 1 returning false" } });
-        assert_eq!(told("sql.exec", unless).as_deref(), Some("the query changes something (UPDATE)"));
-        assert_eq!(told("sql.exec", json!({ "statements": [{ "sql": "update t set n = 1" }] })), None);
-        assert_eq!(told("file.copy", json!({ "sql": "drop table t" })), None);
+        assert_eq!(skip_reason_for("sql.exec", unless).as_deref(), Some("the query modifies data (UPDATE)"));
+        assert_eq!(skip_reason_for("sql.exec", json!({ "statements": [{ "sql": "update t set n = 1" }] })), None);
+        assert_eq!(skip_reason_for("file.copy", json!({ "sql": "drop table t" })), None);
     }
 }

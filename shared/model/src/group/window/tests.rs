@@ -5,8 +5,8 @@ fn at(text: &str) -> Moment {
     Moment(u64::try_from(timestamp.as_millisecond()).expect("after 1970"))
 }
 
-fn window(days: &[Day], from: &str, to: &str) -> Window {
-    Window {
+fn window(days: &[DayOfWeek], from: &str, to: &str) -> MaintenanceWindow {
+    MaintenanceWindow {
         days: days.to_vec(),
         from: from.parse().expect(from),
         to: to.parse().expect(to),
@@ -15,8 +15,8 @@ fn window(days: &[Day], from: &str, to: &str) -> Window {
 }
 
 #[test]
-fn a_window_over_midnight_belongs_to_the_day_it_opens_on() {
-    let friday_night = window(&[Day::Fri], "22:00", "04:00");
+fn overnight_maintenance_window_belongs_to_its_opening_day() {
+    let friday_night = window(&[DayOfWeek::Fri], "22:00", "04:00");
     for (moment, open) in [
         ("2026-11-20T20:59:59Z", false),
         ("2026-11-20T21:00:00Z", true),
@@ -33,16 +33,16 @@ fn a_window_over_midnight_belongs_to_the_day_it_opens_on() {
 }
 
 #[test]
-fn the_clock_skipped_in_spring_and_shown_twice_in_autumn() {
+fn maintenance_window_handles_daylight_saving_transitions() {
     // 29 March 2026: 02:00 becomes 03:00 in Berlin; 25 October: 03:00 becomes 02:00.
-    let at_night = window(&[Day::Sun], "02:30", "05:00");
+    let at_night = window(&[DayOfWeek::Sun], "02:30", "05:00");
     assert_eq!(
         at_night.next_opening(at("2026-03-28T12:00:00Z")),
         Some(at("2026-03-29T01:30:00Z")),
         "03:30 summer time"
     );
     assert_eq!(at_night.next_opening(at("2026-10-24T12:00:00Z")), Some(at("2026-10-25T00:30:00Z")), "the first 02:30");
-    let night = window(&[Day::Sat], "22:00", "06:00");
+    let night = window(&[DayOfWeek::Sat], "22:00", "06:00");
     let hours = |day: &str| {
         let opens = night.next_opening(at(day)).expect("opens");
         night.closing(opens).expect("closes").since(opens).as_millis() / 3_600_000
@@ -53,13 +53,13 @@ fn the_clock_skipped_in_spring_and_shown_twice_in_autumn() {
 }
 
 #[test]
-fn a_window_in_the_hour_that_the_clock_skips_opens_next_on_another_day() {
+fn maintenance_window_inside_daylight_saving_gap_does_not_open() {
     let saturday = at("2026-03-28T12:00:00Z");
     for (days, from, to, next) in [
         (&every_day()[..], "02:30", "03:00", "2026-03-30T00:30:00Z"),
-        (&[Day::Sun], "02:00", "03:00", "2026-04-05T00:00:00Z"),
-        (&[Day::Sun], "02:30", "03:30", "2026-04-05T00:30:00Z"),
-        (&[Day::Sun], "02:15", "02:45", "2026-03-29T01:15:00Z"),
+        (&[DayOfWeek::Sun], "02:00", "03:00", "2026-04-05T00:00:00Z"),
+        (&[DayOfWeek::Sun], "02:30", "03:30", "2026-04-05T00:30:00Z"),
+        (&[DayOfWeek::Sun], "02:15", "02:45", "2026-03-29T01:15:00Z"),
     ] {
         let window = window(days, from, to);
         let opens = window.next_opening(saturday).expect("another day");
@@ -67,13 +67,13 @@ fn a_window_in_the_hour_that_the_clock_skips_opens_next_on_another_day() {
         assert!(window.is_open(opens), "{from} to {to}");
         assert_eq!(window.openings(saturday, 1).first().map(|(opens, _)| *opens), Some(opens), "{from} to {to}");
     }
-    // The day is further away than a week.
-    let sunday = window(&[Day::Sun], "02:00", "03:00");
+    // The next opening is more than a week away.
+    let sunday = window(&[DayOfWeek::Sun], "02:00", "03:00");
     assert_eq!(sunday.next_opening(at("2026-03-23T12:00:00Z")), Some(at("2026-04-05T00:00:00Z")));
 }
 
 #[test]
-fn a_window_from_a_time_to_the_same_lasts_a_day() {
+fn maintenance_window_with_equal_start_and_end_lasts_whole_day() {
     let always = window(&every_day(), "00:00", "00:00");
     for moment in ["2026-03-29T01:30:00Z", "2026-10-25T00:30:00Z", "2026-01-01T00:00:00Z"] {
         assert!(always.is_open(at(moment)), "{moment}");
@@ -81,7 +81,7 @@ fn a_window_from_a_time_to_the_same_lasts_a_day() {
 }
 
 #[test]
-fn a_moment_beyond_the_calendar_is_never_open_and_never_panics() {
+fn maintenance_window_is_closed_for_out_of_range_timestamps() {
     let always = window(&every_day(), "00:00", "00:00");
     for moment in [0, u64::MAX, i64::MAX as u64, 253_402_207_200_000] {
         always.is_open(Moment(moment));
@@ -91,7 +91,7 @@ fn a_moment_beyond_the_calendar_is_never_open_and_never_panics() {
 }
 
 #[test]
-fn times_and_zones_are_read_strictly() {
+fn invalid_times_and_time_zones_are_rejected() {
     for bad in ["24:00", "22:60", "9:00", "22", "22:00:00", "+1:00", ""] {
         assert!(bad.parse::<TimeOfDay>().is_err(), "{bad:?}");
     }
@@ -100,19 +100,19 @@ fn times_and_zones_are_read_strictly() {
 }
 
 #[test]
-fn every_compiled_in_zone_can_be_read() {
+fn all_bundled_time_zones_load() {
     for name in TimeZoneName::available() {
         TimeZoneName::new(name).expect(name).zone();
     }
 }
 
 #[test]
-fn openings_are_listed_from_the_one_that_is_open_and_told_in_both_clocks() {
-    let night = window(&[Day::Sat, Day::Sun], "22:00", "04:00");
+fn maintenance_window_openings_are_listed_in_utc_and_local_time() {
+    let night = window(&[DayOfWeek::Sat, DayOfWeek::Sun], "22:00", "04:00");
     let listed = night.openings(at("2026-11-22T02:59:59Z"), 3);
-    let told: Vec<String> = listed.iter().map(|(opens, _)| night.told(*opens)).collect();
+    let formatted: Vec<String> = listed.iter().map(|(opens, _)| night.format_time(*opens)).collect();
     assert_eq!(
-        told,
+        formatted,
         [
             "2026-11-21 21:00 UTC (22:00 Europe/Berlin)",
             "2026-11-22 21:00 UTC (22:00 Europe/Berlin)",
@@ -126,11 +126,13 @@ fn openings_are_listed_from_the_one_that_is_open_and_told_in_both_clocks() {
     for (opens, closes) in night.openings(at("2026-03-01T00:00:00Z"), 100) {
         assert!(night.is_open(opens) && !night.is_open(closes) && night.is_open(Moment(closes.0 - 1)), "{opens:?}");
     }
-    assert_eq!(night.told(at("2026-11-21T23:30:00Z")), "2026-11-21 23:30 UTC (2026-11-22 00:30 Europe/Berlin)");
+    assert_eq!(night.format_time(at("2026-11-21T23:30:00Z")), "2026-11-21 23:30 UTC (2026-11-22 00:30 Europe/Berlin)");
     assert_eq!(night.to_string(), "sat, sun 22:00 to 04:00 Europe/Berlin");
-    let utc =
-        Window { time_zone: TimeZoneName::new("Etc/UTC").expect("a zone"), ..window(&every_day(), "01:00", "02:00") };
-    assert_eq!(utc.told(at("2026-11-22T01:00:00Z")), "2026-11-22 01:00 UTC");
+    let utc = MaintenanceWindow {
+        time_zone: TimeZoneName::new("Etc/UTC").expect("a zone"),
+        ..window(&every_day(), "01:00", "02:00")
+    };
+    assert_eq!(utc.format_time(at("2026-11-22T01:00:00Z")), "2026-11-22 01:00 UTC");
     assert_eq!(utc.to_string(), "every day 01:00 to 02:00 Etc/UTC");
     assert!(utc.openings(Moment(u64::MAX), 9).is_empty());
 }

@@ -1,24 +1,24 @@
-//! A step's keys: those that every step may have, and what people write instead of them.
+//! Parses the options common to all steps, and suggests corrections for unknown keys.
 
 use serde_json::{Map, Value};
 
-use super::{OTHER_WORK, OWN_KEYS, Place, Reader, UNREACHABLE};
+use super::{NON_ACTION_STEPS, OWN_KEYS, RunbookStepContext, StepParser, UNREACHABLE};
 use crate::{
-    action::Entry as Action,
-    diagnostic::{code, nearest},
+    action::ActionCatalogueEntry as Action,
+    diagnostic::{closest_name, code},
     parse::{
-        listed,
-        names::{Strings, check_identifier},
+        format_names,
+        names::{YamlStringMode, check_identifier},
         rules,
-        shape::Shape,
+        schema_check::SchemaValidator,
     },
-    runbook::StepFile,
+    runbook::StepOptions,
     schema,
-    yaml::{Entry, Node},
+    yaml::{YamlEntry, YamlNode},
 };
 
-/// Names that other tools have for these keys.
-const FOREIGN: &[(&str, &str)] = &[
+/// Keys used by other tools, with their Baton equivalents.
+const FOREIGN_KEY_HINTS: &[(&str, &str)] = &[
     ("hosts", "on"),
     ("host", "on"),
     ("where", "on"),
@@ -42,22 +42,22 @@ const FOREIGN: &[(&str, &str)] = &[
     ("service", "service.start"),
 ];
 
-impl Reader<'_, '_> {
-    /// The keys of [`StepFile`]; unknown ones are told here.
-    pub(super) fn options(&mut self, entries: &[Entry], catalogue: &[Action]) -> StepFile {
+impl StepParser<'_, '_> {
+    /// Parses the keys of [`StepOptions`] and reports unknown keys.
+    pub(super) fn options(&mut self, entries: &[YamlEntry], catalogue: &[Action]) -> StepOptions {
         let schema = schema::step_types();
         let mut read = Map::new();
         for entry in entries {
             let key = entry.key.as_str();
             if let Some(of_key) = schema["properties"].get(key) {
                 let before = self.faults.list.len();
-                let mut shape = Shape { root: schema, strings: Strings::Literal, faults: self.faults };
+                let mut shape = SchemaValidator { root: schema, strings: YamlStringMode::Literal, faults: self.faults };
                 let value = shape.read(&entry.node, of_key, &format!("{key:?}"), entry.at);
                 if self.faults.list.len() == before {
                     read.insert(entry.key.clone(), value);
                 }
             } else if !OWN_KEYS.contains(&key)
-                && !OTHER_WORK.contains(&key)
+                && !NON_ACTION_STEPS.contains(&key)
                 && !catalogue.iter().any(|action| action.name == key)
             {
                 self.unknown_key(entry, catalogue);
@@ -78,38 +78,39 @@ impl Reader<'_, '_> {
         serde_json::from_value(Value::Object(read)).unwrap_or_default()
     }
 
-    pub(super) fn unknown_key(&mut self, entry: &Entry, catalogue: &[Action]) {
+    pub(super) fn unknown_key(&mut self, entry: &YamlEntry, catalogue: &[Action]) {
         let schema = schema::step_types();
         let options = schema["properties"].as_object().into_iter().flat_map(Map::keys).map(String::as_str);
         let actions = catalogue.iter().map(|action| action.name);
         let known: Vec<&str> =
-            OWN_KEYS.iter().copied().chain(options).chain(OTHER_WORK.iter().copied()).chain(actions).collect();
-        let foreign = FOREIGN.iter().find(|(theirs, _)| *theirs == entry.key).map(|(_, ours)| *ours);
+            OWN_KEYS.iter().copied().chain(options).chain(NON_ACTION_STEPS.iter().copied()).chain(actions).collect();
+        let foreign = FOREIGN_KEY_HINTS.iter().find(|(theirs, _)| *theirs == entry.key).map(|(_, ours)| *ours);
         let family = entry.key.split_once('.').map(|(family, _)| family);
-        let said = match entry.key.as_str() {
-            "<<" => Some("keys are not merged; write them out"),
-            "together" => {
-                Some("a together stands alone in its entry and holds no other; write its steps beside the others")
-            }
+        let hint = match entry.key.as_str() {
+            "<<" => Some("YAML merge keys are not supported; repeat the keys instead"),
+            "together" => Some(
+                "\"together\" must be the only key of its entry and cannot be nested; list its steps in the \
+                 enclosing block",
+            ),
             _ => None,
         };
-        if let Some(remedy) = said {
+        if let Some(remedy) = hint {
             self.faults.add(entry.at, code::UNKNOWN_KEY, format!("unknown key {:?} in a step", entry.key), remedy);
             return;
         }
-        let remedy = match (foreign.or_else(|| nearest(&entry.key, known.iter().copied())), family) {
+        let remedy = match (foreign.or_else(|| closest_name(&entry.key, known.iter().copied())), family) {
             (Some(name), _) => format!("did you mean {name:?}?"),
             (None, Some(family)) if known.iter().any(|name| name.starts_with(&format!("{family}."))) => {
                 let of_family: Vec<&str> =
                     known.iter().copied().filter(|name| name.starts_with(&format!("{family}."))).collect();
-                format!("there are {}", listed(&of_family))
+                format!("available actions: {}", format_names(&of_family))
             }
             _ => {
                 let mut families: Vec<&str> =
                     catalogue.iter().filter_map(|action| action.name.split('.').next()).collect();
                 families.dedup();
                 format!(
-                    "actions are those of {}; beside them a step takes {}, {}",
+                    "the action families are {}; other step keys are {}, {}",
                     families.join(", "),
                     OWN_KEYS.join(", "),
                     "timeout, retry, register and so on"
@@ -119,48 +120,62 @@ impl Reader<'_, '_> {
         self.faults.add(entry.at, code::UNKNOWN_KEY, format!("unknown key {:?} in a step", entry.key), remedy);
     }
 
-    /// Only work of the coordinators and `refuse` can have a guard. A task on a host is skipped, not overridden.
-    pub(super) fn check_guard(&mut self, guard: &str, entry: &Entry, work: &Entry, refuses: bool) {
+    /// Validates `guard`, the name by which an operator can override a safety check. It is allowed only on
+    /// `coordinators.unreachable` and on prechecks with `refuse`.
+    pub(super) fn check_guard(&mut self, guard: &str, entry: &YamlEntry, work: &YamlEntry, refuses: bool) {
         if work.key == UNREACHABLE || refuses {
             return rules::check_guard(guard, entry.node.at, self.faults);
         }
-        let message = format!("\"guard\" has no meaning for {}", work.key);
-        let remedy = format!("take it out; it goes with {UNREACHABLE}, and with refuse");
+        let message = format!("\"guard\" is not allowed on {}", work.key);
+        let remedy = format!("remove \"guard\"; it applies only to {UNREACHABLE} and to prechecks with \"refuse\"");
         self.faults.add(entry.at, code::CONTRADICTION, message, remedy);
     }
 
-    /// Reads `refuse`, which only prechecks on hosts can have, because it is checked before there is a run.
-    pub(super) fn refuse(&mut self, entry: &Entry, step: &Node, work: &Entry, on_hosts: bool, place: Place) -> String {
-        let remedy = self.sentence(&entry.node, "\"refuse\"");
+    /// Parses the `refuse` key, which makes a failed precheck prevent the run from being created. It is allowed only on
+    /// prechecks that run on hosts.
+    pub(super) fn refuse(
+        &mut self,
+        entry: &YamlEntry,
+        step: &YamlNode,
+        work: &YamlEntry,
+        on_hosts: bool,
+        place: RunbookStepContext,
+    ) -> String {
+        let remedy = self.display_text(&entry.node, "\"refuse\"");
         if remedy.trim().is_empty() && entry.node.scalar().is_some() {
-            let message = "\"refuse\" does not say what to do";
-            self.faults.add(entry.at, code::WRONG_VALUE, message, "write what an operator does to be let in");
+            let message = "\"refuse\" has an empty message";
+            self.faults.add(
+                entry.at,
+                code::WRONG_VALUE,
+                message,
+                "describe what the operator must do before the run can start",
+            );
         }
         if !place.precheck {
-            let message = "\"refuse\" stands in a step, and the start is refused by prechecks";
-            self.faults.add(entry.at, code::CONTRADICTION, message, "move the step to prechecks, or take it out");
+            let message = "\"refuse\" is allowed only in prechecks";
+            self.faults.add(entry.at, code::CONTRADICTION, message, "move the step to prechecks, or remove \"refuse\"");
         } else if !on_hosts {
-            let message = format!("\"refuse\" has no meaning for {}", work.key);
-            let remedy = "take it out; it goes with an action that is looked at on hosts";
+            let message = format!("\"refuse\" is not allowed on {}", work.key);
+            let remedy = "remove \"refuse\"; it applies only to actions that are checked on hosts";
             self.faults.add(entry.at, code::CONTRADICTION, message, remedy);
         }
-        if let Some(goes_on) = step.entry("on_failure").filter(|entry| entry.node.text() == Some("continue")) {
-            let message = "on_failure: continue stands beside refuse, which lets no run begin";
-            self.faults.add(goes_on.at, code::CONTRADICTION, message, "take one of them out");
+        if let Some(on_failure) = step.entry("on_failure").filter(|entry| entry.node.text() == Some("continue")) {
+            let message = "on_failure: continue conflicts with \"refuse\", which prevents the run from starting";
+            self.faults.add(on_failure.at, code::CONTRADICTION, message, "remove either \"on_failure\" or \"refuse\"");
         }
         remedy
     }
 
-    /// Refuses `holds` in steps: only prechecks are checked beforehand.
-    pub(super) fn check_holds(&mut self, step: &Node, place: Place) {
+    /// Rejects the `holds` key on a step that is not a precheck. The key says when a precheck is expected to pass.
+    pub(super) fn check_holds(&mut self, step: &YamlNode, place: RunbookStepContext) {
         if let Some(entry) = step.entry("holds").filter(|_| !place.precheck) {
-            let message = "\"holds\" stands in a step, and only prechecks are looked at beforehand";
-            self.faults.add(entry.at, code::CONTRADICTION, message, "take it out");
+            let message = "\"holds\" is allowed only in prechecks";
+            self.faults.add(entry.at, code::CONTRADICTION, message, "remove \"holds\"");
         }
     }
 
-    /// Refuses keys that only tasks on hosts have.
-    pub(super) fn refuse_host_keys(&mut self, entries: &[Entry], work: &Entry) {
+    /// Rejects keys that apply only to host actions, on a step that does not run on a host.
+    pub(super) fn refuse_host_keys(&mut self, entries: &[YamlEntry], work: &YamlEntry) {
         const HOST_KEYS: &[&str] = &[
             "parallel",
             "unreachable",
@@ -174,8 +189,8 @@ impl Reader<'_, '_> {
             "depends_on_earlier_steps",
         ];
         for entry in entries.iter().filter(|entry| HOST_KEYS.contains(&entry.key.as_str())) {
-            let message = format!("{:?} has no meaning for {}", entry.key, work.key);
-            self.faults.add(entry.at, code::CONTRADICTION, message, "take it out");
+            let message = format!("{:?} is not allowed on {}", entry.key, work.key);
+            self.faults.add(entry.at, code::CONTRADICTION, message, "remove the key");
         }
     }
 }

@@ -1,36 +1,37 @@
-//! The name of a step that was given none: its work, and what that acts on.
+//! Derives a default name for an unnamed step from its action and target.
 
 use super::UNREACHABLE;
-use crate::runbook::{WorkDefinition, expressions_of};
+use crate::runbook::{StepOperationDefinition, expressions_of};
 
-/// `service.stop POM`.
-pub(super) fn default_name(work: &WorkDefinition) -> String {
+/// Returns the default name of an unnamed step: its action and target, for example `service.stop POM`.
+pub(super) fn default_name(work: &StepOperationDefinition) -> String {
     match work {
-        WorkDefinition::Action(action) => {
-            let telling = ["name", "path", "program", "to", "url", "host", "sql"];
-            let told = telling.iter().find_map(|key| action.params.get(key)?.as_str());
-            // The step has one name, for all its hosts.
-            let told = told.filter(|text| !expressions_of(text).iter().any(|one| one.references().contains("host")));
-            let told = told.map(first_line);
+        StepOperationDefinition::Action(action) => {
+            let target_keys = ["name", "path", "program", "to", "url", "host", "sql"];
+            let target = target_keys.iter().find_map(|key| action.params.get(key)?.as_str());
+            // Leave out a target that refers to `host`, because the step has the same name on all hosts.
+            let target = target
+                .filter(|text| !expressions_of(text).iter().any(|expression| expression.references().contains("host")));
+            let target = target.map(first_line);
             let program = || {
                 let argv = action.params.get("argv")?.as_array()?;
                 argv.first()?.as_str().map(|path| path.rsplit('/').next().unwrap_or(path).to_owned())
             };
-            match told.or_else(program) {
-                Some(what) => format!("{} {what}", action.name),
+            match target.or_else(program) {
+                Some(label) => format!("{} {label}", action.name),
                 None => action.name.clone(),
             }
         }
-        WorkDefinition::Transfer { .. } => "role.transfer".to_owned(),
-        WorkDefinition::Rejoined { member } => format!("role.rejoined {member}"),
-        WorkDefinition::Rearm => "automatic.rearm".to_owned(),
-        WorkDefinition::Detached { member, .. } => format!("role.detached {member}"),
-        WorkDefinition::Unreachable { .. } => UNREACHABLE.to_owned(),
-        WorkDefinition::Confirm(text) | WorkDefinition::Approval(text) => first_line(text),
+        StepOperationDefinition::Transfer { .. } => "role.transfer".to_owned(),
+        StepOperationDefinition::Rejoined { member } => format!("role.rejoined {member}"),
+        StepOperationDefinition::Rearm => "automatic.rearm".to_owned(),
+        StepOperationDefinition::Detached { member, .. } => format!("role.detached {member}"),
+        StepOperationDefinition::Unreachable { .. } => UNREACHABLE.to_owned(),
+        StepOperationDefinition::Confirm(text) | StepOperationDefinition::Approval(text) => first_line(text),
     }
 }
 
-/// The beginning of a text, never cut inside a template.
+/// Returns the first line of `text`, truncated if it is long, but never in the middle of a `${…}` template.
 fn first_line(text: &str) -> String {
     let line = text.lines().next().unwrap_or("");
     let short: String = line.chars().take(80).collect();
@@ -46,7 +47,7 @@ mod tests {
     use super::first_line;
 
     #[test]
-    fn a_name_made_from_a_text_is_not_cut_inside_a_template() {
+    fn default_step_name_is_not_truncated_inside_template() {
         let text = format!("{} ${{old.name}} is away", "w".repeat(75));
         assert_eq!(first_line(&text), "w".repeat(75));
         assert_eq!(first_line("Is ${old.name} away?\nReally?"), "Is ${old.name} away?");

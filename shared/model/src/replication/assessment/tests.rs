@@ -3,25 +3,29 @@ use serde_json::{Value, json};
 use super::*;
 use crate::replication::ReplicationProgress;
 
-/// One round of samples: the second at which it is taken, and the changes to a healthy primary's and standby's answer.
-/// Null means that the host does not answer.
-type Round = (u64, Value, Value);
+/// One round of replication sampling: the time in seconds, then the fields that differ from a healthy result on the
+/// primary and on the standby. Null means that the host does not respond.
+type ReplicationSamplingRound = (u64, Value, Value);
 
-/// Plays the rounds as the leader does, and assesses the standby after the last one.
-fn assess_standby(source: &ReplicationSource, healthy: [&Value; 2], rounds: &[Round]) -> MemberReplication {
+/// Replays the sampling rounds as the leader would, then assesses the standby.
+fn assess_standby(
+    source: &ReplicationStatusSource,
+    healthy: [&Value; 2],
+    rounds: &[ReplicationSamplingRound],
+) -> MemberReplicationStatus {
     assess_with_limit(source, None, healthy, rounds)
 }
 
 fn assess_with_limit(
-    source: &ReplicationSource,
-    max_lag: Option<Span>,
+    source: &ReplicationStatusSource,
+    max_lag: Option<TimeSpan>,
     healthy: [&Value; 2],
-    rounds: &[Round],
-) -> MemberReplication {
+    rounds: &[ReplicationSamplingRound],
+) -> MemberReplicationStatus {
     let members = ["a", "b"].map(|name| MemberName::new(name).expect("a name"));
     let hosts = ["pg1", "pg2"].map(|name| HostName::new(name).expect("a name"));
-    let silence = Fault::new("BTN-0141", "no answer", "");
-    let (mut kept, mut failed): ([Option<Kept>; 2], _) = ([None, None], [false; 2]);
+    let timeout_error = Fault::new("BTN-0141", "no answer", "");
+    let (mut history, mut failed): ([Option<HostSamples>; 2], _) = ([None, None], [false; 2]);
     for (second, primary, standby) in rounds {
         let seen = Moment(second * 1000);
         for (index, changes) in [primary, standby].into_iter().enumerate() {
@@ -30,45 +34,47 @@ fn assess_with_limit(
             let mut data = healthy[index].clone();
             changes.iter().for_each(|(key, value)| data[key] = value.clone());
             let status = source.read(&hosts[index], &data, None).expect("a status");
-            let baseline = kept[0].as_ref().and_then(Kept::primary);
+            let baseline = history[0].as_ref().and_then(HostSamples::primary);
             let baseline =
                 baseline.map(|last| (source.read(&hosts[0], &last.data, None).expect("a status"), last.seen));
-            let (before, before_seen) =
-                kept[index].as_ref().map(|kept| (kept.latest.progress.clone(), kept.latest.seen)).unwrap_or_default();
+            let (before, before_seen) = history[index]
+                .as_ref()
+                .map(|history| (history.latest.progress.clone(), history.latest.seen))
+                .unwrap_or_default();
             let progress = match status.role {
                 ReplicationRole::Primary => ReplicationProgress::of_primary(),
                 _ => {
                     before.advance(before_seen, &status, baseline.as_ref().map(|(status, seen)| (status, *seen)), seen)
                 }
             };
-            let sampled = Sampled { seen, data, progress };
-            match &mut kept[index] {
-                Some(kept) => kept.take(sampled),
-                none => *none = Some(Kept::new(sampled)),
+            let sampled = TimestampedHostSample { seen, data, progress };
+            match &mut history[index] {
+                Some(history) => history.update(sampled),
+                none => *none = Some(HostSamples::new(sampled)),
             }
         }
     }
-    let host = |index: usize| HostSample {
+    let host = |index: usize| HostReplicationSample {
         member: &members[index],
         host: &hosts[index],
-        answers: kept[index].as_ref(),
-        failure: failed[index].then_some(&silence),
+        results: history[index].as_ref(),
+        failure: failed[index].then_some(&timeout_error),
     };
     let name = SampleName::new("replication").expect("a name");
-    let stale_after = Span::from_secs(30);
-    let evidence = SampleEvidence { name: &name, source, max_lag, stale_after, hosts: vec![host(0), host(1)] };
+    let stale_after = TimeSpan::from_secs(30);
+    let evidence = GroupReplicationSamples { name: &name, source, max_lag, stale_after, hosts: vec![host(0), host(1)] };
     let now = Moment(rounds.last().expect("a round").0 * 1000);
     assess(&[evidence], &members[0], Moment(0), now).remove(&members[1]).expect("the standby")
 }
 
 #[test]
-fn postgresql_standby_is_judged_by_evidence_from_before_the_outage() {
+fn postgresql_standby_is_assessed_from_samples_before_primary_outage() {
     use StandbyProblem::*;
     let primary = json!({ "role": "primary", "system": "7", "timeline": 2, "wal": 100 });
     let standby = json!({ "role": "standby", "system": "7", "timeline": 2, "replayed": 100, "upstream": "pg1:5432" });
-    let (same, silent, cut) = (|| json!({}), || Value::Null, || json!({ "upstream": null }));
+    let (same, no_response, disconnected) = (|| json!({}), || Value::Null, || json!({ "upstream": null }));
     let (ahead, synchronous) = (|| json!({ "wal": 900 }), || json!({ "synchronous": "pg2" }));
-    let cases: [(&str, Vec<Round>, Option<StandbyProblem>); 17] = [
+    let cases: [(&str, Vec<ReplicationSamplingRound>, Option<StandbyProblem>); 17] = [
         (
             "constantly behind",
             vec![
@@ -80,58 +86,79 @@ fn postgresql_standby_is_judged_by_evidence_from_before_the_outage() {
         ),
         (
             "back after the primary was lost",
-            vec![(1, same(), same()), (61, ahead(), silent()), (71, silent(), cut()), (81, silent(), cut())],
+            vec![
+                (1, same(), same()),
+                (61, ahead(), no_response()),
+                (71, no_response(), disconnected()),
+                (81, no_response(), disconnected()),
+            ],
             Some(Lagging),
         ),
         (
             "back without missing a write",
-            vec![(1, same(), same()), (61, same(), silent()), (71, silent(), cut())],
+            vec![(1, same(), same()), (61, same(), no_response()), (71, no_response(), disconnected())],
             None,
         ),
         ("healthy", vec![(1, same(), same())], None),
-        ("primary lost", vec![(1, same(), same()), (11, silent(), cut()), (500, silent(), cut())], None),
-        ("primary crashed", vec![(1, same(), same()), (11, json!({ "role": "dead" }), cut())], None),
-        ("just disconnected", vec![(1, same(), same()), (11, same(), cut())], Some(Disconnected)),
-        ("disconnected first", vec![(1, same(), cut()), (11, same(), cut()), (21, silent(), cut())], Some(Stale)),
-        ("synchronous", vec![(1, synchronous(), cut()), (11, synchronous(), cut()), (21, silent(), cut())], None),
+        (
+            "primary lost",
+            vec![(1, same(), same()), (11, no_response(), disconnected()), (500, no_response(), disconnected())],
+            None,
+        ),
+        ("primary crashed", vec![(1, same(), same()), (11, json!({ "role": "dead" }), disconnected())], None),
+        ("just disconnected", vec![(1, same(), same()), (11, same(), disconnected())], Some(Disconnected)),
+        (
+            "disconnected first",
+            vec![(1, same(), disconnected()), (11, same(), disconnected()), (21, no_response(), disconnected())],
+            Some(Stale),
+        ),
+        (
+            "synchronous",
+            vec![
+                (1, synchronous(), disconnected()),
+                (11, synchronous(), disconnected()),
+                (21, no_response(), disconnected()),
+            ],
+            None,
+        ),
         ("stopped", vec![(1, same(), json!({ "role": "ended" }))], Some(Down)),
         ("paused", vec![(1, same(), json!({ "paused": true }))], Some(Paused)),
         ("delayed", vec![(1, same(), json!({ "delay_ms": 5000 }))], Some(Delayed)),
-        ("frozen", vec![(1, same(), same()), (11, same(), silent())], Some(NoAnswer)),
+        ("frozen", vec![(1, same(), same()), (11, same(), no_response())], Some(NoAnswer)),
         ("stuck", vec![(1, ahead(), same()), (41, ahead(), json!({ "replayed": 200 }))], Some(Lagging)),
         ("busy", vec![(1, ahead(), same()), (41, json!({ "wal": 2000 }), json!({ "replayed": 1900 }))], None),
         ("promoted", vec![(1, same(), json!({ "role": "primary" }))], Some(Writable)),
         ("diverged", vec![(1, same(), json!({ "timeline": 3, "upstream": null }))], Some(Broken)),
     ];
     for (case, rounds, expected) in cases {
-        let member = assess_standby(&ReplicationSource::PostgreSql, [&primary, &standby], &rounds);
+        let member = assess_standby(&ReplicationStatusSource::PostgreSql, [&primary, &standby], &rounds);
         assert_eq!(member.problem, expected, "{case}: {member:?}");
-        assert_eq!(member.assessment == Some(Assessment::Ready), expected.is_none(), "{case}");
+        assert_eq!(member.assessment == Some(StandbyPromotionReadiness::Ready), expected.is_none(), "{case}");
     }
 }
 
 #[test]
-fn reported_lag_excludes_the_outage_and_objects_are_compared() {
-    let source = ReplicationSource::Reported { identifies_primary: true };
+fn standby_lag_accumulated_during_primary_outage_is_ignored() {
+    let source = ReplicationStatusSource::Reported { identifies_primary: true };
     let primary = json!({ "replication": { "role": "primary", "objects": ["table a"] } });
     let standby = |lag: &str, objects: &[&str]| json!({ "replication": { "role": "standby", "state": "replicating", "lag": lag, "objects": objects } });
     let healthy = standby("1s", &["table a"]);
-    let assessed = |rounds: &[Round]| assess_standby(&source, [&primary, &healthy], rounds);
+    let assessed = |rounds: &[ReplicationSamplingRound]| assess_standby(&source, [&primary, &healthy], rounds);
     assert_eq!(assessed(&[(1, json!({}), json!({})), (601, Value::Null, standby("601s", &["table a"]))]).problem, None);
     assert_eq!(assessed(&[(1, json!({}), standby("601s", &["table a"]))]).problem, Some(StandbyProblem::Lagging));
     assert_eq!(assessed(&[(1, json!({}), standby("1s", &[]))]).status.reason, "not replicated: table a");
 }
 
 #[test]
-fn user_defined_sample_is_assessed_by_its_expressions() {
+fn user_defined_expressions_determine_whether_standby_is_ready() {
     use StandbyProblem::*;
-    let sample: crate::group::Sample = serde_json::from_value(json!({
+    let sample: crate::group::HostSampleDefinition = serde_json::from_value(json!({
         "on": "db", "action": { "exec.check": {} }, "max_lag": "5s",
         "primary": "fields.role == 'primary'", "healthy": "fields.error == ''", "connected": "fields.link == 'up'",
         "reason": "fields.error", "lag": "fields.lag", "position": "fields.at", "objects": "lines.filter(line, line.startsWith('table'))",
     }))
     .expect("a sample");
-    let source = ReplicationSource::of(&sample).expect("a replication sample");
+    let source = ReplicationStatusSource::of(&sample).expect("a replication sample");
     let healthy = "role: standby\nerror:\nlink: up\nlag: 0\nat: 7\ntable a";
     let primary = json!({ "output": healthy.replace("standby", "primary") });
     for (from, to, problem, reason) in [
@@ -165,12 +192,12 @@ fn user_defined_sample_is_assessed_by_its_expressions() {
 }
 
 #[test]
-fn null_lag_and_position_count_only_while_the_primary_is_up() {
-    let sample: crate::group::Sample = serde_json::from_value(json!({
+fn standby_reporting_null_lag_stays_ready_while_primary_is_down() {
+    let sample: crate::group::HostSampleDefinition = serde_json::from_value(json!({
         "on": "db", "action": { "exec.check": {} }, "primary": "writable", "healthy": "true", "lag": "lag", "position": "at",
     }))
     .expect("a sample");
-    let source = ReplicationSource::of(&sample).expect("a replication sample");
+    let source = ReplicationStatusSource::of(&sample).expect("a replication sample");
     let [primary, standby] = [true, false].map(|writable| json!({ "writable": writable, "lag": 0, "at": 7 }));
     let (same, nulls) = (|| json!({}), || json!({ "lag": null, "at": null }));
     for (rounds, expected) in [

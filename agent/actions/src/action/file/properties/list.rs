@@ -1,22 +1,22 @@
 //! The items of a comma-separated value. Java also reads `\,` and `\u002C` as commas. An item is removed
 //! together with its comma.
 
-use super::{after_backslash, blank_run};
+use super::{escape_len, whitespace_len};
 use crate::action::file::escapes::is_blank;
 
-/// The value is written as `items[0] commas[0] items[1] …`.
-pub struct List<'a> {
+/// A property value split at its commas. The original bytes are `items[0] commas[0] items[1] …`.
+pub struct CommaSeparatedValue<'a> {
     pub items: Vec<&'a [u8]>,
     pub commas: Vec<&'a [u8]>,
 }
 
-impl<'a> List<'a> {
+impl<'a> CommaSeparatedValue<'a> {
     pub fn of(value: &'a [u8]) -> Self {
         let mut list = Self { items: Vec::new(), commas: Vec::new() };
         let (mut from, mut at) = (0, 0);
         while at < value.len() {
-            match comma(&value[at..]) {
-                0 if value[at] == b'\\' => at += after_backslash(&value[at..]),
+            match comma_len(&value[at..]) {
+                0 if value[at] == b'\\' => at += escape_len(&value[at..]),
                 0 => at += 1,
                 length => {
                     list.items.push(&value[from..at]);
@@ -36,14 +36,14 @@ impl<'a> List<'a> {
     }
 
     /// The value without the items that match; `None` if none does.
-    pub fn without(mut self, is_meant: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
+    pub fn without(mut self, is_match: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
         let count = self.items.len();
-        // The new first item takes the place of the old one, without the white space that followed its
+        // When the first item is removed, the next item takes its position and loses the white space that followed the
         // comma.
         let old_first = self.items[0];
-        let lead = &old_first[..blank_run(old_first)];
+        let lead = &old_first[..whitespace_len(old_first)];
         let mut is_moved = false;
-        while let Some(at) = self.items.iter().position(|item| is_meant(item)) {
+        while let Some(at) = self.items.iter().position(|item| is_match(item)) {
             self.items.remove(at);
             is_moved |= at == 0;
             if !self.commas.is_empty() {
@@ -56,7 +56,7 @@ impl<'a> List<'a> {
         let mut value = Vec::new();
         if is_moved && let Some(first) = self.items.first_mut() {
             let item = *first;
-            *first = &item[blank_run(item)..];
+            *first = &item[whitespace_len(item)..];
             value.extend_from_slice(lead);
         }
         for (at, item) in self.items.iter().enumerate() {
@@ -70,7 +70,7 @@ impl<'a> List<'a> {
 }
 
 /// The length of the comma at this position; 0 if there is none.
-fn comma(bytes: &[u8]) -> usize {
+fn comma_len(bytes: &[u8]) -> usize {
     match bytes {
         [b',', ..] => 1,
         [b'\\', b',', ..] => 2,

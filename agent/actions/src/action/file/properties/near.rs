@@ -1,23 +1,22 @@
-//! Finds items that resemble a missing one, such as the same host with a port or in capitals.
+//! Finds list items similar to a missing one, such as the same host with a port or in upper case.
 
-use super::{Document, List, trimmed};
-use crate::action::file::escapes::decode_in;
+use super::{CommaSeparatedValue, PropertiesDocument, trimmed};
+use crate::action::file::escapes::decode_with_charset;
 
-/// The most that are reported.
-const NEAR_MAX: usize = 3;
+/// Maximum number of similar items to report.
+const SIMILAR_ITEMS_MAX: usize = 3;
 
-impl Document {
-    /// Items of comma-separated values that contain the missing one, as `KEY=ITEM`. They come from one key, or from
-    /// every key (`*`).
-    pub fn near(&self, key: &str, item: &str) -> Vec<String> {
+impl PropertiesDocument {
+    /// Returns the list items that contain the missing item, as `KEY=ITEM`. Searches one key, or every key (`*`).
+    pub fn similar_items(&self, key: &str, item: &str) -> Vec<String> {
         let mut found = Vec::new();
-        for entry in self.entries().filter(|entry| key == "*" || entry.is_of(key, self.utf8)) {
-            for part in List::of(&entry.value).items {
-                let part = decode_in(part, self.utf8);
-                if holds(&part, item) {
-                    found.push(format!("{}={}", decode_in(&entry.key, self.utf8), trimmed(&part)));
+        for entry in self.entries().filter(|entry| key == "*" || entry.has_key(key, self.utf8)) {
+            for part in CommaSeparatedValue::of(&entry.value).items {
+                let part = decode_with_charset(part, self.utf8);
+                if contains_word(&part, item) {
+                    found.push(format!("{}={}", decode_with_charset(&entry.key, self.utf8), trimmed(&part)));
                 }
-                if found.len() == NEAR_MAX {
+                if found.len() == SIMILAR_ITEMS_MAX {
                     return found;
                 }
             }
@@ -27,7 +26,7 @@ impl Document {
 }
 
 /// Whether the item appears as a whole word: `db1` is in `DB1:5432`, but not in `db10`.
-fn holds(entry: &str, item: &str) -> bool {
+fn contains_word(entry: &str, item: &str) -> bool {
     let (entry, item) = (entry.to_lowercase(), item.to_lowercase());
     !item.is_empty()
         && entry.match_indices(item.as_str()).any(|(at, _)| {

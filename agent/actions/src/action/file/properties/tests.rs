@@ -1,4 +1,4 @@
-//! Tests the editor's promise on realistic files and on arbitrary bytes.
+//! Tests the properties editor on realistic files and on arbitrary bytes.
 
 use super::*;
 
@@ -6,14 +6,14 @@ use proptest::prelude::*;
 
 mod java;
 
-fn edited(before: &str, edit: impl FnOnce(&mut Document) -> bool) -> String {
-    let mut document = Document::parse(before.as_bytes());
+fn edited(before: &str, edit: impl FnOnce(&mut PropertiesDocument) -> bool) -> String {
+    let mut document = PropertiesDocument::parse(before.as_bytes());
     assert!(edit(&mut document), "nothing was changed");
     String::from_utf8(document.to_bytes()).unwrap()
 }
 
 #[test]
-fn a_value_is_set_where_it_stands_and_everything_else_stays() {
+fn setting_property_preserves_rest_of_file() {
     let file = "# db\r\n! old\r\n\r\n  db.host : a\r\ndb.port=5432\r\npath \\\r\n   /opt\r\nlast = x";
     for (key, value, from, to) in [
         ("db.host", "b", "db.host : a", "db.host : b"),
@@ -23,25 +23,25 @@ fn a_value_is_set_where_it_stands_and_everything_else_stays() {
     ] {
         assert_eq!(edited(file, |document| document.set(key, value)), file.replace(from, to));
     }
-    assert!(!Document::parse(file.as_bytes()).set("path", "/opt"), "it has this value already");
+    assert!(!PropertiesDocument::parse(file.as_bytes()).set("path", "/opt"), "it has this value already");
 }
 
 #[test]
-fn a_new_key_follows_the_line_ends_of_the_file() {
-    let set = |document: &mut Document| document.set("k", "v");
+fn new_property_uses_existing_line_ending() {
+    let set = |document: &mut PropertiesDocument| document.set("k", "v");
     assert_eq!(edited("", set), "k=v\n");
     assert_eq!(edited("a=1\n", set), "a=1\nk=v\n");
     assert_eq!(edited("a=1\r\n", set), "a=1\r\nk=v\r\n");
     assert_eq!(edited("a=1", set), "a=1\nk=v");
     assert_eq!(edited("#c\r\na=1", set), "#c\r\na=1\r\nk=v");
     let swallowing = edited("a=1\\", set);
-    assert_eq!(Document::parse(swallowing.as_bytes()).get("k").as_deref(), Some("v"), "{swallowing:?}");
+    assert_eq!(PropertiesDocument::parse(swallowing.as_bytes()).get("k").as_deref(), Some("v"), "{swallowing:?}");
 }
 
 #[test]
-fn a_key_that_stands_twice_is_edited_twice() {
+fn duplicate_key_is_edited_at_every_occurrence() {
     let file = "a=1\nb=2\na=3\n";
-    assert_eq!(Document::parse(file.as_bytes()).get("a").as_deref(), Some("3"), "the last one holds");
+    assert_eq!(PropertiesDocument::parse(file.as_bytes()).get("a").as_deref(), Some("3"), "the last value wins");
     assert_eq!(edited(file, |document| document.set("a", "4")), "a=4\nb=2\na=4\n");
     assert_eq!(edited(file, |document| document.set("a", "3")), "a=3\nb=2\na=3\n");
     assert_eq!(edited(file, |document| document.unset("a")), "b=2\n");
@@ -49,7 +49,7 @@ fn a_key_that_stands_twice_is_edited_twice() {
 }
 
 #[test]
-fn list_items_go_and_come_without_moving_the_others() {
+fn list_edits_preserve_other_items_and_spacing() {
     let remove = |line: &str, item: &str| edited(line, |document| document.remove_from_list("*", item));
     assert_eq!(remove("p=one,two,three\n", "two"), "p=one,three\n");
     assert_eq!(remove("p = one, two, three\n", "one"), "p = two, three\n");
@@ -59,17 +59,17 @@ fn list_items_go_and_come_without_moving_the_others() {
     assert_eq!(remove("p=one,\\\n   two\n", "one"), "p=two\n");
     assert_eq!(remove("# one\np=one,x\nq=y\nr=y,one\n", "one"), "# one\np=x\nq=y\nr=y\n");
     assert_eq!(remove("p a,=b\n", "a"), "p \\=b\n", "a sign after white space alone would be the separator");
-    assert!(!Document::parse(b"p=oneself\n").remove_from_list("*", "one"));
+    assert!(!PropertiesDocument::parse(b"p=oneself\n").remove_from_list("*", "one"));
     let add = |line: &str| edited(line, |document| document.add_to_list("p", "new"));
     assert_eq!(add("p=one\n"), "p=one,new\n");
     assert_eq!(add("p : one, two\n"), "p : one, two, new\n");
     assert_eq!(add("p=\n"), "p=new\n");
     assert_eq!(add("q=1"), "q=1\np=new");
-    assert!(!Document::parse(b"p=one , new\n").add_to_list("p", "new"));
+    assert!(!PropertiesDocument::parse(b"p=one , new\n").add_to_list("p", "new"));
 }
 
 #[test]
-fn an_escaped_comma_is_a_comma_and_goes_with_its_backslash() {
+fn escaped_comma_separates_list_items() {
     let file = "db.hosts=10.0.0.1\\,10.0.0.2\nnext=1\n";
     let remove = |file: &str, item: &str| edited(file, |document| document.remove_from_list("*", item));
     assert_eq!(remove(file, "10.0.0.2"), "db.hosts=10.0.0.1\nnext=1\n");
@@ -79,12 +79,12 @@ fn an_escaped_comma_is_a_comma_and_goes_with_its_backslash() {
     assert_eq!(edited(file, |document| document.add_to_list("db.hosts", "x")), file.replace(".2", ".2\\,x"));
 }
 
-/// The rows follow the documentation of `java.util.Properties.load`.
+/// The test cases are taken from the documentation of `java.util.Properties.load`.
 #[test]
-fn keys_and_values_are_read_as_java_reads_them() {
-    /// A file with its keys and values.
-    type Row = (&'static [u8], &'static [(&'static str, &'static str)]);
-    let rows: &[Row] = &[
+fn properties_parser_matches_java_properties_load() {
+    /// A test case: the bytes of a file, and the key-value pairs that Java reads from it.
+    type PropertiesParseCase = (&'static [u8], &'static [(&'static str, &'static str)]);
+    let rows: &[PropertiesParseCase] = &[
         (b"Truth = Beauty\n\tTruth:B\nTruth\t\t\t:C", &[("Truth", "Beauty"), ("Truth", "B"), ("Truth", "C")]),
         (b"fruits  apple, \\\n  cantaloupe\\\n , grapes", &[("fruits", "apple, cantaloupe, grapes")]),
         (b"cheeses", &[("cheeses", "")]),
@@ -97,7 +97,7 @@ fn keys_and_values_are_read_as_java_reads_them() {
         (b"k = v \n", &[("k", "v ")]),
         (b"k==v\nl=:v\nm :=v", &[("k", "=v"), ("l", ":v"), ("m", "=v")]),
         (b"k\x0cv", &[("k", "v")]),
-        // A comment does not continue on the next line, and a backslash alone begins no line that could continue.
+        // A trailing backslash does not continue a comment onto the next line.
         (b"#c\\\n!d\\\r\nk=v", &[("k", "v")]),
         (b"\\\n#c\nk=v", &[("k", "v")]),
         (b"k=v\\\n#c", &[("k", "v#c")]),
@@ -108,46 +108,47 @@ fn keys_and_values_are_read_as_java_reads_them() {
         (b"=v\n:w", &[("", "v"), ("", "w")]),
         (b"k\\", &[("k", "")]),
         (b"  \n\t#c\n !c\n", &[]),
-        // Each byte is a letter.
+        // Each byte is one Latin-1 character.
         (b"gr\xf6\xdfe=\xe9", &[("größe", "é")]),
         ("größe=é".as_bytes(), &[("grÃ¶Ã\u{9f}e", "Ã©")]),
         (b"\xef\xbb\xbfk=v\nl=w", &[("ï»¿k", "v"), ("l", "w")]),
-        // The format that `store` writes.
+        // This file has the format that `java.util.Properties.store` writes.
         (b"#Mon Dec 21 00:00:00 UTC 2026\n\\#k\\ ey=\\ v\\=\\:\\#\\!\\u00F6\\n\n", &[("#k ey", " v=:#!ö\n")]),
     ];
     for (file, read) in rows {
-        let loaded = Document::parse(file).loaded();
+        let loaded = PropertiesDocument::parse(file).java_entries();
         let loaded: Vec<(&str, &str)> = loaded.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
         assert_eq!(loaded, *read, "{}", file.escape_ascii());
     }
 }
 
 #[test]
-fn what_is_written_says_the_same_to_whoever_reads_it() {
+fn written_properties_decode_identically_as_latin1_and_utf8() {
     let set = |file: &str, key: &str, value: &str| edited(file, |document| document.set(key, value));
     assert_eq!(set("# Größe\ndb.password=old\n", "db.password", "Pa§ß1"), "# Größe\ndb.password=Pa\\u00A7\\u00DF1\n");
     assert_eq!(set("a=1\n", "city", "Köln 𝄞"), "a=1\ncity=K\\u00F6ln \\uD834\\uDD1E\n");
-    // The letters are right, but Java reads them differently.
+    // The existing value is correct in UTF-8, but Java would decode it as Latin-1, so it is rewritten as an escape.
     assert_eq!(set("a=ü\n", "a", "ü"), "a=\\u00FC\n");
     assert_eq!(set("größe=1\nü=ü\n", "größe", "1"), "gr\\u00F6\\u00DFe=1\nü=ü\n");
     assert_eq!(edited("a=x, größe\n", |document| document.add_to_list("a", "größe")), "a=x, gr\\u00F6\\u00DFe\n");
-    // A byte order mark on the same line belongs to the first key.
+    // Java treats a byte order mark as part of the first key. Editing another key leaves the mark in place.
     assert_eq!(set("\u{feff}k=1\nl=2\n", "l", "3"), "\u{feff}k=1\nl=3\n");
     assert_eq!(set("\u{feff}k=1\r\n", "k", "2"), "\u{feff}\r\nk=2\r\n");
     assert_eq!(edited("\u{feff}k=1\nl=2\n", |document| document.unset("k")), "\u{feff}\nl=2\n");
-    let mut latin1 = Document::parse(b"name=M\xfcller\n");
+    let mut latin1 = PropertiesDocument::parse(b"name=M\xfcller\n");
     assert_eq!(latin1.get("name").as_deref(), Some("Müller"));
     assert!(!latin1.set("name", "Müller"), "Java reads this already");
     assert!(latin1.set("city", "Köln"));
     assert_eq!(latin1.to_bytes(), b"name=M\xfcller\ncity=K\\u00F6ln\n");
 }
 
-/// All keys in the order of the file, repeated ones included. `utf8` says how the file was read before the edit.
-fn keys(document: &Document, utf8: bool) -> Vec<String> {
-    document.entries().map(|entry| decode_in(&entry.key, utf8)).collect()
+/// Returns all keys in file order, including duplicates. `utf8` is whether the file was decoded as UTF-8 before the
+/// edit.
+fn keys(document: &PropertiesDocument, utf8: bool) -> Vec<String> {
+    document.entries().map(|entry| decode_with_charset(&entry.key, utf8)).collect()
 }
 
-/// Arbitrary bytes, mostly those that such files consist of.
+/// Generates arbitrary bytes, biased towards properties syntax.
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
     let pieces = prop_oneof![
         Just("key".to_owned()),
@@ -169,26 +170,26 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn what_is_read_is_written_again(bytes in bytes()) {
-        prop_assert_eq!(Document::parse(&bytes).to_bytes(), bytes);
+    fn properties_parse_and_serialize_round_trips(bytes in bytes()) {
+        prop_assert_eq!(PropertiesDocument::parse(&bytes).to_bytes(), bytes);
     }
 
     #[test]
-    fn a_value_that_is_set_is_read_again_by_whoever_reads_the_file(
+    fn java_parsing_rules_read_back_the_property_value_set(
         bytes in bytes(), key in "k|key|[a-z .:=#!é\\\\]{1,6}", value in "[ -~éü\t\n\r𝄞\\\\]{0,12}",
     ) {
-        let before = Document::parse(&bytes);
+        let before = PropertiesDocument::parse(&bytes);
         let mut after = before.clone();
         let changed = after.set(&key, &value);
-        prop_assert!(changed || before.get(&key).as_ref() == Some(&value), "it has another value, and stays");
-        let read = Document::parse(&after.to_bytes());
-        let loaded = read.loaded();
+        prop_assert!(changed || before.get(&key).as_ref() == Some(&value), "a different value was left unchanged");
+        let read = PropertiesDocument::parse(&after.to_bytes());
+        let loaded = read.java_entries();
         prop_assert!(loaded.iter().any(|(other, _)| *other == key));
         prop_assert!(loaded.iter().all(|(other, read)| *other != key || *read == value), "Java reads {:?}", loaded);
         // The other entries keep their order and values.
-        let others = |document: &Document| {
-            let others = document.entries().filter(|entry| !entry.is_of(&key, before.utf8));
-            others.map(|entry| [&entry.key, &entry.value].map(|raw| decode_in(raw, before.utf8))).collect::<Vec<_>>()
+        let others = |document: &PropertiesDocument| {
+            let others = document.entries().filter(|entry| !entry.has_key(&key, before.utf8));
+            others.map(|entry| [&entry.key, &entry.value].map(|raw| decode_with_charset(raw, before.utf8))).collect::<Vec<_>>()
         };
         prop_assert_eq!(others(&read), others(&before));
         let mut again = read.clone();
@@ -197,15 +198,16 @@ proptest! {
     }
 
     #[test]
-    fn setting_the_old_value_again_gives_the_old_meaning(bytes in bytes(), value in "[a-z ]{0,8}") {
-        let before = Document::parse(&bytes);
+    fn resetting_property_to_old_value_restores_parsed_entries(bytes in bytes(), value in "[a-z ]{0,8}") {
+        let before = PropertiesDocument::parse(&bytes);
         for key in keys(&before, before.utf8) {
             let original = before.get(&key).unwrap();
             let mut document = before.clone();
             document.set(&key, &value);
             document.set(&key, &original);
-            let read = Document::parse(&document.to_bytes());
-            // The only byte that was not UTF-8 may have been in the old value: names are read as UTF-8 from then on.
+            let read = PropertiesDocument::parse(&document.to_bytes());
+            // Compare only if the file is still decoded in the same way. If its only invalid UTF-8 byte was in the old
+            // value, its keys are now decoded as UTF-8.
             if read.utf8 == before.utf8 {
                 prop_assert_eq!(read.get(&key), Some(original));
             }
@@ -214,35 +216,35 @@ proptest! {
     }
 
     #[test]
-    fn only_the_bytes_of_one_value_change(bytes in bytes(), value in "[a-z]{1,8}") {
-        let before = Document::parse(&bytes);
+    fn setting_property_changes_only_its_value_bytes(bytes in bytes(), value in "[a-z]{1,8}") {
+        let before = PropertiesDocument::parse(&bytes);
         for key in keys(&before, before.utf8) {
-            let mut of_key = before.entries().filter(|entry| entry.is_of(&key, before.utf8));
+            let mut of_key = before.entries().filter(|entry| entry.has_key(&key, before.utf8));
             let (Some(entry), None) = (of_key.next(), of_key.next()) else { continue };
             let mut after = before.clone();
-            if !is_plain(&entry.key, before.utf8) || !after.set(&key, &value) {
+            if !is_unambiguous(&entry.key, before.utf8) || !after.set(&key, &value) {
                 continue;
             }
             let (old, new) = (before.to_bytes(), after.to_bytes());
             let head = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
             let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(|(a, b)| a == b).count();
-            // A lone backslash that ends the file after a key has no meaning, and is removed.
-            let lone = usize::from(entry.separator.is_empty() && ends_open(&entry.key));
+            // If the file ends with a key followed by a lone backslash, setting the value also removes that backslash.
+            let lone = usize::from(entry.separator.is_empty() && ends_with_open_escape(&entry.key));
             prop_assert!(old.len() - head - tail <= entry.value.len() + lone, "more than the value was replaced");
             prop_assert!(new.len() - head - tail <= value.len() + 1, "more than the value was written");
         }
     }
 
     #[test]
-    fn a_list_item_goes_once_and_for_all(bytes in bytes()) {
-        let mut document = Document::parse(&bytes);
+    fn list_item_removal_and_addition_are_idempotent(bytes in bytes()) {
+        let mut document = PropertiesDocument::parse(&bytes);
         let (before, utf8) = (keys(&document, document.utf8), document.utf8);
         document.remove_from_list("*", "a");
-        let mut read = Document::parse(&document.to_bytes());
+        let mut read = PropertiesDocument::parse(&document.to_bytes());
         prop_assert_eq!(keys(&read, utf8), before);
         prop_assert!(!read.remove_from_list("*", "a"));
         read.add_to_list("k", "zz");
-        let mut again = Document::parse(&read.to_bytes());
+        let mut again = PropertiesDocument::parse(&read.to_bytes());
         prop_assert!(!again.add_to_list("k", "zz"));
     }
 }

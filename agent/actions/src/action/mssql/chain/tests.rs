@@ -2,19 +2,19 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn log(file: &str, first: u128, last: u128) -> Header {
-    Header {
+fn log(file: &str, first: u128, last: u128) -> BackupSetHeader {
+    BackupSetHeader {
         file: file.to_owned(),
         position: 1,
-        kind: SetKind::Log,
+        kind: BackupSetKind::Log,
         database: "mgc".to_owned(),
         name: String::new(),
         family: Some("f".to_owned()),
         first_fork: Some("r".to_owned()),
         fork: Some("r".to_owned()),
         set: None,
-        first: Lsn(first),
-        last: Lsn(last),
+        first: SqlServerLsn(first),
+        last: SqlServerLsn(last),
         database_backup: None,
         damaged: false,
         copy_only: false,
@@ -23,173 +23,202 @@ fn log(file: &str, first: u128, last: u128) -> Header {
     }
 }
 
-fn at(lsn: u128) -> RestoreState {
-    RestoreState {
+fn restored_to(lsn: u128) -> DatabaseRestorePosition {
+    DatabaseRestorePosition {
         database: "mgc".to_owned(),
         family: Some("f".to_owned()),
         fork: Some("r".to_owned()),
-        applied: Lsn(lsn),
+        applied: SqlServerLsn(lsn),
     }
 }
 
-fn sets(headers: impl IntoIterator<Item = Header>) -> Vec<Seen> {
-    headers.into_iter().map(|header| Seen::Sets(vec![header])).collect()
+fn sets(headers: impl IntoIterator<Item = BackupSetHeader>) -> Vec<BackupFileContents> {
+    headers.into_iter().map(|header| BackupFileContents::Sets(vec![header])).collect()
 }
 
-fn order(plan: &Plan) -> Vec<(u128, u128)> {
+fn order(plan: &LogRestorePlan) -> Vec<(u128, u128)> {
     match &plan.verdict {
-        Verdict::Apply(headers) => headers.iter().map(|header| (header.first.0, header.last.0)).collect(),
+        LogBackupChainStatus::Apply(headers) => headers.iter().map(|header| (header.first.0, header.last.0)).collect(),
         other => panic!("not applicable: {other:?}"),
     }
 }
 
-fn whys(plan: &Plan) -> Vec<String> {
-    plan.left_out.iter().map(|left| format!("{}: {}", left.place, left.why)).collect()
+fn skip_reasons(plan: &LogRestorePlan) -> Vec<String> {
+    plan.skipped.iter().map(|left| format!("{}: {}", left.place, left.why)).collect()
 }
 
 #[test]
-fn names_in_any_order_are_applied_by_lsn() {
-    let plan = plan(&at(10), &sets([log("a", 30, 40), log("z", 10, 20), log("m", 20, 30), log("old", 1, 10)]), None);
+fn log_backups_are_ordered_by_lsn_not_file_name() {
+    let plan = plan_log_restore(
+        &restored_to(10),
+        &sets([log("a", 30, 40), log("z", 10, 20), log("m", 20, 30), log("old", 1, 10)]),
+        None,
+    );
     assert_eq!(order(&plan), [(10, 20), (20, 30), (30, 40)]);
-    assert_eq!((plan.applied_before, plan.left_out.len()), (1, 0));
+    assert_eq!((plan.applied_before, plan.skipped.len()), (1, 0));
 }
 
 #[test]
-fn a_missing_file_is_told_with_lsns_and_files_on_both_sides() {
+fn log_chain_gap_error_reports_adjacent_files_and_lsns() {
     let files = sets([log("first.trn", 10, 20), log("third.trn", 30, 40)]);
-    let Verdict::Gap(gap) = plan(&at(10), &files, None).verdict else { panic!("a gap") };
+    let LogBackupChainStatus::Gap(gap) = plan_log_restore(&restored_to(10), &files, None).verdict else {
+        panic!("a gap")
+    };
     assert_eq!(gap.to_string(), "after first.trn (to LSN 20) a log backup is missing before third.trn (from LSN 30)");
 }
 
 #[test]
-fn the_missing_file_may_be_one_that_cannot_be_read() {
+fn log_chain_gap_lists_unreadable_files() {
     let mut files = sets([log("late.trn", 30, 40)]);
-    files.push(Seen::Unreadable { file: "half.wrk".to_owned(), why: "still being copied".to_owned() });
-    let plan = plan(&at(10), &files, None);
-    let Verdict::Gap(gap) = &plan.verdict else { panic!("a gap") };
+    files.push(BackupFileContents::Unreadable { file: "half.wrk".to_owned(), reason: "still being copied".to_owned() });
+    let plan = plan_log_restore(&restored_to(10), &files, None);
+    let LogBackupChainStatus::Gap(gap) = &plan.verdict else { panic!("a gap") };
     let text = gap.to_string();
-    assert!(text.starts_with("after LSN 10, the last that was applied,") && text.ends_with("half.wrk"), "{text}");
-    assert_eq!(whys(&plan), ["half.wrk: still being copied"]);
+    assert!(text.starts_with("after the last applied LSN 10,") && text.ends_with("half.wrk"), "{text}");
+    assert_eq!(skip_reasons(&plan), ["half.wrk: still being copied"]);
 }
 
-/// The full backup ends at LSN 20. One log backup ended while it was being made, and the next one ended after
-/// it.
+/// The full backup ends at LSN 20. One log backup finished during it, and the next one after it.
 #[test]
-fn logs_that_were_backed_up_during_the_full_backup_go_on_from_it() {
+fn log_backup_overlapping_full_backup_continues_chain() {
     let files = sets([log("within", 5, 15), log("beyond", 15, 30), log("after", 30, 40)]);
-    let plan = plan(&at(20), &files, None);
+    let plan = plan_log_restore(&restored_to(20), &files, None);
     assert_eq!((order(&plan), plan.applied_before), (vec![(15, 30), (30, 40)], 1));
-    let Verdict::Gap(_) = super::plan(&at(20), &sets([log("after", 30, 40)]), None).verdict else { panic!("a hole") };
+    let LogBackupChainStatus::Gap(_) =
+        super::plan_log_restore(&restored_to(20), &sets([log("after", 30, 40)]), None).verdict
+    else {
+        panic!("a hole")
+    };
 }
 
 #[test]
-fn an_end_that_somebody_knows_must_be_reached() {
+fn log_chain_ending_before_target_lsn_is_reported_as_gap() {
     let files = sets([log("a", 10, 20)]);
-    assert!(matches!(plan(&at(10), &files, Some(Lsn(20))).verdict, Verdict::Apply(_)));
-    let Verdict::Gap(gap) = plan(&at(10), &files, Some(Lsn(21))).verdict else { panic!("too short") };
+    assert!(matches!(
+        plan_log_restore(&restored_to(10), &files, Some(SqlServerLsn(20))).verdict,
+        LogBackupChainStatus::Apply(_)
+    ));
+    let LogBackupChainStatus::Gap(gap) = plan_log_restore(&restored_to(10), &files, Some(SqlServerLsn(21))).verdict
+    else {
+        panic!("too short")
+    };
     assert_eq!(gap.to_string(), "after a (to LSN 20) a log backup is missing; the chain must reach LSN 21");
-    let reached = plan(&at(20), &files, Some(Lsn(20)));
-    assert_eq!((reached.verdict, reached.applied_before), (Verdict::Nothing, 1));
+    let reached = plan_log_restore(&restored_to(20), &files, Some(SqlServerLsn(20)));
+    assert_eq!((reached.verdict, reached.applied_before), (LogBackupChainStatus::UpToDate, 1));
 }
 
 #[test]
-fn what_belongs_elsewhere_is_named_and_left_out() {
-    let other = Header { database: "mgccomp".to_owned(), ..log("comp.trn", 10, 20) };
-    let namesake = Header { family: Some("g".to_owned()), ..log("namesake.trn", 10, 20) };
-    let full = Header { kind: SetKind::Full, ..log("full.bak", 5, 9) };
-    let plan = plan(&at(10), &sets([other, namesake, full, log("a", 10, 20)]), None);
+fn unrelated_backups_are_skipped_with_reason() {
+    let other = BackupSetHeader { database: "mgccomp".to_owned(), ..log("comp.trn", 10, 20) };
+    let namesake = BackupSetHeader { family: Some("g".to_owned()), ..log("namesake.trn", 10, 20) };
+    let full = BackupSetHeader { kind: BackupSetKind::Full, ..log("full.bak", 5, 9) };
+    let plan = plan_log_restore(&restored_to(10), &sets([other, namesake, full, log("a", 10, 20)]), None);
     assert_eq!(order(&plan), [(10, 20)]);
     assert_eq!(
-        whys(&plan),
+        skip_reasons(&plan),
         [
-            "comp.trn: it is of database mgccomp",
+            "comp.trn: it is a backup of database mgccomp",
             "full.bak: it is a full backup",
-            "namesake.trn: it is of another database of that name (family g)",
+            "namesake.trn: it is a backup of a different database with the same name (family g)",
         ]
     );
 }
 
 #[test]
-fn of_two_files_with_the_same_log_one_is_applied_and_the_other_named() {
-    let plan = plan(&at(10), &sets([log("copy of a", 10, 20), log("a", 10, 20), log("b", 20, 30)]), None);
+fn duplicate_log_backup_is_skipped_and_reported() {
+    let plan =
+        plan_log_restore(&restored_to(10), &sets([log("copy of a", 10, 20), log("a", 10, 20), log("b", 20, 30)]), None);
     assert_eq!(order(&plan), [(10, 20), (20, 30)]);
-    assert_eq!(whys(&plan), ["copy of a: it holds the same log as a"]);
+    assert_eq!(skip_reasons(&plan), ["copy of a: it contains the same log as a"]);
 }
 
 #[test]
-fn a_copy_only_log_beside_the_chain_does_not_break_it() {
-    let beside = Header { copy_only: true, ..log("beside", 10, 15) };
-    let plan = plan(&at(10), &sets([beside, log("a", 10, 20), log("b", 20, 30)]), None);
+fn copy_only_log_backup_does_not_break_chain() {
+    let beside = BackupSetHeader { copy_only: true, ..log("beside", 10, 15) };
+    let plan = plan_log_restore(&restored_to(10), &sets([beside, log("a", 10, 20), log("b", 20, 30)]), None);
     assert_eq!(order(&plan), [(10, 20), (20, 30)]);
-    assert_eq!(whys(&plan), ["beside: other files hold the same log"]);
+    assert_eq!(skip_reasons(&plan), ["beside: other files contain the same log"]);
 }
 
 #[test]
-fn a_damaged_file_stops_everything_unless_another_holds_the_same_log() {
-    let damaged = Header { damaged: true, ..log("b", 20, 30) };
+fn damaged_log_backup_blocks_restore_unless_duplicate_exists() {
+    let damaged = BackupSetHeader { damaged: true, ..log("b", 20, 30) };
     let files = [log("a", 10, 20), damaged.clone(), log("c", 30, 40)];
-    assert_eq!(plan(&at(10), &sets(files.clone()), None).verdict, Verdict::Damaged(Box::new(damaged)));
-    let with_copy = plan(&at(10), &sets(files.into_iter().chain([log("b again", 20, 30)])), None);
+    assert_eq!(
+        plan_log_restore(&restored_to(10), &sets(files.clone()), None).verdict,
+        LogBackupChainStatus::Damaged(Box::new(damaged))
+    );
+    let with_copy = plan_log_restore(&restored_to(10), &sets(files.into_iter().chain([log("b again", 20, 30)])), None);
     assert_eq!(order(&with_copy), [(10, 20), (20, 30), (30, 40)]);
-    assert_eq!(whys(&with_copy), ["b: it is damaged, and another file holds the same log"]);
+    assert_eq!(skip_reasons(&with_copy), ["b: it is damaged, and another file contains the same log"]);
 }
 
 #[test]
-fn a_log_that_began_before_the_recovery_goes_on_from_a_full_backup_made_after_it() {
-    let spanning = Header { fork: Some("s".to_owned()), ..log("span", 10, 30) };
-    let after = RestoreState { fork: Some("s".to_owned()), ..at(20) };
-    assert_eq!(order(&plan(&after, &sets([spanning]), None)), [(10, 30)]);
-    // A log backup of the abandoned fork does not fit.
-    let Verdict::Gap(_) = plan(&after, &sets([log("left", 10, 40)]), None).verdict else { panic!("a fork") };
+fn log_backup_spanning_recovery_forks_applies_after_full_backup() {
+    let spanning = BackupSetHeader { fork: Some("s".to_owned()), ..log("span", 10, 30) };
+    let after = DatabaseRestorePosition { fork: Some("s".to_owned()), ..restored_to(20) };
+    assert_eq!(order(&plan_log_restore(&after, &sets([spanning]), None)), [(10, 30)]);
+    // A log backup from the abandoned recovery fork does not continue the chain, so the plan reports a gap.
+    let LogBackupChainStatus::Gap(_) = plan_log_restore(&after, &sets([log("left", 10, 40)]), None).verdict else {
+        panic!("a fork")
+    };
 }
 
 #[test]
-fn the_log_of_another_recovery_fork_is_no_continuation_and_never_forgotten() {
-    let forked = |file: &str, first, last| Header {
+fn log_backup_from_other_recovery_fork_is_reported_as_gap() {
+    let forked = |file: &str, first, last| BackupSetHeader {
         first_fork: Some("s".to_owned()),
         fork: Some("s".to_owned()),
         ..log(file, first, last)
     };
-    let spanning = Header { fork: Some("s".to_owned()), ..log("span", 10, 20) };
-    assert_eq!(order(&plan(&at(10), &sets([spanning, forked("b", 20, 30)]), None)), [(10, 20), (20, 30)]);
-    let Verdict::Gap(gap) = plan(&at(20), &sets([forked("b", 20, 30)]), None).verdict else { panic!("a fork") };
+    let spanning = BackupSetHeader { fork: Some("s".to_owned()), ..log("span", 10, 20) };
+    assert_eq!(
+        order(&plan_log_restore(&restored_to(10), &sets([spanning, forked("b", 20, 30)]), None)),
+        [(10, 20), (20, 30)]
+    );
+    let LogBackupChainStatus::Gap(gap) = plan_log_restore(&restored_to(20), &sets([forked("b", 20, 30)]), None).verdict
+    else {
+        panic!("a fork")
+    };
     assert!(gap.to_string().contains("another recovery fork: b (LSN 20 to 30) begins in fork s"), "{gap}");
 }
 
 #[test]
-fn several_sets_of_one_file_are_told_by_position() {
-    let second = Header { position: 2, ..log("all.trn", 20, 30) };
-    let plan = plan(&at(10), &[Seen::Sets(vec![second, log("all.trn", 10, 20)])], None);
-    let Verdict::Apply(headers) = plan.verdict else { panic!("applies") };
-    assert_eq!(headers.iter().map(Header::place).collect::<Vec<_>>(), ["all.trn", "all.trn(2)"]);
+fn backup_set_location_includes_its_position_in_file() {
+    let second = BackupSetHeader { position: 2, ..log("all.trn", 20, 30) };
+    let plan =
+        plan_log_restore(&restored_to(10), &[BackupFileContents::Sets(vec![second, log("all.trn", 10, 20)])], None);
+    let LogBackupChainStatus::Apply(headers) = plan.verdict else { panic!("applies") };
+    assert_eq!(headers.iter().map(BackupSetHeader::location).collect::<Vec<_>>(), ["all.trn", "all.trn(2)"]);
 }
 
 #[test]
-fn the_newest_full_backup_that_is_good_is_the_one_to_begin_with() {
-    let full = |file: &str, last| Header { kind: SetKind::Full, ..log(file, 1, last) };
-    let damaged = Header { damaged: true, ..full("newest", 30) };
+fn restore_starts_from_newest_undamaged_full_backup() {
+    let full = |file: &str, last| BackupSetHeader { kind: BackupSetKind::Full, ..log(file, 1, last) };
+    let damaged = BackupSetHeader { damaged: true, ..full("newest", 30) };
     let files = sets([full("old", 10), full("new", 20), damaged, log("log", 20, 40)]);
-    assert_eq!(newest_full("MGC", &files).map(|header| header.file.as_str()), Some("new"));
-    assert_eq!(newest_full("mgccomp", &files), None);
+    assert_eq!(newest_full_backup("MGC", &files).map(|header| header.file.as_str()), Some("new"));
+    assert_eq!(newest_full_backup("mgccomp", &files), None);
 }
 
 #[test]
-fn an_lsn_is_digits_and_keeps_all_of_them() {
+fn lsn_round_trips_25_digits_and_rejects_other_formats() {
     let text = "1234567890123456789012345";
-    let lsn = Lsn::parse(text).expect("25 digits");
+    let lsn = SqlServerLsn::parse(text).expect("25 digits");
     assert_eq!(serde_json::to_value(lsn).expect("json"), text);
-    assert_eq!(serde_json::from_value::<Lsn>(text.into()).expect("read back"), lsn);
+    assert_eq!(serde_json::from_value::<SqlServerLsn>(text.into()).expect("read back"), lsn);
     for wrong in ["", "-1", "1e3", "00000022:000001b0:0001", "12345678901234567890123456"] {
-        assert_eq!(Lsn::parse(wrong), None, "{wrong}");
+        assert_eq!(SqlServerLsn::parse(wrong), None, "{wrong}");
     }
 }
 
-/// A chain of log backups of random lengths that starts at 1000. All before `applied` have been applied.
-fn chain() -> impl Strategy<Value = (Vec<Header>, usize)> {
+/// Generates a chain of log backups of random lengths, starting at LSN 1000, and the number of those backups that are
+/// already applied.
+fn chain() -> impl Strategy<Value = (Vec<BackupSetHeader>, usize)> {
     (prop::collection::vec(1u128..1000, 2..12), prop::collection::vec("[a-z0-9_]{1,8}", 12)).prop_flat_map(
         |(lengths, names)| {
             let mut first = 1000;
-            let headers: Vec<Header> = lengths
+            let headers: Vec<BackupSetHeader> = lengths
                 .iter()
                 .enumerate()
                 .map(|(number, length)| {
@@ -205,26 +234,26 @@ fn chain() -> impl Strategy<Value = (Vec<Header>, usize)> {
 
 proptest! {
     #[test]
-    fn any_order_of_any_names_gives_the_same_plan((headers, applied) in chain(), seed in any::<u64>()) {
-        let start = at(headers[applied].first.0);
+    fn restore_plan_ignores_file_names_and_listing_order((headers, applied) in chain(), seed in any::<u64>()) {
+        let start = restored_to(headers[applied].first.0);
         let expected: Vec<_> = headers[applied..].iter().map(|h| (h.first.0, h.last.0)).collect();
-        let straight = plan(&start, &sets(headers.clone()), None);
+        let straight = plan_log_restore(&start, &sets(headers.clone()), None);
         prop_assert_eq!(&order(&straight), &expected);
         let mut shuffled = headers;
-        // The shuffle depends on the seed alone.
+        // Shuffle the backups deterministically, based on the seed.
         shuffled.sort_by_key(|header| (header.first.0 as u64).wrapping_mul(seed | 1).rotate_left(17));
-        prop_assert_eq!(plan(&start, &sets(shuffled), None), straight);
+        prop_assert_eq!(plan_log_restore(&start, &sets(shuffled), None), straight);
     }
 
     #[test]
-    fn any_missing_file_but_the_last_is_a_gap_and_nothing_is_applied((headers, applied) in chain(), which in any::<prop::sample::Index>()) {
-        let start = at(headers[applied].first.0);
+    fn missing_intermediate_log_backup_is_always_detected((headers, applied) in chain(), which in any::<prop::sample::Index>()) {
+        let start = restored_to(headers[applied].first.0);
         let needed = &headers[applied..];
         prop_assume!(needed.len() > 1);
         let missing = &needed[which.index(needed.len() - 1)];
         let rest = headers.iter().filter(|header| *header != missing).cloned();
-        match plan(&start, &sets(rest), None).verdict {
-            Verdict::Gap(gap) => {
+        match plan_log_restore(&start, &sets(rest), None).verdict {
+            LogBackupChainStatus::Gap(gap) => {
                 prop_assert_eq!(gap.needed, missing.first);
                 prop_assert_eq!(gap.before.map(|header| header.first), Some(missing.last));
             }
@@ -233,30 +262,30 @@ proptest! {
     }
 
     #[test]
-    fn the_last_file_is_missed_where_the_end_is_known((headers, applied) in chain()) {
-        let start = at(headers[applied].first.0);
+    fn missing_last_log_backup_is_detected_with_target_lsn((headers, applied) in chain()) {
+        let start = restored_to(headers[applied].first.0);
         let end = headers.last().expect("two at least").last;
         let rest = &headers[..headers.len() - 1];
-        prop_assert!(matches!(plan(&start, &sets(rest.to_vec()), Some(end)).verdict, Verdict::Gap(_)));
-        prop_assert!(!matches!(plan(&start, &sets(headers), Some(end)).verdict, Verdict::Gap(_)));
+        prop_assert!(matches!(plan_log_restore(&start, &sets(rest.to_vec()), Some(end)).verdict, LogBackupChainStatus::Gap(_)));
+        prop_assert!(!matches!(plan_log_restore(&start, &sets(headers), Some(end)).verdict, LogBackupChainStatus::Gap(_)));
     }
 
     #[test]
-    fn a_plan_goes_on_without_a_hole_whatever_the_headers_are(
+    fn restore_plan_is_contiguous_for_arbitrary_headers(
         ranges in prop::collection::vec((0u128..60, 0u128..60, any::<bool>()), 0..12), from in 0u128..60,
     ) {
-        let headers = ranges.iter().enumerate().map(|(n, (first, last, damaged))| Header {
+        let headers = ranges.iter().enumerate().map(|(n, (first, last, damaged))| BackupSetHeader {
             damaged: *damaged,
             ..log(&format!("f{n}"), *first, *last)
         });
-        let plan = plan(&at(from), &sets(headers), None);
-        if let Verdict::Apply(chosen) = plan.verdict {
-            let mut lsn = Lsn(from);
+        let plan = plan_log_restore(&restored_to(from), &sets(headers), None);
+        if let LogBackupChainStatus::Apply(chosen) = plan.verdict {
+            let mut lsn = SqlServerLsn(from);
             for header in &chosen {
                 prop_assert!(header.first <= lsn && lsn < header.last && !header.damaged);
                 lsn = header.last;
             }
-            prop_assert!(ranges.iter().all(|(first, last, _)| first >= last || Lsn(*last) <= lsn));
+            prop_assert!(ranges.iter().all(|(first, last, _)| first >= last || SqlServerLsn(*last) <= lsn));
         }
     }
 }

@@ -1,17 +1,17 @@
-//! Suspended copies, and the log that a copy loses when it is resumed.
+//! Suspended database replicas, and the transaction log that each discards when resumed.
 
 use baton_model::outcome::Fault;
 
 use super::{
-    super::state::{Copy, GroupState, Role},
-    databases, own, two_primaries,
+    super::state::{AvailabilityGroupState, AvailabilityReplicaRole, DatabaseReplicaState},
+    format_databases, split_brain_error, target_replica,
 };
 
-/// The log that a copy loses when it is resumed.
+/// The transaction log that a database replica discards when it is resumed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Thrown {
+pub enum DiscardedTransactionLog {
     Nothing,
-    /// The log between these two LSNs. The copy has hardened it, and the new primary never received it.
+    /// The log between these two LSNs, which the replica has hardened but the new primary never received.
     Log {
         above: u128,
         until: u128,
@@ -19,91 +19,103 @@ pub enum Thrown {
     Unknown(String),
 }
 
-impl Thrown {
-    pub fn words(&self) -> String {
+impl DiscardedTransactionLog {
+    pub fn describe(&self) -> String {
         match self {
-            Thrown::Nothing => "nothing is thrown away".to_owned(),
-            Thrown::Log { above, until } => format!("its log above LSN {above} up to {until} is thrown away"),
-            Thrown::Unknown(why) => format!("what is thrown away is not known: {why}"),
+            DiscardedTransactionLog::Nothing => "no log is discarded".to_owned(),
+            DiscardedTransactionLog::Log { above, until } => {
+                format!("its log from LSN {above} to {until} is discarded")
+            }
+            DiscardedTransactionLog::Unknown(reason) => format!("cannot determine which log is discarded: {reason}"),
         }
     }
 }
 
-/// A suspended copy on the instance.
+/// A database replica on the instance whose data movement is suspended.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Paused {
+pub struct SuspendedDatabase {
     pub database: String,
     pub reason: Option<String>,
-    pub thrown: Thrown,
+    pub discarded: DiscardedTransactionLog,
 }
 
-/// The instance's copies of these databases, or all if none is named.
-pub fn copies<'a>(state: &'a GroupState, wanted: &[String]) -> Result<Vec<&'a Copy>, Fault> {
-    if let Some(fault) = two_primaries(state) {
+/// The instance's replicas of the given databases, or all of them if none is given.
+pub fn select_databases<'a>(
+    state: &'a AvailabilityGroupState,
+    requested: &[String],
+) -> Result<Vec<&'a DatabaseReplicaState>, Fault> {
+    if let Some(fault) = split_brain_error(state) {
         return Err(fault);
     }
-    let replica = own(state)?;
-    if wanted.is_empty() {
-        return Ok(replica.own_copies().collect());
+    let replica = target_replica(state)?;
+    if requested.is_empty() {
+        return Ok(replica.local_databases().collect());
     }
     let of = |database: &String| {
-        replica.own_copy(database).ok_or_else(|| {
+        replica.local_database(database).ok_or_else(|| {
             let message = format!(
-                "{} has no copy of {database} in group {}: it has {}",
+                "{} has no replica of database {database} in availability group {} (found: {})",
                 replica.name,
                 state.group,
-                databases(replica)
+                format_databases(replica)
             );
-            Fault::new("BTN-0642", message, "Correct the names, or let the copy join first (mssql.ag.join).")
+            Fault::new("BTN-0642", message, "Correct the names, or join the database first (mssql.ag.join).")
         })
     };
-    wanted.iter().map(of).collect()
+    requested.iter().map(of).collect()
 }
 
-/// The suspended copies, and what each loses when it is resumed. The new primary's `recovery_lsn` is compared with what
-/// the copy has hardened.
-pub fn paused(state: &GroupState, wanted: &[String]) -> Result<Vec<Paused>, Fault> {
-    let copies = copies(state, wanted)?;
-    let replica = own(state)?;
+/// Returns the suspended database replicas and the log that each would discard on resume, by comparing the new
+/// primary's `recovery_lsn` with the replica's hardened LSN.
+pub fn suspended_databases(
+    state: &AvailabilityGroupState,
+    requested: &[String],
+) -> Result<Vec<SuspendedDatabase>, Fault> {
+    let copies = select_databases(state, requested)?;
+    let replica = target_replica(state)?;
     let suspended = copies.into_iter().filter(|copy| copy.is_suspended());
-    let entry = |copy: &Copy| Paused {
+    let entry = |copy: &DatabaseReplicaState| SuspendedDatabase {
         database: copy.database.clone(),
         reason: copy.reason.clone(),
-        thrown: match (replica.role, state.primary()) {
-            (Role::Primary, _) => Thrown::Nothing,
-            (_, None) => Thrown::Unknown("no instance that can be asked says PRIMARY".to_owned()),
-            (_, Some(primary)) => thrown(copy, primary.own_copy(&copy.database).and_then(|own| own.recovery)),
+        discarded: match (replica.role, state.primary()) {
+            (AvailabilityReplicaRole::Primary, _) => DiscardedTransactionLog::Nothing,
+            (_, None) => DiscardedTransactionLog::Unknown("no reachable instance reports the PRIMARY role".to_owned()),
+            (_, Some(primary)) => {
+                discarded_log(copy, primary.local_database(&copy.database).and_then(|own| own.recovery))
+            }
         },
     };
     Ok(suspended.map(entry).collect())
 }
 
-/// Whether a suspended copy is known to hold log that the primary lacks, which resuming it would discard.
-pub fn has_diverged(state: &GroupState, replica: &str, database: &str) -> bool {
+/// Whether a suspended database replica is known to have log that the primary lacks, which resuming would discard.
+pub fn has_diverged(state: &AvailabilityGroupState, replica: &str, database: &str) -> bool {
     let Some(primary) = state.primary() else { return false };
-    let secondary = state.of(replica).filter(|replica| replica.role != Role::Primary);
-    let recovery = primary.own_copy(database).and_then(|copy| copy.recovery);
+    let secondary = state.replica(replica).filter(|replica| replica.role != AvailabilityReplicaRole::Primary);
+    let recovery = primary.local_database(database).and_then(|copy| copy.recovery);
     secondary
-        .and_then(|replica| replica.own_copy(database))
-        .is_some_and(|copy| matches!(thrown(copy, recovery), Thrown::Log { .. }))
+        .and_then(|replica| replica.local_database(database))
+        .is_some_and(|copy| matches!(discarded_log(copy, recovery), DiscardedTransactionLog::Log { .. }))
 }
 
-fn thrown(copy: &Copy, recovery: Option<u128>) -> Thrown {
+fn discarded_log(copy: &DatabaseReplicaState, recovery: Option<u128>) -> DiscardedTransactionLog {
     let (Some(recovery), Some(hardened)) = (recovery, copy.hardened) else {
-        return Thrown::Unknown("the primary's recovery point or the copy's hardened log is not known".to_owned());
+        return DiscardedTransactionLog::Unknown(
+            "the primary's recovery LSN or the replica's hardened LSN is unknown".to_owned(),
+        );
     };
     if hardened <= recovery {
-        return Thrown::Nothing;
+        return DiscardedTransactionLog::Nothing;
     }
-    // Log above the recovery point is lost only if the copy has not followed this primary since it took over. If a
-    // person suspended the copy later, that log is the primary's own.
+    // Log beyond the new primary's recovery LSN is lost only if the failover suspended this replica. If an operator
+    // suspended it later, it received that log from the new primary.
     match copy.reason.as_deref() {
         Some("SUSPEND_FROM_PARTNER" | "SUSPEND_FROM_REVALIDATION" | "SUSPEND_FROM_XRF_UPDATE") => {
-            Thrown::Log { above: recovery, until: hardened }
+            DiscardedTransactionLog::Log { above: recovery, until: hardened }
         }
-        Some("SUSPEND_FROM_USER") => Thrown::Unknown(format!(
-            "it has log above LSN {recovery} up to {hardened}; none is thrown away unless a forced failover happened while it was suspended"
+        Some("SUSPEND_FROM_USER") => DiscardedTransactionLog::Unknown(format!(
+            "it has log from LSN {recovery} to {hardened}, which is discarded only if a forced failover happened while it was suspended"
         )),
-        _ => Thrown::Unknown(format!("it has log above LSN {recovery} up to {hardened}")),
+        _ => DiscardedTransactionLog::Unknown(format!("it has log from LSN {recovery} to {hardened}")),
     }
 }

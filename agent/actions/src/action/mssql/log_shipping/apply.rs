@@ -1,217 +1,242 @@
-//! `mssql.log_shipping.apply`: applies all available log backups in the order of their LSNs.
+//! `mssql.log_shipping.apply`: restores all available log backups in LSN order.
 //!
-//! The whole chain is checked before the first RESTORE, and a gap ends the task with nothing restored. The progress is
-//! not remembered here: after a crash, an error or a success, msdb is asked for the last applied LSN.
+//! The whole chain is checked before the first RESTORE, and a gap fails the task with nothing restored. Progress is not
+//! stored here: the last applied LSN is always read from msdb, also after a crash or an error.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::LogShippingApply,
-    outcome::{Fault, Observation},
+    action::mssql::LogShippingApplyParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
 use super::{
     super::{
-        chain::{Gap, Header, Lsn, Plan, RestoreState, Verdict, plan},
-        database_copy::{Copy, existing, proven},
-        instance::{Instance, Part, at_server},
+        chain::{
+            BackupSetHeader, DatabaseRestorePosition, LogBackupChainStatus, LogChainGap, LogRestorePlan, SqlServerLsn,
+            plan_log_restore,
+        },
+        database_copy::{LocalDatabaseState, require_database, require_restore_state},
+        instance::{SqlServerInstanceSession, StatementSeriesPosition, server_path},
         restoring,
-        sessions::{Ended, end_once},
+        sessions::{KilledSessions, kill_sessions_once},
     },
-    directory, left_out_data, left_out_words, listed,
-    recovery_marker::refuse_foreign_recovery,
+    directory, format_skipped,
+    recovery_marker::reject_manual_recovery,
+    skipped_json, truncated_list_json,
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
-/// Creates the action from its parameters, or returns what is wrong with them.
-pub fn bind(parameters: &LogShippingApply) -> Result<Box<dyn Perform>, Fault> {
+/// Validates the parameters and creates the action.
+pub fn bind(parameters: &LogShippingApplyParams) -> Result<Box<dyn HostAction>, Fault> {
     let until = match parameters.until_lsn.as_deref().map(str::trim).filter(|text| !text.is_empty()) {
-        Some(text) => Some(Lsn::parse(text).ok_or_else(|| {
+        Some(text) => Some(SqlServerLsn::parse(text).ok_or_else(|| {
             Fault::new(
                 "BTN-0670",
-                format!("until_lsn: {text:?} is no LSN"),
-                "Write it as RESTORE HEADERONLY does: digits alone.",
+                format!("until_lsn: {text:?} is not a valid LSN"),
+                "Use digits only, as RESTORE HEADERONLY prints it.",
             )
         })?),
         None => None,
     };
-    Ok(Box::new(Apply { parameters: parameters.clone(), until }))
+    Ok(Box::new(ApplyLogBackupsAction { parameters: parameters.clone(), until }))
 }
 
-struct Apply {
-    parameters: LogShippingApply,
-    until: Option<Lsn>,
+struct ApplyLogBackupsAction {
+    parameters: LogShippingApplyParams,
+    until: Option<SqlServerLsn>,
 }
 
-struct Look {
-    copy: Copy,
-    restored: RestoreState,
-    plan: Plan,
+struct LogBackupApplyState {
+    copy: LocalDatabaseState,
+    restored: DatabaseRestorePosition,
+    plan: LogRestorePlan,
 }
 
-impl Apply {
-    fn at_server(&self) -> &str {
+impl ApplyLogBackupsAction {
+    fn server_directory(&self) -> &str {
         self.parameters.directory_at_server.as_deref().unwrap_or(&self.parameters.directory)
     }
 
-    async fn look(&self, instance: &mut Instance<'_>, context: &Context) -> Result<Look, Fault> {
-        let LogShippingApply { database, directory, .. } = &self.parameters;
-        let copy = existing(instance, database).await?;
-        let restored = proven(instance, database).await?;
-        refuse_foreign_recovery(instance, &copy, &restored)?;
+    async fn read_snapshot(
+        &self,
+        instance: &mut SqlServerInstanceSession<'_>,
+        context: &ActionContext,
+    ) -> Result<LogBackupApplyState, Fault> {
+        let LogShippingApplyParams { database, directory, .. } = &self.parameters;
+        let copy = require_database(instance, database).await?;
+        let restored = require_restore_state(instance, database).await?;
+        reject_manual_recovery(instance, &copy, &restored)?;
         let directory_path = context.allowed_path(directory).await?.to_string_lossy().into_owned();
-        let entries = directory::list(&directory_path, context).await.map_err(|why| {
-            let message = format!("the directory {directory} cannot be read: {why}");
-            Fault::new("BTN-0672", message, "Correct directory, or let the agent's user read it.")
+        let entries = directory::list(&directory_path, context).await.map_err(|reason| {
+            let message = format!("cannot read directory {directory}: {reason}");
+            Fault::new("BTN-0672", message, "Correct \"directory\", or give the agent's user read access to it.")
         })?;
-        let files = directory::headers(instance, self.at_server(), &entries, context).await?;
-        Ok(Look { copy, plan: plan(&restored, &files, self.until), restored })
+        let files = directory::read_headers(instance, self.server_directory(), &entries, context).await?;
+        Ok(LogBackupApplyState { copy, plan: plan_log_restore(&restored, &files, self.until), restored })
     }
 
     /// The log backups to apply, or why none may be applied.
-    fn verdict(&self, look: &Look, label: &str) -> Result<Vec<Header>, Fault> {
+    fn backups_to_apply(&self, snapshot: &LogBackupApplyState, label: &str) -> Result<Vec<BackupSetHeader>, Fault> {
         let database = &self.parameters.database;
-        match &look.plan.verdict {
-            Verdict::Nothing => Ok(Vec::new()),
-            Verdict::Apply(_) if !look.copy.takes_logs() => {
+        match &snapshot.plan.verdict {
+            LogBackupChainStatus::UpToDate => Ok(Vec::new()),
+            LogBackupChainStatus::Apply(_) if !snapshot.copy.accepts_log_restores() => {
                 let message = format!(
-                    "{label}: {database} is {} and takes no more log; not applied: {}",
-                    look.copy.words(),
-                    self.words(look)
+                    "{label}: {database} is {} and accepts no further log restores; not applied: {}",
+                    snapshot.copy.format_state(),
+                    self.describe_plan(snapshot)
                 );
                 Err(Fault::new(
                     "BTN-0667",
                     message,
-                    "It was recovered before all log was applied: restore it again from a full backup.",
+                    "The database was recovered before all log backups were applied. Restore it again from \
+                     a full backup.",
                 ))
             }
-            Verdict::Apply(headers) => Ok(headers.clone()),
-            Verdict::Gap(gap) => Err(missing(database, gap)),
-            Verdict::Damaged(header) => {
+            LogBackupChainStatus::Apply(headers) => Ok(headers.clone()),
+            LogBackupChainStatus::Gap(gap) => Err(gap_error(database, gap)),
+            LogBackupChainStatus::Damaged(header) => {
                 let message =
-                    format!("{database}: {} (LSN {} to {}) is damaged", header.place(), header.first, header.last);
+                    format!("{database}: {} (LSN {} to {}) is damaged", header.location(), header.first, header.last);
                 Err(Fault::new(
                     "BTN-0669",
                     format!("{message}; nothing was restored"),
-                    "Copy it again from its source.",
+                    "Copy the file again from its source.",
                 ))
             }
         }
     }
 
-    fn words(&self, look: &Look) -> String {
-        match &look.plan.verdict {
-            Verdict::Nothing => format!("nothing beyond LSN {}", look.restored.applied),
-            Verdict::Apply(headers) => {
+    fn describe_plan(&self, snapshot: &LogBackupApplyState) -> String {
+        match &snapshot.plan.verdict {
+            LogBackupChainStatus::UpToDate => format!("no log backups beyond LSN {}", snapshot.restored.applied),
+            LogBackupChainStatus::Apply(headers) => {
                 let (first, last) = (headers.first().expect("not empty"), headers.last().expect("not empty"));
                 format!(
                     "{} log backups, {} to {} (LSN {} to {})",
                     headers.len(),
-                    first.place(),
-                    last.place(),
-                    look.restored.applied,
+                    first.location(),
+                    last.location(),
+                    snapshot.restored.applied,
                     last.last
                 )
             }
-            Verdict::Gap(gap) => format!("a gap: {gap}"),
-            Verdict::Damaged(header) => format!("{} is damaged", header.place()),
+            LogBackupChainStatus::Gap(gap) => format!("gap in the log chain: {gap}"),
+            LogBackupChainStatus::Damaged(header) => format!("{} is damaged", header.location()),
         }
     }
 
-    fn data(&self, from: Lsn, to: Lsn, applied: &[Header], plan: &Plan) -> Value {
-        let one =
-            |header: &Header| json!({ "file": header.place(), "first_lsn": header.first, "last_lsn": header.last });
+    fn result_data(
+        &self,
+        from: SqlServerLsn,
+        to: SqlServerLsn,
+        applied: &[BackupSetHeader],
+        plan: &LogRestorePlan,
+    ) -> Value {
+        let to_json = |header: &BackupSetHeader| json!({ "file": header.location(), "first_lsn": header.first, "last_lsn": header.last });
         json!({
-            "from_lsn": from, "lsn": to, "applied": listed(applied.iter().map(one).collect()),
-            "applied_before": plan.applied_before, "left_out": left_out_data(&plan.left_out),
+            "from_lsn": from, "lsn": to, "applied": truncated_list_json(applied.iter().map(to_json).collect()),
+            "applied_before": plan.applied_before, "left_out": skipped_json(&plan.skipped),
         })
     }
 }
 
-/// Names the LSNs and the files on both sides of the gap.
-pub fn missing(database: &str, gap: &Gap) -> Fault {
+/// Builds the error for a gap in the log backup chain. It names the files and LSNs before and after the gap.
+pub fn gap_error(database: &str, gap: &LogChainGap) -> Fault {
     let message =
         format!("{database}: {gap}. A log backup that includes LSN {} is needed; nothing was restored", gap.needed);
     let remedy = match gap.other_fork() {
         Some(_) => {
-            "Find the one that begins in the fork of what is there. Where there is none, begin again with a full backup that is \
-             made after the primary has come up for the last time; without a primary, the database can only be brought online \
-             without what is behind."
+            "Find the log backup that begins in the restored database's recovery fork. If there is none, \
+             start again from a full backup taken after the primary's last recovery. Without a primary, the \
+             database can only be brought online by losing the later log."
         }
         None => {
-            "Find it (the primary's backup directory, the share, tape) and put it in the directory, then retry. A later \
-             differential backup, restored by hand WITH NORECOVERY, closes the gap too. Without either the database can only be \
-             brought online without what is behind the gap."
+            "Find the missing backup (in the primary's backup directory, on the share or on tape), put it \
+             in the directory, and retry. Manually restoring a later differential backup WITH NORECOVERY \
+             also closes the gap. Otherwise the database can only be brought online by losing the log after \
+             the gap."
         }
     };
     Fault::new("BTN-0668", message, remedy)
 }
 
 #[async_trait]
-impl Perform for Apply {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let mut instance = Instance::open(&self.parameters.connection, context).await?;
-        let look = self.look(&mut instance, context).await?;
-        let words = format!("{}{}", self.words(&look), left_out_words(&look.plan.left_out));
-        Ok(match (self.verdict(&look, &instance.label()), &look.plan.verdict) {
-            (_, Verdict::Nothing) => Observation::InPlace {
+impl HostAction for ApplyLogBackupsAction {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.parameters.connection, context).await?;
+        let snapshot = self.read_snapshot(&mut instance, context).await?;
+        let description = format!("{}{}", self.describe_plan(&snapshot), format_skipped(&snapshot.plan.skipped));
+        Ok(match (self.backups_to_apply(&snapshot, &instance.label()), &snapshot.plan.verdict) {
+            (_, LogBackupChainStatus::UpToDate) => DryRunObservation::InPlace {
                 note: format!(
-                    "{}: all is applied, to LSN {}{}",
+                    "{}: all log backups are applied, up to LSN {}{}",
                     self.parameters.database,
-                    look.restored.applied,
-                    left_out_words(&look.plan.left_out)
+                    snapshot.restored.applied,
+                    format_skipped(&snapshot.plan.skipped)
                 ),
             },
-            (Ok(_), _) => Observation::Differs { change: format!("apply {words}") },
-            (Err(fault), _) => Observation::Differs { change: format!("nothing can be applied: {}", fault.message) },
+            (Ok(_), _) => DryRunObservation::Differs { change: format!("apply {description}") },
+            (Err(fault), _) => {
+                DryRunObservation::Differs { change: format!("no log backup can be applied: {}", fault.message) }
+            }
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let mut instance = Instance::open(&self.parameters.connection, context).await?;
-        let look = self.look(&mut instance, context).await?;
-        for left in &look.plan.left_out {
-            context.output().line(format!("left out: {}: {}", left.place, left.why));
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let mut instance = SqlServerInstanceSession::open(&self.parameters.connection, context).await?;
+        let snapshot = self.read_snapshot(&mut instance, context).await?;
+        for skipped in &snapshot.plan.skipped {
+            context.output().line(format!("skipped {}: {}", skipped.place, skipped.why));
         }
-        // All gaps are found here, before the first RESTORE.
-        let headers = self.verdict(&look, &instance.label())?;
+        // This call detects any gap in the log backup chain, before the first RESTORE is run.
+        let headers = self.backups_to_apply(&snapshot, &instance.label())?;
         let database = &self.parameters.database;
-        let mut ended = Ended::default();
-        if !headers.is_empty() && look.copy.standby {
-            end_once(&mut instance, database, &mut ended).await?;
+        let mut killed = KilledSessions::default();
+        if !headers.is_empty() && snapshot.copy.standby {
+            kill_sessions_once(&mut instance, database, &mut killed).await?;
         }
         for (done, header) in headers.iter().enumerate() {
             if context.is_cancelled() {
                 let message = format!(
-                    "{database}: {done} of {} log backups were applied before the end of the step",
+                    "{database}: the step was interrupted after applying {done} of {} log backups",
                     headers.len()
                 );
-                return Err(Failure::Unclear(Fault::new("BTN-0674", message, "Retry goes on from there.")));
+                return Err(ActionFailure::UnknownOutcome(Fault::new(
+                    "BTN-0674",
+                    message,
+                    "Retry the step to continue from there.",
+                )));
             }
-            let (path, part) = (at_server(self.at_server(), &header.file), Part { done, all: headers.len() });
-            restoring::log(&mut instance, database, &path, header, part, &mut ended).await?;
+            let (path, part) = (
+                server_path(self.server_directory(), &header.file),
+                StatementSeriesPosition { done, total: headers.len() },
+            );
+            restoring::restore_log(&mut instance, database, &path, header, part, &mut killed).await?;
         }
-        let now = proven(&mut instance, database).await?.applied;
-        let readers = if ended.count() > 0 { format!("; readers ended: {}", ended.words()) } else { String::new() };
-        Ok(Effect {
+        let now = require_restore_state(&mut instance, database).await?.applied;
+        let readers =
+            if killed.count() > 0 { format!("; reader sessions killed: {}", killed.describe()) } else { String::new() };
+        Ok(ActionEffect {
             summary: format!(
                 "{database}: {} log backups were applied, LSN {} to {now}{}{readers}",
                 headers.len(),
-                look.restored.applied,
-                left_out_words(&look.plan.left_out)
+                snapshot.restored.applied,
+                format_skipped(&snapshot.plan.skipped)
             ),
-            data: self.data(look.restored.applied, now, &headers, &look.plan),
+            data: self.result_data(snapshot.restored.applied, now, &headers, &snapshot.plan),
             changed: Some(!headers.is_empty()),
         })
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
-        let mut instance = Instance::open(&self.parameters.connection, context).await?;
-        let look = self.look(&mut instance, context).await?;
-        Ok(self.data(look.restored.applied, look.restored.applied, &[], &look.plan))
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.parameters.connection, context).await?;
+        let snapshot = self.read_snapshot(&mut instance, context).await?;
+        Ok(self.result_data(snapshot.restored.applied, snapshot.restored.applied, &[], &snapshot.plan))
     }
 
-    /// It continues from the last applied LSN.
+    /// The action is safe to retry, because a retry continues from the last applied LSN.
     fn repeatable(&self) -> bool {
         true
     }

@@ -1,307 +1,346 @@
-//! `mssql.log_shipping.copy`: copies the backups from the share that the secondary's directory lacks.
+//! `mssql.log_shipping.copy`: copies missing backups from the share to the secondary's directory.
 //!
-//! Backups are compared by header and LSN, since names and dates prove nothing. A copy is called `….baton-copy` until
-//! its bytes are on the disk, equal the source's, and the server reads the same header from it. If the server cannot
-//! see the share, headers are read from the copy.
+//! Backups are compared by header and LSN, because names and dates are unreliable. A copy is named `….baton-copy` until
+//! it is synced to disk, matches the source's bytes, and the server reads the same header from it. If the server cannot
+//! access the share, headers are read from the copy.
 
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::LogShippingCopy,
-    outcome::{Fault, Observation},
+    action::mssql::LogShippingCopyParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::{Value, json};
 
 use super::{
     super::{
-        chain::{Header, LeftOut, Lsn, RestoreState, Seen, log_of},
-        database_copy::{existing, proven},
-        instance::{Instance, at_server},
+        chain::{
+            BackupFileContents, BackupSetHeader, DatabaseRestorePosition, SkippedBackup, SqlServerLsn, check_log_backup,
+        },
+        database_copy::{require_database, require_restore_state},
+        instance::{SqlServerInstanceSession, server_path},
     },
-    directory::{self, Entry, OURS, unfinished},
-    left_out_data, left_out_words, listed,
-    record::{self, Record},
-    recovery_marker::refuse_foreign_recovery,
+    directory::{self, BackupDirectoryEntry, PARTIAL_COPY_SUFFIX, skip_reason},
+    format_skipped,
+    record::{self, LogShippingRecord},
+    recovery_marker::reject_manual_recovery,
+    skipped_json, truncated_list_json,
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
 mod transfer;
 
-use transfer::Paths;
+use transfer::BackupTransferPaths;
 
-/// Identifies a log backup, whatever its file is called.
-type Identity = (Option<String>, Lsn, Lsn);
+/// Identifies a log backup independently of its file name.
+type LogBackupId = (Option<String>, SqlServerLsn, SqlServerLsn);
 
-fn identity(header: &Header) -> Identity {
+fn log_backup_id(header: &BackupSetHeader) -> LogBackupId {
     (header.set.clone(), header.first, header.last)
 }
 
-/// The state of the share and of the secondary's directory.
-struct Sides {
-    restored: RestoreState,
+/// The backup files on the network share and in the secondary's local directory.
+struct BackupInventory {
+    restored: DatabaseRestorePosition,
     /// The backup sets in the secondary's directory.
-    there: BTreeSet<Identity>,
-    destination: Vec<(Entry, Seen)>,
+    present: BTreeSet<LogBackupId>,
+    destination: Vec<(BackupDirectoryEntry, BackupFileContents)>,
     /// The files on the share, or why it cannot be read.
-    source: Result<Vec<Entry>, String>,
-    record: Option<Record>,
+    source: Result<Vec<BackupDirectoryEntry>, String>,
+    record: Option<LogShippingRecord>,
 }
 
-/// Whether the secondary needs a file of the share.
-enum Worth {
-    Needed(Vec<Header>),
+/// Whether the secondary needs a file from the share.
+enum CopyDecision {
+    Needed(Vec<BackupSetHeader>),
     Applied,
-    There,
-    None(String),
+    Present,
+    Skip(String),
 }
 
-impl Sides {
-    fn worth(&self, seen: &Seen) -> Worth {
-        let sets = match seen {
-            Seen::Unreadable { why, .. } => return Worth::None(why.clone()),
-            Seen::Sets(sets) => sets,
+impl BackupInventory {
+    fn decide_copy(&self, contents: &BackupFileContents) -> CopyDecision {
+        let sets = match contents {
+            BackupFileContents::Unreadable { reason, .. } => return CopyDecision::Skip(reason.clone()),
+            BackupFileContents::Sets(sets) => sets,
         };
-        let (ours, foreign): (Vec<_>, Vec<_>) = sets.iter().partition(|header| log_of(&self.restored, header).is_ok());
+        let (ours, foreign): (Vec<_>, Vec<_>) =
+            sets.iter().partition(|header| check_log_backup(&self.restored, header).is_ok());
         if ours.is_empty() {
-            let why = foreign.first().and_then(|header| log_of(&self.restored, header).err());
-            return Worth::None(why.unwrap_or_else(|| "there is no backup in it".to_owned()));
+            let reason = foreign.first().and_then(|header| check_log_backup(&self.restored, header).err());
+            return CopyDecision::Skip(reason.unwrap_or_else(|| "it contains no backup set".to_owned()));
         }
-        let open: Vec<Header> =
+        let open: Vec<BackupSetHeader> =
             ours.into_iter().filter(|header| header.last > self.restored.applied).cloned().collect();
         match () {
-            () if open.is_empty() => Worth::Applied,
-            () if open.iter().all(|header| self.there.contains(&identity(header))) => Worth::There,
-            () => Worth::Needed(open),
+            () if open.is_empty() => CopyDecision::Applied,
+            () if open.iter().all(|header| self.present.contains(&log_backup_id(header))) => CopyDecision::Present,
+            () => CopyDecision::Needed(open),
         }
     }
 
-    fn entry(&self, name: &str) -> Option<&(Entry, Seen)> {
+    fn entry(&self, name: &str) -> Option<&(BackupDirectoryEntry, BackupFileContents)> {
         self.destination.iter().find(|(entry, _)| entry.name == name)
     }
 
-    /// What is known to be missing, from records alone, if the share cannot be read.
-    fn missing(&self) -> Vec<String> {
+    /// Describes which backups are missing according to the log shipping records, for when the share is unreadable.
+    fn describe_missing(&self) -> Vec<String> {
         let Some(record) = &self.record else {
-            return vec!["no record of log shipping is left: what is missing is not known".to_owned()];
+            return vec!["cannot determine which backups are missing: no log shipping record remains".to_owned()];
         };
         let base = |path: &str| path.rsplit(['\\', '/']).next().unwrap_or(path).to_owned();
-        let mut known = Vec::new();
+        let mut notes = Vec::new();
         match (&record.last_backup_file, &record.last_copied_file) {
             (Some(backup), Some(copied)) if base(backup) == base(copied) => {
-                known.push(format!("the last backup that the primary reported, {}, was copied", base(backup)));
+                notes.push(format!("the last backup that the primary reported, {}, was copied", base(backup)));
             }
-            (Some(backup), copied) => known.push(format!(
-                "{} of {} was the primary's last known backup; the last that was copied is {}",
+            (Some(backup), copied) => notes.push(format!(
+                "the primary's last known backup is {} from {}; the last copied backup is {}",
                 base(backup),
                 record.last_backup.as_deref().unwrap_or("an unknown time"),
                 copied.as_deref().map_or("unknown".to_owned(), base)
             )),
-            (None, copied) => known.push(format!(
-                "which backups the primary made after {} ({}) is not known here",
+            (None, copied) => notes.push(format!(
+                "cannot determine which backups the primary took after {} ({})",
                 copied.as_deref().map_or("the last copied one".to_owned(), base),
                 record.last_copied.as_deref().unwrap_or("time unknown")
             )),
         }
-        known
+        notes
     }
 }
 
-struct Copying<'a> {
-    parameters: &'a LogShippingCopy,
-    context: &'a Context,
-    instance: Instance<'a>,
-    paths: Paths,
+struct LogBackupCopier<'a> {
+    parameters: &'a LogShippingCopyParams,
+    context: &'a ActionContext,
+    instance: SqlServerInstanceSession<'a>,
+    paths: BackupTransferPaths,
 }
 
-/// The result for all files of the share.
+/// The result of processing all files on the share.
 #[derive(Default)]
-struct Outcome {
+struct BackupCopyOutcome {
     copied: Vec<Value>,
-    already: usize,
+    already_present: usize,
     applied: usize,
-    left_out: Vec<LeftOut>,
-    /// Files whose headers could only be read in a copy, because the server cannot see the share.
-    untold: Vec<String>,
-    needed: Vec<Header>,
+    skipped: Vec<SkippedBackup>,
+    /// Files whose headers can only be read from a copy, because the server cannot access the share.
+    unidentified: Vec<String>,
+    needed: Vec<BackupSetHeader>,
 }
 
-impl<'a> Copying<'a> {
-    async fn open(parameters: &'a LogShippingCopy, context: &'a Context) -> Result<Self, Fault> {
-        let instance = Instance::open(&parameters.connection, context).await?;
-        let paths = Paths {
+impl<'a> LogBackupCopier<'a> {
+    async fn open(parameters: &'a LogShippingCopyParams, context: &'a ActionContext) -> Result<Self, Fault> {
+        let instance = SqlServerInstanceSession::open(&parameters.connection, context).await?;
+        let paths = BackupTransferPaths {
             source: context.allowed_path(&parameters.source).await?,
             destination: context.allowed_path(&parameters.destination).await?,
         };
         Ok(Self { parameters, context, instance, paths })
     }
 
-    fn at_server(&self) -> &'a str {
+    fn server_destination(&self) -> &'a str {
         self.parameters.destination_at_server.as_deref().unwrap_or(&self.parameters.destination)
     }
 
-    async fn sides(&mut self) -> Result<Sides, Fault> {
+    async fn read_inventory(&mut self) -> Result<BackupInventory, Fault> {
         let database = &self.parameters.database;
-        let copy = existing(&mut self.instance, database).await?;
-        let restored = proven(&mut self.instance, database).await?;
-        // A failover copies before it removes log shipping, so this refusal leaves the configuration intact.
-        refuse_foreign_recovery(&self.instance, &copy, &restored)?;
+        let copy = require_database(&mut self.instance, database).await?;
+        let restored = require_restore_state(&mut self.instance, database).await?;
+        // Refuse a database that was recovered manually. A failover runs this copy step before it removes log shipping,
+        // so failing here leaves the configuration intact.
+        reject_manual_recovery(&self.instance, &copy, &restored)?;
         let here = self.paths.destination.to_string_lossy().into_owned();
-        let entries = directory::list(&here, self.context).await.map_err(|why| {
-            let message = format!("the directory {} cannot be read: {why}", self.parameters.destination);
-            Fault::new("BTN-0672", message, "Correct destination, or let the agent's user read and write it.")
+        let entries = directory::list(&here, self.context).await.map_err(|reason| {
+            let message = format!("cannot read directory {}: {reason}", self.parameters.destination);
+            Fault::new(
+                "BTN-0672",
+                message,
+                "Correct \"destination\", or give the agent's user read and write access to it.",
+            )
         })?;
-        let (at_server, context) = (self.at_server(), self.context);
-        let seen = directory::headers(&mut self.instance, at_server, &entries, context).await?;
-        let there = seen.iter().flat_map(|seen| match seen {
-            Seen::Sets(sets) => sets.iter().map(identity).collect(),
-            Seen::Unreadable { .. } => Vec::new(),
+        let (at_server, context) = (self.server_destination(), self.context);
+        let contents = directory::read_headers(&mut self.instance, at_server, &entries, context).await?;
+        let present = contents.iter().flat_map(|contents| match contents {
+            BackupFileContents::Sets(sets) => sets.iter().map(log_backup_id).collect(),
+            BackupFileContents::Unreadable { .. } => Vec::new(),
         });
         let record = match record::read(&mut self.instance, database).await? {
             Some(record) => Some(record),
-            None => record::kept(context, &self.instance, database)?,
+            None => record::load_saved(context, &self.instance, database)?,
         };
-        Ok(Sides {
+        Ok(BackupInventory {
             restored,
-            there: there.collect(),
-            destination: entries.into_iter().zip(seen).collect(),
+            present: present.collect(),
+            destination: entries.into_iter().zip(contents).collect(),
             source: directory::list(&self.paths.source.to_string_lossy(), context).await,
             record,
         })
     }
 
-    fn share_is_down(&self, why: &str, sides: &Sides) -> Fault {
-        let message =
-            format!("the share {} cannot be read: {why}; {}", self.parameters.source, sides.missing().join("; "));
-        let remedy = "Bring the share back and retry; or say source_may_be_down: true where its site is lost, and go on without what is missing.";
+    fn share_unavailable_error(&self, reason: &str, inventory: &BackupInventory) -> Fault {
+        let message = format!(
+            "cannot read share {}: {reason}; {}",
+            self.parameters.source,
+            inventory.describe_missing().join("; ")
+        );
+        let remedy = "Restore access to the share and retry. If its site is lost, set \"source_may_be_down: true\" to \
+         continue without the missing backups.";
         Fault::new("BTN-0675", message, remedy)
     }
 
-    /// Goes through the files of the share, and with `copy` copies those that are needed.
-    async fn through(&mut self, sides: &mut Sides, entries: &[Entry], copy: bool) -> Result<Outcome, Failure> {
-        let mut outcome = Outcome::default();
+    /// Checks each file on the share and, if `copy` is set, copies those that are needed.
+    async fn process_files(
+        &mut self,
+        inventory: &mut BackupInventory,
+        entries: &[BackupDirectoryEntry],
+        copy: bool,
+    ) -> Result<BackupCopyOutcome, ActionFailure> {
+        let mut outcome = BackupCopyOutcome::default();
         let mut server_sees_share = true;
         for (number, entry) in entries.iter().enumerate() {
             if self.context.is_cancelled() {
-                let message =
-                    format!("{} of {} files were looked at before the end of the step", number, entries.len());
-                return Err(Failure::Unclear(Fault::new("BTN-0674", message, "Retry goes on from there.")));
+                let message = format!("the step was interrupted after checking {} of {} files", number, entries.len());
+                return Err(ActionFailure::UnknownOutcome(Fault::new(
+                    "BTN-0674",
+                    message,
+                    "Retry the step to continue from there.",
+                )));
             }
             let file = &entry.name;
-            if let Some(why) = unfinished(file) {
-                outcome.left_out.push(LeftOut { place: file.clone(), why: why.to_owned() });
+            if let Some(reason) = skip_reason(file) {
+                outcome.skipped.push(SkippedBackup { place: file.clone(), why: reason.to_owned() });
                 continue;
             }
-            let mut seen = None;
+            let mut contents = None;
             if server_sees_share {
-                seen = self.instance.headers(&at_server(&self.parameters.source, file), file).await?;
-                server_sees_share = seen.is_some();
+                contents = self.instance.headers(&server_path(&self.parameters.source, file), file).await?;
+                server_sees_share = contents.is_some();
             }
-            // If the server cannot see the share, a file with equal bytes in the secondary's directory has the same
-            // header.
-            if seen.is_none()
-                && let Some((there, header)) = sides.entry(file)
-                && there.bytes == entry.bytes
+            // If the server cannot access the share, use the header of an identical file in the secondary's directory.
+            if contents.is_none()
+                && let Some((present, header)) = inventory.entry(file)
+                && present.bytes == entry.bytes
                 && self.paths.same_bytes(file, self.context).await?
             {
-                seen = Some(header.clone());
+                contents = Some(header.clone());
             }
-            let worth = match &seen {
-                Some(seen) => sides.worth(seen),
+            let decision = match &contents {
+                Some(contents) => inventory.decide_copy(contents),
                 None if copy => {
-                    self.copy_to_look(sides, file, &mut outcome).await?;
+                    self.copy_and_inspect(inventory, file, &mut outcome).await?;
                     continue;
                 }
                 None => {
-                    outcome.untold.push(file.clone());
+                    outcome.unidentified.push(file.clone());
                     continue;
                 }
             };
-            match worth {
-                Worth::Applied => outcome.applied += 1,
-                Worth::There => outcome.already += 1,
-                Worth::None(why) => outcome.left_out.push(LeftOut { place: file.clone(), why }),
-                Worth::Needed(headers) if copy => {
+            match decision {
+                CopyDecision::Applied => outcome.applied += 1,
+                CopyDecision::Present => outcome.already_present += 1,
+                CopyDecision::Skip(reason) => outcome.skipped.push(SkippedBackup { place: file.clone(), why: reason }),
+                CopyDecision::Needed(headers) if copy => {
                     self.context.progress(
                         format!("{file}: {} of {}", number + 1, entries.len()),
                         Some((number * 100 / entries.len()) as u8),
                     );
                     let hash = self.paths.copy(file, self.context).await?;
-                    self.finish(sides, file, headers, &hash, &mut outcome).await?;
+                    self.finish(inventory, file, headers, &hash, &mut outcome).await?;
                 }
-                Worth::Needed(headers) => outcome.needed.extend(headers),
+                CopyDecision::Needed(headers) => outcome.needed.extend(headers),
             }
         }
         Ok(outcome)
     }
 
     /// Copies a file under a temporary name to read its header.
-    async fn copy_to_look(&mut self, sides: &mut Sides, file: &str, outcome: &mut Outcome) -> Result<(), Failure> {
+    async fn copy_and_inspect(
+        &mut self,
+        inventory: &mut BackupInventory,
+        file: &str,
+        outcome: &mut BackupCopyOutcome,
+    ) -> Result<(), ActionFailure> {
         self.context.progress(format!("{file}: copied to read its header"), None);
         let hash = self.paths.copy(file, self.context).await?;
-        let worth = match self.instance.headers(&at_server(self.at_server(), &format!("{file}{OURS}")), file).await? {
-            Some(seen) => sides.worth(&seen),
+        let decision = match self
+            .instance
+            .headers(&server_path(self.server_destination(), &format!("{file}{PARTIAL_COPY_SUFFIX}")), file)
+            .await?
+        {
+            Some(contents) => inventory.decide_copy(&contents),
             None => {
-                self.paths.forget(file, self.context).await?;
-                let message = format!("{} cannot open {file}{OURS} in {}", self.instance.label(), self.at_server());
-                let remedy = "Name the directory as the server sees it (destination_at_server), and let its service account read it.";
+                self.paths.discard(file, self.context).await?;
+                let message = format!(
+                    "{} cannot open {file}{PARTIAL_COPY_SUFFIX} in {}",
+                    self.instance.label(),
+                    self.server_destination()
+                );
+                let remedy = "Set \"destination_at_server\" to the directory's path on the server, and give the SQL \
+                 Server service account read access.";
                 return Err(Fault::new("BTN-0671", message, remedy).into());
             }
         };
-        match worth {
-            Worth::Needed(headers) => return self.finish(sides, file, headers, &hash, outcome).await,
-            Worth::Applied => outcome.applied += 1,
-            Worth::There => outcome.already += 1,
-            Worth::None(why) => outcome.left_out.push(LeftOut { place: file.to_owned(), why }),
+        match decision {
+            CopyDecision::Needed(headers) => return self.finish(inventory, file, headers, &hash, outcome).await,
+            CopyDecision::Applied => outcome.applied += 1,
+            CopyDecision::Present => outcome.already_present += 1,
+            CopyDecision::Skip(reason) => outcome.skipped.push(SkippedBackup { place: file.to_owned(), why: reason }),
         }
-        self.paths.forget(file, self.context).await?;
+        self.paths.discard(file, self.context).await?;
         Ok(())
     }
 
     /// Checks that the server reads the same header from the copy, and gives the copy its final name.
     async fn finish(
         &mut self,
-        sides: &mut Sides,
+        inventory: &mut BackupInventory,
         file: &str,
-        headers: Vec<Header>,
+        headers: Vec<BackupSetHeader>,
         hash: &str,
-        outcome: &mut Outcome,
-    ) -> Result<(), Failure> {
-        let read = self.instance.headers(&at_server(self.at_server(), &format!("{file}{OURS}")), file).await?;
+        outcome: &mut BackupCopyOutcome,
+    ) -> Result<(), ActionFailure> {
+        let read = self
+            .instance
+            .headers(&server_path(self.server_destination(), &format!("{file}{PARTIAL_COPY_SUFFIX}")), file)
+            .await?;
         let same = match &read {
-            Some(Seen::Sets(sets)) => {
-                headers.iter().all(|header| sets.iter().any(|other| identity(other) == identity(header)))
+            Some(BackupFileContents::Sets(sets)) => {
+                headers.iter().all(|header| sets.iter().any(|other| log_backup_id(other) == log_backup_id(header)))
             }
             _ => false,
         };
         if !same {
-            self.paths.forget(file, self.context).await?;
+            self.paths.discard(file, self.context).await?;
             let message = format!(
-                "{}: the copy of {file} has the source's bytes, and its header is not what the source's was: {}",
+                "{}: the copy of {file} matches the source byte for byte, but its backup header differs: {}",
                 self.instance.label(),
                 match read {
-                    Some(Seen::Unreadable { why, .. }) => why,
-                    Some(Seen::Sets(_)) => "other backups are in it".to_owned(),
+                    Some(BackupFileContents::Unreadable { reason, .. }) => reason,
+                    Some(BackupFileContents::Sets(_)) => "it contains different backup sets".to_owned(),
                     None => "the server cannot open it (3201)".to_owned(),
                 }
             );
             return Err(Fault::new(
                 "BTN-0676",
                 message,
-                "See who writes into the share, and destination_at_server; then retry.",
+                "Check for other writers to the share and verify \"destination_at_server\", then retry.",
             )
             .into());
         }
-        // The name may be taken. An unreadable file was left by a crash and is replaced; any other file stays, and the
-        // copy gets another name.
-        let taken = sides.entry(file).map(|(_, seen)| matches!(seen, Seen::Sets(sets) if !sets.is_empty()));
+        // A file with the copy's final name may already exist. If that file is unreadable, it is left over from a crash
+        // and is replaced. Otherwise it is kept, and the copy gets a different name.
+        let taken = inventory
+            .entry(file)
+            .map(|(_, contents)| matches!(contents, BackupFileContents::Sets(sets) if !sets.is_empty()));
         let name = match taken {
             Some(true) => format!("{}-{file}", headers[0].first),
             Some(false) | None => file.to_owned(),
         };
-        let bytes = self.paths.name(file, &name, self.context).await?;
+        let bytes = self.paths.finalize(file, &name, self.context).await?;
         for header in &headers {
-            sides.there.insert(identity(header));
+            inventory.present.insert(log_backup_id(header));
         }
         let last = headers.last().expect("one at least");
         self.context.output().line(format!(
@@ -314,116 +353,124 @@ impl<'a> Copying<'a> {
         Ok(())
     }
 
-    fn data(&self, sides: &Sides, outcome: &Outcome) -> Value {
+    fn result_data(&self, inventory: &BackupInventory, outcome: &BackupCopyOutcome) -> Value {
         json!({
-            "copied": listed(outcome.copied.clone()), "already": outcome.already, "applied": outcome.applied,
-            "left_out": left_out_data(&outcome.left_out), "source_down": Value::Null, "missing": [],
-            "applied_lsn": sides.restored.applied,
+            "copied": truncated_list_json(outcome.copied.clone()), "already": outcome.already_present, "applied": outcome.applied,
+            "left_out": skipped_json(&outcome.skipped), "source_down": Value::Null, "missing": [],
+            "applied_lsn": inventory.restored.applied,
         })
     }
 
-    fn down_data(&self, sides: &Sides, why: &str) -> Value {
+    fn share_unavailable_data(&self, inventory: &BackupInventory, reason: &str) -> Value {
         json!({
-            "copied": listed(Vec::new()), "already": 0, "applied": 0, "left_out": left_out_data(&[]),
-            "source_down": why, "missing": sides.missing(), "applied_lsn": sides.restored.applied,
+            "copied": truncated_list_json(Vec::new()), "already": 0, "applied": 0, "left_out": skipped_json(&[]),
+            "source_down": reason, "missing": inventory.describe_missing(), "applied_lsn": inventory.restored.applied,
         })
     }
 
-    fn down_words(&self, sides: &Sides, why: &str) -> String {
+    fn share_unavailable_summary(&self, inventory: &BackupInventory, reason: &str) -> String {
         format!(
-            "the share {} cannot be read ({why}), nothing was copied; {}",
+            "cannot read share {} ({reason}), so nothing was copied; {}",
             self.parameters.source,
-            sides.missing().join("; ")
+            inventory.describe_missing().join("; ")
         )
     }
 }
 
 #[async_trait]
-impl Perform for LogShippingCopy {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let mut copying = Copying::open(self, context).await?;
-        let mut sides = copying.sides().await?;
-        let entries = match &sides.source {
+impl HostAction for LogShippingCopyParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let mut copier = LogBackupCopier::open(self, context).await?;
+        let mut inventory = copier.read_inventory().await?;
+        let entries = match &inventory.source {
             Ok(entries) => entries.clone(),
-            Err(why) if self.source_may_be_down => {
-                return Ok(Observation::InPlace { note: copying.down_words(&sides, why) });
+            Err(reason) if self.source_may_be_down => {
+                return Ok(DryRunObservation::InPlace { note: copier.share_unavailable_summary(&inventory, reason) });
             }
-            Err(why) => return Err(copying.share_is_down(why, &sides)),
+            Err(reason) => return Err(copier.share_unavailable_error(reason, &inventory)),
         };
-        let outcome = copying.through(&mut sides, &entries, false).await.map_err(|failure| match failure {
-            Failure::Failed(fault) | Failure::Unclear(fault) => fault,
+        let outcome = copier.process_files(&mut inventory, &entries, false).await.map_err(|failure| match failure {
+            ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault) => fault,
         })?;
-        let left_out = left_out_words(&outcome.left_out);
-        if !outcome.untold.is_empty() {
-            let why = format!(
-                "{} files of {} can only be told by copying them, since {} does not see the share",
-                outcome.untold.len(),
+        let skipped = format_skipped(&outcome.skipped);
+        if !outcome.unidentified.is_empty() {
+            let reason = format!(
+                "{} files on {} can only be identified by copying them, because {} cannot access the share",
+                outcome.unidentified.len(),
                 self.source,
-                copying.instance.label()
+                copier.instance.label()
             );
-            return Ok(Observation::CannotTell { why });
+            return Ok(DryRunObservation::CannotTell { why: reason });
         }
         Ok(match (outcome.needed.first(), outcome.needed.last()) {
-            (Some(first), Some(last)) => Observation::Differs {
+            (Some(first), Some(last)) => DryRunObservation::Differs {
                 change: format!(
-                    "copy {} log backups from {} to {}: {} (LSN {}) to {} (LSN {}){left_out}",
+                    "copy {} log backups from {} to {}: {} (LSN {}) to {} (LSN {}){skipped}",
                     outcome.needed.len(),
                     self.source,
                     self.destination,
-                    first.place(),
+                    first.location(),
                     first.first,
-                    last.place(),
+                    last.location(),
                     last.last
                 ),
             },
-            _ => Observation::InPlace {
+            _ => DryRunObservation::InPlace {
                 note: format!(
-                    "every log of {} beyond LSN {} on {} is in {}{left_out}",
-                    self.database, sides.restored.applied, self.source, self.destination
+                    "all log backups of {} beyond LSN {} on {} are already in {}{skipped}",
+                    self.database, inventory.restored.applied, self.source, self.destination
                 ),
             },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let mut copying = Copying::open(self, context).await?;
-        // Removes incomplete copies that a crash has left.
-        copying.paths.sweep(context).await?;
-        let mut sides = copying.sides().await?;
-        let entries = match &sides.source {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let mut copier = LogBackupCopier::open(self, context).await?;
+        // Remove incomplete copies left by a crash.
+        copier.paths.remove_incomplete(context).await?;
+        let mut inventory = copier.read_inventory().await?;
+        let entries = match &inventory.source {
             Ok(entries) => entries.clone(),
-            Err(why) if self.source_may_be_down => {
-                let (summary, data) = (copying.down_words(&sides, why), copying.down_data(&sides, why));
-                return Ok(Effect { summary, data, changed: Some(false) });
+            Err(reason) if self.source_may_be_down => {
+                let (summary, data) = (
+                    copier.share_unavailable_summary(&inventory, reason),
+                    copier.share_unavailable_data(&inventory, reason),
+                );
+                return Ok(ActionEffect { summary, data, changed: Some(false) });
             }
-            Err(why) => return Err(copying.share_is_down(why, &sides).into()),
+            Err(reason) => return Err(copier.share_unavailable_error(reason, &inventory).into()),
         };
-        let outcome = copying.through(&mut sides, &entries, true).await?;
-        for left in &outcome.left_out {
-            context.output().line(format!("left out: {}: {}", left.place, left.why));
+        let outcome = copier.process_files(&mut inventory, &entries, true).await?;
+        for skipped_file in &outcome.skipped {
+            context.output().line(format!("skipped {}: {}", skipped_file.place, skipped_file.why));
         }
         let summary = format!(
-            "{}: {} log backups were copied, {} were there, {} are applied already{}",
+            "{}: {} log backups were copied, {} were already present, {} were already applied{}",
             self.database,
             outcome.copied.len(),
-            outcome.already,
+            outcome.already_present,
             outcome.applied,
-            left_out_words(&outcome.left_out)
+            format_skipped(&outcome.skipped)
         );
-        Ok(Effect { summary, data: copying.data(&sides, &outcome), changed: Some(!outcome.copied.is_empty()) })
+        Ok(ActionEffect {
+            summary,
+            data: copier.result_data(&inventory, &outcome),
+            changed: Some(!outcome.copied.is_empty()),
+        })
     }
 
-    async fn found(&self, context: &Context) -> Result<Value, Fault> {
-        let mut copying = Copying::open(self, context).await?;
-        let mut sides = copying.sides().await?;
-        match &sides.source {
-            Err(why) => Ok(copying.down_data(&sides, why)),
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        let mut copier = LogBackupCopier::open(self, context).await?;
+        let mut inventory = copier.read_inventory().await?;
+        match &inventory.source {
+            Err(reason) => Ok(copier.share_unavailable_data(&inventory, reason)),
             Ok(entries) => {
                 let entries = entries.clone();
-                let outcome = copying.through(&mut sides, &entries, false).await.map_err(|failure| match failure {
-                    Failure::Failed(fault) | Failure::Unclear(fault) => fault,
-                })?;
-                Ok(copying.data(&sides, &outcome))
+                let outcome =
+                    copier.process_files(&mut inventory, &entries, false).await.map_err(|failure| match failure {
+                        ActionFailure::Failed(fault) | ActionFailure::UnknownOutcome(fault) => fault,
+                    })?;
+                Ok(copier.result_data(&inventory, &outcome))
             }
         }
     }
@@ -432,8 +479,8 @@ impl Perform for LogShippingCopy {
         true
     }
 
-    /// Files that are there are not copied again.
-    fn repeatable_blind(&self) -> bool {
+    /// Rerunning is always safe, because files that are already present are not copied again.
+    fn repeatable_without_check(&self) -> bool {
         true
     }
 }

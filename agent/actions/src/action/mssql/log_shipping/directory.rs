@@ -1,99 +1,100 @@
-//! A directory of backup files: this host lists it, and the server reads the headers, perhaps under another path. A
-//! file that is still being copied, or that the server cannot read, is listed with the reason and never omitted.
+//! A directory of backup files: this host lists it, and the server reads the headers, possibly under a different path.
+//! A file that is still being copied or that the server cannot read is listed with the reason, never omitted.
 
 use std::{io, path::PathBuf};
 
 use baton_model::outcome::Fault;
 
 use super::super::{
-    chain::Seen,
-    instance::{Instance, at_server},
+    chain::BackupFileContents,
+    instance::{SqlServerInstanceSession, server_path},
 };
 use crate::{
-    action::Context,
-    host::blocking::{Call, ask},
+    action::ActionContext,
+    host::blocking::{BlockingCallHandle, run_blocking_call},
 };
 
-/// SQL Server's own copy job writes to a file with this ending, and renames it when it is complete.
-const BEING_COPIED: &str = ".wrk";
-/// The ending of Baton's own incomplete copies.
-pub const OURS: &str = ".baton-copy";
-/// The ending of log backups from an abandoned recovery fork: see [`super::diverged`].
-pub const DIVERGED: &str = ".diverged";
+/// The suffix that SQL Server's copy job uses until a file is complete.
+const COPY_JOB_SUFFIX: &str = ".wrk";
+/// The suffix of Baton's incomplete copies.
+pub const PARTIAL_COPY_SUFFIX: &str = ".baton-copy";
+/// The suffix of log backups from an abandoned recovery fork: see [`super::diverged`].
+pub const DIVERGED_SUFFIX: &str = ".diverged";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct BackupDirectoryEntry {
     pub name: String,
     pub bytes: u64,
 }
 
-/// The files of a directory by name, or why it cannot be read. A dead share may never answer. The caller has checked
-/// the policy.
-pub async fn list(directory: &str, context: &Context) -> Result<Vec<Entry>, String> {
+/// Lists a directory's files, sorted by name. Times out if a network share does not respond. The caller must have
+/// checked the policy.
+pub async fn list(directory: &str, context: &ActionContext) -> Result<Vec<BackupDirectoryEntry>, String> {
     let path = PathBuf::from(directory);
-    let listing = move |call: &Call| -> io::Result<Vec<Entry>> {
+    let listing = move |call: &BlockingCallHandle| -> io::Result<Vec<BackupDirectoryEntry>> {
         call.enter(&path)?;
         let mut entries = Vec::new();
         for entry in std::fs::read_dir(&path)? {
             call.enter(&path)?;
             let entry = entry?;
-            let kind = entry.metadata()?;
-            if kind.is_file() {
+            let metadata = entry.metadata()?;
+            if metadata.is_file() {
                 let name = entry.file_name().to_string_lossy().into_owned();
-                entries.push(Entry { name, bytes: kind.len() });
+                entries.push(BackupDirectoryEntry { name, bytes: metadata.len() });
             }
         }
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     };
-    match ask(context.patience(), listing).await {
+    match run_blocking_call(context.lookup_timeout(), listing).await {
         Ok(listed) => listed.map_err(|error| error.to_string()),
-        Err(silence) => Err(silence.to_string()),
+        Err(timeout) => Err(timeout.to_string()),
     }
 }
 
-/// Why a file is not read, judged by its name alone.
-pub fn unfinished(name: &str) -> Option<&'static str> {
-    let ends = |suffix: &str| name.to_ascii_lowercase().ends_with(suffix);
+/// Returns the reason to skip a file, based on its name alone.
+pub fn skip_reason(name: &str) -> Option<&'static str> {
+    let has_suffix = |suffix: &str| name.to_ascii_lowercase().ends_with(suffix);
     match () {
-        () if ends(BEING_COPIED) => Some("log shipping is still copying it, or was cut short (.wrk)"),
-        () if ends(OURS) => Some("a copy of Baton's that was cut short"),
-        () if ends(DIVERGED) => Some("a log backup from an abandoned recovery fork"),
+        () if has_suffix(COPY_JOB_SUFFIX) => Some("the log shipping copy is still running or was interrupted (.wrk)"),
+        () if has_suffix(PARTIAL_COPY_SUFFIX) => Some("an incomplete copy left by Baton"),
+        () if has_suffix(DIVERGED_SUFFIX) => Some("a log backup from an abandoned recovery fork"),
         () => None,
     }
 }
 
-/// What the server reads in each file. Fails if it can open none of them.
-pub async fn headers(
-    instance: &mut Instance<'_>,
+/// Asks SQL Server to read the backup headers of each file. Fails if the server can open none of the files.
+pub async fn read_headers(
+    instance: &mut SqlServerInstanceSession<'_>,
     directory: &str,
-    entries: &[Entry],
-    context: &Context,
-) -> Result<Vec<Seen>, Fault> {
-    const TOLD_EVERY: usize = 25;
+    entries: &[BackupDirectoryEntry],
+    context: &ActionContext,
+) -> Result<Vec<BackupFileContents>, Fault> {
+    const FILES_PER_PROGRESS_NOTE: usize = 25;
     let mut all = Vec::with_capacity(entries.len());
-    let (mut asked, mut closed) = (0, 0);
+    let (mut attempted, mut unopenable) = (0, 0);
     for (number, entry) in entries.iter().enumerate() {
         let file = entry.name.clone();
-        if let Some(why) = unfinished(&file) {
-            all.push(Seen::Unreadable { file, why: why.to_owned() });
+        if let Some(reason) = skip_reason(&file) {
+            all.push(BackupFileContents::Unreadable { file, reason: reason.to_owned() });
             continue;
         }
-        if number % TOLD_EVERY == TOLD_EVERY - 1 {
-            context.progress(format!("{directory}: header {} of {}", number + 1, entries.len()), None);
+        if number % FILES_PER_PROGRESS_NOTE == FILES_PER_PROGRESS_NOTE - 1 {
+            context.progress(format!("{directory}: reading header {} of {}", number + 1, entries.len()), None);
         }
-        asked += 1;
-        all.push(match instance.headers(&at_server(directory, &file), &file).await? {
-            Some(seen) => seen,
+        attempted += 1;
+        all.push(match instance.headers(&server_path(directory, &file), &file).await? {
+            Some(contents) => contents,
             None => {
-                closed += 1;
-                Seen::Unreadable { file, why: "the server cannot open it (3201)".to_owned() }
+                unopenable += 1;
+                BackupFileContents::Unreadable { file, reason: "the server cannot open it (3201)".to_owned() }
             }
         });
     }
-    if asked > 0 && asked == closed {
-        let message = format!("{} can open none of the {asked} files in {directory}", instance.label());
-        let remedy = "Name the directory as the server sees it (…_at_server), and let its service account read it.";
+    if attempted > 0 && attempted == unopenable {
+        let message = format!("{} cannot open any of the {attempted} files in {directory}", instance.label());
+        let remedy = "Set the …_at_server parameter to the directory's path on the server, and give the SQL Server \
+         service account read access.";
         return Err(Fault::new("BTN-0671", message, remedy));
     }
     Ok(all)

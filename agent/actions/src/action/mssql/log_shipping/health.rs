@@ -3,48 +3,49 @@
 use baton_model::{
     outcome::Fault,
     replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus},
-    time::Span,
+    time::TimeSpan,
 };
 
 use super::{
-    super::{database_copy::Copy, instance::Instance},
-    job::{self, Job},
-    record::Record,
+    super::{database_copy::LocalDatabaseState, instance::SqlServerInstanceSession},
+    job::{self, SqlAgentJob},
+    record::LogShippingRecord,
 };
 
-const RESEED: &str = "Restore it from a full backup WITH NORECOVERY";
-/// The most characters of a job's error message in a status.
+const RESEED_HINT: &str = "Restore it from a full backup WITH NORECOVERY";
+/// Maximum length of a job's error message in a status.
 const MESSAGE_MAX: usize = 400;
 
-/// `agent_type` of `log_shipping_monitor_history_detail`.
+/// The kind of a log shipping job, as in the `agent_type` column of `log_shipping_monitor_history_detail`.
 #[derive(Debug, Clone, Copy)]
-enum JobType {
+enum LogShippingJobType {
     Backup = 0,
     Copy = 1,
     Restore = 2,
 }
 
-/// The last run of a job, which has failed.
+/// The most recent run of a job, if it failed.
 struct JobFailure {
-    /// By this server's clock, in ISO 8601.
+    /// When the job failed, according to this server's clock, in ISO 8601 format.
     time: String,
     message: String,
 }
 
-/// The newest restore of the database, by anybody. Times are by this server's clock.
-struct LastRestore {
+/// The database's most recent restore, by a job or manual. Times use this server's clock.
+struct LastDatabaseRestore {
     time: String,
     age_seconds: i64,
-    /// Wrong by the difference of the time zones, because msdb has the primary's local time.
+    /// The age of the restored backup. It is off by any time zone difference between the servers, because msdb stores
+    /// the primary's local time.
     backup_age_seconds: i64,
 }
 
 /// Reads the status. `record` is the database's configuration as a secondary, if it has one.
 pub async fn read(
-    instance: &mut Instance<'_>,
+    instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-    copy: Option<&Copy>,
-    record: Option<&Record>,
+    copy: Option<&LocalDatabaseState>,
+    record: Option<&LogShippingRecord>,
 ) -> Result<ReplicationStatus, Fault> {
     let broken = |role, reason| ReplicationStatus {
         role,
@@ -54,29 +55,39 @@ pub async fn read(
         ..ReplicationStatus::default()
     };
     let Some(copy) = copy else {
-        return Ok(broken(ReplicationRole::Down, format!("database {database} does not exist. {RESEED}")));
+        return Ok(broken(ReplicationRole::Down, format!("database {database} does not exist. {RESEED_HINT}")));
     };
-    // A STANDBY copy is RECOVERING for a moment after each restore.
+    // A STANDBY database is briefly RECOVERING after each restore.
     let is_recovering = copy.state == "RECOVERING";
     Ok(match record {
-        None if copy.is_open() => primary_status(instance, database).await?,
-        Some(_) if copy.is_open() => broken(
+        None if copy.is_writable() => primary_status(instance, database).await?,
+        Some(_) if copy.is_writable() => broken(
             ReplicationRole::Standalone,
-            format!("{database} was recovered by hand: it takes no more log backups and may hold test data. {RESEED}"),
+            format!(
+                "{database} was recovered manually: it accepts no more log backups and may contain test data. {RESEED_HINT}"
+            ),
         ),
-        Some(record) if copy.takes_logs() || is_recovering => secondary_status(instance, database, record).await?,
-        None if copy.takes_logs() => broken(
+        Some(record) if copy.accepts_log_restores() || is_recovering => {
+            secondary_status(instance, database, record).await?
+        }
+        None if copy.accepts_log_restores() => broken(
             ReplicationRole::Standby,
-            format!("{database} is {}, but is not configured as a log shipping secondary", copy.words()),
+            format!("{database} is {}, but is not configured as a log shipping secondary", copy.format_state()),
         ),
         None if is_recovering => broken(ReplicationRole::Unknown, format!("{database} is RECOVERING")),
-        Some(_) => broken(ReplicationRole::Down, format!("{database} is {}. {RESEED}", copy.words())),
-        None => broken(ReplicationRole::Down, format!("{database} is {}. See SQL Server's error log", copy.words())),
+        Some(_) => broken(ReplicationRole::Down, format!("{database} is {}. {RESEED_HINT}", copy.format_state())),
+        None => {
+            broken(ReplicationRole::Down, format!("{database} is {}. See SQL Server's error log", copy.format_state()))
+        }
     })
 }
 
-/// The secondary cannot see that the backup job has stopped until its lag exceeds the threshold, so the primary says so.
-async fn primary_status(instance: &mut Instance<'_>, database: &str) -> Result<ReplicationStatus, Fault> {
+/// Returns the log shipping status of a primary. A stopped backup job is reported here, because the secondary cannot
+/// detect it until its lag exceeds the threshold.
+async fn primary_status(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+) -> Result<ReplicationStatus, Fault> {
     const ID: &str = "SELECT primary_id FROM msdb.dbo.log_shipping_primary_databases WHERE primary_database = @P1";
     const JOB: &str =
         "SELECT backup_job_id AS job_id FROM msdb.dbo.log_shipping_primary_databases WHERE primary_database = @P1";
@@ -84,11 +95,11 @@ async fn primary_status(instance: &mut Instance<'_>, database: &str) -> Result<R
     let Some(id) = instance.rows(ID, &[database.into()]).await?.first().and_then(|row| row.text("primary_id")) else {
         return Ok(status);
     };
-    let jobs = job::jobs(instance, JOB, &[database.into()]).await?;
-    let problem = match why_paused(instance, &jobs, 1).await? {
+    let jobs = job::read_jobs(instance, JOB, &[database.into()]).await?;
+    let problem = match pause_reason(instance, &jobs, 1).await? {
         Some(reason) => Some(reason),
         None => {
-            let failure = last_failure(instance, &id, JobType::Backup).await?;
+            let failure = last_failure(instance, &id, LogShippingJobType::Backup).await?;
             failure.map(|failure| format!("the backup job failed: {}", failure.message))
         }
     };
@@ -97,9 +108,9 @@ async fn primary_status(instance: &mut Instance<'_>, database: &str) -> Result<R
 }
 
 async fn secondary_status(
-    instance: &mut Instance<'_>,
+    instance: &mut SqlServerInstanceSession<'_>,
     database: &str,
-    record: &Record,
+    record: &LogShippingRecord,
 ) -> Result<ReplicationStatus, Fault> {
     const MONITOR: &str = "SELECT restore_threshold, last_restored_latency, \
                            DATEDIFF(second, last_restored_date_utc, GETUTCDATE()) AS age_seconds \
@@ -125,34 +136,40 @@ async fn secondary_status(
 }
 
 async fn secondary_state(
-    instance: &mut Instance<'_>,
-    record: &Record,
-    last_restore: Option<&LastRestore>,
+    instance: &mut SqlServerInstanceSession<'_>,
+    record: &LogShippingRecord,
+    last_restore: Option<&LastDatabaseRestore>,
 ) -> Result<(ReplicationState, String), Fault> {
     const JOBS: &str = "SELECT copy_job_id AS job_id FROM msdb.dbo.log_shipping_secondary WHERE secondary_id = @P1 \
                         UNION ALL SELECT restore_job_id AS job_id FROM msdb.dbo.log_shipping_secondary \
                         WHERE secondary_id = @P1";
     let id = record.secondary_id.as_str();
-    let jobs = job::jobs(instance, JOBS, &[id.into()]).await?;
-    if let Some(reason) = why_paused(instance, &jobs, 2).await? {
+    let jobs = job::read_jobs(instance, JOBS, &[id.into()]).await?;
+    if let Some(reason) = pause_reason(instance, &jobs, 2).await? {
         return Ok((ReplicationState::Paused, reason));
     }
-    // A restore by hand after the failure has repaired it.
+    // Ignore a job failure if a later restore, such as a manual one, has succeeded.
     let is_current = |failure: &JobFailure| last_restore.is_none_or(|restore| restore.time <= failure.time);
-    if let Some(failure) = last_failure(instance, id, JobType::Restore).await?.filter(is_current) {
+    if let Some(failure) = last_failure(instance, id, LogShippingJobType::Restore).await?.filter(is_current) {
         return Ok((ReplicationState::Broken, format!("the restore job failed: {}", failure.message)));
     }
-    // Not broken: the share may have gone down with the primary's site.
-    Ok(match last_failure(instance, id, JobType::Copy).await? {
+    // Report a failed copy job as disconnected instead of broken, because the share may have gone down with the
+    // primary's site.
+    Ok(match last_failure(instance, id, LogShippingJobType::Copy).await? {
         Some(failure) => (ReplicationState::Disconnected, format!("the copy job failed: {}", failure.message)),
         None => (ReplicationState::Replicating, String::new()),
     })
 }
 
-/// Why the jobs, of which there should be `expected`, do not run by themselves.
-async fn why_paused(instance: &mut Instance<'_>, jobs: &[Job], expected: usize) -> Result<Option<String>, Fault> {
+/// Returns the reason why the log shipping jobs do not run automatically, or `None` if they do. `expected` is the
+/// number of jobs that should exist.
+async fn pause_reason(
+    instance: &mut SqlServerInstanceSession<'_>,
+    jobs: &[SqlAgentJob],
+    expected: usize,
+) -> Result<Option<String>, Fault> {
     const AGENT: &str = "SELECT status_desc FROM sys.dm_server_services WHERE servicename LIKE 'SQL Server Agent%'";
-    if let Some(job) = jobs.iter().find(|job| !job.runs()) {
+    if let Some(job) = jobs.iter().find(|job| !job.is_active()) {
         return Ok(Some(format!("job {} {}", job.name, if job.enabled { "has no schedule" } else { "is disabled" })));
     }
     if jobs.len() < expected {
@@ -163,8 +180,12 @@ async fn why_paused(instance: &mut Instance<'_>, jobs: &[Job], expected: usize) 
     Ok(is_stopped.then(|| "SQL Server Agent is stopped".to_owned()))
 }
 
-async fn last_failure(instance: &mut Instance<'_>, id: &str, job: JobType) -> Result<Option<JobFailure>, Fault> {
-    // A run ends with status 2 (success) or 3 (error).
+async fn last_failure(
+    instance: &mut SqlServerInstanceSession<'_>,
+    id: &str,
+    job: LogShippingJobType,
+) -> Result<Option<JobFailure>, Fault> {
+    // Query only finished job runs, which have status 2 (success) or 3 (error).
     let sql = format!(
         "SELECT TOP (1) session_status, log_time, message FROM msdb.dbo.log_shipping_monitor_history_detail \
          WHERE agent_id = @P1 AND agent_type = {} AND session_status IN (2, 3) \
@@ -178,14 +199,17 @@ async fn last_failure(instance: &mut Instance<'_>, id: &str, job: JobType) -> Re
     }))
 }
 
-async fn last_restore(instance: &mut Instance<'_>, database: &str) -> Result<Option<LastRestore>, Fault> {
+async fn last_restore(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+) -> Result<Option<LastDatabaseRestore>, Fault> {
     const SQL: &str = "SELECT TOP (1) r.restore_date, DATEDIFF(second, r.restore_date, GETDATE()) AS age_seconds, \
                        DATEDIFF(second, b.backup_finish_date, GETDATE()) AS backup_age_seconds \
                        FROM msdb.dbo.restorehistory r JOIN msdb.dbo.backupset b ON b.backup_set_id = r.backup_set_id \
                        WHERE r.destination_database_name = @P1 ORDER BY r.restore_history_id DESC";
     let rows = instance.rows(SQL, &[database.into()]).await?;
     Ok(rows.first().and_then(|row| {
-        Some(LastRestore {
+        Some(LastDatabaseRestore {
             time: row.text("restore_date")?,
             age_seconds: row.int("age_seconds")?,
             backup_age_seconds: row.int("backup_age_seconds")?,
@@ -193,22 +217,25 @@ async fn last_restore(instance: &mut Instance<'_>, database: &str) -> Result<Opt
     }))
 }
 
-/// The age of the newest restored backup. `by_job` is the restore job's record: the seconds since its last restore, and
-/// the minutes that this backup was old then. It is preferred because it does not depend on time zones. The restore
-/// history serves before the job's first restore, and after a restore by hand.
-fn lag(by_job: Option<(i64, i64)>, last_restore: Option<&LastRestore>) -> Option<Span> {
+/// Returns the replication lag, which is the age of the newest restored backup.
+///
+/// `by_job` comes from the restore job: the seconds since its last restore, and that backup's age in minutes at the
+/// time. It is preferred because it does not depend on time zones. `last_restore` is used before the job's first
+/// restore and after a manual restore.
+fn lag(by_job: Option<(i64, i64)>, last_restore: Option<&LastDatabaseRestore>) -> Option<TimeSpan> {
     const SAME_RESTORE_WITHIN_SECONDS: i64 = 60;
     let is_newest = |age: i64| last_restore.is_none_or(|last| age <= last.age_seconds + SAME_RESTORE_WITHIN_SECONDS);
     let lag = match by_job {
         Some((age, latency_minutes)) if is_newest(age) => age + latency_minutes * 60,
         _ => last_restore.map(|last| last.backup_age_seconds.max(last.age_seconds))?,
     };
-    // Whole minutes, as in SQL Server's own alert: three jobs of 15 minutes reach the default threshold of 45 exactly.
+    // Round the lag down to whole minutes, as SQL Server's own alert does. Three jobs at 15-minute intervals can reach
+    // the default threshold of 45 minutes exactly, and must not exceed it by seconds.
     Some(seconds(if lag < 60 { lag } else { lag - lag % 60 }))
 }
 
-fn seconds(count: i64) -> Span {
-    Span::from_secs(count.try_into().unwrap_or(0))
+fn seconds(count: i64) -> TimeSpan {
+    TimeSpan::from_secs(count.try_into().unwrap_or(0))
 }
 
 #[cfg(test)]
@@ -216,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_is_the_age_of_the_newest_restored_backup() {
+    fn log_shipping_lag_is_age_of_newest_restored_backup() {
         for (case, by_job, (age_seconds, backup_age_seconds), expected) in [
             ("primary one time zone east", Some((600, 20)), (600, -1800), 1800),
             ("primary one time zone west", Some((600, 20)), (600, 5400), 1800),
@@ -224,8 +251,8 @@ mod tests {
             ("restored by hand since", Some((9000, 20)), (30, 130), 120),
             ("seeded, primary east", None, (20, -3000), 20),
         ] {
-            let last = LastRestore { time: String::new(), age_seconds, backup_age_seconds };
-            assert_eq!(lag(by_job, Some(&last)), Some(Span::from_secs(expected)), "{case}");
+            let last = LastDatabaseRestore { time: String::new(), age_seconds, backup_age_seconds };
+            assert_eq!(lag(by_job, Some(&last)), Some(TimeSpan::from_secs(expected)), "{case}");
         }
     }
 }

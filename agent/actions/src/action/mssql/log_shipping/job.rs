@@ -1,86 +1,98 @@
-//! The jobs of log shipping. SQL Server's procedures create them disabled and without a schedule.
+//! The SQL Server Agent jobs for log shipping. SQL Server's procedures create them disabled and without a schedule.
 
-use baton_model::{outcome::Fault, time::Span};
+use baton_model::{outcome::Fault, time::TimeSpan};
 
-use super::super::instance::Instance;
+use super::super::instance::SqlServerInstanceSession;
 use crate::{
-    action::{Failure, sql::sqlserver::fault},
-    host::sqlserver::{Error, Parameter, text::literal},
+    action::{ActionFailure, sql::sqlserver::fault},
+    host::sqlserver::{SqlServerError, SqlServerParameter, text::literal},
 };
 
-/// A job in msdb.
+/// A SQL Server Agent job in msdb.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Job {
+pub struct SqlAgentJob {
     pub name: String,
     pub enabled: bool,
     pub scheduled: bool,
 }
 
-impl Job {
-    /// Whether it runs by itself.
-    pub fn runs(&self) -> bool {
+impl SqlAgentJob {
+    /// Whether the job runs automatically.
+    pub fn is_active(&self) -> bool {
         self.enabled && self.scheduled
     }
 }
 
-/// The jobs of a log shipping table. `source` selects their ids: `SELECT … AS job_id FROM … WHERE …`.
-pub async fn jobs(instance: &mut Instance<'_>, source: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Job>, Fault> {
+/// Reads SQL Server Agent jobs. `source` is a query that selects their ids: `SELECT … AS job_id FROM … WHERE …`.
+pub async fn read_jobs(
+    instance: &mut SqlServerInstanceSession<'_>,
+    source: &str,
+    parameters: &[SqlServerParameter<'_>],
+) -> Result<Vec<SqlAgentJob>, Fault> {
     let sql = format!(
         "SELECT DISTINCT j.name, j.enabled, c.schedule_id FROM ({source}) AS mine JOIN msdb.dbo.sysjobs j ON j.job_id = mine.job_id \
          LEFT JOIN msdb.dbo.sysjobschedules c ON c.job_id = j.job_id ORDER BY j.name, c.schedule_id"
     );
-    let mut found: Vec<Job> = Vec::new();
+    let mut found: Vec<SqlAgentJob> = Vec::new();
     for row in instance.rows(&sql, parameters).await? {
         let name = row.text("name").unwrap_or_default();
         if found.last().is_none_or(|last| last.name != name) {
             let (enabled, scheduled) = (row.flag("enabled") == Some(true), row.int("schedule_id").is_some());
-            found.push(Job { name, enabled, scheduled });
+            found.push(SqlAgentJob { name, enabled, scheduled });
         }
     }
     Ok(found)
 }
 
-/// Makes the job run at this interval. A schedule that it has already stays.
-pub async fn schedule(instance: &mut Instance<'_>, job: &Job, every: Span) -> Result<(), Failure> {
+/// Enables the job and schedules it at this interval. An existing schedule is kept.
+pub async fn schedule(
+    instance: &mut SqlServerInstanceSession<'_>,
+    job: &SqlAgentJob,
+    every: TimeSpan,
+) -> Result<(), ActionFailure> {
     if !job.scheduled {
-        // Every day, at an interval of this many minutes.
+        // Add a daily schedule that repeats at the given interval in minutes.
         let add = format!(
             "EXEC msdb.dbo.sp_add_jobschedule @job_name = {}, @name = {}, @enabled = 1, @freq_type = 4, @freq_interval = 1, \
              @freq_subday_type = 4, @freq_subday_interval = {}",
             literal(&job.name),
             literal(&format!("{} every {every}", job.name)),
-            minutes(every)
+            whole_minutes(every)
         );
-        instance.batch(&add).await.map_err(|error| failure(&error))?;
+        instance.batch(&add).await.map_err(|error| to_failure(&error))?;
     }
     if !job.enabled {
         let enable = format!("EXEC msdb.dbo.sp_update_job @job_name = {}, @enabled = 1", literal(&job.name));
-        instance.batch(&enable).await.map_err(|error| failure(&error))?;
+        instance.batch(&enable).await.map_err(|error| to_failure(&error))?;
     }
     Ok(())
 }
 
-/// Creates the instance's job that raises the alerts 14420 and 14421 if log shipping stands still. Nothing else creates
-/// it, whatever thresholds are set.
-pub async fn alerts(instance: &mut Instance<'_>) -> Result<(), Failure> {
-    instance.batch("EXEC master.dbo.sp_add_log_shipping_alert_job").await.map_err(|error| failure(&error))
+/// Creates the instance's job that raises alerts 14420 and 14421 when log shipping stalls. Setting thresholds does not
+/// create it.
+pub async fn create_alert_job(instance: &mut SqlServerInstanceSession<'_>) -> Result<(), ActionFailure> {
+    instance.batch("EXEC master.dbo.sp_add_log_shipping_alert_job").await.map_err(|error| to_failure(&error))
 }
 
-/// Whole minutes, which log shipping counts in; at least one.
-pub fn minutes(span: Span) -> i64 {
+/// Converts to whole minutes, the unit of log shipping settings; at least one.
+pub fn whole_minutes(span: TimeSpan) -> i64 {
     i64::try_from(span.as_millis() / 60_000).unwrap_or(i64::MAX).max(1)
 }
 
-pub fn failure(error: &Error) -> Failure {
-    if error.is_uncertain() { Failure::Unclear(fault(error)) } else { Failure::Failed(fault(error)) }
+pub fn to_failure(error: &SqlServerError) -> ActionFailure {
+    if error.is_uncertain() { ActionFailure::UnknownOutcome(fault(error)) } else { ActionFailure::Failed(fault(error)) }
 }
 
-/// Log shipping exists with other settings. A person has to decide which ones are right.
-pub fn otherwise(label: &str, database: &str, changes: &[String]) -> Fault {
-    let message = format!("{label}: log shipping of {database} is set up otherwise; wished: {}", changes.join(", "));
+/// The error for log shipping that exists with different settings. An operator must decide which are right.
+pub fn settings_conflict_error(label: &str, database: &str, changes: &[String]) -> Fault {
+    let message = format!(
+        "{label}: log shipping of {database} already exists with different settings; the step requests {}",
+        changes.join(", ")
+    );
     Fault::new(
         "BTN-0679",
         message,
-        "Change or remove what is there first (mssql.log_shipping.remove keeps what it knew), then retry.",
+        "Change or remove the existing configuration, then retry. mssql.log_shipping.remove saves a record \
+         of it first.",
     )
 }

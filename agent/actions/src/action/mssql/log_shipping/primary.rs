@@ -1,31 +1,34 @@
-//! `mssql.log_shipping.primary`: sets up log backups of a database for shipping. Each part (entry, job, the secondary's
-//! name) is looked at before it is added, so that the action can continue after a crash. An existing entry with other
-//! settings is never overwritten.
+//! `mssql.log_shipping.primary`: configures a database as a log shipping primary. Each part (msdb entry, backup job,
+//! secondary) is checked before it is added, so that the action can resume after a crash. An existing entry with
+//! different settings is never overwritten.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::LogShippingPrimary,
-    outcome::{Fault, Observation},
+    action::mssql::LogShippingPrimaryParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
 use super::{
-    super::{database_copy::existing, instance::Instance},
-    job::{self, Job},
+    super::{database_copy::require_database, instance::SqlServerInstanceSession},
+    job::{self, SqlAgentJob},
 };
 use crate::{
-    action::{Context, Effect, Failure, Perform},
-    host::sqlserver::{Row, text::literal},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    host::sqlserver::{SqlServerRow, text::literal},
 };
 
-/// The present state.
-struct Now {
-    entry: Option<Row>,
-    jobs: Vec<Job>,
+/// The primary's current log shipping configuration.
+struct LogShippingPrimaryConfig {
+    entry: Option<SqlServerRow>,
+    jobs: Vec<SqlAgentJob>,
     lists_secondary: bool,
 }
 
-async fn now(wished: &LogShippingPrimary, instance: &mut Instance<'_>) -> Result<Now, Fault> {
+async fn read_config(
+    params: &LogShippingPrimaryParams,
+    instance: &mut SqlServerInstanceSession<'_>,
+) -> Result<LogShippingPrimaryConfig, Fault> {
     const ENTRY: &str = "SELECT backup_directory, backup_share, backup_retention_period \
                          FROM msdb.dbo.log_shipping_primary_databases WHERE primary_database = @P1";
     const JOB: &str =
@@ -33,92 +36,98 @@ async fn now(wished: &LogShippingPrimary, instance: &mut Instance<'_>) -> Result
     const LISTED: &str = "SELECT s.secondary_server FROM msdb.dbo.log_shipping_primary_secondaries s \
                           JOIN msdb.dbo.log_shipping_primary_databases p ON p.primary_id = s.primary_id \
                           WHERE p.primary_database = @P1 AND s.secondary_server = @P2 AND s.secondary_database = @P3";
-    let database = wished.database.as_str();
+    let database = params.database.as_str();
     let entry = instance.rows(ENTRY, &[database.into()]).await?.into_iter().next();
-    let jobs = job::jobs(instance, JOB, &[database.into()]).await?;
-    let lists_secondary = match secondary(wished) {
+    let jobs = job::read_jobs(instance, JOB, &[database.into()]).await?;
+    let lists_secondary = match secondary(params) {
         Some((server, name)) => {
             !instance.rows(LISTED, &[database.into(), server.into(), name.into()]).await?.is_empty()
         }
         None => true,
     };
-    Ok(Now { entry, jobs, lists_secondary })
+    Ok(LogShippingPrimaryConfig { entry, jobs, lists_secondary })
 }
 
-fn secondary(wished: &LogShippingPrimary) -> Option<(&str, &str)> {
-    let server = wished.secondary_server.as_deref()?;
-    Some((server, wished.secondary_database.as_deref().unwrap_or(&wished.database)))
+fn secondary(params: &LogShippingPrimaryParams) -> Option<(&str, &str)> {
+    let server = params.secondary_server.as_deref()?;
+    Some((server, params.secondary_database.as_deref().unwrap_or(&params.database)))
 }
 
-/// The entry's settings that differ from the wanted ones.
-fn differs(wished: &LogShippingPrimary, entry: &Row) -> Vec<String> {
+/// Describes the entry's settings that differ from the requested ones.
+fn setting_differences(params: &LogShippingPrimaryParams, entry: &SqlServerRow) -> Vec<String> {
     let pairs = [
-        ("backup directory", entry.text("backup_directory"), wished.backup_directory.clone()),
-        ("share", entry.text("backup_share"), wished.backup_share.clone()),
-        ("minutes of retention", entry.text("backup_retention_period"), job::minutes(wished.retention).to_string()),
+        ("backup directory", entry.text("backup_directory"), params.backup_directory.clone()),
+        ("share", entry.text("backup_share"), params.backup_share.clone()),
+        (
+            "minutes of retention",
+            entry.text("backup_retention_period"),
+            job::whole_minutes(params.retention).to_string(),
+        ),
     ];
-    let other = |(what, is, to_be): &(&str, Option<String>, String)| {
-        let is = is.clone().unwrap_or_default();
-        (!is.eq_ignore_ascii_case(to_be)).then(|| format!("{what} {to_be} instead of {is}"))
+    let other = |(setting, actual, desired): &(&str, Option<String>, String)| {
+        let actual = actual.clone().unwrap_or_default();
+        (!actual.eq_ignore_ascii_case(desired)).then(|| format!("{setting} {desired} instead of {actual}"))
     };
     pairs.iter().filter_map(other).collect()
 }
 
 #[async_trait]
-impl Perform for LogShippingPrimary {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        let now = now(self, &mut instance).await?;
-        let Some(entry) = &now.entry else {
-            return Ok(Observation::Differs {
+impl HostAction for LogShippingPrimaryParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        let config = read_config(self, &mut instance).await?;
+        let Some(entry) = &config.entry else {
+            return Ok(DryRunObservation::Differs {
                 change: format!(
-                    "make {} a log shipping primary: its log is backed up every {} to {} ({}), and kept for {}",
+                    "make {} a log shipping primary: back up its log every {} to {} ({}), and retain backups for {}",
                     self.database, self.every, self.backup_directory, self.backup_share, self.retention
                 ),
             });
         };
-        let changes = differs(self, entry);
+        let changes = setting_differences(self, entry);
         Ok(match () {
-            () if !changes.is_empty() => Observation::Differs {
+            () if !changes.is_empty() => DryRunObservation::Differs {
                 change: format!(
-                    "it will be refused: {}",
-                    job::otherwise(&instance.label(), &self.database, &changes).message
+                    "this will be refused: {}",
+                    job::settings_conflict_error(&instance.label(), &self.database, &changes).message
                 ),
             },
-            () if now.jobs.is_empty() || !now.jobs.iter().all(Job::runs) => {
-                Observation::Differs { change: format!("{}: schedule and enable its backup job", self.database) }
+            () if config.jobs.is_empty() || !config.jobs.iter().all(SqlAgentJob::is_active) => {
+                DryRunObservation::Differs { change: format!("{}: schedule and enable its backup job", self.database) }
             }
-            () if !now.lists_secondary => {
-                Observation::Differs { change: format!("{}: list its secondary", self.database) }
+            () if !config.lists_secondary => {
+                DryRunObservation::Differs { change: format!("{}: register its log shipping secondary", self.database) }
             }
-            () => Observation::InPlace {
+            () => DryRunObservation::InPlace {
                 note: format!("{} is shipped from {} to {}", self.database, instance.label(), self.backup_share),
             },
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let mut instance = Instance::open(&self.connection, context).await?;
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let database = &self.database;
-        let copy = existing(&mut instance, database).await?;
-        if !copy.is_open() {
+        let copy = require_database(&mut instance, database).await?;
+        if !copy.is_writable() {
             let message = format!(
-                "{}: {database} is {}, and only an online database can be shipped",
+                "{}: {database} is {}, but log shipping requires an online database",
                 instance.label(),
-                copy.words()
+                copy.format_state()
             );
-            return Err(Fault::new("BTN-0678", message, "Bring it online first, or name another database.").into());
+            return Err(
+                Fault::new("BTN-0678", message, "Bring the database online first, or specify another one.").into()
+            );
         }
-        let before = now(self, &mut instance).await?;
+        let before = read_config(self, &mut instance).await?;
         match &before.entry {
             Some(entry) => {
-                let changes = differs(self, entry);
+                let changes = setting_differences(self, entry);
                 if !changes.is_empty() {
-                    return Err(job::otherwise(&instance.label(), database, &changes).into());
+                    return Err(job::settings_conflict_error(&instance.label(), database, &changes).into());
                 }
             }
             None => {
-                job::alerts(&mut instance).await?;
+                job::create_alert_job(&mut instance).await?;
                 let add = format!(
                     "EXEC master.dbo.sp_add_log_shipping_primary_database @database = {}, @backup_directory = {}, \
                      @backup_share = {}, @backup_job_name = {}, @backup_retention_period = {}, @backup_threshold = 60, \
@@ -127,14 +136,14 @@ impl Perform for LogShippingPrimary {
                     literal(&self.backup_directory),
                     literal(&self.backup_share),
                     literal(&format!("LSBackup_{database}")),
-                    job::minutes(self.retention),
+                    job::whole_minutes(self.retention),
                 );
-                instance.batch(&add).await.map_err(|error| job::failure(&error))?;
+                instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
             }
         }
-        let jobs = now(self, &mut instance).await?.jobs;
-        for one in &jobs {
-            job::schedule(&mut instance, one, self.every).await?;
+        let jobs = read_config(self, &mut instance).await?.jobs;
+        for backup_job in &jobs {
+            job::schedule(&mut instance, backup_job, self.every).await?;
         }
         if let Some((server, name)) = secondary(self).filter(|_| !before.lists_secondary) {
             let add = format!(
@@ -144,16 +153,17 @@ impl Perform for LogShippingPrimary {
                 literal(server),
                 literal(name)
             );
-            instance.batch(&add).await.map_err(|error| job::failure(&error))?;
+            instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
         }
         let summary =
             format!("{database} is shipped from {}: every {} to {}", instance.label(), self.every, self.backup_share);
-        let changed = before.entry.is_none() || !before.lists_secondary || !before.jobs.iter().all(Job::runs);
+        let changed =
+            before.entry.is_none() || !before.lists_secondary || !before.jobs.iter().all(SqlAgentJob::is_active);
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
-        Ok(Effect { summary, data: json!({ "jobs": names }), changed: Some(changed) })
+        Ok(ActionEffect { summary, data: json!({ "jobs": names }), changed: Some(changed) })
     }
 
-    /// Parts that exist are not added again.
+    /// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.
     fn repeatable(&self) -> bool {
         true
     }

@@ -1,5 +1,5 @@
-//! The log shipping settings and progress of a secondary, kept in a file. SQL Server's procedure that removes log
-//! shipping deletes all of it, so the file is on the disk before that, and is never overwritten with less.
+//! Saves a secondary's log shipping settings and progress to a file. SQL Server's removal procedure deletes all of it,
+//! so the file is synced to disk first and is never overwritten with less information.
 
 use std::{
     fs,
@@ -8,15 +8,15 @@ use std::{
 };
 
 use baton_model::outcome::Fault;
-use baton_platform::atomic_file::settle;
+use baton_platform::atomic_file::fsync_path;
 use serde::{Deserialize, Serialize};
 
-use super::super::instance::Instance;
-use crate::{action::Context, host::sqlserver::Row};
+use super::super::instance::SqlServerInstanceSession;
+use crate::{action::ActionContext, host::sqlserver::SqlServerRow};
 
-/// The tables `log_shipping_secondary` and `log_shipping_secondary_databases`, and those of the monitor, at one moment.
+/// A snapshot of `log_shipping_secondary`, `log_shipping_secondary_databases` and the monitor tables for one database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
+pub struct LogShippingRecord {
     pub secondary_id: String,
     pub primary_server: String,
     pub primary_database: String,
@@ -39,8 +39,11 @@ pub struct Record {
     pub restore_job: Option<String>,
 }
 
-/// `None` if the database is not a log shipping secondary here.
-pub async fn read(instance: &mut Instance<'_>, database: &str) -> Result<Option<Record>, Fault> {
+/// Reads the record from msdb; `None` if the database is not a log shipping secondary on this instance.
+pub async fn read(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+) -> Result<Option<LogShippingRecord>, Fault> {
     const SECONDARY: &str = "SELECT s.secondary_id, s.primary_server, s.primary_database, s.backup_source_directory, s.backup_destination_directory, \
          s.file_retention_period, s.copy_job_id, s.restore_job_id, s.last_copied_file, s.last_copied_date, d.restore_delay, \
          d.restore_mode, d.disconnect_users, d.last_restored_file, d.last_restored_date \
@@ -50,7 +53,7 @@ pub async fn read(instance: &mut Instance<'_>, database: &str) -> Result<Option<
                            WHERE primary_server = @P1 AND primary_database = @P2";
     let rows = instance.rows(SECONDARY, &[database.into()]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
-    let mut record = Record {
+    let mut record = LogShippingRecord {
         secondary_id: row.text("secondary_id").unwrap_or_default(),
         primary_server: row.text("primary_server").unwrap_or_default(),
         primary_database: row.text("primary_database").unwrap_or_default(),
@@ -60,10 +63,10 @@ pub async fn read(instance: &mut Instance<'_>, database: &str) -> Result<Option<
         restore_delay_minutes: row.int("restore_delay"),
         standby: row.flag("restore_mode").unwrap_or(false),
         disconnect_users: row.flag("disconnect_users").unwrap_or(false),
-        last_copied_file: filled(row, "last_copied_file"),
-        last_copied: filled(row, "last_copied_date"),
-        last_restored_file: filled(row, "last_restored_file"),
-        last_restored: filled(row, "last_restored_date"),
+        last_copied_file: non_empty_text(row, "last_copied_file"),
+        last_copied: non_empty_text(row, "last_copied_date"),
+        last_restored_file: non_empty_text(row, "last_restored_file"),
+        last_restored: non_empty_text(row, "last_restored_date"),
         last_backup_file: None,
         last_backup: None,
         copy_job: row.text("copy_job_id"),
@@ -71,31 +74,42 @@ pub async fn read(instance: &mut Instance<'_>, database: &str) -> Result<Option<
     };
     let primary = [record.primary_server.as_str().into(), record.primary_database.as_str().into()];
     if let Some(row) = instance.rows(MONITOR, &primary).await?.first() {
-        record.last_backup_file = filled(row, "last_backup_file");
-        record.last_backup = filled(row, "last_backup_date");
+        record.last_backup_file = non_empty_text(row, "last_backup_file");
+        record.last_backup = non_empty_text(row, "last_backup_date");
     }
     Ok(Some(record))
 }
 
-fn filled(row: &Row, column: &str) -> Option<String> {
+fn non_empty_text(row: &SqlServerRow, column: &str) -> Option<String> {
     row.text(column).filter(|text| !text.is_empty())
 }
 
-/// The record that this group's runs have kept on this host.
-pub fn kept(context: &Context, instance: &Instance<'_>, database: &str) -> Result<Option<Record>, Fault> {
+/// Loads the record that this group's runs have saved on this host.
+pub fn load_saved(
+    context: &ActionContext,
+    instance: &SqlServerInstanceSession<'_>,
+    database: &str,
+) -> Result<Option<LogShippingRecord>, Fault> {
     let Some(path) = path(context, instance, database) else { return Ok(None) };
     match fs::read(&path) {
-        Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| unusable(&path, &error.to_string())),
+        Ok(bytes) => {
+            serde_json::from_slice(&bytes).map(Some).map_err(|error| record_file_error(&path, &error.to_string()))
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(unusable(&path, &error.to_string())),
+        Err(error) => Err(record_file_error(&path, &error.to_string())),
     }
 }
 
-/// Writes the record. It is on the disk when this returns.
-pub fn keep(context: &Context, instance: &Instance<'_>, database: &str, record: &Record) -> Result<PathBuf, Fault> {
-    let path =
-        path(context, instance, database).ok_or_else(|| unusable(&PathBuf::from("?"), "a dry run has no directory"))?;
-    write_json(&path, record).map_err(|error| unusable(&path, &error.to_string()))?;
+/// Saves the record and syncs it to disk.
+pub fn save(
+    context: &ActionContext,
+    instance: &SqlServerInstanceSession<'_>,
+    database: &str,
+    record: &LogShippingRecord,
+) -> Result<PathBuf, Fault> {
+    let path = path(context, instance, database)
+        .ok_or_else(|| record_file_error(&PathBuf::from("?"), "files are not available in a dry run"))?;
+    write_json(&path, record).map_err(|error| record_file_error(&path, &error.to_string()))?;
     Ok(path)
 }
 
@@ -107,27 +121,31 @@ pub(super) fn write_json(path: &Path, value: &impl Serialize) -> std::io::Result
     file.write_all(serde_json::to_string_pretty(value).expect("text and numbers").as_bytes())?;
     file.as_file().sync_all()?;
     file.persist(path).map_err(|error| error.error)?;
-    settle(parent)?;
-    // The directory itself may be new, so its entry is synced too.
-    parent.parent().map_or(Ok(()), settle)
+    fsync_path(parent)?;
+    // The file's directory may have just been created, so sync its parent directory too.
+    parent.parent().map_or(Ok(()), fsync_path)
 }
 
-/// The record's file; `None` in a dry run.
-pub(super) fn path(context: &Context, instance: &Instance<'_>, database: &str) -> Option<PathBuf> {
+/// Returns the path of the saved log shipping record, or `None` in a dry run.
+pub(super) fn path(
+    context: &ActionContext,
+    instance: &SqlServerInstanceSession<'_>,
+    database: &str,
+) -> Option<PathBuf> {
     let name = format!("{}-{database}", instance.name());
     let plain: String = name
         .chars()
         .map(|c| if c.is_ascii_alphanumeric() || matches!(c, '-' | '_') { c.to_ascii_lowercase() } else { '_' })
         .collect();
-    // The digest separates names that differ only in replaced characters.
+    // Add a digest to the file name, so that names that differ only in sanitized characters get different files.
     let digest = baton_model::digest::Digest::of(&name.to_lowercase()).0;
     Some(context.group_directory()?.join("log-shipping").join(format!("{plain}-{}.json", &digest[..8])))
 }
 
-fn unusable(path: &Path, why: &str) -> Fault {
+fn record_file_error(path: &Path, why: &str) -> Fault {
     Fault::new(
         "BTN-0664",
-        format!("the record of log shipping {} cannot be kept or read: {why}", path.display()),
-        "Make room on the disk or mend the file; nothing was removed.",
+        format!("cannot read or write the log shipping record {}: {why}", path.display()),
+        "Free up disk space or repair the file. Log shipping was not removed.",
     )
 }

@@ -1,107 +1,116 @@
 //! `mssql.log_shipping.recover`: brings the database online. No further log can be applied after that.
 //!
-//! This also undoes a backup of the last log, which leaves the database restoring only when it ends. An interrupted one
-//! may still run on the server, so its end is waited for.
+//! This also undoes a tail-log backup, which leaves the database RESTORING only once it finishes. An interrupted backup
+//! may still be running on the server, so the action waits for it.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::LogShippingRecover,
-    outcome::{Fault, Observation},
+    action::mssql::LogShippingRecoverParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
 use super::{
     super::{
-        database_copy::{Copy, existing, restore_state},
-        instance::Instance,
+        database_copy::{LocalDatabaseState, require_database, restore_state},
+        instance::SqlServerInstanceSession,
         restoring::recover,
-        sessions::Ended,
+        sessions::KilledSessions,
     },
     recovery_marker,
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
-/// The pause between two looks at a backup that still runs.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Poll interval while a backup is still running.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether a log backup of Baton still runs on the instance, and then the database's state. In this order a backup that
-/// ends in between is not missed.
-async fn look(instance: &mut Instance<'_>, database: &str) -> Result<(bool, Copy), Fault> {
-    // Every session of Baton has this program name. The request's own database is the session's, and not the one that
-    // is backed up.
+/// Checks whether a Baton log backup is running on the instance, then reads the database's state. Reading in this order
+/// detects a backup that finishes between the two queries.
+async fn read_backup_and_state(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+) -> Result<(bool, LocalDatabaseState), Fault> {
+    // Find Baton's backups by the program name of their session. Filtering by database does not work, because a request
+    // reports the session's database, not the one being backed up.
     const BACKUPS: &str = "SELECT r.session_id FROM sys.dm_exec_requests r \
                            JOIN sys.dm_exec_sessions s ON s.session_id = r.session_id \
                            WHERE r.command = 'BACKUP LOG' AND s.program_name = 'baton'";
-    let runs = !instance.rows(BACKUPS, &[]).await?.is_empty();
-    Ok((runs, existing(instance, database).await?))
+    let is_backup_running = !instance.rows(BACKUPS, &[]).await?.is_empty();
+    Ok((is_backup_running, require_database(instance, database).await?))
 }
 
-/// The database's state once it no longer depends on a backup.
-async fn settled(instance: &mut Instance<'_>, database: &str) -> Result<Copy, Failure> {
+/// Waits until no running backup can change the database's state, and returns that state.
+async fn wait_for_backup(
+    instance: &mut SqlServerInstanceSession<'_>,
+    database: &str,
+) -> Result<LocalDatabaseState, ActionFailure> {
     loop {
-        let (is_backed_up, copy) = look(instance, database).await?;
-        if !is_backed_up || !copy.is_open() {
+        let (is_backup_running, copy) = read_backup_and_state(instance, database).await?;
+        if !is_backup_running || !copy.is_writable() {
             return Ok(copy);
         }
         let context = instance.context();
-        context.progress(format!("{database} is online, and a backup of a log still runs"), None);
-        tokio::select! {
-            () = context.cancelled() => {
-                let label = instance.label();
-                let message = format!("{label}: a backup of a log still runs, which may leave {database} restoring");
-                return Err(Failure::Unclear(Fault::new("BTN-0666", message, "See its state; retry looks first.")));
-            }
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+        context.progress(format!("{database} is online, but a log backup is still running"), None);
+        if !context.sleep(POLL_INTERVAL).await {
+            let label = instance.label();
+            let message =
+                format!("{label}: a log backup is still running and may leave {database} in the RESTORING state");
+            return Err(ActionFailure::UnknownOutcome(Fault::new(
+                "BTN-0666",
+                message,
+                "Check the state of the database. \"baton retry\" checks it before it acts.",
+            )));
         }
     }
 }
 
 #[async_trait]
-impl Perform for LogShippingRecover {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        let (is_backed_up, copy) = look(&mut instance, &self.database).await?;
-        if copy.is_open() && is_backed_up {
-            let change = format!("open {} again if the log backup that still runs leaves it restoring", self.database);
-            return Ok(Observation::Differs { change });
+impl HostAction for LogShippingRecoverParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        let (is_backup_running, copy) = read_backup_and_state(&mut instance, &self.database).await?;
+        if copy.is_writable() && is_backup_running {
+            let change = format!("bring {} back online if the running log backup leaves it RESTORING", self.database);
+            return Ok(DryRunObservation::Differs { change });
         }
-        if copy.is_open() {
-            return Ok(Observation::InPlace { note: format!("{} is online", self.database) });
+        if copy.is_writable() {
+            return Ok(DryRunObservation::InPlace { note: format!("{} is online", self.database) });
         }
         let lsn = restore_state(&mut instance, &self.database).await?.map(|restored| restored.applied.to_string());
         let lsn = lsn.as_deref().unwrap_or("unknown");
         let change = format!(
-            "bring {} online ({} now, last applied LSN {lsn}); no further log can be applied then",
+            "bring {} online (currently {}, last applied LSN {lsn}); no further log can be applied afterwards",
             self.database,
-            copy.words()
+            copy.format_state()
         );
-        Ok(Observation::Differs { change })
+        Ok(DryRunObservation::Differs { change })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        let before = settled(&mut instance, &self.database).await?;
-        let mut ended = Ended::default();
-        let changed = !before.is_open();
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        let before = wait_for_backup(&mut instance, &self.database).await?;
+        let mut killed = KilledSessions::default();
+        let changed = !before.is_writable();
         if changed {
             if let Some(restored) = restore_state(&mut instance, &self.database).await? {
                 recovery_marker::write(&instance, &restored);
             }
-            recover(&mut instance, &self.database, &mut ended).await?;
+            recover(&mut instance, &self.database, &mut killed).await?;
         }
         let lsn = restore_state(&mut instance, &self.database).await?.map(|restored| restored.applied);
-        let lsn_words = lsn.map_or("unknown".to_owned(), |lsn| lsn.to_string());
-        let sessions = if ended.count() > 0 { format!("; sessions ended: {}", ended.words()) } else { String::new() };
-        Ok(Effect {
-            summary: format!("{} is online, recovered to LSN {lsn_words}{sessions}", self.database),
-            data: json!({ "lsn": lsn, "ended": ended.data() }),
+        let lsn_text = lsn.map_or("unknown".to_owned(), |lsn| lsn.to_string());
+        let sessions =
+            if killed.count() > 0 { format!("; sessions killed: {}", killed.describe()) } else { String::new() };
+        Ok(ActionEffect {
+            summary: format!("{} is online, recovered to LSN {lsn_text}{sessions}", self.database),
+            data: json!({ "lsn": lsn, "ended": killed.json_summary() }),
             changed: Some(changed),
         })
     }
 
-    /// A database that is already online reports that (3153).
+    /// The action is safe to retry: recovering a database that is already online only returns error 3153.
     fn repeatable(&self) -> bool {
         true
     }

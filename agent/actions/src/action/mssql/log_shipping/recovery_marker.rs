@@ -1,35 +1,42 @@
-//! Tells a secondary that a run of this group recovered from one that was recovered by hand.
+//! Distinguishes a secondary recovered by a run of this group from one recovered manually.
 //!
-//! Both are online and have no log backup left to apply, but the second has missed every change since its recovery and
-//! may hold test data. `mssql.log_shipping.recover` therefore records the restore position in the group's directory.
+//! Both are online with no log backups left to apply, but the latter has missed every change since its recovery and may
+//! contain test data. `mssql.log_shipping.recover` therefore records the restore position in the group's directory.
 
 use std::{fs, path::PathBuf};
 
 use baton_model::outcome::Fault;
 
 use super::{
-    super::{chain::RestoreState, database_copy::Copy, instance::Instance},
+    super::{chain::DatabaseRestorePosition, database_copy::LocalDatabaseState, instance::SqlServerInstanceSession},
     record,
 };
 
-fn path(instance: &Instance<'_>, database: &str) -> Option<PathBuf> {
+fn path(instance: &SqlServerInstanceSession<'_>, database: &str) -> Option<PathBuf> {
     Some(record::path(instance.context(), instance, database)?.with_extension("recovered.json"))
 }
 
-/// Records that this run is about to recover the database. A full disk must not stop a failover, and a missing marker
-/// only causes a refusal later, so an error is merely logged.
-pub fn write(instance: &Instance<'_>, restored: &RestoreState) {
+/// Writes a marker recording that this run is about to recover the database.
+///
+/// A write error is only logged, because a full disk must not stop a failover. A missing marker can only cause a later
+/// step to be refused.
+pub fn write(instance: &SqlServerInstanceSession<'_>, restored: &DatabaseRestorePosition) {
     let Some(path) = path(instance, &restored.database) else { return };
     if let Err(error) = record::write_json(&path, restored) {
         instance.context().output().line(format!("cannot write {}: {error}", path.display()));
     }
 }
 
-/// Fails if the database is open for writing, unless a run of this group recovered it at this position. A dry run
-/// cannot read the marker, and fails for every open database.
-pub fn refuse_foreign_recovery(instance: &Instance<'_>, copy: &Copy, restored: &RestoreState) -> Result<(), Fault> {
-    let marker = || serde_json::from_slice::<RestoreState>(&fs::read(path(instance, &restored.database)?).ok()?).ok();
-    if !copy.is_open() || marker().as_ref() == Some(restored) {
+/// Fails if the database is open for writing, unless a marker shows that a run of this group recovered it at this LSN.
+/// A dry run cannot read the marker, so it fails for every writable database.
+pub fn reject_manual_recovery(
+    instance: &SqlServerInstanceSession<'_>,
+    copy: &LocalDatabaseState,
+    restored: &DatabaseRestorePosition,
+) -> Result<(), Fault> {
+    let marker =
+        || serde_json::from_slice::<DatabaseRestorePosition>(&fs::read(path(instance, &restored.database)?).ok()?).ok();
+    if !copy.is_writable() || marker().as_ref() == Some(restored) {
         return Ok(());
     }
     Err(Fault::new(
@@ -41,7 +48,7 @@ pub fn refuse_foreign_recovery(instance: &Instance<'_>, copy: &Copy, restored: &
             restored.database,
             restored.applied
         ),
-        "Restore it from a full backup WITH NORECOVERY, then retry. To serve it as it is, skip the steps that copy and \
-         apply log backups.",
+        "Restore it from a full backup WITH NORECOVERY, then retry. To use the database as it is, skip the \
+         steps that copy and apply log backups.",
     ))
 }

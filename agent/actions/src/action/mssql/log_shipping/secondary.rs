@@ -1,104 +1,119 @@
-//! `mssql.log_shipping.secondary`: sets up log shipping to a database that is being restored. Each part (source,
-//! database, both jobs) is looked at before it is added. Existing parts with other settings are never overwritten. If
-//! this undoes a removal, logs are restored as before: with STANDBY, if readers had it.
+//! `mssql.log_shipping.secondary`: configures a restoring database as a log shipping secondary. Each part (source,
+//! database, both jobs) is checked before it is added. Existing parts with different settings are never overwritten.
+//! When this undoes a removal, the previous restore mode is reinstated, including STANDBY.
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::LogShippingSecondary,
-    outcome::{Fault, Observation},
+    action::mssql::LogShippingSecondaryParams,
+    outcome::{DryRunObservation, Fault},
 };
 use serde_json::json;
 
 use super::{
-    super::{database_copy::existing, instance::Instance},
-    diverged::{self, SetAside},
-    job::{self, Job},
-    listed,
-    record::{self, Record},
+    super::{database_copy::require_database, instance::SqlServerInstanceSession},
+    diverged::{self, DivergedBackupReport},
+    job::{self, SqlAgentJob},
+    record::{self, LogShippingRecord},
+    truncated_list_json,
 };
 use crate::{
-    action::{Context, Effect, Failure, Perform},
-    host::sqlserver::{Row, text::literal},
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction},
+    host::sqlserver::{SqlServerRow, text::literal},
 };
 
-/// The present state.
-struct Now {
-    /// The source can exist without the database.
-    source: Option<Row>,
-    record: Option<Record>,
-    jobs: Vec<Job>,
+/// The secondary's current log shipping configuration.
+struct LogShippingSecondaryConfig {
+    /// The msdb row that describes the primary from which backups are copied. It can exist without the row for the
+    /// secondary database.
+    source: Option<SqlServerRow>,
+    record: Option<LogShippingRecord>,
+    jobs: Vec<SqlAgentJob>,
 }
 
-impl Now {
-    fn complete(&self) -> bool {
-        self.source.is_some() && self.record.is_some() && self.jobs.len() >= 2 && self.jobs.iter().all(Job::runs)
+impl LogShippingSecondaryConfig {
+    fn is_complete(&self) -> bool {
+        self.source.is_some()
+            && self.record.is_some()
+            && self.jobs.len() >= 2
+            && self.jobs.iter().all(SqlAgentJob::is_active)
     }
 }
 
-async fn now(wished: &LogShippingSecondary, instance: &mut Instance<'_>) -> Result<Now, Fault> {
+async fn read_config(
+    params: &LogShippingSecondaryParams,
+    instance: &mut SqlServerInstanceSession<'_>,
+) -> Result<LogShippingSecondaryConfig, Fault> {
     const SOURCE: &str = "SELECT backup_source_directory, backup_destination_directory, file_retention_period \
                           FROM msdb.dbo.log_shipping_secondary WHERE primary_server = @P1 AND primary_database = @P2";
     const JOBS: &str = "SELECT copy_job_id AS job_id FROM msdb.dbo.log_shipping_secondary \
                         WHERE primary_server = @P1 AND primary_database = @P2 \
                         UNION ALL SELECT restore_job_id AS job_id FROM msdb.dbo.log_shipping_secondary \
                         WHERE primary_server = @P1 AND primary_database = @P2";
-    let primary = [wished.primary_server.as_str().into(), wished.primary_database.as_str().into()];
+    let primary = [params.primary_server.as_str().into(), params.primary_database.as_str().into()];
     let source = instance.rows(SOURCE, &primary).await?.into_iter().next();
-    let record = record::read(instance, &wished.database).await?;
-    let jobs = job::jobs(instance, JOBS, &primary).await?;
-    Ok(Now { source, record, jobs })
+    let record = record::read(instance, &params.database).await?;
+    let jobs = job::read_jobs(instance, JOBS, &primary).await?;
+    Ok(LogShippingSecondaryConfig { source, record, jobs })
 }
 
-/// What the run that is undone has removed; `None` if this undoes nothing, or the record is about another primary.
-fn removed(wished: &LogShippingSecondary, instance: &Instance<'_>) -> Result<Option<Record>, Fault> {
+/// The configuration removed by the run being undone; `None` if this is not an undo or the record is for another
+/// primary.
+fn removed_config(
+    params: &LogShippingSecondaryParams,
+    instance: &SqlServerInstanceSession<'_>,
+) -> Result<Option<LogShippingRecord>, Fault> {
     let context = instance.context();
     if !context.is_undo() {
         return Ok(None);
     }
-    let kept = record::kept(context, instance, &wished.database)?;
-    Ok(kept.filter(|kept| kept.primary_server.eq_ignore_ascii_case(&wished.primary_server)))
+    let saved = record::load_saved(context, instance, &params.database)?;
+    Ok(saved.filter(|saved| saved.primary_server.eq_ignore_ascii_case(&params.primary_server)))
 }
 
-/// The settings that differ from the wanted ones.
-fn differs(wished: &LogShippingSecondary, now: &Now) -> Vec<String> {
+/// Describes the settings that differ from the requested ones.
+fn setting_differences(params: &LogShippingSecondaryParams, config: &LogShippingSecondaryConfig) -> Vec<String> {
     let mut changes = Vec::new();
-    let mut compare = |what: &str, is: &str, to_be: &str| {
-        if !is.eq_ignore_ascii_case(to_be) {
-            changes.push(format!("{what} {to_be} instead of {is}"));
+    let mut compare = |setting: &str, actual: &str, desired: &str| {
+        if !actual.eq_ignore_ascii_case(desired) {
+            changes.push(format!("{setting} {desired} instead of {actual}"));
         }
     };
-    if let Some(record) = &now.record {
-        compare("primary", &record.primary_server, &wished.primary_server);
-        compare("primary database", &record.primary_database, &wished.primary_database);
+    if let Some(record) = &config.record {
+        compare("primary", &record.primary_server, &params.primary_server);
+        compare("primary database", &record.primary_database, &params.primary_database);
     }
-    if let Some(source) = &now.source {
+    if let Some(source) = &config.source {
         let text = |column: &str| source.text(column).unwrap_or_default();
-        compare("source", &text("backup_source_directory"), &wished.source);
-        compare("destination", &text("backup_destination_directory"), &wished.destination);
-        compare("minutes of retention", &text("file_retention_period"), &job::minutes(wished.retention).to_string());
+        compare("source", &text("backup_source_directory"), &params.source);
+        compare("destination", &text("backup_destination_directory"), &params.destination);
+        compare(
+            "minutes of retention",
+            &text("file_retention_period"),
+            &job::whole_minutes(params.retention).to_string(),
+        );
     }
     changes
 }
 
 #[async_trait]
-impl Perform for LogShippingSecondary {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        let mut instance = Instance::open(&self.connection, context).await?;
-        let now = now(self, &mut instance).await?;
-        let changes = differs(self, &now);
+impl HostAction for LogShippingSecondaryParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
+        let config = read_config(self, &mut instance).await?;
+        let changes = setting_differences(self, &config);
         Ok(match () {
-            () if !changes.is_empty() => Observation::Differs {
+            () if !changes.is_empty() => DryRunObservation::Differs {
                 change: format!(
-                    "it will be refused: {}",
-                    job::otherwise(&instance.label(), &self.database, &changes).message
+                    "this will be refused: {}",
+                    job::settings_conflict_error(&instance.label(), &self.database, &changes).message
                 ),
             },
-            () if now.complete() => Observation::InPlace {
+            () if config.is_complete() => DryRunObservation::InPlace {
                 note: format!("{} is shipped from {} to {}", self.database, self.primary_server, instance.label()),
             },
-            () => Observation::Differs {
+            () => DryRunObservation::Differs {
                 change: format!(
-                    "make {} a log shipping secondary of {} on {}: files come every {} from {} to {}",
+                    "make {} a log shipping secondary of {} on {}: copy backups every {} from {} to {}",
                     self.database,
                     self.primary_database,
                     self.primary_server,
@@ -110,27 +125,31 @@ impl Perform for LogShippingSecondary {
         })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
-        let mut instance = Instance::open(&self.connection, context).await?;
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let mut instance = SqlServerInstanceSession::open(&self.connection, context).await?;
         let database = &self.database;
-        let before = now(self, &mut instance).await?;
-        let changes = differs(self, &before);
+        let before = read_config(self, &mut instance).await?;
+        let changes = setting_differences(self, &before);
         if !changes.is_empty() {
-            return Err(job::otherwise(&instance.label(), database, &changes).into());
+            return Err(job::settings_conflict_error(&instance.label(), database, &changes).into());
         }
-        let copy = existing(&mut instance, database).await?;
-        if !copy.takes_logs() {
-            let message = format!("{}: {database} is {} and takes no log", instance.label(), copy.words());
-            return Err(Fault::new("BTN-0678", message, "Restore it without recovery first (mssql.restore).").into());
+        let copy = require_database(&mut instance, database).await?;
+        if !copy.accepts_log_restores() {
+            let message =
+                format!("{}: {database} is {} and does not accept log restores", instance.label(), copy.format_state());
+            return Err(
+                Fault::new("BTN-0678", message, "Restore the database WITH NORECOVERY first (mssql.restore).").into()
+            );
         }
-        // An undo puts the configuration back as it was, and its share may be down.
-        let aside = if context.is_undo() || before.complete() {
-            SetAside::default()
+        // Do not search for diverged backups during an undo, which only restores the previous configuration and whose
+        // share may be down.
+        let diverged_backups = if context.is_undo() || before.is_complete() {
+            DivergedBackupReport::default()
         } else {
-            diverged::set_aside(&mut instance, database, &[&self.source, &self.destination]).await
+            diverged::rename_diverged_backups(&mut instance, database, &[&self.source, &self.destination]).await
         };
-        for path in &aside.renamed {
-            context.output().line(format!("diverged log backup kept as {path}"));
+        for path in &diverged_backups.renamed {
+            context.output().line(format!("diverged log backup renamed to {path}"));
         }
         let primary = format!("{}_{}", self.primary_server, self.primary_database);
         if before.source.is_none() {
@@ -144,16 +163,16 @@ impl Perform for LogShippingSecondary {
                 literal(&self.destination),
                 literal(&format!("LSCopy_{primary}")),
                 literal(&format!("LSRestore_{primary}")),
-                job::minutes(self.retention),
+                job::whole_minutes(self.retention),
             );
-            instance.batch(&add).await.map_err(|error| job::failure(&error))?;
+            instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
         }
         if before.record.is_none() {
-            let removed = removed(self, &instance)?;
-            let (delay, standby, disconnect) = removed.map_or((0, false, false), |kept| {
-                (kept.restore_delay_minutes.unwrap_or(0), kept.standby, kept.disconnect_users)
+            let removed = removed_config(self, &instance)?;
+            let (delay, standby, disconnect) = removed.map_or((0, false, false), |saved| {
+                (saved.restore_delay_minutes.unwrap_or(0), saved.standby, saved.disconnect_users)
             });
-            job::alerts(&mut instance).await?;
+            job::create_alert_job(&mut instance).await?;
             let add = format!(
                 "EXEC master.dbo.sp_add_log_shipping_secondary_database @secondary_database = {}, @primary_server = {}, \
                  @primary_database = {}, @restore_delay = {delay}, @restore_mode = {}, @disconnect_users = {}, \
@@ -164,31 +183,35 @@ impl Perform for LogShippingSecondary {
                 u8::from(standby),
                 u8::from(disconnect),
             );
-            instance.batch(&add).await.map_err(|error| job::failure(&error))?;
+            instance.batch(&add).await.map_err(|error| job::to_failure(&error))?;
         }
-        let jobs = now(self, &mut instance).await?.jobs;
-        for one in &jobs {
-            job::schedule(&mut instance, one, self.every).await?;
+        let jobs = read_config(self, &mut instance).await?.jobs;
+        for agent_job in &jobs {
+            job::schedule(&mut instance, agent_job, self.every).await?;
         }
         let mut summary = format!(
             "{database} is shipped from {} on {}, every {}",
             self.primary_database, self.primary_server, self.every
         );
-        if !aside.renamed.is_empty() {
-            summary += &format!("; {} diverged log backups were renamed to *.diverged", aside.renamed.len());
+        if !diverged_backups.renamed.is_empty() {
+            summary += &format!("; {} diverged log backups were renamed to *.diverged", diverged_backups.renamed.len());
         }
-        if let Some(warning) = aside.warnings.first() {
+        if let Some(warning) = diverged_backups.warnings.first() {
             summary += &format!("; {warning}");
         }
-        for warning in &aside.warnings {
+        for warning in &diverged_backups.warnings {
             context.output().line(warning);
         }
         let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
-        let diverged = listed(aside.renamed.iter().map(|path| json!(path)).collect());
-        Ok(Effect { summary, data: json!({ "jobs": names, "diverged": diverged }), changed: Some(!before.complete()) })
+        let diverged = truncated_list_json(diverged_backups.renamed.iter().map(|path| json!(path)).collect());
+        Ok(ActionEffect {
+            summary,
+            data: json!({ "jobs": names, "diverged": diverged }),
+            changed: Some(!before.is_complete()),
+        })
     }
 
-    /// Parts that exist are not added again.
+    /// The action is safe to retry, because it adds only the parts of the log shipping configuration that are missing.
     fn repeatable(&self) -> bool {
         true
     }

@@ -3,52 +3,52 @@
 
 use async_trait::async_trait;
 use baton_model::{
-    action::mssql::LogShippingState,
-    outcome::{Fault, Observation},
+    action::mssql::LogShippingStateParams,
+    outcome::{DryRunObservation, Fault},
     replication::STATUS_KEY,
 };
 use serde_json::{Value, json};
 
 use super::{
     super::{
-        database_copy::{copy_of, restore_state},
-        instance::Instance,
+        database_copy::{read_database_state, restore_state},
+        instance::SqlServerInstanceSession,
     },
     health, record,
 };
-use crate::action::{Context, Effect, Failure, Perform};
+use crate::action::{ActionContext, ActionEffect, ActionFailure, HostAction};
 
 #[async_trait]
-impl Perform for LogShippingState {
-    async fn observe(&self, context: &Context) -> Result<Observation, Fault> {
-        read(self, context).await.map(|(note, _)| Observation::InPlace { note })
+impl HostAction for LogShippingStateParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        read(self, context).await.map(|(note, _)| DryRunObservation::InPlace { note })
     }
 
-    async fn act(&self, context: &Context) -> Result<Effect, Failure> {
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
         let (summary, data) = read(self, context).await?;
-        Ok(Effect { summary, data, changed: Some(false) })
+        Ok(ActionEffect { summary, data, changed: Some(false) })
     }
 
     fn repeatable(&self) -> bool {
         true
     }
 
-    fn only_observes(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         true
     }
 }
 
-async fn read(state: &LogShippingState, context: &Context) -> Result<(String, Value), Fault> {
-    let mut instance = Instance::open(&state.connection, context).await?;
+async fn read(state: &LogShippingStateParams, context: &ActionContext) -> Result<(String, Value), Fault> {
+    let mut instance = SqlServerInstanceSession::open(&state.connection, context).await?;
     let database = &state.database;
-    let copy = copy_of(&mut instance, database).await?;
+    let copy = read_database_state(&mut instance, database).await?;
     let restored = restore_state(&mut instance, database).await?;
     let record = record::read(&mut instance, database).await?;
-    let kept = record::kept(context, &instance, database)?;
+    let saved = record::load_saved(context, &instance, database)?;
     let status = health::read(&mut instance, database, copy.as_ref(), record.as_ref()).await?;
     let lag = status.lag.map(|lag| format!(", from a backup that is {lag} old")).unwrap_or_default();
     let problem = if status.reason.is_empty() { String::new() } else { format!("; {}", status.reason) };
-    let shipped = match (&record, &kept) {
+    let shipped = match (&record, &saved) {
         (Some(record), _) => {
             format!("shipped from {} ({}) to {}", record.primary_server, record.source, record.destination)
         }
@@ -58,12 +58,12 @@ async fn read(state: &LogShippingState, context: &Context) -> Result<(String, Va
     let note = format!(
         "{database} at {}: {}, {shipped}, last applied LSN {}{lag}{problem}",
         instance.label(),
-        copy.as_ref().map_or("absent".to_owned(), |copy| copy.words()),
+        copy.as_ref().map_or("absent".to_owned(), |copy| copy.format_state()),
         restored.as_ref().map_or("unknown".to_owned(), |restored| restored.applied.to_string()),
     );
     let data = json!({
         "database": database, "copy": copy, "standing": restored,
-        "shipping": record, "removed": if record.is_some() { &None } else { &kept }, STATUS_KEY: status,
+        "shipping": record, "removed": if record.is_some() { &None } else { &saved }, STATUS_KEY: status,
     });
     Ok((note, data))
 }

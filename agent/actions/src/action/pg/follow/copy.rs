@@ -1,4 +1,4 @@
-//! The last resort of `pg.follow`: a new copy of the upstream takes the place of the server's data.
+//! The last resort of `pg.follow`: replaces the server's data with a new base backup of the upstream.
 
 use std::{
     fs, io,
@@ -7,126 +7,136 @@ use std::{
 
 use baton_model::outcome::Fault;
 
-use super::{Way, failed, text};
+use super::{PgFollowTarget, file_error, path_text};
 use crate::{
     action::{
-        Failure,
-        pg::{run::halt, upstream::run},
+        ActionFailure,
+        pg::{start_stop::stop_standby, upstream::run_pg_program},
     },
     host::ownership,
 };
 
-impl Way<'_> {
-    /// Copies the upstream beside the data, and exchanges the two. The old data stays until a person removes it.
-    pub(super) async fn copy(&self) -> Result<(), Failure> {
+impl PgFollowTarget<'_> {
+    /// Takes a base backup next to the data directory and swaps the two. The old data is kept until an operator removes
+    /// it.
+    pub(super) async fn replace_with_base_backup(&self) -> Result<(), ActionFailure> {
         let (server, context) = (self.server, self.context);
         if is_mount_point(&server.data) {
             let message = format!(
-                "{} is a mount point: a copy beside it would be on another disk, and could not take its place",
+                "{} is a mount point: a base backup next to it would be on another file system and could \
+                 not replace it",
                 server.data.display()
             );
-            let remedy =
-                "Copy it by hand with pg_basebackup, then retry the step; or move the data into a folder below.";
+            let remedy = "Run pg_basebackup manually and retry the step, or move the data into a subdirectory of the \
+                 mount point.";
             return Err(Fault::new("BTN-0842", message, remedy).into());
         }
-        context.progress(format!("copying {} to {}", self.address(), server.data.display()), None);
-        let run_of = context.task().map(|task| task.run.to_string()).unwrap_or_default();
-        let new = server.beside("new");
-        let about = fs::metadata(&server.data).map_err(|error| failed(&server.data, &error))?;
-        if has_run(&new) {
-            // An earlier attempt was interrupted after the exchange and before the renaming, so this is the server's
-            // own data.
-            let found = server.beside(&format!("found-{run_of}"));
-            fs::rename(&new, &found).map_err(|error| failed(&new, &error))?;
-            context.output().line(format!("earlier data of this server is in {}", found.display()));
+        context.progress(format!("taking a base backup of {} for {}", self.address(), server.data.display()), None);
+        let run_id = context.task().map(|task| task.run.to_string()).unwrap_or_default();
+        let new = server.sibling_path("new");
+        let metadata = fs::metadata(&server.data).map_err(|error| file_error(&server.data, &error))?;
+        if was_ever_started(&new) {
+            // A server has run on this directory, so it holds the original data from an attempt that was interrupted
+            // after the swap. Keep it under a new name.
+            let found = server.sibling_path(&format!("found-{run_id}"));
+            fs::rename(&new, &found).map_err(|error| file_error(&new, &error))?;
+            context.output().line(format!("the server's earlier data is in {}", found.display()));
         }
         remove(new.clone()).await?;
-        let owner = ownership::of(&about);
-        ownership::make_folder(&new, owner).map_err(|error| failed(&new, &error))?;
-        let (place, source) = (text(&new), self.login.argument("dbname=replication"));
-        let arguments = ["pg_basebackup", "-D", &place, "-d", &source, "-X", "stream", "-c", "fast", "-w"];
+        let owner = ownership::of(&metadata);
+        ownership::create_private_directory(&new, owner).map_err(|error| file_error(&new, &error))?;
+        let (target_path, source) = (path_text(&new), self.login.format_argument("dbname=replication"));
+        let arguments = ["pg_basebackup", "-D", &target_path, "-d", &source, "-X", "stream", "-c", "fast", "-w"];
         let mut arguments = arguments.map(str::to_owned).to_vec();
-        if let Some(log) = log_elsewhere(&server.data) {
-            match free_beside(&log, owner.0, &run_of) {
+        if let Some(wal_directory) = external_wal_directory(&server.data) {
+            match unused_wal_directory(&wal_directory, owner.0, &run_id) {
                 Some(own) => arguments.push(format!("--waldir={}", own.display())),
                 None => context.output().line(format!(
-                    "the log was in {}, and is with the data from now on: {} can make no folder beside it on that disk",
-                    log.display(),
+                    "the WAL was in {}, but will now be inside the data directory: user {} cannot create a \
+                     directory next to it on that file system",
+                    wal_directory.display(),
                     server.owner
                 )),
             }
         }
-        run(server, arguments, self.login.environment(), context).await.map_err(occupied)?;
-        server.keep_own_files(&server.data, &new)?;
-        halt(server, context).await?;
+        run_pg_program(server, arguments, self.login.environment(), context).await.map_err(with_tablespace_remedy)?;
+        server.copy_host_specific_files(&server.data, &new)?;
+        stop_standby(server, context).await?;
         // The exchange is atomic, so the data directory always exists.
-        ownership::exchange(&new, &server.data).map_err(|error| failed(&new, &error))?;
-        match fs::remove_file(server.rewinding()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(&server.data, &error).into()),
+        ownership::exchange(&new, &server.data).map_err(|error| file_error(&new, &error))?;
+        match fs::remove_file(server.rewind_marker_path()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(file_error(&server.data, &error).into());
+            }
             _ => {}
         }
-        let before = server.beside(&format!("before-{run_of}"));
+        let before = server.sibling_path(&format!("before-{run_id}"));
         if before.exists() {
-            // The server's original data is there already, so this is a copy from an earlier attempt.
+            // The server's original data is already saved, so this directory holds only a base backup from an earlier
+            // attempt and can be removed.
             remove(new).await?;
         } else {
-            fs::rename(&new, &before).map_err(|error| failed(&new, &error))?;
+            fs::rename(&new, &before).map_err(|error| file_error(&new, &error))?;
         }
-        context
-            .output()
-            .line(format!("the data from before is in {}; remove it when nobody needs it", before.display()));
+        context.output().line(format!(
+            "the old data directory was moved to {}; remove it when it is no longer needed",
+            before.display()
+        ));
         Ok(())
     }
 }
 
-/// A copy puts tablespaces into the same folders as its source, and they have this server's data. The usual remedy had
-/// people empty them.
-fn occupied(fault: Fault) -> Fault {
+/// Replaces the remedy of a tablespace conflict with one that tells the operator to keep the data. A base backup writes
+/// tablespaces to the same paths as on its source, and those paths hold this server's data.
+fn with_tablespace_remedy(fault: Fault) -> Fault {
     if !fault.message.contains("exists but is not empty") {
         return fault;
     }
-    let remedy = "It has a tablespace of this server. Move that elsewhere, and keep it until the copy is there; then retry the step.";
+    let remedy = "The directory contains a tablespace of this server. Move it elsewhere and keep it until the base \
+     backup is complete, then retry the step.";
     Fault { remedy: remedy.to_owned(), ..fault }
 }
 
 /// Whether the path is a mount point.
 fn is_mount_point(path: &Path) -> bool {
     let device = |path: &Path| path.metadata().map(|found| ownership::device(&found)).ok();
-    path.parent().is_some_and(|above| device(path) != device(above))
+    path.parent().is_some_and(|parent| device(path) != device(parent))
 }
 
-/// The real folder of the server's log, if its data only has a link to it. It then usually has a disk of its own.
-fn log_elsewhere(data: &Path) -> Option<PathBuf> {
-    let log = data.join("pg_wal");
-    if log.is_symlink() { log.canonicalize().ok() } else { None }
+/// The real WAL directory, if `pg_wal` is a symlink. It is then usually on a separate disk.
+fn external_wal_directory(data: &Path) -> Option<PathBuf> {
+    let wal_directory = data.join("pg_wal");
+    if wal_directory.is_symlink() { wal_directory.canonicalize().ok() } else { None }
 }
 
-/// A new folder for the copy's log that the server's user can create. The present folder is still in use, and stays
-/// with the old data.
-fn free_beside(log: &Path, uid: u32, run: &str) -> Option<PathBuf> {
-    let above = log.parent().filter(|above| above.metadata().is_ok_and(|about| ownership::of(&about).0 == uid))?;
-    if is_mount_point(log) {
+/// Picks a new WAL directory for the base backup, in a location where the server's OS user can create it. The current
+/// WAL directory cannot be reused, because it belongs to the old data.
+fn unused_wal_directory(wal_directory: &Path, uid: u32, run: &str) -> Option<PathBuf> {
+    let parent = wal_directory
+        .parent()
+        .filter(|parent| parent.metadata().is_ok_and(|metadata| ownership::of(&metadata).0 == uid))?;
+    if is_mount_point(wal_directory) {
         return None;
     }
     let names = (1..).map(|number| format!("pg_wal-{run}-{number}"));
-    names.map(|name| above.join(name)).find(|path| !path.exists())
+    names.map(|name| parent.join(name)).find(|path| !path.exists())
 }
 
-/// Whether a server has ever run on this data. A copy that was never started still has its backup label, which is there
-/// from the first moment.
-fn has_run(data: &Path) -> bool {
+/// Whether a server has ever run on this data directory. A base backup has a `backup_label` from the start until its
+/// first startup.
+fn was_ever_started(data: &Path) -> bool {
     data.join("global/pg_control").exists() && !data.join("backup_label").exists()
 }
 
-/// Removes a folder on a thread of its own, because that may take long.
-async fn remove(folder: PathBuf) -> Result<(), Fault> {
-    let shown = folder.clone();
-    let removing = tokio::task::spawn_blocking(move || match fs::remove_dir_all(folder) {
+/// Removes a directory on a blocking thread, because that may take a long time.
+async fn remove(directory: PathBuf) -> Result<(), Fault> {
+    let path = directory.clone();
+    let removing = tokio::task::spawn_blocking(move || match fs::remove_dir_all(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         done => done,
     });
     let removed = removing.await.unwrap_or_else(|error| Err(io::Error::other(error)));
-    removed.map_err(|error| failed(&shown, &error))
+    removed.map_err(|error| file_error(&path, &error))
 }
 
 #[cfg(test)]
@@ -134,47 +144,55 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_mounted_is_no_place_for_a_copy_beside_it() {
+    fn mount_point_is_distinguished_from_ordinary_directory() {
         let directory = tempfile::tempdir().expect("a directory");
         assert!(is_mount_point(Path::new("/proc")) && !is_mount_point(directory.path()));
     }
 
-    /// The log used to be copied into the data directory, and filled that disk.
+    /// Regression: the WAL was copied into the data directory, and filled that disk.
     #[test]
-    fn a_log_with_a_disk_of_its_own_keeps_it() {
+    fn base_backup_keeps_wal_on_separate_disk() {
         let home = tempfile::tempdir().expect("a directory");
-        let (data, log) = (home.path().join("data"), home.path().canonicalize().expect("real").join("log"));
+        let (data, wal_directory) = (home.path().join("data"), home.path().canonicalize().expect("real").join("log"));
         fs::create_dir_all(data.join("pg_wal")).expect("made");
-        assert_eq!(log_elsewhere(&data), None);
+        assert_eq!(external_wal_directory(&data), None);
         fs::remove_dir(data.join("pg_wal")).expect("removed");
-        fs::create_dir(&log).expect("made");
-        std::os::unix::fs::symlink(&log, data.join("pg_wal")).expect("linked");
-        assert_eq!(log_elsewhere(&data), Some(log.clone()));
+        fs::create_dir(&wal_directory).expect("made");
+        std::os::unix::fs::symlink(&wal_directory, data.join("pg_wal")).expect("linked");
+        assert_eq!(external_wal_directory(&data), Some(wal_directory.clone()));
         let uid = ownership::of(&home.path().metadata().expect("it is there")).0;
-        let first = free_beside(&log, uid, "orders-7").expect("a place");
-        assert_eq!(first, log.with_file_name("pg_wal-orders-7-1"));
+        let first = unused_wal_directory(&wal_directory, uid, "orders-7").expect("a place");
+        assert_eq!(first, wal_directory.with_file_name("pg_wal-orders-7-1"));
         fs::create_dir(first).expect("made");
-        let second = free_beside(&log, uid, "orders-7");
-        assert_eq!(second, Some(log.with_file_name("pg_wal-orders-7-2")), "that of an attempt that broke off");
-        assert_eq!(free_beside(&log, uid + 1, "orders-7"), None, "its user could not make it");
+        let second = unused_wal_directory(&wal_directory, uid, "orders-7");
+        assert_eq!(
+            second,
+            Some(wal_directory.with_file_name("pg_wal-orders-7-2")),
+            "the first directory is left over from an interrupted attempt"
+        );
+        assert_eq!(unused_wal_directory(&wal_directory, uid + 1, "orders-7"), None, "its user could not make it");
     }
 
     #[test]
-    fn nobody_is_told_to_empty_a_tablespace() {
-        let told = |said: &str| occupied(Fault::new("BTN-0839", said, "Put right what it names.")).remedy;
-        assert!(told("pg_basebackup: error: directory \"/srv/space\" exists but is not empty").contains("keep it"));
-        assert_eq!(told("pg_basebackup: error: could not connect"), "Put right what it names.");
+    fn tablespace_conflict_error_advises_keeping_existing_data() {
+        let remedy_for =
+            |output: &str| with_tablespace_remedy(Fault::new("BTN-0839", output, "Put right what it names.")).remedy;
+        assert!(
+            remedy_for("pg_basebackup: error: directory \"/srv/space\" exists but is not empty").contains("keep it")
+        );
+        assert_eq!(remedy_for("pg_basebackup: error: could not connect"), "Put right what it names.");
     }
 
-    /// Only a person may remove such data: it may have the only copy of a commit.
+    /// Only an operator may remove a data directory that a server has run on, because it may hold the only copy of a
+    /// commit.
     #[test]
-    fn the_data_of_a_server_is_told_from_a_copy_that_broke_off() {
+    fn used_data_directory_is_distinguished_from_unstarted_base_backup() {
         let data = tempfile::tempdir().expect("a directory");
-        assert!(!has_run(data.path()), "it had just begun");
+        assert!(!was_ever_started(data.path()), "the base backup has just started");
         fs::create_dir(data.path().join("global")).expect("made");
         fs::write(data.path().join("global/pg_control"), "").expect("written");
-        assert!(has_run(data.path()));
+        assert!(was_ever_started(data.path()));
         fs::write(data.path().join("backup_label"), "").expect("written");
-        assert!(!has_run(data.path()), "it is complete, and nobody has started it");
+        assert!(!was_ever_started(data.path()), "the base backup is complete but was never started");
     }
 }

@@ -1,15 +1,15 @@
 //! The status of a publisher: its WAL position, the tables that it publishes, and the data that it does not.
 
 use baton_model::{
-    action::pg::LogicalState,
+    action::pg::PgLogicalStateParams,
     replication::{ReplicationRole, ReplicationStatus},
 };
 
 use super::STREAM;
-use crate::host::postgres::{Error, Session};
+use crate::host::postgres::{PgError, PgSession};
 
-/// Only flushed WAL is sent, so an idle subscriber reaches the flush position but not always the write position.
-/// Columns that older servers lack are read through `to_jsonb`.
+/// Queries the publisher's status. It reads the flush LSN instead of the write LSN, because only flushed WAL is sent to
+/// subscribers. Columns that older servers lack are read through `to_jsonb`.
 const SERVER: &str = "
 SELECT CASE WHEN NOT pg_is_in_recovery() THEN (pg_current_wal_flush_lsn() - '0/0')::int8 END,
        (SELECT array_remove(ARRAY[CASE WHEN NOT pubinsert THEN 'INSERT' END, CASE WHEN NOT pubupdate THEN 'UPDATE' END,
@@ -55,8 +55,11 @@ SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON 
      WHERE coalesce(nullif(typbasetype, 0), t.oid) = ANY ('{int2,int4,int8,numeric}'::regtype[]))
  ORDER BY nspname, relname";
 
-pub(super) async fn read_status(session: &Session, params: &LogicalState) -> Result<ReplicationStatus, Error> {
-    let LogicalState { publication, subscription, slot, .. } = params;
+pub(super) async fn read_status(
+    session: &PgSession,
+    params: &PgLogicalStateParams,
+) -> Result<ReplicationStatus, PgError> {
+    let PgLogicalStateParams { publication, subscription, slot, .. } = params;
     let mut status = ReplicationStatus { role: ReplicationRole::Primary, ..ReplicationStatus::default() };
     let server = session.row(SERVER, &[publication, slot]).await?;
     let Some(omitted_operations) = server.get::<_, Option<Vec<String>>>(1) else {

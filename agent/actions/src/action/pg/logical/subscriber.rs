@@ -11,29 +11,32 @@ use std::{
 };
 
 use baton_model::{
-    action::pg::LogicalState,
+    action::pg::PgLogicalStateParams,
     replication::{ReplicationMode, ReplicationRole, ReplicationState, ReplicationStatus},
 };
 
 use super::STREAM;
 use crate::{
-    action::{Context, sql::limits},
-    host::postgres::{Error, Session},
+    action::ActionContext,
+    host::postgres::{PgError, PgSession},
 };
 
-/// A worker that is about to fail also looks healthy for a moment, so it counts only from this age on.
+/// Minimum age at which an apply worker counts as healthy. A worker that is about to fail also looks healthy for a
+/// moment.
 const WORKER_AGE_MIN: Duration = Duration::from_secs(1);
-/// The same after repeated errors, when the next failure is likely.
+/// The minimum worker age after repeated errors, when another failure is likely.
 const WORKER_AGE_MIN_AFTER_ERRORS: Duration = Duration::from_secs(5);
-/// Losing the publisher counts as one error. This many without a healthy worker in between mean that it is reachable.
+/// Number of apply errors, with no healthy worker in between, that shows that applying changes keeps failing. Losing
+/// the connection to the publisher causes only one error.
 const REPEATED_ERRORS: i64 = 3;
 const HISTORIES_MAX: usize = 1024;
 
-/// By database and subscription. It is process-wide because every sample is a new action, and too short to wait for the
-/// worker's next attempts.
-static HISTORIES: Mutex<BTreeMap<(String, String), History>> = Mutex::new(BTreeMap::new());
+/// Error history by database and subscription. It is a process-wide static because each status check is a new action,
+/// which does not live long enough to see the apply worker retry.
+static SUBSCRIPTION_HISTORIES: Mutex<BTreeMap<(String, String), SubscriptionHistory>> = Mutex::new(BTreeMap::new());
 
-/// `{errors}` is the error count. A worker has no `received_lsn` while it connects, and parallel workers never have one.
+/// Queries a subscription and its apply worker. `{errors}` is a placeholder for the error count. Workers without
+/// `received_lsn` are excluded: they are still connecting, or are parallel workers.
 const SUBSCRIPTION: &str = "
 SELECT subenabled, {errors}, (received_lsn - '0/0')::int8, extract(epoch FROM clock_timestamp() - backend_start)::float8
   FROM pg_subscription s
@@ -48,53 +51,56 @@ SELECT format('%I.%I', nspname, relname), srsubstate = 'r'
   JOIN pg_class c ON c.oid = srrelid JOIN pg_namespace n ON n.oid = relnamespace
  WHERE subname = $1::text AND relkind IN ('r', 'p') ORDER BY nspname, relname";
 
-struct Subscription {
+struct SubscriptionStatus {
     is_enabled: bool,
     apply_errors: i64,
-    worker: Option<ApplyWorker>,
+    worker: Option<SubscriptionApplyWorker>,
 }
 
-struct ApplyWorker {
-    /// The publisher's position in the last message. The worker reads a message only after applying the previous one,
-    /// and keepalives advance the position while the publisher has nothing to send.
+struct SubscriptionApplyWorker {
+    /// The publisher's LSN in the last message that the worker received. It shows apply progress, because the worker
+    /// reads a message only after applying the previous one. Keepalives advance it while the publisher is idle.
     position: u64,
-    /// `None` if the connection's user may not see the worker's session.
+    /// How long the worker has been running, or `None` if the connection's user may not see its session.
     age: Option<Duration>,
 }
 
-/// What earlier readings of a subscription showed, and the server does not keep.
-struct History {
+/// Results of earlier readings of a subscription, which the server does not retain.
+struct SubscriptionHistory {
     /// `apply_error_count` when the worker was last healthy, or at the first reading.
     baseline_errors: i64,
-    /// The position of the last healthy worker. Without it, a subscriber that was far behind would look up to date as
-    /// soon as its publisher died.
+    /// The LSN last reported by a healthy apply worker. Without it, a subscriber that was far behind would look up to
+    /// date as soon as its publisher died.
     position: Option<u64>,
 }
 
-impl Subscription {
+impl SubscriptionStatus {
     fn has_worker_older_than(&self, age: Duration) -> bool {
         self.worker.as_ref().is_some_and(|worker| worker.age.is_none_or(|own| own >= age))
     }
 }
 
-/// `None` if the database does not have the subscription.
+/// Reads the subscriber's status. Returns `None` if the database does not have the subscription.
 pub(super) async fn read_status(
-    session: &Session,
-    params: &LogicalState,
-    context: &Context,
-) -> Result<Option<ReplicationStatus>, Error> {
+    session: &PgSession,
+    params: &PgLogicalStateParams,
+    context: &ActionContext,
+) -> Result<Option<ReplicationStatus>, PgError> {
     let name = &params.subscription;
     let mut subscription = read_subscription(session, name).await?;
-    // Wait for a new worker if there is time, so that a mere reconnect raises no alert.
+    // If the apply worker has only just started and time remains, wait until it counts as healthy, so that a simple
+    // reconnect raises no alert.
     if let Some(age) = subscription.as_ref().and_then(|subscription| subscription.worker.as_ref()?.age)
         && let Some(remaining) = WORKER_AGE_MIN.checked_sub(age)
         && context.time_left() > 3 * WORKER_AGE_MIN
     {
-        limits(context).pause("wait for the apply worker", remaining).await?;
+        if !context.sleep(remaining).await {
+            return Err(PgError::Cancelled { what: "wait for the apply worker".to_owned() });
+        }
         subscription = read_subscription(session, name).await?;
     }
     let Some(subscription) = subscription else { return Ok(None) };
-    let (state, position) = track((session.label().to_owned(), name.clone()), &subscription);
+    let (state, position) = update_history((session.label().to_owned(), name.clone()), &subscription);
     let mut status = ReplicationStatus {
         role: ReplicationRole::Standby,
         state,
@@ -116,39 +122,40 @@ pub(super) async fn read_status(
     Ok(Some(status))
 }
 
-async fn read_subscription(session: &Session, name: &str) -> Result<Option<Subscription>, Error> {
-    let sql = SUBSCRIPTION.replace("{errors}", if session.is_since(150_000) { ERROR_COUNT } else { "NULL::int8" });
+async fn read_subscription(session: &PgSession, name: &str) -> Result<Option<SubscriptionStatus>, PgError> {
+    let sql =
+        SUBSCRIPTION.replace("{errors}", if session.is_version_at_least(150_000) { ERROR_COUNT } else { "NULL::int8" });
     let rows = session.rows(&sql, &[&name]).await?;
-    Ok(rows.first().map(|row| Subscription {
+    Ok(rows.first().map(|row| SubscriptionStatus {
         is_enabled: row.get(0),
         apply_errors: row.get::<_, Option<i64>>(1).unwrap_or_default(),
-        worker: row.get::<_, Option<i64>>(2).map(|position| ApplyWorker {
+        worker: row.get::<_, Option<i64>>(2).map(|position| SubscriptionApplyWorker {
             position: position.unsigned_abs(),
             age: row.get::<_, Option<f64>>(3).and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
         }),
     }))
 }
 
-/// Updates the subscription's history, and returns its state and last known position. `Broken` outlasts the publisher:
-/// only a healthy worker or disabling the subscription ends it.
-fn track(key: (String, String), subscription: &Subscription) -> (ReplicationState, Option<u64>) {
-    let mut histories = HISTORIES.lock().unwrap_or_else(PoisonError::into_inner);
+/// Updates the subscription's history, and returns its state and last known LSN. A `Broken` state persists even if the
+/// publisher goes down, until a worker is healthy or the subscription is disabled.
+fn update_history(key: (String, String), subscription: &SubscriptionStatus) -> (ReplicationState, Option<u64>) {
+    let mut histories = SUBSCRIPTION_HISTORIES.lock().unwrap_or_else(PoisonError::into_inner);
     if histories.len() >= HISTORIES_MAX && !histories.contains_key(&key) {
         histories.pop_first();
     }
     let errors = subscription.apply_errors;
-    let history = histories.entry(key).or_insert(History { baseline_errors: errors, position: None });
-    let state = classify(subscription, errors - history.baseline_errors);
+    let history = histories.entry(key).or_insert(SubscriptionHistory { baseline_errors: errors, position: None });
+    let state = classify_subscription(subscription, errors - history.baseline_errors);
     if matches!(state, ReplicationState::Replicating | ReplicationState::Paused) {
         let position = subscription.worker.as_ref().map(|worker| worker.position);
-        *history = History { baseline_errors: errors, position };
+        *history = SubscriptionHistory { baseline_errors: errors, position };
     }
-    // A crash or a reset of the statistics lowers the count.
+    // Lower the baseline if the error count has dropped, which happens after a crash or a statistics reset.
     history.baseline_errors = history.baseline_errors.min(errors);
     (state, history.position)
 }
 
-fn classify(subscription: &Subscription, new_errors: i64) -> ReplicationState {
+fn classify_subscription(subscription: &SubscriptionStatus, new_errors: i64) -> ReplicationState {
     let (age_min, otherwise) = match new_errors >= REPEATED_ERRORS {
         true => (WORKER_AGE_MIN_AFTER_ERRORS, ReplicationState::Broken),
         false => (WORKER_AGE_MIN, ReplicationState::Disconnected),

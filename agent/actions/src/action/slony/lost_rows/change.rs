@@ -1,4 +1,4 @@
-//! One entry of Slony's log, written as an SQL statement that repeats the change, and as a line of CSV. Pure.
+//! Formats a Slony log entry as an SQL statement that replays the change, and as a CSV line. No I/O.
 
 use std::collections::BTreeMap;
 
@@ -7,40 +7,42 @@ use serde_json::{Map, Value};
 
 pub(super) const CSV_HEADER: &str = "sequence,transaction,schema,table,change,key,values\n";
 
-/// An entry as Slony 2.2 logs it: `I` has pairs of column and value, `U` the new pairs and then those of the key, `D`
-/// the pairs of the key, `T` nothing.
+/// A log entry in Slony 2.2 format.
+///
+/// An insert (`I`) has column/value pairs. An update (`U`) has the new pairs followed by the key pairs. A delete (`D`)
+/// has only the key pairs, and a truncate (`T`) has none.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Change {
+pub(super) struct SlonyLogEntry {
     pub sequence: i64,
     pub transaction: i64,
     pub schema: String,
     pub table: String,
     pub kind: String,
-    /// For `U`: the number of pairs with new values.
+    /// For an update, the number of column/value pairs that hold new values.
     pub updated: i32,
     pub arguments: Vec<Option<String>>,
-    /// Slony 2.0 and 2.1 log the end of a statement instead of pairs.
-    pub words: Option<String>,
+    /// Slony 2.0 and 2.1 log the tail of an SQL statement instead of pairs.
+    pub statement_tail: Option<String>,
 }
 
 /// The number of lost changes by table.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
-    pub tables: BTreeMap<String, Counts>,
-    /// The number of DDL scripts that went through Slony.
+pub(super) struct LostChangeSummary {
+    pub tables: BTreeMap<String, TableChangeCounts>,
+    /// The number of DDL scripts executed through Slony.
     pub scripts: u64,
 }
 
 #[derive(Debug, Default, Serialize, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct TableChangeCounts {
     pub inserted: u64,
     pub updated: u64,
     pub deleted: u64,
     pub truncated: u64,
 }
 
-impl Tally {
-    pub fn add(&mut self, change: &Change) {
+impl LostChangeSummary {
+    pub fn add(&mut self, change: &SlonyLogEntry) {
         let counts = self.tables.entry(format!("{}.{}", change.schema, change.table)).or_default();
         match change.kind.as_str() {
             "I" => counts.inserted += 1,
@@ -50,92 +52,100 @@ impl Tally {
         }
     }
     pub fn total(&self) -> u64 {
-        self.tables.values().map(|one| one.inserted + one.updated + one.deleted + one.truncated).sum()
+        self.tables.values().map(|item| item.inserted + item.updated + item.deleted + item.truncated).sum()
     }
 }
 
-type Pair<'a> = (&'a str, Option<&'a str>);
+type ColumnValuePair<'a> = (&'a str, Option<&'a str>);
 
-impl Change {
-    /// An INSERT that is not from the log. The caller sets `arguments`.
+impl SlonyLogEntry {
+    /// Creates an INSERT entry for a row that was not read from the Slony log. The caller sets `arguments`.
     pub fn insert(schema: String, table: String) -> Self {
         let (kind, arguments) = ("I".to_owned(), Vec::new());
-        Self { sequence: 0, transaction: 0, schema, table, kind, updated: 0, arguments, words: None }
+        Self { sequence: 0, transaction: 0, schema, table, kind, updated: 0, arguments, statement_tail: None }
     }
 
-    fn pairs(&self) -> Result<Vec<Pair<'_>>, String> {
+    fn pairs(&self) -> Result<Vec<ColumnValuePair<'_>>, String> {
         if !self.arguments.len().is_multiple_of(2) {
-            return Err(format!("{} arguments are no pairs", self.arguments.len()));
+            return Err(format!("expected column/value pairs, found {} arguments", self.arguments.len()));
         }
         self.arguments
             .chunks_exact(2)
-            .map(|two| {
-                two[0]
+            .map(|pair| {
+                pair[0]
                     .as_deref()
-                    .map(|name| (name, two[1].as_deref()))
-                    .ok_or_else(|| "a column without a name".to_owned())
+                    .map(|name| (name, pair[1].as_deref()))
+                    .ok_or_else(|| "a column has no name".to_owned())
             })
             .collect()
     }
 
-    /// The pairs with new values, and those of the key.
-    fn parts(&self) -> Result<(Vec<Pair<'_>>, Vec<Pair<'_>>), String> {
+    /// Splits the entry's column/value pairs into the new values and the row's key.
+    fn values_and_key(&self) -> Result<(Vec<ColumnValuePair<'_>>, Vec<ColumnValuePair<'_>>), String> {
         let mut pairs = self.pairs()?;
         Ok(match self.kind.as_str() {
             "I" => (pairs, Vec::new()),
             "D" => (Vec::new(), pairs),
             "U" => {
                 let count = usize::try_from(self.updated).ok().filter(|count| *count <= pairs.len());
-                let key = pairs.split_off(
-                    count
-                        .ok_or_else(|| format!("{} new values of {} pairs", self.updated, self.arguments.len() / 2))?,
-                );
+                let key = pairs.split_off(count.ok_or_else(|| {
+                    format!(
+                        "the entry has {} new values but only {} column/value pairs",
+                        self.updated,
+                        self.arguments.len() / 2
+                    )
+                })?);
                 (pairs, key)
             }
             "T" => (Vec::new(), Vec::new()),
-            other => return Err(format!("a change of kind {other:?}")),
+            other => return Err(format!("unknown change type {other:?}")),
         })
     }
 
-    /// Completes a statement of an old Slony. `table` is quoted. `words` is what follows `insert into`, `update only …
-    /// set` or `delete from only … where`.
-    fn ended_by(&self, table: &str, words: &str) -> Result<String, String> {
+    /// Builds the SQL statement for a Slony 2.0 or 2.1 log entry. `table` is the quoted table name, and `tail` is the
+    /// rest of the statement as Slony logged it.
+    fn legacy_sql(&self, table: &str, tail: &str) -> Result<String, String> {
         Ok(match self.kind.as_str() {
-            _ if self.table.is_empty() => return Err("a change of a table that is in no set any more".to_owned()),
-            "I" => format!("INSERT INTO {table} {words};\n"),
-            "U" => format!("UPDATE ONLY {table} SET {words};\n"),
-            "D" => format!("DELETE FROM ONLY {table} WHERE {words};\n"),
+            _ if self.table.is_empty() => return Err("the changed table is no longer in a replication set".to_owned()),
+            "I" => format!("INSERT INTO {table} {tail};\n"),
+            "U" => format!("UPDATE ONLY {table} SET {tail};\n"),
+            "D" => format!("DELETE FROM ONLY {table} WHERE {tail};\n"),
             "T" => format!("-- TRUNCATE ONLY {table};\n"),
-            other => return Err(format!("a change of kind {other:?}")),
+            other => return Err(format!("unknown change type {other:?}")),
         })
     }
 
-    /// One statement with its line end.
+    /// The SQL statement, with a trailing newline.
     pub fn sql(&self) -> Result<String, String> {
-        let table = format!("{}.{}", name(&self.schema), name(&self.table));
-        if let Some(words) = &self.words {
-            return self.ended_by(&table, words);
+        let table = format!("{}.{}", quote_identifier(&self.schema), quote_identifier(&self.table));
+        if let Some(tail) = &self.statement_tail {
+            return self.legacy_sql(&table, tail);
         }
-        let (new, key) = self.parts()?;
+        let (new, key) = self.values_and_key()?;
         let list = |items: Vec<String>| items.join(", ");
-        let set =
-            || list(new.iter().map(|(column, value)| format!("{} = {}", name(column), literal(*value))).collect());
+        let set = || {
+            list(
+                new.iter()
+                    .map(|(column, value)| format!("{} = {}", quote_identifier(column), quote_literal(*value)))
+                    .collect(),
+            )
+        };
         let matches = || {
-            let one = |(column, value): &Pair<'_>| match value {
-                Some(_) => format!("{} = {}", name(column), literal(*value)),
-                None => format!("{} IS NULL", name(column)),
+            let item = |(column, value): &ColumnValuePair<'_>| match value {
+                Some(_) => format!("{} = {}", quote_identifier(column), quote_literal(*value)),
+                None => format!("{} IS NULL", quote_identifier(column)),
             };
-            key.iter().map(one).collect::<Vec<_>>().join(" AND ")
+            key.iter().map(item).collect::<Vec<_>>().join(" AND ")
         };
         if matches!(self.kind.as_str(), "U" | "D") && key.is_empty() {
-            return Err("a change without a key".to_owned());
+            return Err("an UPDATE or DELETE has no key".to_owned());
         }
         Ok(match self.kind.as_str() {
             "I" if new.is_empty() => format!("INSERT INTO {table} DEFAULT VALUES;\n"),
             "I" => format!(
                 "INSERT INTO {table} ({}) VALUES ({});\n",
-                list(new.iter().map(|(column, _)| name(column)).collect()),
-                list(new.iter().map(|(_, value)| literal(*value)).collect())
+                list(new.iter().map(|(column, _)| quote_identifier(column)).collect()),
+                list(new.iter().map(|(_, value)| quote_literal(*value)).collect())
             ),
             // Slony also logs an UPDATE that changed nothing.
             "U" if new.is_empty() => format!("-- UPDATE ONLY {table} without a new value\n"),
@@ -145,21 +155,21 @@ impl Change {
         })
     }
 
-    /// One line of CSV with its line end. Key and values are JSON.
+    /// The CSV line, with a trailing newline. Key and values are JSON.
     pub fn csv(&self) -> String {
-        let (new, key) = self.parts().unwrap_or_default();
+        let (new, key) = self.values_and_key().unwrap_or_default();
         let change = match self.kind.as_str() {
             "I" => "insert",
             "U" => "update",
             "D" => "delete",
             _ => "truncate",
         };
-        let (key, new) = (json(key), self.words.clone().unwrap_or_else(|| json(new)));
+        let (key, new) = (json(key), self.statement_tail.clone().unwrap_or_else(|| json(new)));
         let (sequence, transaction) = (self.sequence.to_string(), self.transaction.to_string());
         csv_line([&sequence, &transaction, &self.schema, &self.table, change, &key, &new])
     }
 
-    /// The line of CSV for a row that was read from its table, and so has no place in the log.
+    /// The CSV line for a row that was read from its table and has no position in the Slony log.
     pub fn unlogged_csv(&self) -> String {
         csv_line(["", "", &self.schema, &self.table, "unlogged", "", &json(self.pairs().unwrap_or_default())])
     }
@@ -167,25 +177,25 @@ impl Change {
 
 /// The fields of [`CSV_HEADER`], with a line end.
 pub(super) fn csv_line(fields: [&str; 7]) -> String {
-    fields.map(field).join(",") + "\n"
+    fields.map(quote_csv_field).join(",") + "\n"
 }
 
-fn json(pairs: Vec<Pair<'_>>) -> String {
+fn json(pairs: Vec<ColumnValuePair<'_>>) -> String {
     let object: Map<String, Value> =
         pairs.into_iter().map(|(column, value)| (column.to_owned(), value.into())).collect();
     if object.is_empty() { String::new() } else { Value::Object(object).to_string() }
 }
 
-fn name(text: &str) -> String {
+fn quote_identifier(text: &str) -> String {
     format!("\"{}\"", text.replace('"', "\"\""))
 }
 
 /// Quotes a value for `standard_conforming_strings = on`, which the file sets.
-fn literal(value: Option<&str>) -> String {
+fn quote_literal(value: Option<&str>) -> String {
     value.map_or("NULL".to_owned(), |value| format!("'{}'", value.replace('\'', "''")))
 }
 
-fn field(text: &str) -> String {
+fn quote_csv_field(text: &str) -> String {
     match text.contains([',', '"', '\n', '\r']) {
         true => format!("\"{}\"", text.replace('"', "\"\"")),
         false => text.to_owned(),
@@ -196,9 +206,9 @@ fn field(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn change(kind: &str, updated: i32, arguments: &[Option<&str>]) -> Change {
-        let arguments = arguments.iter().map(|one| one.map(str::to_owned)).collect();
-        Change {
+    fn change(kind: &str, updated: i32, arguments: &[Option<&str>]) -> SlonyLogEntry {
+        let arguments = arguments.iter().map(|item| item.map(str::to_owned)).collect();
+        SlonyLogEntry {
             sequence: 7,
             transaction: 900,
             schema: "public".into(),
@@ -206,34 +216,35 @@ mod tests {
             kind: kind.into(),
             updated,
             arguments,
-            words: None,
+            statement_tail: None,
         }
     }
 
     /// The examples are from the comments of the trigger in Slony 2.0 and 2.1.
     #[test]
-    fn what_an_old_slony_has_logged_as_text_becomes_whole_again() {
-        let ended_by = |kind: &str, words: &str| Change { words: Some(words.to_owned()), ..change(kind, 0, &[]) };
+    fn legacy_slony_log_entries_become_complete_statements() {
+        let legacy_entry =
+            |kind: &str, tail: &str| SlonyLogEntry { statement_tail: Some(tail.to_owned()), ..change(kind, 0, &[]) };
         for (change, expected) in [
             (
-                ended_by("I", "(\"id\",\"note\") values ('1','a')"),
+                legacy_entry("I", "(\"id\",\"note\") values ('1','a')"),
                 "INSERT INTO \"public\".\"Odd\" (\"id\",\"note\") values ('1','a');\n",
             ),
             (
-                ended_by("U", "\"note\"='b' where \"id\"='1'"),
+                legacy_entry("U", "\"note\"='b' where \"id\"='1'"),
                 "UPDATE ONLY \"public\".\"Odd\" SET \"note\"='b' where \"id\"='1';\n",
             ),
-            (ended_by("D", "\"id\"='1'"), "DELETE FROM ONLY \"public\".\"Odd\" WHERE \"id\"='1';\n"),
-            (ended_by("T", "TRUNCATE TABLE ONLY …"), "-- TRUNCATE ONLY \"public\".\"Odd\";\n"),
+            (legacy_entry("D", "\"id\"='1'"), "DELETE FROM ONLY \"public\".\"Odd\" WHERE \"id\"='1';\n"),
+            (legacy_entry("T", "TRUNCATE TABLE ONLY …"), "-- TRUNCATE ONLY \"public\".\"Odd\";\n"),
         ] {
             assert_eq!(change.sql().as_deref(), Ok(expected));
         }
-        assert_eq!(ended_by("D", "\"id\"='1'").csv(), "7,900,public,Odd,delete,,\"\"\"id\"\"='1'\"\n");
-        assert!(Change { table: String::new(), ..ended_by("D", "\"id\"='1'") }.sql().is_err());
+        assert_eq!(legacy_entry("D", "\"id\"='1'").csv(), "7,900,public,Odd,delete,,\"\"\"id\"\"='1'\"\n");
+        assert!(SlonyLogEntry { table: String::new(), ..legacy_entry("D", "\"id\"='1'") }.sql().is_err());
     }
 
     #[test]
-    fn each_kind_becomes_the_statement_that_makes_it_again() {
+    fn slony_log_entries_become_equivalent_sql_statements() {
         let cases = [
             (
                 change("I", 0, &[Some("id"), Some("1"), Some("note"), Some("O'Hara\\x"), Some("gone"), None]),
@@ -255,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_is_not_understood_is_never_guessed() {
+    fn malformed_slony_log_entries_are_rejected() {
         assert!(change("I", 0, &[Some("id")]).sql().is_err());
         assert!(change("D", 0, &[]).sql().is_err(), "it would delete everything");
         assert!(change("U", 3, &[Some("id"), Some("1")]).sql().is_err());
@@ -263,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn csv_keeps_commas_quotes_and_line_ends_within_a_field() {
+    fn csv_field_escapes_commas_quotes_and_newlines() {
         let line = change("U", 1, &[Some("note"), Some("a,\"b\"\nc"), Some("id"), Some("1")]).csv();
         assert_eq!(
             line,

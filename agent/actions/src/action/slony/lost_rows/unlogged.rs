@@ -1,25 +1,26 @@
-//! Adds the rows that Slony's log does not cover to the lists of lost rows.
+//! Adds rows that the Slony log does not cover to the lists of lost rows.
 //!
-//! Nothing records whether the new origin has these rows too, so all of them are listed.
+//! Nothing records whether the new origin also has these rows, so all of them are listed.
 
 use std::{collections::BTreeMap, io};
 
 use baton_model::outcome::Fault;
 
 use super::{
-    change::{Change, csv_line},
-    lists::Lists,
-    unkept,
+    archive_fault,
+    change::{SlonyLogEntry, csv_line},
+    lists::LostRowsWriter,
 };
 use crate::{
     action::{
-        slony::{node::Node, state::Relation},
+        slony::{node::SlonyNode, state::ReplicableRelation},
         sql::fault,
     },
-    host::postgres::Session,
+    host::postgres::PgSession,
 };
 
-/// Per database. An attachment has a size limit, and a large table must not block a promotion or a rejoin.
+/// Maximum size of the rows listed per database. Attachments have a size limit, and a large table must not delay a
+/// promotion or a rejoin.
 const LISTED_BYTES_MAX: usize = 64 << 20;
 
 const HEADING: &str = "-- Rows that Slony did not log, as they are now. The new origin may have some of them already.
@@ -28,31 +29,31 @@ SET standard_conforming_strings = on;
 BEGIN;
 ";
 
-/// The rows that were found outside the log.
+/// Rows that were found outside the Slony log.
 #[derive(Debug, Default)]
-pub(super) struct Unlogged {
+pub(super) struct RowsOutsideSlonyLog {
     /// The number of rows by table.
     pub tables: BTreeMap<String, u64>,
-    /// How many of them did not fit into the lists.
+    /// The number of rows that were left out because the lists reached their size limit.
     pub omitted: u64,
     listed_bytes: usize,
 }
 
-impl Unlogged {
+impl RowsOutsideSlonyLog {
     pub fn total(&self) -> u64 {
         self.tables.values().sum()
     }
 
     /// Lists the rows of the tables among `relations`: all rows, or those written from transaction `since` on.
     pub async fn list(
-        node: &Node,
-        session: &Session,
-        relations: &[Relation],
+        node: &SlonyNode,
+        session: &PgSession,
+        relations: &[ReplicableRelation],
         since: Option<i64>,
-        lists: &mut Lists,
+        writer: &mut LostRowsWriter,
     ) -> Result<Self, Fault> {
-        let broken = |error: io::Error| unkept(node, &error);
-        // An xid is the lower half of a txid.
+        let write_fault = |error: io::Error| archive_fault(node, &error);
+        // Convert the 64-bit transaction id to the 32-bit `xid` that rows store, which is its lower half.
         let filter = since.map_or(String::new(), |txid| {
             format!("WHERE age(xmin) BETWEEN 0 AND age('{}'::xid)", txid & i64::from(u32::MAX))
         });
@@ -66,33 +67,33 @@ impl Unlogged {
                 continue;
             }
             if unlogged.tables.is_empty() {
-                lists.add(HEADING, "").await.map_err(broken)?;
+                writer.add(HEADING, "").await.map_err(write_fault)?;
             }
             unlogged.tables.insert(table.name.clone(), count);
-            unlogged.list_table(node, session, table, (&source, count), lists).await?;
+            unlogged.list_table(node, session, table, (&source, count), writer).await?;
         }
         if !unlogged.tables.is_empty() {
-            lists.add("COMMIT;\n", "").await.map_err(broken)?;
+            writer.add("COMMIT;\n", "").await.map_err(write_fault)?;
         }
         Ok(unlogged)
     }
 
     async fn list_table(
         &mut self,
-        node: &Node,
-        session: &Session,
-        table: &Relation,
+        node: &SlonyNode,
+        session: &PgSession,
+        table: &ReplicableRelation,
         (source, count): (&str, u64),
-        lists: &mut Lists,
+        writer: &mut LostRowsWriter,
     ) -> Result<(), Fault> {
-        let broken = |error: io::Error| unkept(node, &error);
+        let write_fault = |error: io::Error| archive_fault(node, &error);
         let sql = "SELECT n.nspname::text, c.relname::text,
                           ARRAY(SELECT quote_literal(attname::text) || ', ' || quote_ident(attname) || '::text' FROM pg_attribute
                                  WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum)
                      FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = $1::text::regclass";
         let row = session.row(sql, &[&table.name]).await.map_err(|error| fault(&error))?;
         let (schema, name, pairs): (String, String, Vec<String>) = (row.get(0), row.get(1), row.get(2));
-        let mut change = Change::insert(schema, name);
+        let mut change = SlonyLogEntry::insert(schema, name);
         let mut listed = 0;
         if self.listed_bytes < LISTED_BYTES_MAX {
             let sql = format!("SELECT ARRAY[{}]::text[] FROM {source}", pairs.join(", "));
@@ -101,9 +102,9 @@ impl Unlogged {
                 && let Some(row) = session.next(&mut rows).await.map_err(|error| fault(&error))?
             {
                 change.arguments = row.get(0);
-                let statement = change.sql().map_err(|why| broken(io::Error::other(why)))?;
+                let statement = change.sql().map_err(|reason| write_fault(io::Error::other(reason)))?;
                 let statement = if table.has_key { statement } else { comment(&statement) };
-                lists.add(&statement, &change.unlogged_csv()).await.map_err(broken)?;
+                writer.add(&statement, &change.unlogged_csv()).await.map_err(write_fault)?;
                 self.listed_bytes += statement.len();
                 listed += 1;
             }
@@ -112,13 +113,13 @@ impl Unlogged {
             self.omitted += count - listed;
             let note = format!("{} more rows of {} are not listed: the list is too large", count - listed, table.name);
             let csv = csv_line(["", "", &change.schema, &change.table, "incomplete", "", &note]);
-            lists.add(&comment(&format!("INCOMPLETE: {note}")), &csv).await.map_err(broken)?;
+            writer.add(&comment(&format!("INCOMPLETE: {note}")), &csv).await.map_err(write_fault)?;
         }
         Ok(())
     }
 }
 
-/// PostgreSQL ends a comment at a carriage return too.
+/// Formats text as an SQL comment. PostgreSQL also ends a comment at a carriage return.
 fn comment(text: &str) -> String {
     format!("-- {}\n", text.trim_end().replace('\n', "\n-- ").replace('\r', "\r-- "))
 }
@@ -128,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn line_breaks_in_values_stay_inside_the_comment() {
+    fn sql_comment_keeps_line_breaks_commented_out() {
         assert_eq!(comment("VALUES ('a\nb\rc');\n"), "-- VALUES ('a\n-- b\r-- c');\n");
     }
 }

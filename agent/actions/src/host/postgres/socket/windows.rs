@@ -1,29 +1,29 @@
-//! On Windows, PostgreSQL has no login without a password, so servers are reached over TCP alone.
+//! On Windows, PostgreSQL has no `peer` authentication, so servers are reached only over TCP.
 
 use std::path::{Path, PathBuf};
 
 use tokio_postgres::CancelToken;
 
-use super::{Error, Limits, Session};
+use super::{DatabaseOperationLimits, PgError, PgSession};
 
-/// A server's socket, and the user who connects to it.
+/// A server's Unix socket and the user to connect as.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Door {
+pub struct PgSocketLogin {
     pub socket: PathBuf,
-    /// The user's name, the same on the host and in the server.
+    /// The user name, which is the same in the OS and in PostgreSQL.
     pub user: String,
     pub uid: u32,
 }
 
-impl Session {
-    pub async fn at(door: &Door, _: &Limits) -> Result<Self, Error> {
-        let target = format!("{} as {}", door.socket.display(), door.user);
-        let reason = "there is no such way on Windows".to_owned();
-        Err(Error::Connect { target, reason, insecure: false, refused: false })
+impl PgSession {
+    pub async fn open_local(login: &PgSocketLogin, _: &DatabaseOperationLimits) -> Result<Self, PgError> {
+        let target = format!("{} as {}", login.socket.display(), login.user);
+        let reason = "Unix socket connections are not supported on Windows".to_owned();
+        Err(PgError::Connect { target, reason, insecure: false, refused: false })
     }
 }
 
-/// Does nothing, because no session came through a socket.
+/// Does nothing, because there are no socket sessions on Windows.
 pub(super) async fn cancel(_: CancelToken, _: &Path) -> Result<(), tokio_postgres::Error> {
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! The process table, from a snapshot, and the details of a process, from a handle to it.
+//! Reads the Windows process table from a snapshot, and process details through handles.
 //!
-//! A process is identified by its pid and the time of its start. That time comes from the wall clock, and so does the
-//! one that it is compared with.
+//! A process is identified by its pid and start time. The start time and the time it is compared with both come from
+//! the wall clock.
 
 use std::{
     collections::BTreeSet,
@@ -15,7 +15,7 @@ use std::{
     ptr,
 };
 
-use baton_platform::private;
+use baton_platform::private_files;
 use windows_sys::{
     Wdk::System::Threading::{NtQueryInformationProcess, ProcessBasicInformation, ProcessCommandLineInformation},
     Win32::{
@@ -42,46 +42,48 @@ use windows_sys::{
     },
 };
 
-use super::Seen;
-use crate::host::{real_path::Enter, services, users};
+use super::ProcessInfo;
+use crate::host::{real_path::PathAccessHook, services, users};
 
-/// The rights to read a process's details and to see its end.
-const TO_LOOK: u32 = PROCESS_QUERY_LIMITED_INFORMATION | PROCESS_SYNCHRONIZE;
+/// Access rights needed to query a process and wait for its exit.
+const QUERY_ACCESS: u32 = PROCESS_QUERY_LIMITED_INFORMATION | PROCESS_SYNCHRONIZE;
 /// The idle process and the kernel.
-const SYSTEMS: [i32; 2] = [0, 4];
+const SYSTEM_PIDS: [i32; 2] = [0, 4];
 /// The longest path, in UTF-16 units.
 const PATH_MAX: usize = 32_768;
 /// The unit of `FILETIME`.
 const TICKS_PER_SECOND: u64 = 10_000_000;
 
-/// The start and the state of a process.
-pub struct Stat {
+/// The start time and state of a process.
+pub struct ProcessStat {
     pub started_ticks: u64,
-    has_ended: bool,
+    has_exited: bool,
 }
 
-impl Stat {
-    pub fn ended(&self) -> bool {
-        self.has_ended
+impl ProcessStat {
+    pub fn has_exited(&self) -> bool {
+        self.has_exited
     }
 }
 
-/// Lets this process look at the processes of all users, and end them. Administrators and SYSTEM have that privilege,
-/// and for administrators it is turned off at first. For others this changes nothing.
-pub fn reach_all() -> io::Result<()> {
+/// Enables SeDebugPrivilege, to query and terminate the processes of all users. Administrators (disabled by default)
+/// and SYSTEM hold it. For other users this has no effect.
+pub fn enable_debug_privilege() -> io::Result<()> {
     let (mut privilege, mut token) = (LUID::default(), ptr::null_mut());
-    // SAFETY: null means this machine, the name ends with 0, and the pointer for the answer is valid.
-    done(unsafe { LookupPrivilegeValueW(ptr::null(), SE_DEBUG_NAME, &mut privilege) })?;
-    // SAFETY: the pointer for the answer is valid.
-    done(unsafe { OpenProcessToken(GetCurrentProcess(), TOKEN_ADJUST_PRIVILEGES, &mut token) })?;
+    // SAFETY: null means the local machine, the name is NUL-terminated, and the output pointer is valid.
+    check_win32(unsafe { LookupPrivilegeValueW(ptr::null(), SE_DEBUG_NAME, &mut privilege) })?;
+    // SAFETY: the output pointer is valid.
+    check_win32(unsafe { OpenProcessToken(GetCurrentProcess(), TOKEN_ADJUST_PRIVILEGES, &mut token) })?;
     // SAFETY: the handle was opened just now, and nothing else owns it.
     let token = unsafe { OwnedHandle::from_raw_handle(token) };
-    let wanted = TOKEN_PRIVILEGES {
+    let privileges = TOKEN_PRIVILEGES {
         PrivilegeCount: 1,
         Privileges: [LUID_AND_ATTRIBUTES { Luid: privilege, Attributes: SE_PRIVILEGE_ENABLED }],
     };
-    // SAFETY: the token is open, and the structure is valid. The other pointers are null for what is not asked.
-    done(unsafe { AdjustTokenPrivileges(token.as_raw_handle(), 0, &wanted, 0, ptr::null_mut(), ptr::null_mut()) })
+    // SAFETY: the token is open and the structure is valid. The optional output pointers are null.
+    check_win32(unsafe {
+        AdjustTokenPrivileges(token.as_raw_handle(), 0, &privileges, 0, ptr::null_mut(), ptr::null_mut())
+    })
 }
 
 /// Opens a process; `None` if no process has this pid.
@@ -93,18 +95,18 @@ pub(super) fn open(pid: i32, access: u32) -> io::Result<Option<OwnedHandle>> {
         return Ok(Some(unsafe { OwnedHandle::from_raw_handle(handle) }));
     }
     let error = io::Error::last_os_error();
-    if is(&error, ERROR_INVALID_PARAMETER) { Ok(None) } else { Err(error) }
+    if is_os_error(&error, ERROR_INVALID_PARAMETER) { Ok(None) } else { Err(error) }
 }
 
-fn is(error: &io::Error, code: u32) -> bool {
+fn is_os_error(error: &io::Error, code: u32) -> bool {
     error.raw_os_error().map(i32::cast_unsigned) == Some(code)
 }
 
-fn done(told: i32) -> io::Result<()> {
-    if told != 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+fn check_win32(result: i32) -> io::Result<()> {
+    if result != 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-pub(super) fn has_ended(process: &OwnedHandle) -> bool {
+pub(super) fn has_exited(process: &OwnedHandle) -> bool {
     // SAFETY: the handle is open.
     unsafe { WaitForSingleObject(process.as_raw_handle(), 0) == WAIT_OBJECT_0 }
 }
@@ -113,23 +115,23 @@ fn ticks(time: FILETIME) -> u64 {
     u64::from(time.dwHighDateTime) << 32 | u64::from(time.dwLowDateTime)
 }
 
-pub(super) fn began(process: &OwnedHandle) -> io::Result<u64> {
+pub(super) fn start_ticks(process: &OwnedHandle) -> io::Result<u64> {
     let mut times = [FILETIME::default(); 4];
-    let [began, ended, kernel, user] = &mut times;
-    // SAFETY: the process is open, and the pointers for the answers are valid.
-    done(unsafe { GetProcessTimes(process.as_raw_handle(), began, ended, kernel, user) })?;
+    let [creation, exit, kernel, user] = &mut times;
+    // SAFETY: the process is open and the output pointers are valid.
+    check_win32(unsafe { GetProcessTimes(process.as_raw_handle(), creation, exit, kernel, user) })?;
     Ok(ticks(times[0]))
 }
 
-/// `None` if the process has ended, and also if it cannot be read. For callers that do nothing in both cases.
-pub fn stat(pid: i32) -> Option<Stat> {
-    look_up(pid).ok().flatten()
+/// Returns `None` if the process has exited or cannot be read. For callers that ignore both cases.
+pub fn stat(pid: i32) -> Option<ProcessStat> {
+    try_stat(pid).ok().flatten()
 }
 
-/// `None` if the process has ended; an error if it cannot be read.
-pub fn look_up(pid: i32) -> io::Result<Option<Stat>> {
-    let Some(process) = open(pid, TO_LOOK)? else { return Ok(None) };
-    Ok(Some(Stat { started_ticks: began(&process)?, has_ended: has_ended(&process) }))
+/// Returns `None` if the process has exited, and an error if it cannot be read.
+pub fn try_stat(pid: i32) -> io::Result<Option<ProcessStat>> {
+    let Some(process) = open(pid, QUERY_ACCESS)? else { return Ok(None) };
+    Ok(Some(ProcessStat { started_ticks: start_ticks(&process)?, has_exited: has_exited(&process) }))
 }
 
 pub fn pids() -> io::Result<Vec<i32>> {
@@ -143,62 +145,63 @@ pub fn pids() -> io::Result<Vec<i32>> {
     let mut entry = PROCESSENTRY32W { dwSize: size_of::<PROCESSENTRY32W>() as u32, ..Default::default() };
     let mut pids = Vec::new();
     // SAFETY: the snapshot is open, and the entry states its size.
-    let mut told = unsafe { Process32FirstW(snapshot.as_raw_handle(), &mut entry) };
-    while told != 0 {
+    let mut has_entry = unsafe { Process32FirstW(snapshot.as_raw_handle(), &mut entry) };
+    while has_entry != 0 {
         pids.push(entry.th32ProcessID.cast_signed());
         // SAFETY: as above.
-        told = unsafe { Process32NextW(snapshot.as_raw_handle(), &mut entry) };
+        has_entry = unsafe { Process32NextW(snapshot.as_raw_handle(), &mut entry) };
     }
-    let ended = io::Error::last_os_error();
-    if is(&ended, ERROR_NO_MORE_FILES) { Ok(pids) } else { Err(ended) }
+    let error = io::Error::last_os_error();
+    if is_os_error(&error, ERROR_NO_MORE_FILES) { Ok(pids) } else { Err(error) }
 }
 
 /// This process, its ancestors and the system's own processes. A pid can be used again, so a process counts as the
 /// parent only if it is older.
-pub fn own_line() -> BTreeSet<i32> {
-    let mut line = BTreeSet::from(SYSTEMS);
-    let (mut pid, mut younger) = (std::process::id().cast_signed(), u64::MAX);
-    while !SYSTEMS.contains(&pid) {
-        let Ok(Some(process)) = open(pid, TO_LOOK) else { break };
-        let Ok(begun) = began(&process) else { break };
-        if begun > younger || !line.insert(pid) {
+pub fn protected_pids() -> BTreeSet<i32> {
+    let mut protected = BTreeSet::from(SYSTEM_PIDS);
+    let (mut pid, mut child_started) = (std::process::id().cast_signed(), u64::MAX);
+    while !SYSTEM_PIDS.contains(&pid) {
+        let Ok(Some(process)) = open(pid, QUERY_ACCESS) else { break };
+        let Ok(started) = start_ticks(&process) else { break };
+        if started > child_started || !protected.insert(pid) {
             break;
         }
-        younger = begun;
+        child_started = started;
         pid = parent(&process).unwrap_or_default();
     }
-    line
+    protected
 }
 
 fn parent(process: &OwnedHandle) -> Option<i32> {
-    let (mut told, mut length) = (PROCESS_BASIC_INFORMATION::default(), 0);
-    let room = size_of::<PROCESS_BASIC_INFORMATION>() as u32;
+    let (mut buffer, mut length) = (PROCESS_BASIC_INFORMATION::default(), 0);
+    let capacity = size_of::<PROCESS_BASIC_INFORMATION>() as u32;
     let handle = process.as_raw_handle();
     // SAFETY: the process is open, and the buffer is as long as stated.
     let status = unsafe {
-        NtQueryInformationProcess(handle, ProcessBasicInformation, (&raw mut told).cast(), room, &mut length)
+        NtQueryInformationProcess(handle, ProcessBasicInformation, (&raw mut buffer).cast(), capacity, &mut length)
     };
-    (status >= 0).then_some(told.InheritedFromUniqueProcessId as i32)
+    (status >= 0).then_some(buffer.InheritedFromUniqueProcessId as i32)
 }
 
 /// Reads one process; `None` if it has ended or this process may not read it.
-pub fn read(pid: i32, _: Enter<'_>) -> io::Result<Option<Seen>> {
-    if SYSTEMS.contains(&pid) {
+pub fn read(pid: i32, _: PathAccessHook<'_>) -> io::Result<Option<ProcessInfo>> {
+    if SYSTEM_PIDS.contains(&pid) {
         return Ok(None);
     }
-    let process = match open(pid, TO_LOOK) {
-        Ok(Some(process)) if !has_ended(&process) => process,
+    let process = match open(pid, QUERY_ACCESS) {
+        Ok(Some(process)) if !has_exited(&process) => process,
         Ok(_) => return Ok(None),
-        Err(error) if is(&error, ERROR_ACCESS_DENIED) => return Ok(None),
+        Err(error) if is_os_error(&error, ERROR_ACCESS_DENIED) => return Ok(None),
         Err(error) => return Err(error),
     };
-    let started_ticks = began(&process)?;
-    let uid = private::user_of(process.as_handle()).map(|user| users::number_of(&user)).unwrap_or(users::NOBODY);
+    let started_ticks = start_ticks(&process)?;
+    let uid =
+        private_files::user_of(process.as_handle()).map(|user| users::uid_of_sid(&user)).unwrap_or(users::UNKNOWN_UID);
     let (executable, command_line) = (image(&process), command_line(&process));
-    let silent = command_line.is_none();
+    let unreadable = command_line.is_none();
     let arguments = command_line.map(|line| arguments(&line)).unwrap_or_default();
     let parent = parent(&process).unwrap_or_default();
-    Ok(Some(Seen { pid, parent, group: pid, started_ticks, executable, arguments, uid, silent }))
+    Ok(Some(ProcessInfo { pid, parent, group: pid, started_ticks, executable, arguments, uid, unreadable }))
 }
 
 /// The path of the program that a process runs.
@@ -206,32 +209,32 @@ fn image(process: &OwnedHandle) -> Option<PathBuf> {
     let (mut path, mut length) = (vec![0_u16; PATH_MAX], PATH_MAX as u32);
     let handle = process.as_raw_handle();
     // SAFETY: the process is open, and the buffer is as long as stated.
-    let told = unsafe { QueryFullProcessImageNameW(handle, PROCESS_NAME_WIN32, path.as_mut_ptr(), &mut length) };
-    (told != 0).then(|| OsString::from_wide(&path[..length as usize]).into())
+    let result = unsafe { QueryFullProcessImageNameW(handle, PROCESS_NAME_WIN32, path.as_mut_ptr(), &mut length) };
+    (result != 0).then(|| OsString::from_wide(&path[..length as usize]).into())
 }
 
-/// The command line, with a 0 at its end; `None` if the system does not return it.
+/// Returns the NUL-terminated command line; `None` if the system does not provide it.
 fn command_line(process: &OwnedHandle) -> Option<Vec<u16>> {
-    /// The answer is a description and the text after it, which has 64 KiB at most.
-    const ROOM: usize = size_of::<UNICODE_STRING>() + (1 << 16);
-    let (mut told, mut length) = (vec![0_u64; ROOM / size_of::<u64>()], 0);
+    /// The result is a `UNICODE_STRING` header followed by up to 64 KiB of text.
+    const BUFFER_SIZE: usize = size_of::<UNICODE_STRING>() + (1 << 16);
+    let (mut buffer, mut length) = (vec![0_u64; BUFFER_SIZE / size_of::<u64>()], 0);
     let handle = process.as_raw_handle();
     // SAFETY: the process is open, and the buffer is as long as stated.
     let status = unsafe {
         NtQueryInformationProcess(
             handle,
             ProcessCommandLineInformation,
-            told.as_mut_ptr().cast(),
-            ROOM as u32,
+            buffer.as_mut_ptr().cast(),
+            BUFFER_SIZE as u32,
             &mut length,
         )
     };
     if status < 0 {
         return None;
     }
-    // SAFETY: the answer begins with the description, and that points to a text within the answer.
+    // SAFETY: the buffer starts with the header, which points to text within the buffer.
     let line: &[u16] = unsafe {
-        let text = *told.as_ptr().cast::<UNICODE_STRING>();
+        let text = *buffer.as_ptr().cast::<UNICODE_STRING>();
         if text.Buffer.is_null() { &[] } else { std::slice::from_raw_parts(text.Buffer, usize::from(text.Length / 2)) }
     };
     Some(line.iter().copied().chain([0]).collect())
@@ -244,16 +247,16 @@ fn arguments(line: &[u16]) -> Vec<String> {
         return Vec::new();
     }
     let mut count = 0;
-    // SAFETY: the line ends with 0, and the pointer for the number is valid.
+    // SAFETY: the line is NUL-terminated and the count pointer is valid.
     let list = unsafe { CommandLineToArgvW(line.as_ptr(), &mut count) };
     if list.is_null() {
         return Vec::new();
     }
     let text = |at: usize| {
-        // SAFETY: the list has `count` texts, and each ends with 0.
+        // SAFETY: the list has `count` NUL-terminated strings.
         unsafe {
             let text = *list.add(at);
-            let length = (0..).take_while(|letter| *text.add(*letter) != 0).count();
+            let length = (0..).take_while(|index| *text.add(*index) != 0).count();
             String::from_utf16_lossy(std::slice::from_raw_parts(text, length))
         }
     };
@@ -264,14 +267,14 @@ fn arguments(line: &[u16]) -> Vec<String> {
 }
 
 /// Whether a process is the host's own. Containers have process tables of their own on Windows.
-pub fn is_ours(_: i32) -> bool {
+pub fn is_host_process(_: i32) -> bool {
     true
 }
 
-/// The time now, comparable with [`Seen::started_ticks`].
+/// The time now, comparable with [`ProcessInfo::started_ticks`].
 pub fn now_ticks() -> u64 {
     let mut now = FILETIME::default();
-    // SAFETY: the pointer for the answer is valid.
+    // SAFETY: the output pointer is valid.
     unsafe { GetSystemTimeAsFileTime(&mut now) };
     ticks(now)
 }
@@ -286,11 +289,11 @@ pub fn unit_of(pid: i32) -> Option<String> {
 }
 
 /// The working directory of a process. Other processes cannot read it on Windows.
-pub fn folder_of(_: i32) -> io::Result<PathBuf> {
+pub fn working_directory(_: i32) -> io::Result<PathBuf> {
     Err(io::Error::from(io::ErrorKind::Unsupported))
 }
 
-/// Whether the folder is the working directory of a process. This is not known on Windows.
-pub fn works_in(_: i32, _: &Path, _: Enter<'_>) -> bool {
+/// Always false: the working directory of another process is unknown on Windows.
+pub fn has_working_directory(_: i32, _: &Path, _: PathAccessHook<'_>) -> bool {
     false
 }

@@ -1,4 +1,4 @@
-//! What happens between fork and exec: a new session, another user, and the bond to the agent's life.
+//! Child setup between fork and exec: a new session, the user switch, and the parent-death signal.
 
 use std::{
     borrow::Cow,
@@ -10,35 +10,35 @@ use std::{
 
 use tokio::process::Command;
 
-use super::leftovers;
-use crate::{action::Context, host::users::User};
+use super::orphans;
+use crate::{action::ActionContext, host::users::OsUser};
 
 /// The default `PATH` of a program.
-pub const FOLDERS: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Sets the variables that every program gets.
-pub fn surround(command: &mut Command, account: Option<&User>) -> io::Result<()> {
-    command.env("PATH", FOLDERS).env("LANG", "C.UTF-8");
+pub fn set_base_environment(command: &mut Command, account: Option<&OsUser>) -> io::Result<()> {
+    command.env("PATH", DEFAULT_PATH).env("LANG", "C.UTF-8");
     if let Some(account) = account {
         command.env("HOME", &account.home).env("USER", &account.name).env("LOGNAME", &account.name);
     }
     Ok(())
 }
 
-/// Gives the program a session of its own, its user, and an end together with the agent.
-pub fn bind(command: &mut Command, account: Option<User>, context: &Context) -> io::Result<()> {
+/// Starts the program in its own session, as the given user, and makes it die with the agent.
+pub fn configure_child(command: &mut Command, account: Option<OsUser>, context: &ActionContext) -> io::Result<()> {
     let own = rustix::process::geteuid().as_raw();
     let switch = account.filter(|account| account.uid != own);
-    let note = leftovers::Note::open(context)?;
+    let note = orphans::ProcessSessionRecorder::open(context)?;
     // SAFETY: between fork and exec there are only system calls, on memory that was prepared before.
     unsafe {
         command.pre_exec(move || {
-            // A session of its own makes one group to kill, and has no terminal.
+            // A new session gives one group to kill and has no controlling terminal.
             if libc::setsid() < 0 {
                 return Err(io::Error::last_os_error());
             }
             if let Some(note) = &note {
-                note.write_own()?;
+                note.record_current_process()?;
             }
             if let Some(account) = &switch
                 && (libc::setgroups(account.groups.len(), account.groups.as_ptr()) < 0
@@ -47,7 +47,7 @@ pub fn bind(command: &mut Command, account: Option<User>, context: &Context) -> 
             {
                 return Err(io::Error::last_os_error());
             }
-            // Set after the change of user, which clears it.
+            // Set the parent-death signal after switching user, because switching user clears it.
             if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) < 0 {
                 return Err(io::Error::last_os_error());
             }
@@ -57,11 +57,11 @@ pub fn bind(command: &mut Command, account: Option<User>, context: &Context) -> 
     Ok(())
 }
 
-/// Gives a program a session of its own, binds it to the agent's life and marks it with the task's name. This is for
-/// callers that start a program themselves; they record it with [`Session::noted`](super::Session::noted).
-pub fn bind_to_agent(command: &mut Command, context: &Context) {
+/// Starts a program in its own session, makes it die with the agent, and tags it with the task id. For callers that
+/// spawn a program themselves; they record it with [`Session::noted`](super::Session::noted).
+pub fn bind_to_agent(command: &mut Command, context: &ActionContext) {
     if let Some(task) = context.task() {
-        command.env(leftovers::MARK, task.to_string());
+        command.env(orphans::TASK_ENV_VAR, task.to_string());
     }
     // SAFETY: between fork and exec there are only system calls.
     unsafe {
@@ -75,7 +75,7 @@ pub fn bind_to_agent(command: &mut Command, context: &Context) {
 }
 
 /// Prepares a command that outlives the agent: in a process group of its own, and as another user if one is given.
-pub fn set_apart(command: &mut Command, user: Option<&User>) {
+pub fn detach(command: &mut Command, user: Option<&OsUser>) {
     if let Some(user) = user {
         command.uid(user.uid).gid(user.gid);
     }
@@ -88,7 +88,7 @@ pub fn is_executable(path: &Path) -> io::Result<bool> {
     Ok(metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
 
-/// The signal that ended a program.
+/// Returns the signal that terminated a program.
 pub fn signal_of(status: ExitStatus) -> Option<i32> {
     status.signal()
 }
@@ -99,18 +99,18 @@ pub fn status_of(code: i32) -> ExitStatus {
 }
 
 /// Passes output on unchanged.
-pub struct Decoder;
+pub struct ProgramOutputDecoder;
 
-impl Decoder {
+impl ProgramOutputDecoder {
     pub fn new() -> Self {
         Self
     }
 
-    pub fn text<'a>(&mut self, said: &'a [u8]) -> Cow<'a, [u8]> {
-        Cow::Borrowed(said)
+    pub fn decode<'a>(&mut self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+        Cow::Borrowed(bytes)
     }
 
-    /// Returns what was held back until the end of the output.
+    /// Returns any bytes still buffered at the end of the output.
     pub fn finish(&mut self) -> Cow<'static, [u8]> {
         Cow::Borrowed(&[])
     }

@@ -1,4 +1,4 @@
-//! A program and everything that it starts, in one job object. Windows ends all of it if the agent dies.
+//! A program and its descendants in one job object. Windows terminates them all if the agent dies.
 
 use std::{
     io,
@@ -24,95 +24,95 @@ use windows_sys::Win32::{
     },
 };
 
-use crate::action::Context;
+use crate::action::ActionContext;
 
-/// How long ended processes may take to disappear.
-const KILLED: Duration = Duration::from_secs(5);
-/// The pause between two checks whether any process still lives.
-const LOOK: Duration = Duration::from_millis(20);
-/// The most pids that are read from a job object.
-const SHOWN_MAX: usize = 256;
-/// The exit code of a program that the agent has ended.
+/// How long terminated processes may take to disappear.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between checks for surviving processes.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum number of pids read from a job object.
+const JOB_PIDS_MAX: usize = 256;
+/// The exit code of a program that the agent terminates.
 const EXIT_CODE: u32 = 1;
 
-/// All processes of it are ended on drop, unless the program was [waited for](Session::reaped).
-pub struct Session {
+/// A job object whose processes are terminated on drop, unless the program was [reaped](ProgramSession::mark_reaped).
+pub struct ProgramSession {
     job: OwnedHandle,
     reaped: bool,
     _thread: Option<mpsc::Sender<()>>,
 }
 
-impl Session {
+impl ProgramSession {
     /// Takes over a program that was just started suspended, and lets it run.
     pub fn of(program: &Child, thread: Option<mpsc::Sender<()>>) -> io::Result<Self> {
         // SAFETY: null means default rights and no name.
-        let job = made(unsafe { CreateJobObjectW(ptr::null(), ptr::null()) })?;
+        let job = owned_handle(unsafe { CreateJobObjectW(ptr::null(), ptr::null()) })?;
         let session = Self { job, reaped: false, _thread: thread };
-        session.ends_with_agent(true)?;
+        session.set_kill_on_close(true)?;
         let (process, pid) = program.raw_handle().zip(program.id()).expect("it was not waited for yet");
         // SAFETY: both handles are open.
-        done(unsafe { AssignProcessToJobObject(session.job.as_raw_handle(), process) })?;
-        wake(pid)?;
+        check_win32(unsafe { AssignProcessToJobObject(session.job.as_raw_handle(), process) })?;
+        resume_main_thread(pid)?;
         Ok(session)
     }
 
-    /// The same: Windows needs no record, because it ends the job itself.
-    pub fn noted(program: &Child, _: &Context) -> io::Result<Self> {
+    /// Takes over a program. No record is needed, because Windows terminates the job itself.
+    pub fn recorded(program: &Child, _: &ActionContext) -> io::Result<Self> {
         Self::of(program, None)
     }
 
-    /// Call this after the program was waited for. Processes that it has left in the background run on.
-    pub fn reaped(&mut self) {
+    /// Marks the program as reaped. Its background processes keep running.
+    pub fn mark_reaped(&mut self) {
         self.reaped = true;
-        if let Err(error) = self.ends_with_agent(false) {
-            tracing::warn!(%error, "what a program has left running ends now");
+        if let Err(error) = self.set_kill_on_close(false) {
+            tracing::warn!(%error, "cannot detach the program's background processes; they will be terminated");
         }
     }
 
-    /// Ends all processes at once, because a program without a window cannot be asked to end. Returns those that still
-    /// live.
-    pub async fn end(&mut self) -> Vec<i32> {
-        let killed = Instant::now() + KILLED;
+    /// Terminates all processes immediately, because a windowless program cannot be asked to exit. Returns the pids
+    /// that survive.
+    pub async fn terminate(&mut self) -> Vec<i32> {
+        let deadline = Instant::now() + KILL_TIMEOUT;
         loop {
             self.kill();
-            let left = self.living();
-            if left.is_empty() || Instant::now() >= killed {
-                return left;
+            let survivors = self.live_pids();
+            if survivors.is_empty() || Instant::now() >= deadline {
+                return survivors;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     fn kill(&self) {
-        // SAFETY: the handle is open. The caller looks again, and then finds a process that could not be ended.
+        // SAFETY: the handle is open. The caller rescans and then finds any process that could not be terminated.
         unsafe { TerminateJobObject(self.job.as_raw_handle(), EXIT_CODE) };
     }
 
-    fn living(&self) -> Vec<i32> {
+    fn live_pids(&self) -> Vec<i32> {
         // The first element holds two 32-bit counts, and the pids follow.
-        let mut told = [0_usize; SHOWN_MAX + 1];
+        let mut result = [0_usize; JOB_PIDS_MAX + 1];
         // SAFETY: the job is open, and the buffer is as long as stated.
         unsafe {
-            let (job, room) = (self.job.as_raw_handle(), size_of_val(&told) as u32);
-            let place = told.as_mut_ptr().cast();
-            QueryInformationJobObject(job, JobObjectBasicProcessIdList, place, room, ptr::null_mut());
+            let (job, capacity) = (self.job.as_raw_handle(), size_of_val(&result) as u32);
+            let buffer = result.as_mut_ptr().cast();
+            QueryInformationJobObject(job, JobObjectBasicProcessIdList, buffer, capacity, ptr::null_mut());
         }
-        told[1..].iter().take_while(|pid| **pid != 0).map(|pid| *pid as i32).collect()
+        result[1..].iter().take_while(|pid| **pid != 0).map(|pid| *pid as i32).collect()
     }
 
-    fn ends_with_agent(&self, does: bool) -> io::Result<()> {
+    fn set_kill_on_close(&self, enabled: bool) -> io::Result<()> {
         let mut limits = JOBOBJECT_EXTENDED_LIMIT_INFORMATION::default();
-        limits.BasicLimitInformation.LimitFlags = if does { JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE } else { 0 };
+        limits.BasicLimitInformation.LimitFlags = if enabled { JOB_OBJECT_LIMIT_KILL_ON_JOB_CLOSE } else { 0 };
         let bytes = size_of::<JOBOBJECT_EXTENDED_LIMIT_INFORMATION>() as u32;
         let job = self.job.as_raw_handle();
         // SAFETY: the job is open, and the limits are as long as stated.
-        done(unsafe {
+        check_win32(unsafe {
             SetInformationJobObject(job, JobObjectExtendedLimitInformation, (&raw const limits).cast(), bytes)
         })
     }
 }
 
-impl Drop for Session {
+impl Drop for ProgramSession {
     fn drop(&mut self) {
         if !self.reaped {
             self.kill();
@@ -121,27 +121,27 @@ impl Drop for Session {
 }
 
 /// Resumes a program that was started suspended. It has only one thread.
-fn wake(pid: u32) -> io::Result<()> {
+fn resume_main_thread(pid: u32) -> io::Result<()> {
     // SAFETY: the call takes only numbers.
-    let snapshot = made(unsafe { CreateToolhelp32Snapshot(TH32CS_SNAPTHREAD, 0) })?;
+    let snapshot = owned_handle(unsafe { CreateToolhelp32Snapshot(TH32CS_SNAPTHREAD, 0) })?;
     let mut entry = THREADENTRY32 { dwSize: size_of::<THREADENTRY32>() as u32, ..Default::default() };
     // SAFETY: the snapshot is open, and the entry states its size.
-    let mut told = unsafe { Thread32First(snapshot.as_raw_handle(), &mut entry) };
-    while told != 0 {
+    let mut result = unsafe { Thread32First(snapshot.as_raw_handle(), &mut entry) };
+    while result != 0 {
         if entry.th32OwnerProcessID == pid {
             // SAFETY: the call takes only numbers.
-            let thread = made(unsafe { OpenThread(THREAD_SUSPEND_RESUME, 0, entry.th32ThreadID) })?;
+            let thread = owned_handle(unsafe { OpenThread(THREAD_SUSPEND_RESUME, 0, entry.th32ThreadID) })?;
             // SAFETY: the handle is open.
-            let slept = unsafe { ResumeThread(thread.as_raw_handle()) };
-            return if slept == u32::MAX { Err(io::Error::last_os_error()) } else { Ok(()) };
+            let suspend_count = unsafe { ResumeThread(thread.as_raw_handle()) };
+            return if suspend_count == u32::MAX { Err(io::Error::last_os_error()) } else { Ok(()) };
         }
         // SAFETY: as above.
-        told = unsafe { Thread32Next(snapshot.as_raw_handle(), &mut entry) };
+        result = unsafe { Thread32Next(snapshot.as_raw_handle(), &mut entry) };
     }
-    Err(io::Error::other("it has no thread"))
+    Err(io::Error::other("the suspended process has no thread"))
 }
 
-fn made(handle: HANDLE) -> io::Result<OwnedHandle> {
+fn owned_handle(handle: HANDLE) -> io::Result<OwnedHandle> {
     if handle.is_null() || handle == INVALID_HANDLE_VALUE {
         return Err(io::Error::last_os_error());
     }
@@ -149,6 +149,6 @@ fn made(handle: HANDLE) -> io::Result<OwnedHandle> {
     Ok(unsafe { OwnedHandle::from_raw_handle(handle) })
 }
 
-fn done(told: i32) -> io::Result<()> {
-    if told != 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+fn check_win32(result: i32) -> io::Result<()> {
+    if result != 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

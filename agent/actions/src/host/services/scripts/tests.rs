@@ -1,18 +1,18 @@
 use std::time::Duration;
 
 use super::*;
-use crate::action::trial::Trial;
+use crate::action::test_support::ActionTestFixture;
 
 #[tokio::test]
-async fn against_systemd_a_script_counts_by_its_words_and_its_usage_says_nothing() {
-    let trial = Trial::new();
-    let sysv = Sysv::past_systemd(&trial.path(""));
-    let context = trial.context("1", Duration::from_secs(20));
-    let (own, nobody) = (format!("echo 'pomd: pid {}'", std::process::id()), format!("echo 'pid {}'", i32::MAX));
+async fn init_script_output_determines_state_of_service_outside_systemd() {
+    let fixture = ActionTestFixture::new();
+    let sysv = SysvServiceManager::bypassing_systemd(&fixture.path(""));
+    let context = fixture.context("1", Duration::from_secs(20));
+    let (own, dead_pid) = (format!("echo 'pomd: pid {}'", std::process::id()), format!("echo 'pid {}'", i32::MAX));
     for (script, expected) in [
         ("exit 0", "unknown"),
         ("echo pomd is not running", "unknown"),
-        (nobody.as_str(), "unknown"),
+        (dead_pid.as_str(), "unknown"),
         (own.as_str(), "running"),
         ("echo ' * pomd is running'", "running"),
         ("echo pomd is stopped; exit 3", "stopped"),
@@ -28,116 +28,125 @@ async fn against_systemd_a_script_counts_by_its_words_and_its_usage_says_nothing
         ("echo '/etc/init.d/pomd: line 12: pomctl: command not found' >&2; exit 1", "unknown"),
         ("echo 'cat: /run/pomd.pid: Permission denied' >&2; exit 2", "unknown"),
     ] {
-        trial.script("pomd", script);
-        let told = match sysv.state_beside_systemd("pomd", &context).await.expect("it is asked") {
-            State::Running(_) => "running",
-            State::Stopped(_) => "stopped",
-            State::Unknown(_) => "unknown",
+        fixture.script("pomd", script);
+        let actual = match sysv.state_outside_systemd("pomd", &context).await.expect("it is asked") {
+            ManagedServiceState::Running(_) => "running",
+            ManagedServiceState::Stopped(_) => "stopped",
+            ManagedServiceState::Unknown(_) => "unknown",
             other => panic!("{script}: {other:?}"),
         };
-        assert_eq!(told, expected, "{script}");
+        assert_eq!(actual, expected, "{script}");
     }
 }
 
-/// Without systemd nothing else could show that the service runs.
+/// This matters on hosts without systemd, where nothing else could show that the service is running.
 #[tokio::test]
-async fn a_status_that_has_failed_by_itself_calls_nothing_stopped_where_there_is_no_systemd_either() {
-    let trial = Trial::new();
-    let sysv = Sysv::new(&trial.path(""));
-    let context = trial.context("1", Duration::from_secs(20));
+async fn failed_status_command_is_not_reported_as_stopped() {
+    let fixture = ActionTestFixture::new();
+    let sysv = SysvServiceManager::new(&fixture.path(""));
+    let context = fixture.context("1", Duration::from_secs(20));
     for (script, is_stopped) in [
         ("echo '/etc/init.d/pomd: line 12: pomctl: command not found' >&2; exit 1", false),
         ("echo 'su: user pom does not exist' >&2; exit 1", false),
         ("echo 'pomd is dead, but its pid file exists'; exit 1", true),
     ] {
-        trial.script("pomd", script);
+        fixture.script("pomd", script);
         let state = sysv.state("pomd", &context).await.expect("it is asked");
-        assert_eq!(matches!(state, State::Stopped(_)), is_stopped, "{script}: {state:?}");
+        assert_eq!(matches!(state, ManagedServiceState::Stopped(_)), is_stopped, "{script}: {state:?}");
     }
 }
 
-/// The job's status ends with 0 in every state.
+/// An upstart job's status exits with 0 in every state.
 #[tokio::test]
-async fn a_job_of_upstart_is_what_it_says_with_and_without_a_script() {
-    let trial = Trial::new();
-    for folder in ["init", "init.d"] {
-        fs::create_dir(trial.path(folder)).expect("made");
+async fn upstart_job_state_is_parsed_from_status_output() {
+    let fixture = ActionTestFixture::new();
+    for subdirectory in ["init", "init.d"] {
+        fs::create_dir(fixture.path(subdirectory)).expect("made");
     }
-    trial.file("init/mover.conf", "");
-    let initctl = trial.script("initctl", "read -r state < ${0%/*}/state; echo \"$2 $state\"");
-    trial.script("init.d/pomd", "read -r state < ${0%/*}/../state; echo \"pomd $state\"");
-    let sysv = Sysv { initctl: initctl.into(), ..Sysv::new(&trial.path("init.d")) };
-    let context = trial.context("1", Duration::from_secs(20));
-    for (told, expected) in
+    fixture.file("init/mover.conf", "");
+    let initctl = fixture.script("initctl", "read -r state < ${0%/*}/state; echo \"$2 $state\"");
+    fixture.script("init.d/pomd", "read -r state < ${0%/*}/../state; echo \"pomd $state\"");
+    let sysv = SysvServiceManager { initctl: initctl.into(), ..SysvServiceManager::new(&fixture.path("init.d")) };
+    let context = fixture.context("1", Duration::from_secs(20));
+    for (actual, expected) in
         [("start/running, process 12", "running"), ("stop/waiting", "stopped"), ("stop/killed, process 12", "changing")]
     {
-        trial.file("state", format!("{told}\n"));
+        fixture.file("state", format!("{actual}\n"));
         for name in ["mover", "pomd"] {
             let state = match sysv.state(name, &context).await.expect("it is asked") {
-                State::Running(_) => "running",
-                State::Stopped(_) => "stopped",
-                State::Changing(_) => "changing",
-                other => panic!("{name}, {told}: {other:?}"),
+                ManagedServiceState::Running(_) => "running",
+                ManagedServiceState::Stopped(_) => "stopped",
+                ManagedServiceState::Transitioning(_) => "changing",
+                other => panic!("{name}, {actual}: {other:?}"),
             };
             assert_eq!(state, expected, "{name}");
         }
     }
-    trial.file("state", "of something else\n");
+    fixture.file("state", "of something else\n");
     let state = sysv.state("mover", &context).await.expect("it is asked");
-    assert!(matches!(state, State::Unknown(_)), "{state:?}");
+    assert!(matches!(state, ManagedServiceState::Unknown(_)), "{state:?}");
     let state = sysv.state("absent", &context).await.expect("it is asked");
-    assert!(matches!(state, State::Missing(_)), "{state:?}");
+    assert!(matches!(state, ManagedServiceState::Missing(_)), "{state:?}");
 }
 
 #[tokio::test]
-async fn a_script_that_knows_no_status_is_believed_by_its_pid_file() {
-    let trial = Trial::new();
-    let sysv = Sysv::past_systemd(&trial.path(""));
-    let context = trial.context("1", Duration::from_secs(20));
-    let file = trial.file("pomd.pid", std::process::id().to_string());
-    trial.script("pomd", &format!("# pidfile: {file}\necho 'Usage: pomd start'; exit 1"));
+async fn init_script_without_status_falls_back_to_pid_file() {
+    let fixture = ActionTestFixture::new();
+    let sysv = SysvServiceManager::bypassing_systemd(&fixture.path(""));
+    let context = fixture.context("1", Duration::from_secs(20));
+    let file = fixture.file("pomd.pid", std::process::id().to_string());
+    fixture.script("pomd", &format!("# pidfile: {file}\necho 'Usage: pomd start'; exit 1"));
     let state = sysv.state("pomd", &context).await.expect("it is asked");
-    assert!(matches!(&state, State::Running(why) if why.contains("pomd.pid lives")), "{state:?}");
+    assert!(
+        matches!(&state, ManagedServiceState::Running(detail) if detail.contains("pomd.pid is alive")),
+        "{state:?}"
+    );
 }
 
 #[tokio::test]
-async fn what_runs_already_is_not_started_and_that_is_no_failure() {
-    let trial = Trial::new();
-    let sysv = Sysv::past_systemd(&trial.path(""));
-    let context = trial.context("1", Duration::from_secs(20));
-    for (script, is_good) in [
+async fn starting_already_running_service_succeeds() {
+    let fixture = ActionTestFixture::new();
+    let sysv = SysvServiceManager::bypassing_systemd(&fixture.path(""));
+    let context = fixture.context("1", Duration::from_secs(20));
+    for (script, succeeds) in [
         ("exit 0", true),
         ("echo 'pomd (pid 12) is already running'; exit 1", true),
         ("echo 'su: user pom does not exist' >&2; exit 1", false),
         ("echo 'bind: address already in use' >&2; exit 1", false),
     ] {
-        trial.script("pomd", script);
-        assert_eq!(sysv.start_unseen("pomd", &context).await.is_ok(), is_good, "{script}");
+        fixture.script("pomd", script);
+        assert_eq!(sysv.start_if_not_running("pomd", &context).await.is_ok(), succeeds, "{script}");
     }
 }
 
 #[tokio::test]
-async fn a_daemon_that_has_left_its_control_group_is_known_by_the_pid_file_that_its_script_names() {
-    let trial = Trial::new();
-    let sysv = Sysv::past_systemd(&trial.path(""));
-    let context = trial.context("1", Duration::from_secs(20));
-    let file = trial.path("pomd.pid");
+async fn daemon_outside_cgroup_is_found_by_pid_file() {
+    let fixture = ActionTestFixture::new();
+    let sysv = SysvServiceManager::bypassing_systemd(&fixture.path(""));
+    let context = fixture.context("1", Duration::from_secs(20));
+    let file = fixture.path("pomd.pid");
     for status in ["exit 1", "echo pomd is stopped; exit 3"] {
-        trial.script("pomd", &format!("# chkconfig: 345 90 10\n# pidfile: {}\n{status}", file.display()));
-        let state = async || sysv.state_beside_systemd("pomd", &context).await.expect("it is asked");
-        trial.file("pomd.pid", format!("{}\n", std::process::id()));
-        let seen = state().await;
-        assert!(matches!(&seen, State::Running(why) if why.contains("pomd.pid lives")), "{status}: {seen:?}");
-        // The clock was set since, or the pid was given to another process.
+        fixture.script("pomd", &format!("# chkconfig: 345 90 10\n# pidfile: {}\n{status}", file.display()));
+        let state = async || sysv.state_outside_systemd("pomd", &context).await.expect("it is asked");
+        fixture.file("pomd.pid", format!("{}\n", std::process::id()));
+        let observed = state().await;
+        assert!(
+            matches!(&observed, ManagedServiceState::Running(detail) if detail.contains("pomd.pid is alive")),
+            "{status}: {observed:?}"
+        );
+        // The pid file is older than its process, as happens if the clock was changed or the pid was reused.
         let written = fs::File::options().write(true).open(&file).expect("opened");
         let begun = fs::metadata("/proc").and_then(|processes| processes.modified()).expect("the machine's begin");
         written.set_modified(begun).expect("set");
-        let seen = state().await;
-        assert!(matches!(&seen, State::Unknown(why) if why.contains("by the clocks")), "{status}: {seen:?}");
+        let observed = state().await;
+        assert!(
+            matches!(&observed, ManagedServiceState::Unknown(detail) if detail.contains("the clock was changed")),
+            "{status}: {observed:?}"
+        );
         // The file is older than this boot.
         written.set_modified(SystemTime::UNIX_EPOCH).expect("set");
-        assert!(matches!(state().await, State::Stopped(_)), "{status}");
-        trial.file("pomd.pid", i32::MAX.to_string());
-        assert!(matches!(state().await, State::Stopped(_)), "{status}");
+        assert!(matches!(state().await, ManagedServiceState::Stopped(_)), "{status}");
+        fixture.file("pomd.pid", i32::MAX.to_string());
+        assert!(matches!(state().await, ManagedServiceState::Stopped(_)), "{status}");
     }
 }

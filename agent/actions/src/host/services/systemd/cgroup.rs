@@ -14,11 +14,11 @@ pub(super) fn processes(group: &str) -> io::Result<Vec<u32>> {
         return Ok(Vec::new());
     }
     let root = ROOTS.iter().map(Path::new).find(|root| root.join("cgroup.procs").exists());
-    let root = root.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no hierarchy of control groups"))?;
-    below(&root.join(group.trim_start_matches('/')))
+    let root = root.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no cgroup hierarchy is mounted"))?;
+    read_pids_recursively(&root.join(group.trim_start_matches('/')))
 }
 
-fn below(group: &Path) -> io::Result<Vec<u32>> {
+fn read_pids_recursively(group: &Path) -> io::Result<Vec<u32>> {
     let listed = match fs::read_to_string(group.join("cgroup.procs")) {
         Ok(listed) => listed,
         // The group disappeared with its last process.
@@ -29,7 +29,7 @@ fn below(group: &Path) -> io::Result<Vec<u32>> {
     for entry in fs::read_dir(group)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
-            found.extend(below(&entry.path())?);
+            found.extend(read_pids_recursively(&entry.path())?);
         }
     }
     Ok(found)
@@ -40,14 +40,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processes_of_a_group_and_of_those_below_it_are_found_and_a_group_that_is_gone_has_none() {
+    fn cgroup_pid_list_includes_child_cgroups() {
         let root = tempfile::tempdir().expect("a directory");
         let group = root.path().join("db.service");
         fs::create_dir_all(group.join("worker")).expect("made");
         fs::write(group.join("cgroup.procs"), "12\n13\n").expect("written");
         fs::write(group.join("worker/cgroup.procs"), "14\n").expect("written");
-        assert_eq!(below(&group).expect("read"), [12, 13, 14]);
-        assert_eq!(below(&root.path().join("gone.service")).expect("read"), [0_u32; 0]);
+        assert_eq!(read_pids_recursively(&group).expect("read"), [12, 13, 14]);
+        assert_eq!(read_pids_recursively(&root.path().join("gone.service")).expect("read"), [0_u32; 0]);
         assert_eq!(processes("").expect("nothing to read"), [0_u32; 0]);
     }
 }

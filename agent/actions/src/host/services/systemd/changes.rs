@@ -4,29 +4,29 @@
 use futures::{FutureExt, StreamExt, stream::SelectAll};
 use zbus::fdo::PropertiesChangedStream;
 
-use super::stated;
+use super::format_unit_state;
 
-pub struct Changes {
+pub struct ServiceStateChangeStream {
     pub(super) signals: SelectAll<PropertiesChangedStream>,
 }
 
-impl Changes {
-    /// The state in the next signal, in the same words as [`State::text`](super::State::text) for a single unit. It is
-    /// empty if the signal has no state, and `None` if the connection is lost. Dropping this future loses no signal.
+impl ServiceStateChangeStream {
+    /// Returns the state in the next signal, formatted like [`State::text`](super::State::text) for a single unit.
+    /// Empty if the signal has no state, and `None` if the connection is lost. Cancel safe.
     pub async fn next(&mut self) -> Option<String> {
         let signal = self.signals.next().await?;
-        let told = |name: &str| -> Option<String> {
+        let property = |name: &str| -> Option<String> {
             let properties = signal.args().ok()?.changed_properties;
             properties.get(name)?.downcast_ref::<&str>().ok().map(str::to_owned)
         };
-        Some(match (told("ActiveState"), told("SubState")) {
-            (Some(active), Some(sub)) => stated(&active, &sub),
+        Some(match (property("ActiveState"), property("SubState")) {
+            (Some(active), Some(sub)) => format_unit_state(&active, &sub),
             _ => String::new(),
         })
     }
 
     /// Discards all signals received so far. Returns false if the connection is lost.
-    pub fn forget(&mut self) -> bool {
+    pub fn discard_pending(&mut self) -> bool {
         loop {
             match self.signals.next().now_or_never() {
                 None => return true,

@@ -8,83 +8,89 @@ use baton_model::outcome::Fault;
 use futures::StreamExt;
 
 use super::{
-    Systemd,
-    bus::{UnitProxy, answer, broken},
+    SystemdManager,
+    bus::{UnitProxy, bus_failure, call_systemd},
     unit_name,
 };
 use crate::{
-    action::{Context, Failure},
-    host::services::{Started, State},
+    action::{ActionContext, ActionFailure},
+    host::services::{ManagedServiceState, ServiceStartOutcome},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Job {
+pub(super) enum SystemdJob {
     Start,
     Stop,
     Restart,
 }
 
-impl Job {
+impl SystemdJob {
     fn verb(self) -> &'static str {
         match self {
-            Job::Start => "start",
-            Job::Stop => "stop",
-            Job::Restart => "restart",
+            SystemdJob::Start => "start",
+            SystemdJob::Stop => "stop",
+            SystemdJob::Restart => "restart",
         }
     }
 
     fn code(self) -> &'static str {
-        if self == Job::Stop { "BTN-0504" } else { "BTN-0503" }
+        if self == SystemdJob::Stop { "BTN-0504" } else { "BTN-0503" }
     }
 }
 
-impl Systemd {
-    /// Requests a job and waits for its end. It waits for systemd's signal and also polls, in case the signal was
+impl SystemdManager {
+    /// Submits a job and waits for it to finish. Waits for systemd's signal and also polls, in case the signal was
     /// missed.
-    pub(super) async fn job(&self, name: &str, job: Job, context: &Context) -> Result<(), Failure> {
-        let what = format!("{} {name}", job.verb());
+    pub(super) async fn run_job(
+        &self,
+        name: &str,
+        job: SystemdJob,
+        context: &ActionContext,
+    ) -> Result<(), ActionFailure> {
+        let operation = format!("{} {name}", job.verb());
         let unit = self.unit(name).await?;
-        if job != Job::Stop {
-            self.permitted(&unit, name, context).await?;
+        if job != SystemdJob::Stop {
+            self.wait_for_permit(&unit, name, context).await?;
         }
         self.subscribe().await?;
-        let mut removed = answer("subscribe", self.manager.receive_job_removed()).await?;
-        if job != Job::Stop {
-            // Otherwise systemd would forget a unit that did not start, and the reason with it.
-            let _ = answer("keep it loaded", unit.hold()).await;
+        let mut removed = call_systemd("subscribe", self.manager.receive_job_removed()).await?;
+        if job != SystemdJob::Stop {
+            // Keep the unit loaded. Otherwise systemd would unload a unit that failed to start, and the reason would be
+            // lost.
+            let _ = call_systemd("keep the unit loaded", unit.hold()).await;
         }
         let full = unit_name(name);
-        let tried_before = answer(&what, unit.inactive_exit_timestamp_monotonic()).await?;
-        let begun = match job {
-            Job::Start => answer(&what, self.manager.start_unit(&full, "replace")).await?,
-            Job::Stop => answer(&what, self.manager.stop_unit(&full, "replace")).await?,
-            Job::Restart => answer(&what, self.manager.restart_unit(&full, "replace")).await?,
+        let tried_before = call_systemd(&operation, unit.inactive_exit_timestamp_monotonic()).await?;
+        let job_path = match job {
+            SystemdJob::Start => call_systemd(&operation, self.manager.start_unit(&full, "replace")).await?,
+            SystemdJob::Stop => call_systemd(&operation, self.manager.stop_unit(&full, "replace")).await?,
+            SystemdJob::Restart => call_systemd(&operation, self.manager.restart_unit(&full, "replace")).await?,
         };
-        let mut look = tokio::time::interval(Duration::from_secs(1));
-        look.tick().await;
+        let mut poll = tokio::time::interval(Duration::from_secs(1));
+        poll.tick().await;
         let result = loop {
             tokio::select! {
                 signal = removed.next() => match signal {
                     Some(signal) => {
-                        let ended = signal.args().map_err(|error| broken(&what, &error.to_string()))?;
-                        if ended.job == begun {
-                            break ended.result.clone();
+                        let removed_job = signal.args().map_err(|error| bus_failure(&operation, &error.to_string()))?;
+                        if removed_job.job == job_path {
+                            break removed_job.result.clone();
                         }
                     }
-                    None => return Err(Failure::Unclear(broken(&what, "the bus closed the connection"))),
+                    None => return Err(ActionFailure::UnknownOutcome(bus_failure(&operation, "the bus closed the connection"))),
                 },
-                _ = look.tick() => {
-                    let (id, current) = answer(&what, unit.job()).await.map_err(Failure::Unclear)?;
-                    if id == 0 || current != begun {
+                _ = poll.tick() => {
+                    let (id, current) = call_systemd(&operation, unit.job()).await.map_err(ActionFailure::UnknownOutcome)?;
+                    if id == 0 || current != job_path {
                         // The caller reads the result from the unit's state.
                         break "done".to_owned();
                     }
                 }
                 () = context.cancelled() => {
-                    return Err(Failure::Unclear(Fault::new(
+                    return Err(ActionFailure::UnknownOutcome(Fault::new(
                         job.code(),
-                        format!("systemd was still at work to {what} when the task's time was over."),
-                        "Give the step more time, or look with systemctl status on the host.",
+                        format!("the task timed out while waiting for systemd to {operation}."),
+                        "Increase the step's timeout, or run \"systemctl status\" on the host.",
                     )));
                 }
             }
@@ -93,59 +99,68 @@ impl Systemd {
             return Ok(());
         }
         if result == "assert" {
-            return Err(Failure::Failed(self.unmet(&unit, name).await));
+            return Err(ActionFailure::Failed(self.failed_assertion_error(&unit, name).await));
         }
-        let (state, _) = self.judged(name, context, 0).await?;
-        let how = self.last_result(&unit, name).await?;
-        // Over the start limit systemd does not even try, and the result still names the end of the earlier start.
-        let is_untried = answer(&what, unit.inactive_exit_timestamp_monotonic()).await? == tried_before;
-        let limit =
-            how.as_deref() == Some("start-limit-hit") || (job == Job::Start && result == "failed" && is_untried);
-        let how = how.map(|how| format!(", {how}")).unwrap_or_default();
+        let (state, _) = self.evaluate_state(name, context, 0).await?;
+        let last_result = self.last_result(&unit, name).await?;
+        // Detect whether systemd attempted the start at all. Once the unit's start limit is hit it does not, and the
+        // reported result still describes the earlier start.
+        let is_untried = call_systemd(&operation, unit.inactive_exit_timestamp_monotonic()).await? == tried_before;
+        let limit = last_result.as_deref() == Some("start-limit-hit")
+            || (job == SystemdJob::Start && result == "failed" && is_untried);
+        let last_result = last_result.map(|last_result| format!(", {last_result}")).unwrap_or_default();
         let remedy = if limit {
             format!(
-                "It was started too often in a short time, and systemd starts it no more. Put right why it ended, run \"systemctl \
+                "The unit hit systemd's start rate limit. Fix the cause of its exits, run \"systemctl \
                  reset-failed {full}\" on the host, then retry the step."
             )
         } else {
-            format!("Run \"systemctl status {full}\" on the host, put it right, then retry the step.")
+            format!("Run \"systemctl status {full}\" on the host, fix the cause, then retry the step.")
         };
-        let message = format!("systemd could not {what}: {result}{how}; the unit is {}.", state.text());
-        Err(Failure::Failed(Fault::new(job.code(), message, remedy)))
+        let message = format!("systemd could not {operation}: {result}{last_result}; the unit is {}.", state.text());
+        Err(ActionFailure::Failed(Fault::new(job.code(), message, remedy)))
     }
 
-    /// How a service last ended, if it was not successful.
+    /// Returns the result of the service's last run, unless it was a success.
     pub(super) async fn last_result(&self, unit: &UnitProxy<'static>, name: &str) -> Result<Option<String>, Fault> {
         if !unit_name(name).ends_with(".service") {
             return Ok(None);
         }
-        let result = answer(&format!("say how {name} ended"), self.service(unit, name).await?.result()).await?;
+        let result =
+            call_systemd(&format!("report the last result of {name}"), self.service(unit, name).await?.result())
+                .await?;
         Ok(Some(result).filter(|result| result != "success"))
     }
 
-    /// Checks a unit after a start that systemd calls done. If it is down now, waiting will not bring it up.
-    pub(super) async fn fate(&self, name: &str, context: &Context) -> Result<Started, Failure> {
+    /// Checks a unit after systemd reports its start job done. If it is down now, waiting will not bring it up.
+    pub(super) async fn verify_start(
+        &self,
+        name: &str,
+        context: &ActionContext,
+    ) -> Result<ServiceStartOutcome, ActionFailure> {
         let unit = self.unit(name).await?;
-        let what = format!("say how the start of {name} ended");
-        let (state, _) = self.judged(name, context, 0).await?;
-        let State::Stopped(seen) = state else { return Ok(Started::Lasts) };
+        let operation = format!("report the start result of {name}");
+        let (state, _) = self.evaluate_state(name, context, 0).await?;
+        let ManagedServiceState::Stopped(observed) = state else { return Ok(ServiceStartOutcome::LongRunning) };
         let full = unit_name(name);
-        let is_tested = answer(&what, unit.condition_timestamp_monotonic()).await? > 0;
-        if is_tested && !answer(&what, unit.condition_result()).await? {
-            let message = format!("systemd did not start {name}: a condition of its unit does not hold.");
-            let remedy = format!("\"systemctl status {full}\" on the host names the condition.");
-            return Err(Failure::Failed(Fault::new("BTN-0503", message, remedy)));
+        let is_tested = call_systemd(&operation, unit.condition_timestamp_monotonic()).await? > 0;
+        if is_tested && !call_systemd(&operation, unit.condition_result()).await? {
+            let message = format!("systemd did not start {name}: a start condition of the unit was not met.");
+            let remedy = format!("Run \"systemctl status {full}\" on the host to see which condition failed.");
+            return Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)));
         }
-        let how = self.last_result(&unit, name).await?;
-        if how.is_none() && full.ends_with(".service") {
+        let last_result = self.last_result(&unit, name).await?;
+        if last_result.is_none() && full.ends_with(".service") {
             let service = self.service(&unit, name).await?;
-            if answer(&what, service.kind()).await? == "oneshot" {
-                return Ok(Started::Ended(format!("its commands have ended well, and it is {seen}")));
+            if call_systemd(&operation, service.kind()).await? == "oneshot" {
+                return Ok(ServiceStartOutcome::Completed(format!(
+                    "its commands completed successfully, and it is {observed}"
+                )));
             }
         }
-        let how = how.map(|how| format!(" ({how})")).unwrap_or_default();
-        let message = format!("{name} was started and ended again at once{how}: {seen}.");
-        let remedy = format!("\"journalctl -u {full}\" on the host says why. Put it right, then retry the step.");
-        Err(Failure::Failed(Fault::new("BTN-0503", message, remedy)))
+        let last_result = last_result.map(|last_result| format!(" ({last_result})")).unwrap_or_default();
+        let message = format!("{name} exited immediately after starting{last_result}: {observed}.");
+        let remedy = format!("Run \"journalctl -u {full}\" on the host, fix the cause, then retry the step.");
+        Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)))
     }
 }

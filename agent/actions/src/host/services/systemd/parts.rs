@@ -1,55 +1,68 @@
-//! The state of a unit whose own command has ended. The processes that it left running decide, and the units that are
-//! part of it.
+//! Derives the state of a wrapper unit, whose own command has exited, from the processes it left running and its
+//! `PartOf` units.
 //!
 //! Debian's `postgresql.service` is such a unit: its command is `true`, it stays "active (exited)", and the servers are
 //! `postgresql@15-main.service` and so on, each `PartOf` it.
 
-use crate::host::services::State;
+use crate::host::services::ManagedServiceState;
 
 /// A unit that is `PartOf` another one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct SystemdPartOfUnit {
     pub unit: String,
-    pub state: State,
-    /// Whether the unit starts this part itself. A part that was started separately matters for "all stopped", but not
-    /// for "all running".
+    pub state: ManagedServiceState,
+    /// Whether the wrapper unit itself starts this unit. A unit that is started separately must be down for the wrapper
+    /// to count as stopped, but need not be up for it to count as running.
     pub wanted: bool,
 }
 
-/// The state of the unit itself.
+/// The state of the wrapper unit itself, ignoring its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Own {
+pub(super) enum SystemdWrapperUnitState {
     Down,
-    /// It is active and has no process.
+    /// The unit is active and has no process.
     Empty,
-    /// Processes that its command has started still run.
-    AtWork,
+    /// Processes started by the unit's own command are still running.
+    HasProcesses,
 }
 
-/// Combines the states. `said` is systemd's text about the unit itself.
-pub(super) fn state(said: &str, own: Own, parts: &[Part]) -> State {
-    let is_at_work = own == Own::AtWork;
-    let told = is_at_work.then(|| "processes of its own run".to_owned()).into_iter();
-    let told = told.chain(parts.iter().map(|part| format!("{} is {}", part.unit, part.state.text())));
-    let told: Vec<String> = told.collect();
-    let text = if told.is_empty() { said.to_owned() } else { format!("{said}; {}", told.join(", ")) };
-    let all = |of: fn(&State) -> bool| parts.iter().all(|part| of(&part.state));
-    let any = |of: fn(&State) -> bool| parts.iter().any(|part| of(&part.state));
-    let is_down = |state: &State| matches!(state, State::Stopped(_) | State::Missing(_));
+/// Derives a wrapper unit's overall state from its own state and those of its `PartOf` units. `own_text` is systemd's
+/// description of the wrapper itself.
+pub(super) fn combine_states(
+    own_text: &str,
+    own: SystemdWrapperUnitState,
+    parts: &[SystemdPartOfUnit],
+) -> ManagedServiceState {
+    let has_processes = own == SystemdWrapperUnitState::HasProcesses;
+    let details = has_processes.then(|| "its own processes are running".to_owned()).into_iter();
+    let details = details.chain(parts.iter().map(|part| format!("{} is {}", part.unit, part.state.text())));
+    let details: Vec<String> = details.collect();
+    let text = if details.is_empty() { own_text.to_owned() } else { format!("{own_text}; {}", details.join(", ")) };
+    let all = |of: fn(&ManagedServiceState) -> bool| parts.iter().all(|part| of(&part.state));
+    let any = |of: fn(&ManagedServiceState) -> bool| parts.iter().any(|part| of(&part.state));
+    let is_down = |state: &ManagedServiceState| {
+        matches!(state, ManagedServiceState::Stopped(_) | ManagedServiceState::Missing(_))
+    };
     let is_wanted = parts.iter().any(|part| part.wanted);
-    // If the unit starts no parts and has no process, the parts that were started separately decide.
-    let is_hollow = !is_wanted && !is_at_work;
-    let mut needed = parts.iter().filter(|part| part.wanted || is_hollow);
-    if all(is_down) && !is_at_work {
-        // If an active unit starts no parts, their state does not show what its own command has left.
-        if own == Own::Empty && !is_wanted { State::Exited(text) } else { State::Stopped(text) }
-    } else if any(|state| matches!(state, State::Changing(_))) {
-        State::Changing(text)
-    } else if needed.all(|part| matches!(part.state, State::Running(_))) {
-        State::Running(text)
+    // If the wrapper starts no `PartOf` units and has no process, its state is that of the units that were started
+    // separately.
+    let has_nothing_of_its_own = !is_wanted && !has_processes;
+    let mut needed = parts.iter().filter(|part| part.wanted || has_nothing_of_its_own);
+    if all(is_down) && !has_processes {
+        // If an active wrapper starts no `PartOf` units, their state does not show whether the programs started by its
+        // own command still run.
+        if own == SystemdWrapperUnitState::Empty && !is_wanted {
+            ManagedServiceState::Exited(text)
+        } else {
+            ManagedServiceState::Stopped(text)
+        }
+    } else if any(|state| matches!(state, ManagedServiceState::Transitioning(_))) {
+        ManagedServiceState::Transitioning(text)
+    } else if needed.all(|part| matches!(part.state, ManagedServiceState::Running(_))) {
+        ManagedServiceState::Running(text)
     } else {
-        // Some parts run and some do not, so the unit as a whole neither runs nor is stopped.
-        State::Unknown(text)
+        // Some `PartOf` units are running and some are not, so the wrapper is neither running nor stopped.
+        ManagedServiceState::Unknown(text)
     }
 }
 
@@ -57,47 +70,60 @@ pub(super) fn state(said: &str, own: Own, parts: &[Part]) -> State {
 mod tests {
     use super::*;
 
-    fn part(unit: &str, state: fn(String) -> State, wanted: bool) -> Part {
-        Part { unit: unit.to_owned(), state: state(String::new()), wanted }
+    fn part(unit: &str, state: fn(String) -> ManagedServiceState, wanted: bool) -> SystemdPartOfUnit {
+        SystemdPartOfUnit { unit: unit.to_owned(), state: state(String::new()), wanted }
     }
 
     #[test]
-    fn a_wrapper_is_what_its_parts_are() {
-        let (run, stop, change) = (State::Running, State::Stopped, State::Changing);
+    fn systemd_wrapper_state_is_derived_from_member_units() {
+        let (run, stop, change) =
+            (ManagedServiceState::Running, ManagedServiceState::Stopped, ManagedServiceState::Transitioning);
         let idle = part("helper", stop, false);
         for (own, parts, expected) in [
-            (Own::Empty, vec![], State::Exited("".into())),
-            (Own::Down, vec![], stop("".into())),
-            (Own::Empty, vec![idle.clone()], State::Exited("".into())),
-            (Own::Down, vec![idle.clone()], stop("".into())),
-            (Own::AtWork, vec![idle], run("".into())),
-            (Own::AtWork, vec![part("a", stop, true)], State::Unknown("".into())),
+            (SystemdWrapperUnitState::Empty, vec![], ManagedServiceState::Exited("".into())),
+            (SystemdWrapperUnitState::Down, vec![], stop("".into())),
+            (SystemdWrapperUnitState::Empty, vec![idle.clone()], ManagedServiceState::Exited("".into())),
+            (SystemdWrapperUnitState::Down, vec![idle.clone()], stop("".into())),
+            (SystemdWrapperUnitState::HasProcesses, vec![idle], run("".into())),
+            (
+                SystemdWrapperUnitState::HasProcesses,
+                vec![part("a", stop, true)],
+                ManagedServiceState::Unknown("".into()),
+            ),
         ] {
-            let told = state("active (exited)", own, &parts);
-            assert_eq!(std::mem::discriminant(&told), std::mem::discriminant(&expected), "{own:?} {parts:?}: {told:?}");
+            let details = combine_states("active (exited)", own, &parts);
+            assert_eq!(
+                std::mem::discriminant(&details),
+                std::mem::discriminant(&expected),
+                "{own:?} {parts:?}: {details:?}"
+            );
         }
         for (parts, expected) in [
             (vec![part("a", run, true)], run("".into())),
             (vec![part("a", stop, true)], stop("".into())),
-            (vec![part("a", stop, true), part("b", State::Missing, true)], stop("".into())),
+            (vec![part("a", stop, true), part("b", ManagedServiceState::Missing, true)], stop("".into())),
             (vec![part("a", run, true), part("b", change, true)], change("".into())),
-            // Part b was started by hand once, and stopped again.
+            // Unit `b` is not started by the wrapper and is stopped, so the wrapper still counts as running.
             (vec![part("a", run, true), part("b", stop, false)], run("".into())),
-            // Part b was started by hand and still runs, so the unit is neither stopped nor running.
-            (vec![part("a", stop, true), part("b", run, false)], State::Unknown("".into())),
-            (vec![part("a", run, true), part("b", stop, true)], State::Unknown("".into())),
+            // Unit `b` was started manually and is still running, so the wrapper is neither stopped nor running.
+            (vec![part("a", stop, true), part("b", run, false)], ManagedServiceState::Unknown("".into())),
+            (vec![part("a", run, true), part("b", stop, true)], ManagedServiceState::Unknown("".into())),
             (vec![part("a", run, false), part("b", run, false)], run("".into())),
-            (vec![part("a", State::Unknown, true)], State::Unknown("".into())),
+            (vec![part("a", ManagedServiceState::Unknown, true)], ManagedServiceState::Unknown("".into())),
         ] {
-            let told = state("active (exited)", Own::Empty, &parts);
-            assert_eq!(std::mem::discriminant(&told), std::mem::discriminant(&expected), "{parts:?}: {told:?}");
+            let details = combine_states("active (exited)", SystemdWrapperUnitState::Empty, &parts);
+            assert_eq!(std::mem::discriminant(&details), std::mem::discriminant(&expected), "{parts:?}: {details:?}");
         }
     }
 
     #[test]
-    fn each_part_is_named_with_its_state() {
-        let part = Part { unit: "db@1.service".into(), state: State::Stopped("failed (failed)".into()), wanted: true };
-        let told = state("active (exited)", Own::Empty, &[part]);
-        assert_eq!(told.text(), "active (exited); db@1.service is failed (failed)");
+    fn systemd_wrapper_status_text_lists_each_member_unit() {
+        let part = SystemdPartOfUnit {
+            unit: "db@1.service".into(),
+            state: ManagedServiceState::Stopped("failed (failed)".into()),
+            wanted: true,
+        };
+        let details = combine_states("active (exited)", SystemdWrapperUnitState::Empty, &[part]);
+        assert_eq!(details.text(), "active (exited); db@1.service is failed (failed)");
     }
 }

@@ -1,78 +1,86 @@
-//! What can start a unit without an order, and which permission the unit checks before it starts. Most of this is read
-//! in advance, because an enabled unit is up before any agent is.
+//! Finds what can start a unit without an order, and which start permits the unit checks. Most of this is read in
+//! advance, because an enabled unit starts before the agent does.
 
 use std::collections::BTreeSet;
 
 use baton_model::outcome::Fault;
 
 use super::{
-    Kind, Systemd,
-    bus::{Check, UnitProxy, answer, newer},
+    SystemdManager, SystemdUnitKind,
+    bus::{SystemdUnitStartCheck, UnitProxy, call_systemd, empty_if_unsupported},
     unit_name,
 };
 use crate::{
-    action::{Context, Failure},
+    action::{ActionContext, ActionFailure},
     host::{
-        services::State,
-        start_condition::{self, Key, Permits},
+        services::ManagedServiceState,
+        start_condition::{self, StartPermitKey, StartPermitProvider},
     },
 };
 
-/// If a boot does not reach one of these targets, it can end in emergency mode.
+/// The systemd targets that mount file systems. If a boot fails to reach one of them, the host can end up in emergency
+/// mode.
 const FILE_SYSTEMS: [&str; 2] = ["local-fs.target", "remote-fs.target"];
 
-/// How one unit is started.
+/// Describes what starts a systemd unit and what it checks before starting.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Startup {
+pub struct SystemdUnitStartupInfo {
     pub unit: String,
     /// The units that start it, such as a boot target or a listening socket. Empty if it is only started by hand.
     pub started_by: Vec<String>,
-    /// The components whose permission the unit checks before it starts.
-    pub asks_for: Vec<Key>,
-    /// The file system target that a boot would miss if this unit were refused. Such a unit must not be made to ask for
-    /// permission.
-    pub holds_up: Option<String>,
-    /// Whether its files have changed since systemd read them.
+    /// The components whose start permit the unit checks before it starts.
+    pub required_permits: Vec<StartPermitKey>,
+    /// The file system target that a boot would fail to reach if this unit were denied. Such a unit must not require a
+    /// start permit.
+    pub blocked_boot_target: Option<String>,
+    /// Whether the unit's files have changed since systemd read them.
     pub is_outdated: bool,
 }
 
-impl Systemd {
-    /// The startup of the unit and of its parts. Units of this list that only start each other are left out of
+impl SystemdManager {
+    /// Returns the startup information of the unit and its parts. Dependencies among these units are omitted from
     /// `started_by`.
-    pub async fn startups(&self, name: &str, context: &Context) -> Result<Vec<Startup>, Fault> {
+    pub async fn startups(&self, name: &str, context: &ActionContext) -> Result<Vec<SystemdUnitStartupInfo>, Fault> {
         let unit = self.unit(name).await?;
-        let own = answer(&format!("load {name}"), unit.id()).await?;
-        let (parts, is_shared) = match self.kind(&unit, name, context, 0).await? {
-            Kind::Wrapper { parts, is_shared } => (parts, is_shared),
-            Kind::Own | Kind::Script(..) => (Vec::new(), false),
+        let own = call_systemd(&format!("load {name}"), unit.id()).await?;
+        let (parts, is_shared) = match self.classify_unit(&unit, name, context, 0).await? {
+            SystemdUnitKind::Wrapper { parts, is_shared } => (parts, is_shared),
+            SystemdUnitKind::Plain | SystemdUnitKind::Script(..) => (Vec::new(), false),
         };
-        // A unit that also starts other groups' servers must not wait for this component. The component's own parts ask
-        // for permission themselves.
+        // Leave out a wrapper unit that also starts other groups' servers, because it must not depend on this
+        // component's start permit. The component's own units check the permit themselves.
         let own = Some(own).filter(|_| !is_shared);
         let units: Vec<String> = own.into_iter().chain(parts.into_iter().map(|part| part.unit)).collect();
         let mut startups = Vec::new();
         for name in &units {
-            let what = format!("say what starts {name}");
+            let operation = format!("list the units that start {name}");
             let unit = self.unit(name).await?;
-            if matches!(answer(&what, unit.load_state()).await?.as_str(), "not-found" | "masked") {
+            if matches!(call_systemd(&operation, unit.load_state()).await?.as_str(), "not-found" | "masked") {
                 continue;
             }
-            let mut started_by = answer(&what, unit.wanted_by()).await?;
-            started_by.extend(answer(&what, unit.required_by()).await?);
-            started_by.extend(answer(&what, unit.bound_by()).await?);
-            started_by.extend(answer(&what, newer(unit.upheld_by())).await?);
-            started_by.extend(self.armed(&unit, &what).await?);
+            let mut started_by = call_systemd(&operation, unit.wanted_by()).await?;
+            started_by.extend(call_systemd(&operation, unit.required_by()).await?);
+            started_by.extend(call_systemd(&operation, unit.bound_by()).await?);
+            started_by.extend(call_systemd(&operation, empty_if_unsupported(unit.upheld_by())).await?);
+            started_by.extend(self.active_triggers(&unit, &operation).await?);
             started_by.retain(|by| !units.contains(by));
-            let asks_for = asked(&self.checks(&unit, &what).await?);
-            let holds_up = self.holds_up(name, &what).await?;
-            let is_outdated = answer(&what, unit.need_daemon_reload()).await?;
-            startups.push(Startup { unit: name.clone(), started_by, asks_for, holds_up, is_outdated });
+            let asks_for = referenced_permits(&self.checks(&unit, &operation).await?);
+            let holds_up = self.find_blocked_boot_target(name, &operation).await?;
+            let is_outdated = call_systemd(&operation, unit.need_daemon_reload()).await?;
+            startups.push(SystemdUnitStartupInfo {
+                unit: name.clone(),
+                started_by,
+                required_permits: asks_for,
+                blocked_boot_target: holds_up,
+                is_outdated,
+            });
         }
         Ok(startups)
     }
 
-    /// See [`Startup::holds_up`]. Either the target itself requires the unit, or a mount does that the target requires.
-    async fn holds_up(&self, name: &str, what: &str) -> Result<Option<String>, Fault> {
+    /// Returns the file system target that a boot would fail to reach if this unit could not start. The target may
+    /// require the unit directly or through a mount.
+    async fn find_blocked_boot_target(&self, name: &str, operation: &str) -> Result<Option<String>, Fault> {
         let mut seen = BTreeSet::new();
         let mut next = vec![name.to_owned()];
         while let Some(name) = next.pop() {
@@ -80,8 +88,8 @@ impl Systemd {
                 return Ok(Some(name));
             }
             let unit = self.unit(&name).await?;
-            let mut needed_by = answer(what, unit.required_by()).await?;
-            needed_by.extend(answer(what, unit.bound_by()).await?);
+            let mut needed_by = call_systemd(operation, unit.required_by()).await?;
+            needed_by.extend(call_systemd(operation, unit.bound_by()).await?);
             next.extend(needed_by.into_iter().filter(|by| seen.insert(by.clone())));
         }
         Ok(None)
@@ -89,107 +97,119 @@ impl Systemd {
 
     /// Whether systemd refuses every start of the unit.
     pub async fn is_masked(&self, name: &str) -> Result<bool, Fault> {
-        Ok(answer(&format!("load {name}"), self.unit(name).await?.load_state()).await? == "masked")
+        Ok(call_systemd(&format!("load {name}"), self.unit(name).await?.load_state()).await? == "masked")
     }
 
     /// Makes systemd read all unit files again.
     pub async fn reload(&self) -> Result<(), Fault> {
-        answer("read its units again", self.manager.reload()).await
+        call_systemd("reload its unit files", self.manager.reload()).await
     }
 
-    /// Why this agent does not permit a start now, if the unit checks for permission.
-    pub(super) async fn obstacle(&self, name: &str, context: &Context) -> Result<Option<String>, Fault> {
+    /// Returns why this agent denies a start now, if the unit checks for a start permit.
+    pub(super) async fn permit_denial_reason(
+        &self,
+        name: &str,
+        context: &ActionContext,
+    ) -> Result<Option<String>, Fault> {
         let Some(permits) = &context.host().permits else { return Ok(None) };
-        let checks = self.checks(&self.unit(name).await?, &format!("say what {name} asks for")).await?;
-        Ok(needed(&checks, permits.as_ref()).iter().find_map(|key| permits.obstacle(key)))
+        let checks = self.checks(&self.unit(name).await?, &format!("list the start conditions of {name}")).await?;
+        Ok(needed_permits(&checks, permits.as_ref()).iter().find_map(|key| permits.denial_reason(key)))
     }
 
-    /// Before a start: waits until this agent's permission is in place, if the unit checks for it.
-    pub(super) async fn permitted(
+    /// Waits until this agent has granted the start permit, if the unit checks for one.
+    pub(super) async fn wait_for_permit(
         &self,
         unit: &UnitProxy<'static>,
         name: &str,
-        context: &Context,
-    ) -> Result<(), Failure> {
+        context: &ActionContext,
+    ) -> Result<(), ActionFailure> {
         let Some(permits) = &context.host().permits else { return Ok(()) };
         // If the checks cannot be read, systemd still evaluates them itself.
-        let checks = self.checks(unit, &format!("say what {name} asks for")).await.unwrap_or_default();
-        for key in needed(&checks, permits.as_ref()) {
+        let checks = self.checks(unit, &format!("list the start conditions of {name}")).await.unwrap_or_default();
+        for key in needed_permits(&checks, permits.as_ref()) {
             tokio::select! {
-                granted = permits.granted(&key) => granted.map_err(|why| refused(name, &key, &why))?,
-                // The start itself then reports that the time is over.
+                granted = permits.wait_until_granted(&key) => granted.map_err(|reason| start_denied_error(name, &key, &reason))?,
+                // Return without an error, because the start that follows reports the timeout.
                 () = context.cancelled() => return Ok(()),
             }
         }
         Ok(())
     }
 
-    /// After a start that systemd refused: the assertion that did not hold.
-    pub(super) async fn unmet(&self, unit: &UnitProxy<'static>, name: &str) -> Fault {
-        let checks = answer(&format!("say what {name} asks for"), unit.asserts()).await.unwrap_or_default();
-        let unmet: Vec<&Check> = checks.iter().filter(|(.., result)| *result < 0).collect();
+    /// Builds the error for a start that systemd refused because an assertion failed.
+    pub(super) async fn failed_assertion_error(&self, unit: &UnitProxy<'static>, name: &str) -> Fault {
+        let checks =
+            call_systemd(&format!("list the start conditions of {name}"), unit.asserts()).await.unwrap_or_default();
+        let unmet: Vec<&SystemdUnitStartCheck> = checks.iter().filter(|(.., result)| *result < 0).collect();
         if let Some(key) = unmet.iter().find_map(|(_, _, _, path, _)| start_condition::key(path)) {
-            return refused(name, &key, &format!("{} is not there", start_condition::path(&key)));
+            return start_denied_error(name, &key, &format!("{} does not exist", start_condition::path(&key)));
         }
-        let told = unmet.iter().map(|(kind, _, is_negated, parameter, _)| {
+        let failed_checks = unmet.iter().map(|(kind, _, is_negated, parameter, _)| {
             format!("{kind}={}{parameter}", if *is_negated { "!" } else { "" })
         });
-        let told = told.collect::<Vec<_>>().join(", ");
+        let failed_checks = failed_checks.collect::<Vec<_>>().join(", ");
         Fault::new(
             "BTN-0503",
-            format!("systemd did not start {name}: an assertion of its unit does not hold ({told})."),
-            format!("See \"systemctl cat {}\" on the host, put it right, then retry the step.", unit_name(name)),
+            format!("systemd did not start {name}: an assertion of the unit failed ({failed_checks})."),
+            format!("Run \"systemctl cat {}\" on the host, fix the cause, then retry the step.", unit_name(name)),
         )
     }
 
-    /// Adds to a stopped service that its socket, timer or path would start it again.
+    /// Notes in a stopped service's state text which sockets, timers or paths could start it again.
     pub(super) async fn with_triggers(
         &self,
-        state: State,
+        state: ManagedServiceState,
         unit: &UnitProxy<'static>,
-        what: &str,
-    ) -> Result<State, Fault> {
-        let State::Stopped(text) = state else { return Ok(state) };
-        let armed = self.armed(unit, what).await?;
-        Ok(State::Stopped(if armed.is_empty() { text } else { format!("{text}; {} can start it", armed.join(", ")) }))
+        operation: &str,
+    ) -> Result<ManagedServiceState, Fault> {
+        let ManagedServiceState::Stopped(text) = state else { return Ok(state) };
+        let triggers = self.active_triggers(unit, operation).await?;
+        Ok(ManagedServiceState::Stopped(if triggers.is_empty() {
+            text
+        } else {
+            format!("{text}; {} can start it", triggers.join(", "))
+        }))
     }
 
     /// The active sockets, timers and paths that would start the unit.
-    async fn armed(&self, unit: &UnitProxy<'static>, what: &str) -> Result<Vec<String>, Fault> {
-        let mut armed = Vec::new();
-        for trigger in answer(what, unit.triggered_by()).await? {
-            if answer(what, self.unit(&trigger).await?.active_state()).await? == "active" {
-                armed.push(trigger);
+    async fn active_triggers(&self, unit: &UnitProxy<'static>, operation: &str) -> Result<Vec<String>, Fault> {
+        let mut triggers = Vec::new();
+        for trigger in call_systemd(operation, unit.triggered_by()).await? {
+            if call_systemd(operation, self.unit(&trigger).await?.active_state()).await? == "active" {
+                triggers.push(trigger);
             }
         }
-        Ok(armed)
+        Ok(triggers)
     }
 
-    async fn checks(&self, unit: &UnitProxy<'static>, what: &str) -> Result<Vec<Check>, Fault> {
-        let mut checks = answer(what, unit.asserts()).await?;
-        checks.extend(answer(what, unit.conditions()).await?);
+    async fn checks(&self, unit: &UnitProxy<'static>, operation: &str) -> Result<Vec<SystemdUnitStartCheck>, Fault> {
+        let mut checks = call_systemd(operation, unit.asserts()).await?;
+        checks.extend(call_systemd(operation, unit.conditions()).await?);
         Ok(checks)
     }
 }
 
-fn asked(checks: &[Check]) -> Vec<Key> {
+fn referenced_permits(checks: &[SystemdUnitStartCheck]) -> Vec<StartPermitKey> {
     let positive = checks.iter().filter(|(_, _, is_negated, ..)| !is_negated);
     positive.filter_map(|(_, _, _, path, _)| start_condition::key(path)).collect()
 }
 
-/// The permissions that a start needs now. None are needed if the unit accepts another file as an alternative, and that
-/// file exists.
-fn needed(checks: &[Check], permits: &dyn Permits) -> Vec<Key> {
-    let is_enough = |(_, is_one_of, is_negated, path, _): &Check| {
-        *is_one_of && !is_negated && start_condition::key(path).is_none() && permits.at(path).exists()
+/// Returns the start permits that the unit's start checks currently require. None are required if the checks accept
+/// another file as an alternative and that file exists.
+fn needed_permits(checks: &[SystemdUnitStartCheck], permits: &dyn StartPermitProvider) -> Vec<StartPermitKey> {
+    let is_enough = |(_, is_one_of, is_negated, path, _): &SystemdUnitStartCheck| {
+        *is_one_of && !is_negated && start_condition::key(path).is_none() && permits.local_path(path).exists()
     };
-    if checks.iter().any(is_enough) { Vec::new() } else { asked(checks) }
+    if checks.iter().any(is_enough) { Vec::new() } else { referenced_permits(checks) }
 }
 
-fn refused(name: &str, (group, component): &Key, why: &str) -> Fault {
+fn start_denied_error(name: &str, (group, component): &StartPermitKey, reason: &str) -> Fault {
     Fault::new(
         "BTN-0515",
-        format!("systemd starts {name} only where {component} of {group} may run, and here it may not: {why}."),
-        "Start it where the role is, or move the role first. If the role is here, see whether this host reaches the coordinators.",
+        format!(
+            "cannot start {name}: component {component} of {group} is not permitted to run on this host: {reason}."
+        ),
+        "Start it on the host that has the role, or move the role first. If this host has the role, check \
+         that it can reach the coordinators.",
     )
 }

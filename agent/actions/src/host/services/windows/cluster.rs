@@ -15,13 +15,13 @@ const NAME_MAX: usize = 256;
 
 /// The name of the cluster's resource for a service, if there is one.
 pub fn resource_of(service: &str) -> Option<String> {
-    let resources = Key::open(RESOURCES)?;
-    (0..).map_while(|number| resources.below(number)).find_map(|id| {
+    let resources = RegistryKey::open(RESOURCES)?;
+    (0..).map_while(|index| resources.subkey_name(index)).find_map(|id| {
         let text = |key: &str, value: &str| resources.text(&format!(r"{id}{key}"), value);
         let kind = text("", "Type").unwrap_or_default();
         let instance = || service_of_instance(&kind, text(r"\Parameters", "InstanceName").as_deref());
-        let own = text(r"\Parameters", "ServiceName").or_else(instance)?;
-        own.eq_ignore_ascii_case(service).then(|| text("", "Name").unwrap_or(id.clone()))
+        let service_name = text(r"\Parameters", "ServiceName").or_else(instance)?;
+        service_name.eq_ignore_ascii_case(service).then(|| text("", "Name").unwrap_or(id.clone()))
     })
 }
 
@@ -38,53 +38,52 @@ fn service_of_instance(kind: &str, instance: Option<&str>) -> Option<String> {
     }
 }
 
-struct Key(HKEY);
+struct RegistryKey(HKEY);
 
-impl Key {
+impl RegistryKey {
     /// `None` if the key does not exist, because no cluster service runs here.
     fn open(path: &str) -> Option<Self> {
         let (path, mut key) = (wide(path), ptr::null_mut());
-        // SAFETY: the path ends with 0, and the pointer for the answer is valid.
-        let told = unsafe { RegOpenKeyExW(HKEY_LOCAL_MACHINE, path.as_ptr(), 0, KEY_READ, &mut key) };
-        if told == ERROR_SUCCESS { Some(Self(key)) } else { None }
+        // SAFETY: the path is NUL-terminated and the output pointer is valid.
+        let result = unsafe { RegOpenKeyExW(HKEY_LOCAL_MACHINE, path.as_ptr(), 0, KEY_READ, &mut key) };
+        if result == ERROR_SUCCESS { Some(Self(key)) } else { None }
     }
 
-    /// The name of the key below this one with this index.
-    fn below(&self, number: u32) -> Option<String> {
+    /// Returns the name of the subkey at this index.
+    fn subkey_name(&self, index: u32) -> Option<String> {
         let (mut name, mut length) = ([0_u16; NAME_MAX], NAME_MAX as u32);
-        let nothing = ptr::null_mut();
-        // SAFETY: the key is open, and the buffer is as long as stated. The other pointers are null for what is not
-        // asked.
-        let told = unsafe {
+        let no_class = ptr::null_mut();
+        // SAFETY: the key is open and the buffer is as long as stated. The optional output pointers are null.
+        let result = unsafe {
             RegEnumKeyExW(
                 self.0,
-                number,
+                index,
                 name.as_mut_ptr(),
                 &mut length,
                 ptr::null(),
-                nothing,
+                no_class,
                 ptr::null_mut(),
                 ptr::null_mut(),
             )
         };
-        (told == ERROR_SUCCESS).then(|| String::from_utf16_lossy(&name[..length as usize]))
+        (result == ERROR_SUCCESS).then(|| String::from_utf16_lossy(&name[..length as usize]))
     }
 
     fn text(&self, key: &str, value: &str) -> Option<String> {
         let (key, value) = (wide(key), wide(value));
         let mut text = [0_u16; 1024];
         let mut bytes = size_of_val(&text) as u32;
-        // SAFETY: the key is open, both names end with 0, and the buffer is as long as stated.
-        let told = unsafe {
-            let (kind, place) = (ptr::null_mut(), text.as_mut_ptr().cast());
-            RegGetValueW(self.0, key.as_ptr(), value.as_ptr(), RRF_RT_REG_SZ, kind, place, &mut bytes)
+        // SAFETY: the key is open, both names are NUL-terminated, and the buffer is as long as stated.
+        let result = unsafe {
+            let (kind, buffer) = (ptr::null_mut(), text.as_mut_ptr().cast());
+            RegGetValueW(self.0, key.as_ptr(), value.as_ptr(), RRF_RT_REG_SZ, kind, buffer, &mut bytes)
         };
         let length = (bytes as usize / size_of::<u16>()).saturating_sub(1);
-        (told == ERROR_SUCCESS).then(|| String::from_utf16_lossy(&text[..length]))
+        (result == ERROR_SUCCESS).then(|| String::from_utf16_lossy(&text[..length]))
     }
 }
 
-impl Drop for Key {
+impl Drop for RegistryKey {
     fn drop(&mut self) {
         // SAFETY: the handle is open, and nothing uses it any more.
         unsafe { RegCloseKey(self.0) };

@@ -1,26 +1,26 @@
-//! Chooses the service manager: always the one of Windows.
+//! Chooses the service manager: always the Windows Service Control Manager.
 
-use baton_model::{action::service::Manager, outcome::Fault};
+use baton_model::{action::service::ServiceManagerSpec, outcome::Fault};
 
-use super::{ServiceManager, scm::Scm, systemd::Systemd};
-use crate::{action::Context, host::Host};
+use super::{ServiceManager, scm::Scm, systemd::SystemdManager};
+use crate::{action::ActionContext, host::HostEnvironment};
 
-pub use super::scm::Changes;
+pub use super::scm::ServiceStateChangeStream;
 
-/// What to do if a service's manager does not know its processes.
-pub const TO_KNOW_PROCESSES: &str = "Give the component a process probe.";
+/// Remedy for a service whose manager does not track its processes.
+pub const UNTRACKED_PROCESSES_REMEDY: &str = "Add a process probe to the component.";
 
-pub async fn manager(manager: &Manager, _: &Context) -> Result<Box<dyn ServiceManager>, Fault> {
+pub async fn manager(manager: &ServiceManagerSpec, _: &ActionContext) -> Result<Box<dyn ServiceManager>, Fault> {
     let other = match manager {
-        Manager::Systemd => "systemd",
-        Manager::Sysv => "sysv",
-        Manager::Auto | Manager::Commands { .. } => return Ok(Box::new(Scm::default())),
+        ServiceManagerSpec::Systemd => "systemd",
+        ServiceManagerSpec::Sysv => "sysv",
+        ServiceManagerSpec::Auto | ServiceManagerSpec::Commands { .. } => return Ok(Box::new(Scm::default())),
     };
-    let message = format!("this host runs Windows, and its services are not {other}'s.");
-    Err(Fault::new("BTN-0563", message, "Leave out manager: Windows' own is meant then."))
+    let message = format!("service manager {other} is not available on Windows.");
+    Err(Fault::new("BTN-0563", message, "Omit \"manager\" to use the Windows service manager."))
 }
 
-/// systemd itself: `None`, because something else runs this host.
-pub async fn systemd_of(_: &Host) -> Result<Option<Systemd>, Fault> {
+/// Always `None`: Windows has no systemd.
+pub async fn systemd_of(_: &HostEnvironment) -> Result<Option<SystemdManager>, Fault> {
     Ok(None)
 }

@@ -1,12 +1,12 @@
-//! The service manager of Windows.
+//! Controls services through the Windows Service Control Manager (SCM).
 //!
-//! Its word counts only while the service's process lives, because it may report a service as running whose process has
-//! died. It may also report "stopped" before the process has ended, so the process is remembered over a stop. Services
-//! that depend on a service are stopped before it, if the policy allows each of them, and started again with it.
-//! Services that a failover cluster manages are refused, because the cluster would start them again or move them.
+//! The SCM's state is trusted only while the service's process is alive, because it may report a dead service as
+//! running. It may also report "stopped" before the process has exited, so the process is tracked across a stop.
+//! Dependent services are stopped first, if the policy allows each of them, and restarted with the service. Services
+//! managed by a failover cluster are refused, because the cluster would restart or move them.
 
 mod cluster;
-pub mod door;
+pub mod scm_api;
 
 use std::{
     sync::{Mutex, PoisonError},
@@ -27,212 +27,219 @@ use windows_sys::Win32::{
     },
 };
 
-use super::{ServiceManager, Started, State, without_processes};
+use super::{ManagedServiceState, ServiceManager, ServiceStartOutcome, untracked_processes_error};
 use crate::{
-    action::{Context, Failure},
+    action::{ActionContext, ActionFailure},
     host::{
-        blocking::{Call, ask},
-        processes::{self, Held, Seen, Signal},
+        blocking::{BlockingCallHandle, run_blocking_call},
+        processes::{self, ProcessHandle, ProcessInfo, Signal},
     },
 };
 
-pub use door::service_of;
+pub use scm_api::service_of;
 
-/// The pause between two checks of a service that starts or stops.
-const LOOK: Duration = Duration::from_millis(100);
-/// The pause between two checks whether a service's state has changed.
-const WATCH: Duration = Duration::from_millis(250);
-/// The manager answers at once, or hangs.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+/// Poll interval while a service starts or stops.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Poll interval for watching a service's state.
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout for a status query. The SCM responds at once or hangs.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// The Windows Service Control Manager as a `ServiceManager`.
 #[derive(Default)]
 pub struct Scm {
     /// The processes of the services that were stopped.
-    ended: Mutex<Vec<Seen>>,
+    stopped_processes: Mutex<Vec<ProcessInfo>>,
     /// The services that were stopped because they depend on another one, in this order.
-    with: Mutex<Vec<String>>,
+    stopped_dependents: Mutex<Vec<String>>,
 }
 
 /// The error of a call to the manager.
-struct Refused {
+struct ScmError {
     code: u32,
     text: String,
 }
 
-impl From<std::io::Error> for Refused {
+impl From<std::io::Error> for ScmError {
     fn from(error: std::io::Error) -> Self {
         Self { code: error.raw_os_error().map_or(0, i32::cast_unsigned), text: error.to_string() }
     }
 }
 
 /// Makes a call on a thread of its own, because a service that hangs can block the manager.
-async fn asked<T: Send + 'static>(
+async fn call_scm<T: Send + 'static>(
     name: &str,
-    context: &Context,
+    context: &ActionContext,
     call: impl FnOnce(&str) -> std::io::Result<T> + Send + 'static,
-) -> Result<Result<T, Refused>, Fault> {
+) -> Result<Result<T, ScmError>, Fault> {
     let name = name.to_owned();
-    let called = ask(context.patience(), move |own: &Call| {
-        own.enter(format!("services/{name}").as_ref())?;
+    let response = run_blocking_call(context.lookup_timeout(), move |blocking: &BlockingCallHandle| {
+        blocking.enter(format!("services/{name}").as_ref())?;
         call(&name)
     });
-    Ok(called.await?.map_err(Refused::from))
+    Ok(response.await?.map_err(ScmError::from))
 }
 
-/// Asks for a start or a stop. The manager waits up to 30 seconds for the service's answer, so this ends only with the
-/// task's time. The caller then reports the service's last state.
-async fn requested(
+/// Requests a start or a stop. The SCM waits up to 30 seconds for the service to respond, so only the task's timeout
+/// applies. The caller then reports the service's last state.
+async fn request_control(
     name: &str,
-    context: &Context,
+    context: &ActionContext,
     request: fn(&str) -> std::io::Result<()>,
-) -> Result<Result<(), Refused>, Fault> {
+) -> Result<Result<(), ScmError>, Fault> {
     let name = name.to_owned();
-    let called = ask(context.patience(), move |own: &Call| {
-        own.enter(format!("services/{name}").as_ref())?;
-        own.leave();
+    let response = run_blocking_call(context.lookup_timeout(), move |blocking: &BlockingCallHandle| {
+        blocking.enter(format!("services/{name}").as_ref())?;
+        blocking.leave();
         request(&name)
     });
     tokio::select! {
-        answer = called => Ok(answer?.map_err(Refused::from)),
+        result = response => Ok(result?.map_err(ScmError::from)),
         () = context.cancelled() => Ok(Ok(())),
     }
 }
 
-fn broken(name: &str, refused: &Refused) -> Fault {
-    let remedy = match refused.code {
-        ERROR_SERVICE_DISABLED => "It is disabled, so that nobody starts it. Set its start type on the host.",
-        _ => "See the service, and the agent's rights to it, on the host; then retry the step.",
+fn scm_fault(name: &str, error: &ScmError) -> Fault {
+    let remedy = match error.code {
+        ERROR_SERVICE_DISABLED => "The service is disabled. Change its startup type on the host.",
+        _ => "Check the service and the agent's permissions for it on the host, then retry the step.",
     };
-    Fault::new("BTN-0564", format!("the service manager refuses what is asked of {name}: {}", refused.text), remedy)
+    Fault::new(
+        "BTN-0564",
+        format!("the Windows service manager rejected the request for {name}: {}", error.text),
+        remedy,
+    )
 }
 
-/// The reason of a service's end, as the rest of a sentence.
-fn exit_of(status: &SERVICE_STATUS_PROCESS) -> String {
+/// Formats a service's exit reason as a message suffix.
+fn exit_suffix(status: &SERVICE_STATUS_PROCESS) -> String {
     match (status.dwWin32ExitCode, status.dwServiceSpecificExitCode) {
         (0, _) => String::new(),
         // The service has not been started since the host's start.
         (1077, _) => String::new(),
-        (ERROR_SERVICE_SPECIFIC_ERROR, own) => format!(", exit code {own} of its own"),
+        (ERROR_SERVICE_SPECIFIC_ERROR, code) => format!(", service-specific exit code {code}"),
         (code, _) => format!(", {}", std::io::Error::from_raw_os_error(code.cast_signed())),
     }
 }
 
-fn state_of(status: &SERVICE_STATUS_PROCESS) -> State {
+fn state_of(status: &SERVICE_STATUS_PROCESS) -> ManagedServiceState {
     let pid = status.dwProcessId.cast_signed();
     let is_dead = pid != 0 && processes::is_gone(pid);
     match status.dwCurrentState {
-        SERVICE_STOPPED => State::Stopped(format!("stopped{}", exit_of(status))),
-        _ if is_dead => State::Stopped(format!("called running, and its process {pid} has ended")),
-        SERVICE_RUNNING => State::Running("running".to_owned()),
-        SERVICE_PAUSED => State::Unknown("paused: it runs, and may do nothing".to_owned()),
+        SERVICE_STOPPED => ManagedServiceState::Stopped(format!("stopped{}", exit_suffix(status))),
+        _ if is_dead => ManagedServiceState::Stopped(format!("reported as running, but its process {pid} has exited")),
+        SERVICE_RUNNING => ManagedServiceState::Running("running".to_owned()),
+        SERVICE_PAUSED => ManagedServiceState::Unknown("paused: the process is running but may be idle".to_owned()),
         pending => {
-            let way = if pending == SERVICE_START_PENDING { "starting" } else { "on its way" };
-            State::Changing(format!("{way} (checkpoint {})", status.dwCheckPoint))
+            let transition = if pending == SERVICE_START_PENDING { "starting" } else { "changing state" };
+            ManagedServiceState::Transitioning(format!("{transition} (checkpoint {})", status.dwCheckPoint))
         }
     }
 }
 
 impl Scm {
-    async fn status(&self, name: &str, context: &Context) -> Result<Result<SERVICE_STATUS_PROCESS, State>, Fault> {
-        match asked(name, context, door::status).await? {
+    async fn status(
+        &self,
+        name: &str,
+        context: &ActionContext,
+    ) -> Result<Result<SERVICE_STATUS_PROCESS, ManagedServiceState>, Fault> {
+        match call_scm(name, context, scm_api::status).await? {
             Ok(status) => Ok(Ok(status)),
-            Err(Refused { code: ERROR_SERVICE_DOES_NOT_EXIST, .. }) => {
-                Ok(Err(State::Missing(format!("there is no service {name}"))))
+            Err(ScmError { code: ERROR_SERVICE_DOES_NOT_EXIST, .. }) => {
+                Ok(Err(ManagedServiceState::Missing(format!("service {name} does not exist"))))
             }
-            Err(Refused { code: ERROR_SERVICE_MARKED_FOR_DELETE, .. }) => {
-                Ok(Err(State::Missing("it is being removed, once nobody looks at it".to_owned())))
+            Err(ScmError { code: ERROR_SERVICE_MARKED_FOR_DELETE, .. }) => {
+                Ok(Err(ManagedServiceState::Missing("the service is marked for deletion".to_owned())))
             }
-            Err(refused) => Err(broken(name, &refused)),
+            Err(error) => Err(scm_fault(name, &error)),
         }
     }
 
     /// Fails if a cluster manages the service.
-    async fn may_change(&self, name: &str, context: &Context) -> Result<(), Fault> {
-        let clustered = asked(name, context, |name| Ok(cluster::resource_of(name))).await?;
+    async fn ensure_not_clustered(&self, name: &str, context: &ActionContext) -> Result<(), Fault> {
+        let clustered = call_scm(name, context, |name| Ok(cluster::resource_of(name))).await?;
         let Ok(Some(resource)) = clustered else { return Ok(()) };
-        let message = format!("{name} is the resource {resource:?} of a failover cluster, which would bring it back.");
-        let remedy = "Take exec.powershell with Stop-ClusterResource or Start-ClusterResource.";
+        let message = format!(
+            "{name} is managed by a failover cluster as resource {resource:?}; the cluster would undo the change."
+        );
+        let remedy = "Use exec.powershell with Stop-ClusterResource or Start-ClusterResource.";
         Err(Fault::new("BTN-0565", message, remedy))
     }
 
     /// Repeats the request until the service accepts it. A stopped service needs none.
-    async fn stop_one(&self, name: &str, context: &Context) -> Result<(), Failure> {
+    async fn stop_one(&self, name: &str, context: &ActionContext) -> Result<(), ActionFailure> {
         if let Ok(status) = self.status(name, context).await? {
             let pid = status.dwProcessId.cast_signed();
-            self.ended.lock().unwrap_or_else(PoisonError::into_inner).extend(processes::look(pid));
+            self.stopped_processes.lock().unwrap_or_else(PoisonError::into_inner).extend(processes::read_process(pid));
         }
         loop {
-            match requested(name, context, door::stop).await? {
-                Ok(()) | Err(Refused { code: ERROR_SERVICE_NOT_ACTIVE, .. }) => return Ok(()),
+            match request_control(name, context, scm_api::stop).await? {
+                Ok(()) | Err(ScmError { code: ERROR_SERVICE_NOT_ACTIVE, .. }) => return Ok(()),
                 // The service is starting or stopping.
-                Err(refused) if refused.code == ERROR_SERVICE_CANNOT_ACCEPT_CTRL => {
+                Err(error) if error.code == ERROR_SERVICE_CANNOT_ACCEPT_CTRL => {
                     if let Ok(status) = self.status(name, context).await?
-                        && !matches!(state_of(&status), State::Changing(_) | State::Running(_))
+                        && !matches!(
+                            state_of(&status),
+                            ManagedServiceState::Transitioning(_) | ManagedServiceState::Running(_)
+                        )
                     {
                         return Ok(());
                     }
-                    tokio::select! {
-                        () = context.cancelled() => return Err(Failure::Failed(broken(name, &refused))),
-                        () = tokio::time::sleep(LOOK) => {}
+                    if !context.sleep(POLL_INTERVAL).await {
+                        return Err(ActionFailure::Failed(scm_fault(name, &error)));
                     }
                 }
-                Err(refused) => return Err(Failure::Failed(broken(name, &refused))),
+                Err(error) => return Err(ActionFailure::Failed(scm_fault(name, &error))),
             }
         }
     }
 
-    /// Waits until the service has stopped, or the task's time is over.
-    async fn stopped(&self, name: &str, context: &Context) -> Result<(), Failure> {
+    /// Waits until the service has stopped or the task times out.
+    async fn wait_until_stopped(&self, name: &str, context: &ActionContext) -> Result<(), ActionFailure> {
         while let Ok(status) = self.status(name, context).await? {
             let state = state_of(&status);
-            if let State::Stopped(_) = state {
+            if let ManagedServiceState::Stopped(_) = state {
                 break;
             }
-            tokio::select! {
-                () = context.cancelled() => {
-                    let message = format!("{name} did not stop in time; last seen: {}.", state.text());
-                    let remedy = "Look at the service's own log on the host, then retry the step.";
-                    return Err(Failure::Failed(Fault::new("BTN-0504", message, remedy)));
-                }
-                () = tokio::time::sleep(LOOK) => {}
+            if !context.sleep(POLL_INTERVAL).await {
+                let message = format!("{name} did not stop in time; last seen: {}.", state.text());
+                let remedy = "Check the service's log on the host, then retry the step.";
+                return Err(ActionFailure::Failed(Fault::new("BTN-0504", message, remedy)));
             }
         }
         Ok(())
     }
 
-    async fn start_one(&self, name: &str, context: &Context) -> Result<(), Failure> {
+    async fn start_one(&self, name: &str, context: &ActionContext) -> Result<(), ActionFailure> {
         loop {
-            match requested(name, context, door::start).await? {
+            match request_control(name, context, scm_api::start).await? {
                 Ok(()) => break,
-                Err(Refused { code: ERROR_SERVICE_ALREADY_RUNNING, .. }) => {
+                Err(ScmError { code: ERROR_SERVICE_ALREADY_RUNNING, .. }) => {
                     // The manager says this also of a service that is still stopping.
                     let state = self.status(name, context).await?.map(|status| status.dwCurrentState);
                     if !matches!(state, Ok(SERVICE_STOP_PENDING | SERVICE_STOPPED)) {
                         break;
                     }
                 }
-                Err(refused) => return Err(Failure::Failed(broken(name, &refused))),
+                Err(error) => return Err(ActionFailure::Failed(scm_fault(name, &error))),
             }
-            tokio::select! {
-                () = context.cancelled() => return Ok(()),
-                () = tokio::time::sleep(LOOK) => {}
+            if !context.sleep(POLL_INTERVAL).await {
+                return Ok(());
             }
         }
         while let Ok(status) = self.status(name, context).await? {
             match state_of(&status) {
-                State::Changing(_) => {}
-                State::Stopped(seen) => {
-                    let message = format!("{name} was started and ended again: {seen}.");
-                    let remedy = "Look at the service's own log on the host, then retry the step.";
-                    return Err(Failure::Failed(Fault::new("BTN-0503", message, remedy)));
+                ManagedServiceState::Transitioning(_) => {}
+                ManagedServiceState::Stopped(state) => {
+                    let message = format!("{name} stopped again after starting: {state}.");
+                    let remedy = "Check the service's log on the host, then retry the step.";
+                    return Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)));
                 }
                 _ => break,
             }
-            tokio::select! {
-                // The caller waits for the service too, and reports its last state.
-                () = context.cancelled() => break,
-                () = tokio::time::sleep(LOOK) => {}
+            // The caller waits for the service too, and reports its last state.
+            if !context.sleep(POLL_INTERVAL).await {
+                break;
             }
         }
         Ok(())
@@ -241,97 +248,108 @@ impl Scm {
 
 #[async_trait]
 impl ServiceManager for Scm {
-    async fn state(&self, name: &str, context: &Context) -> Result<State, Fault> {
+    async fn state(&self, name: &str, context: &ActionContext) -> Result<ManagedServiceState, Fault> {
         Ok(self.status(name, context).await?.map_or_else(|missing| missing, |status| state_of(&status)))
     }
 
-    async fn known_state(&self, name: &str, context: &Context) -> Result<(State, bool), Fault> {
+    async fn state_with_certainty(
+        &self,
+        name: &str,
+        context: &ActionContext,
+    ) -> Result<(ManagedServiceState, bool), Fault> {
         Ok((self.state(name, context).await?, true))
     }
 
-    async fn start(&self, name: &str, context: &Context) -> Result<Started, Failure> {
-        self.may_change(name, context).await?;
+    async fn start(&self, name: &str, context: &ActionContext) -> Result<ServiceStartOutcome, ActionFailure> {
+        self.ensure_not_clustered(name, context).await?;
         self.start_one(name, context).await?;
-        let with = std::mem::take(&mut *self.with.lock().unwrap_or_else(PoisonError::into_inner));
-        for dependent in with.iter().rev() {
+        let stopped_dependents =
+            std::mem::take(&mut *self.stopped_dependents.lock().unwrap_or_else(PoisonError::into_inner));
+        for dependent in stopped_dependents.iter().rev() {
             self.start_one(dependent, context).await?;
         }
-        Ok(Started::Lasts)
+        Ok(ServiceStartOutcome::LongRunning)
     }
 
-    async fn stop(&self, name: &str, context: &Context) -> Result<Option<String>, Failure> {
-        self.may_change(name, context).await?;
-        let dependents = asked(name, context, door::dependents).await?.unwrap_or_default();
+    async fn stop(&self, name: &str, context: &ActionContext) -> Result<Option<String>, ActionFailure> {
+        self.ensure_not_clustered(name, context).await?;
+        let dependents = call_scm(name, context, scm_api::dependents).await?.unwrap_or_default();
         // All of them are checked before the first one is stopped.
         for dependent in &dependents {
             context.policy().check_service(dependent).map_err(|mut fault| {
                 fault.message = format!("{dependent} depends on {name} and would stop with it: {}", fault.message);
                 fault
             })?;
-            self.may_change(dependent, context).await?;
+            self.ensure_not_clustered(dependent, context).await?;
         }
         for dependent in &dependents {
             self.stop_one(dependent, context).await?;
-            self.stopped(dependent, context).await?;
-            self.with.lock().unwrap_or_else(PoisonError::into_inner).push(dependent.clone());
+            self.wait_until_stopped(dependent, context).await?;
+            self.stopped_dependents.lock().unwrap_or_else(PoisonError::into_inner).push(dependent.clone());
         }
         self.stop_one(name, context).await?;
-        Ok((!dependents.is_empty()).then(|| format!("{} stopped with it", dependents.join(", "))))
+        Ok((!dependents.is_empty()).then(|| format!("also stopped its dependent services {}", dependents.join(", "))))
     }
 
-    async fn remains(&self, _: &str, _: &Context) -> Result<Vec<String>, Fault> {
-        let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
-        Ok(ended.iter().filter(|seen| seen.alive()).map(Seen::to_string).collect())
+    async fn leftover_processes(&self, _: &str, _: &ActionContext) -> Result<Vec<String>, Fault> {
+        let stopped_processes = self.stopped_processes.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(stopped_processes.iter().filter(|process| process.is_alive()).map(ProcessInfo::to_string).collect())
     }
 
-    /// Ends the service's process, unless other services run in it too.
-    async fn kill(&self, name: &str, context: &Context) -> Result<(), Fault> {
+    /// Kills the service's process, unless other services share it.
+    async fn kill(&self, name: &str, context: &ActionContext) -> Result<(), Fault> {
         let Ok(status) = self.status(name, context).await? else { return Ok(()) };
         let pid = status.dwProcessId.cast_signed();
         if pid == 0 {
             return Ok(());
         }
         if status.dwServiceType & SERVICE_WIN32_OWN_PROCESS == 0 {
-            return Err(without_processes(name));
+            return Err(untracked_processes_error(name));
         }
-        let Some(seen) = processes::look(pid) else { return Ok(()) };
-        let ended = Held::hold(&seen).and_then(|held| held.map_or(Ok(()), |held| held.signal(Signal::KILL)));
-        ended.map_err(|error| {
-            let message = format!("{seen}, the process of {name}, cannot be ended: {error}");
-            Fault::new("BTN-0564", message, "Give the agent's user that right, or end it by hand.")
+        let Some(process) = processes::read_process(pid) else { return Ok(()) };
+        let killed = ProcessHandle::open(&process)
+            .and_then(|handle| handle.map_or(Ok(()), |handle| handle.signal(Signal::KILL)));
+        killed.map_err(|error| {
+            let message = format!("cannot terminate {process}, the process of {name}: {error}");
+            Fault::new(
+                "BTN-0564",
+                message,
+                "Grant the agent's user permission to terminate it, or terminate it manually.",
+            )
         })
     }
 
-    async fn changes(&self, name: &str, _: &Context) -> Result<Option<Changes>, Fault> {
-        Ok(Some(Changes { name: name.to_owned(), said: None }))
+    async fn changes(&self, name: &str, _: &ActionContext) -> Result<Option<ServiceStateChangeStream>, Fault> {
+        Ok(Some(ServiceStateChangeStream { name: name.to_owned(), last_state: None }))
     }
 }
 
-/// The changes of a service's state, by polling.
-pub struct Changes {
+/// Watches a service's state by polling.
+pub struct ServiceStateChangeStream {
     name: String,
-    said: Option<String>,
+    last_state: Option<String>,
 }
 
-impl Changes {
-    /// Returns the present state first, and then each new one, as [`State::text`] has it; `None` if the manager does
-    /// not answer any more. This future can be dropped at any time.
+impl ServiceStateChangeStream {
+    /// Returns the current state first, then each change, formatted like [`ManagedServiceState::text`]; `None` if the SCM stops
+    /// responding. Cancel safe.
     pub async fn next(&mut self) -> Option<String> {
         loop {
             let name = self.name.clone();
-            let status = ask(ANSWERS_WITHIN, move |_: &Call| door::status(&name)).await.ok()?;
+            let status =
+                run_blocking_call(STATUS_TIMEOUT, move |_: &BlockingCallHandle| scm_api::status(&name)).await.ok()?;
             let now = state_of(&status.ok()?).text().to_owned();
-            if self.said.as_ref() != Some(&now) {
-                self.said = Some(now.clone());
+            if self.last_state.as_ref() != Some(&now) {
+                self.last_state = Some(now.clone());
                 return Some(now);
             }
-            tokio::time::sleep(WATCH).await;
+            tokio::time::sleep(WATCH_INTERVAL).await;
         }
     }
 
-    /// Makes [`Changes::next`] return the next state even if it is the same.
-    pub fn forget(&mut self) -> bool {
-        self.said = None;
+    /// Makes [`ServiceStateChangeStream::next`] return the next state even if it is the same.
+    pub fn discard_pending(&mut self) -> bool {
+        self.last_state = None;
         true
     }
 }

@@ -1,29 +1,29 @@
-//! Stands in for systemd, which does not exist on Windows. Its types have no values.
+//! Stub for systemd, which does not exist on Windows. Its types are uninhabited.
 
 use async_trait::async_trait;
 use baton_model::outcome::Fault;
 
-use super::{ServiceManager, Started, State};
+use super::{ManagedServiceState, ServiceManager, ServiceStartOutcome};
 use crate::{
-    action::{Context, Failure},
-    host::start_condition::Key,
+    action::{ActionContext, ActionFailure},
+    host::start_condition::StartPermitKey,
 };
 
 /// A connection to systemd.
-pub enum Systemd {}
+pub enum SystemdManager {}
 
 /// What starts a unit at a boot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Startup {
+pub struct SystemdUnitStartupInfo {
     pub unit: String,
     pub started_by: Vec<String>,
-    pub asks_for: Vec<Key>,
+    pub required_permits: Vec<StartPermitKey>,
     pub is_outdated: bool,
-    pub holds_up: Option<String>,
+    pub blocked_boot_target: Option<String>,
 }
 
-impl Systemd {
-    pub async fn startups(&self, _: &str, _: &Context) -> Result<Vec<Startup>, Fault> {
+impl SystemdManager {
+    pub async fn startups(&self, _: &str, _: &ActionContext) -> Result<Vec<SystemdUnitStartupInfo>, Fault> {
         match *self {}
     }
 
@@ -35,24 +35,24 @@ impl Systemd {
         match *self {}
     }
 
-    pub async fn revived(&self, _: &str) -> Result<Option<i32>, Fault> {
+    pub async fn auto_restarted_pid(&self, _: &str) -> Result<Option<i32>, Fault> {
         match *self {}
     }
 
-    pub async fn comes_back(&self, _: &str) -> Result<bool, Fault> {
+    pub async fn is_restart_pending(&self, _: &str) -> Result<bool, Fault> {
         match *self {}
     }
 }
 
 #[async_trait]
-impl ServiceManager for Systemd {
-    async fn state(&self, _: &str, _: &Context) -> Result<State, Fault> {
+impl ServiceManager for SystemdManager {
+    async fn state(&self, _: &str, _: &ActionContext) -> Result<ManagedServiceState, Fault> {
         match *self {}
     }
-    async fn start(&self, _: &str, _: &Context) -> Result<Started, Failure> {
+    async fn start(&self, _: &str, _: &ActionContext) -> Result<ServiceStartOutcome, ActionFailure> {
         match *self {}
     }
-    async fn stop(&self, _: &str, _: &Context) -> Result<Option<String>, Failure> {
+    async fn stop(&self, _: &str, _: &ActionContext) -> Result<Option<String>, ActionFailure> {
         match *self {}
     }
 }

@@ -1,9 +1,10 @@
-//! The words by which PostgreSQL does more than read.
+//! Detects PostgreSQL keywords and functions that have side effects.
 
-use super::{Impact, token::Token};
+use super::{SqlQuerySideEffect, token::SqlToken};
 
-/// Functions of PostgreSQL that take effect even in a read-only transaction, or that nobody calls just to read.
-const ACTING_FUNCTIONS: &[&str] = &[
+/// PostgreSQL functions that take effect even in a read-only transaction, or that are only called for their side
+/// effects.
+const SIDE_EFFECT_FUNCTIONS: &[&str] = &[
     "dblink_exec",
     "dblink_send_query",
     "lo_creat",
@@ -51,62 +52,62 @@ const ACTING_FUNCTIONS: &[&str] = &[
     "pg_xlog_replay_resume",
     "setval",
 ];
-/// Functions whose argument is a statement.
-const ASKING_FUNCTIONS: &[&str] = &["dblink", "dblink_open", "query_to_xml", "query_to_xml_and_xmlschema"];
+/// Functions that execute SQL passed as an argument.
+const DYNAMIC_SQL_FUNCTIONS: &[&str] = &["dblink", "dblink_open", "query_to_xml", "query_to_xml_and_xmlschema"];
 
-pub(super) fn impacts(tokens: &[Token]) -> Vec<Impact> {
+pub(super) fn impacts(tokens: &[SqlToken]) -> Vec<SqlQuerySideEffect> {
     let mut found = Vec::new();
-    match tokens.iter().find_map(Token::word) {
+    match tokens.iter().find_map(SqlToken::unquoted_word) {
         None | Some("select" | "with" | "values" | "table" | "show" | "explain") => {}
         Some(
             hidden
             @ ("call" | "do" | "execute" | "fetch" | "set" | "reset" | "begin" | "start" | "commit" | "rollback"),
         ) => {
-            found.push(Impact::Hidden(hidden.to_uppercase()));
+            found.push(SqlQuerySideEffect::Opaque(hidden.to_uppercase()));
         }
-        Some("copy") => found.push(copy(tokens)),
-        Some(other) => found.push(Impact::Writes(other.to_uppercase())),
+        Some("copy") => found.push(copy_impact(tokens)),
+        Some(other) => found.push(SqlQuerySideEffect::Writes(other.to_uppercase())),
     }
     for (at, token) in tokens.iter().enumerate() {
         let next = tokens.get(at + 1);
-        if let Some(function) = token.name().filter(|_| next == Some(&Token::Mark('('))) {
-            // There are more of these with each version.
-            if ACTING_FUNCTIONS.contains(&function) || function.starts_with("pg_stat_reset") {
-                found.push(Impact::Acts(format!("{function}()")));
-            } else if ASKING_FUNCTIONS.contains(&function) {
-                found.push(Impact::Hidden(format!("{function}()")));
+        if let Some(function) = token.name().filter(|_| next == Some(&SqlToken::Symbol('('))) {
+            // Match by prefix, because new versions keep adding `pg_stat_reset*` functions.
+            if SIDE_EFFECT_FUNCTIONS.contains(&function) || function.starts_with("pg_stat_reset") {
+                found.push(SqlQuerySideEffect::NonTransactional(format!("{function}()")));
+            } else if DYNAMIC_SQL_FUNCTIONS.contains(&function) {
+                found.push(SqlQuerySideEffect::Opaque(format!("{function}()")));
             }
         }
-        let written = match (token.word(), next.and_then(Token::name)) {
+        let written = match (token.unquoted_word(), next.and_then(SqlToken::name)) {
             (Some("for"), Some("update" | "no" | "share" | "key")) => "FOR UPDATE",
-            // WITH gone AS (DELETE …), SELECT … INTO, EXPLAIN ANALYZE UPDATE …
+            // Embedded writes: `WITH x AS (DELETE …)`, `SELECT … INTO`, `EXPLAIN ANALYZE UPDATE …`.
             (Some("insert"), Some("into")) => "INSERT",
             (Some("delete"), Some("from")) => "DELETE",
             (Some("merge"), Some("into")) => "MERGE",
             (Some("into"), Some(_)) => "INTO",
-            (Some("update"), Some(table)) if is_table(tokens, at, table) => "UPDATE",
+            (Some("update"), Some(table)) if is_update_statement(tokens, at, table) => "UPDATE",
             _ => continue,
         };
-        found.push(Impact::Writes(written.to_owned()));
+        found.push(SqlQuerySideEffect::Writes(written.to_owned()));
     }
     found
 }
 
-/// COPY with a file of the server, or a program there, is not undone by a rollback.
-fn copy(tokens: &[Token]) -> Impact {
-    let leads_out = |pair: &[Token]| match (pair[0].word(), &pair[1]) {
-        (Some("to" | "from"), Token::Word(program)) => program == "program",
-        (Some("to"), Token::Text(_)) => true,
+/// A rollback does not undo a COPY that uses a server-side file or program.
+fn copy_impact(tokens: &[SqlToken]) -> SqlQuerySideEffect {
+    let is_external = |pair: &[SqlToken]| match (pair[0].unquoted_word(), &pair[1]) {
+        (Some("to" | "from"), SqlToken::Word(program)) => program == "program",
+        (Some("to"), SqlToken::Text(_)) => true,
         _ => false,
     };
-    match tokens.windows(2).any(leads_out) {
-        true => Impact::Acts("COPY with a file or a program".to_owned()),
-        false => Impact::Writes("COPY".to_owned()),
+    match tokens.windows(2).any(is_external) {
+        true => SqlQuerySideEffect::NonTransactional("COPY with a file or a program".to_owned()),
+        false => SqlQuerySideEffect::Writes("COPY".to_owned()),
     }
 }
 
-/// Whether `update` begins a statement. In PostgreSQL it may also be a column's name, or the end of FOR UPDATE.
-fn is_table(tokens: &[Token], at: usize, next: &str) -> bool {
-    let before = at.checked_sub(1).and_then(|before| tokens[before].word());
+/// Whether `update` begins a statement, rather than being a column name or part of FOR UPDATE.
+fn is_update_statement(tokens: &[SqlToken], at: usize, next: &str) -> bool {
+    let before = at.checked_sub(1).and_then(|before| tokens[before].unquoted_word());
     !matches!(before, Some("for" | "key")) && !matches!(next, "from" | "as")
 }

@@ -1,9 +1,9 @@
-//! The words by which SQL Server does more than read.
+//! Detects SQL Server keywords and procedures that have side effects.
 
-use super::{Impact, Kind, token::Token};
+use super::{DatabaseKind, SqlQuerySideEffect, token::SqlToken};
 
-/// Procedures of SQL Server that only read.
-const LOOKING_PROCEDURES: &[&str] = &[
+/// Read-only system procedures.
+const READ_ONLY_PROCEDURES: &[&str] = &[
     "sp_columns",
     "sp_databases",
     "sp_lock",
@@ -16,8 +16,8 @@ const LOOKING_PROCEDURES: &[&str] = &[
     "xp_msver",
     "xp_readerrorlog",
 ];
-/// Procedures that do something outside of their transaction.
-const ACTING_PROCEDURES: &[&str] = &[
+/// Procedures with effects outside the transaction.
+const SIDE_EFFECT_PROCEDURES: &[&str] = &[
     "sp_cycle_errorlog",
     "sp_oacreate",
     "sp_oamethod",
@@ -35,43 +35,47 @@ const ACTING_PROCEDURES: &[&str] = &[
     "xp_regwrite",
 ];
 
-/// Nothing separates statements of SQL Server, so every word may begin one. The words that matter are reserved: a
-/// column with such a name stands in brackets.
-pub(super) fn impacts(tokens: &[Token]) -> Vec<Impact> {
+/// Finds the side effects in a T-SQL batch. Every word is checked, because T-SQL needs no statement separator. The
+/// keywords are reserved, so they cannot be unquoted column names.
+pub(super) fn impacts(tokens: &[SqlToken]) -> Vec<SqlQuerySideEffect> {
     let mut found = Vec::new();
     let begins =
         ["select", "with", "declare", "set", "if", "begin", "use", "print", "while", "waitfor", "exec", "execute"];
-    if tokens.first().and_then(Token::name).is_some_and(|first| !begins.contains(&first) && !is_statement(first)) {
+    if tokens
+        .first()
+        .and_then(SqlToken::name)
+        .is_some_and(|first| !begins.contains(&first) && !is_modifying_keyword(first))
+    {
         // The first statement of a batch may call a procedure without EXEC.
-        found.push(procedure(tokens));
+        found.push(procedure_impact(tokens));
     }
     for (at, token) in tokens.iter().enumerate() {
         let after = &tokens[at + 1..];
-        let next = after.first().and_then(Token::name).unwrap_or_default();
-        let Some(word) = token.word() else { continue };
+        let next = after.first().and_then(SqlToken::name).unwrap_or_default();
+        let Some(word) = token.unquoted_word() else { continue };
         found.push(match word {
             "restore" if matches!(next, "headeronly" | "filelistonly" | "labelonly" | "verifyonly") => continue,
             "backup" | "checkpoint" | "commit" | "kill" | "reconfigure" | "restore" | "rollback" | "shutdown" => {
-                Impact::Acts(word.to_uppercase())
+                SqlQuerySideEffect::NonTransactional(word.to_uppercase())
             }
             "alter" if matches!(next, "availability" | "database" | "endpoint" | "server") => {
-                Impact::Acts(format!("ALTER {}", next.to_uppercase()))
+                SqlQuerySideEffect::NonTransactional(format!("ALTER {}", next.to_uppercase()))
             }
-            "next" if next == "value" => Impact::Acts("NEXT VALUE FOR".to_owned()),
-            "exec" | "execute" => procedure(after),
-            "openquery" => passed_on(after),
-            "dbcc" | "opendatasource" | "openrowset" => Impact::Hidden(word.to_uppercase()),
-            // A hint: INNER MERGE JOIN, OPTION (MERGE UNION).
+            "next" if next == "value" => SqlQuerySideEffect::NonTransactional("NEXT VALUE FOR".to_owned()),
+            "exec" | "execute" => procedure_impact(after),
+            "openquery" => openquery_impact(after),
+            "dbcc" | "opendatasource" | "openrowset" => SqlQuerySideEffect::Opaque(word.to_uppercase()),
+            // Here MERGE is a query hint, not a statement: INNER MERGE JOIN or OPTION (MERGE UNION).
             "merge" if matches!(next, "join" | "union") => continue,
-            _ if is_statement(word) && !is_own(after) => Impact::Writes(word.to_uppercase()),
+            _ if is_modifying_keyword(word) && !is_temporary(after) => SqlQuerySideEffect::Writes(word.to_uppercase()),
             _ => continue,
         });
     }
     found
 }
 
-/// Whether a word begins a statement that changes something.
-fn is_statement(word: &str) -> bool {
+/// Whether a keyword begins a statement with side effects.
+fn is_modifying_keyword(word: &str) -> bool {
     let writes = [
         "alter", "create", "delete", "deny", "drop", "grant", "insert", "into", "merge", "revoke", "truncate", "update",
     ];
@@ -79,43 +83,47 @@ fn is_statement(word: &str) -> bool {
     writes.contains(&word) || acts.contains(&word)
 }
 
-/// A table of the session's own, or a variable: it is gone with the session.
-fn is_own(after: &[Token]) -> bool {
+/// Whether the target is a temporary table or a table variable, which disappears with the session.
+fn is_temporary(after: &[SqlToken]) -> bool {
     let table =
-        after.iter().filter_map(Token::name).find(|name| !["into", "table", "from", "if", "exists"].contains(name));
+        after.iter().filter_map(SqlToken::name).find(|name| !["into", "table", "from", "if", "exists"].contains(name));
     table.is_some_and(|name| name.starts_with(['#', '@']))
 }
 
-/// What `OPENQUERY(far, 'SELECT …')` does, from the tokens behind its name: the other server's query must be a string.
-fn passed_on(after: &[Token]) -> Impact {
-    let texts = after.iter().skip_while(|token| **token != Token::Mark(',')).skip(1).map_while(|token| match token {
-        Token::Text(text) => Some(text.as_str()),
-        Token::Word(_) | Token::Quoted(_) | Token::Mark(_) => None,
-    });
-    let asked = texts.collect::<Vec<_>>().join("'");
-    match Impact::of(Kind::Sqlserver, &asked) {
-        Impact::Reads if !asked.is_empty() => Impact::Reads,
-        Impact::Acts(what) => Impact::Acts(what),
-        Impact::Reads | Impact::Hidden(_) | Impact::Writes(_) => Impact::Hidden("OPENQUERY".to_owned()),
+/// The impact of `OPENQUERY(server, 'SELECT …')`, given the tokens after `OPENQUERY`. The remote query is always a
+/// string literal.
+fn openquery_impact(after: &[SqlToken]) -> SqlQuerySideEffect {
+    let texts =
+        after.iter().skip_while(|token| **token != SqlToken::Symbol(',')).skip(1).map_while(|token| match token {
+            SqlToken::Text(text) => Some(text.as_str()),
+            SqlToken::Word(_) | SqlToken::Quoted(_) | SqlToken::Symbol(_) => None,
+        });
+    let remote_query = texts.collect::<Vec<_>>().join("'");
+    match SqlQuerySideEffect::of(DatabaseKind::Sqlserver, &remote_query) {
+        SqlQuerySideEffect::Reads if !remote_query.is_empty() => SqlQuerySideEffect::Reads,
+        SqlQuerySideEffect::NonTransactional(what) => SqlQuerySideEffect::NonTransactional(what),
+        SqlQuerySideEffect::Reads | SqlQuerySideEffect::Opaque(_) | SqlQuerySideEffect::Writes(_) => {
+            SqlQuerySideEffect::Opaque("OPENQUERY".to_owned())
+        }
     }
 }
 
-/// What the procedure of an `EXEC` does, from the tokens behind that word.
-fn procedure(after: &[Token]) -> Impact {
-    let answered = after.get(1) == Some(&Token::Mark('='));
+/// The impact of the called procedure, given the tokens after `EXEC`.
+fn procedure_impact(after: &[SqlToken]) -> SqlQuerySideEffect {
+    let assigns_result = after.get(1) == Some(&SqlToken::Symbol('='));
     let mut called = "";
     let mut expected = true;
-    for token in after.iter().skip(if answered { 2 } else { 0 }) {
+    for token in after.iter().skip(if assigns_result { 2 } else { 0 }) {
         match token.name() {
             Some(part) if expected => (called, expected) = (part, false),
-            None if *token == Token::Mark('.') => expected = true,
+            None if *token == SqlToken::Symbol('.') => expected = true,
             _ => break,
         }
     }
     match called {
-        _ if called.starts_with("sp_help") || LOOKING_PROCEDURES.contains(&called) => Impact::Reads,
-        _ if ACTING_PROCEDURES.contains(&called) => Impact::Acts(called.to_owned()),
-        "" => Impact::Hidden("EXEC".to_owned()),
-        _ => Impact::Hidden(called.to_owned()),
+        _ if called.starts_with("sp_help") || READ_ONLY_PROCEDURES.contains(&called) => SqlQuerySideEffect::Reads,
+        _ if SIDE_EFFECT_PROCEDURES.contains(&called) => SqlQuerySideEffect::NonTransactional(called.to_owned()),
+        "" => SqlQuerySideEffect::Opaque("EXEC".to_owned()),
+        _ => SqlQuerySideEffect::Opaque(called.to_owned()),
     }
 }

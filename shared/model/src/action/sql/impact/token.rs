@@ -1,103 +1,103 @@
-//! Cuts a text of SQL into its tokens, as both products do.
+//! SQL tokenizer for PostgreSQL and SQL Server.
 
-use super::Kind;
+use super::DatabaseKind;
 
-/// A token of SQL. Comments are left out.
+/// A SQL token. Comments are skipped.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Token {
-    /// A word of the language, or a name without quotes; in small letters.
+pub(super) enum SqlToken {
+    /// A keyword or unquoted identifier, in lower case.
     Word(String),
     Quoted(String),
-    /// A string, as it is written. One with a doubled quote in it becomes two.
+    /// A string literal, verbatim. A literal containing a doubled quote becomes two tokens.
     Text(String),
-    /// Anything else by its first character: `0` is a number.
-    Mark(char),
+    /// Any other token, identified by its first character. Every number is represented by `0`.
+    Symbol(char),
 }
 
-impl Token {
-    pub fn word(&self) -> Option<&str> {
+impl SqlToken {
+    pub fn unquoted_word(&self) -> Option<&str> {
         match self {
-            Token::Word(word) => Some(word),
-            Token::Quoted(_) | Token::Text(_) | Token::Mark(_) => None,
+            SqlToken::Word(word) => Some(word),
+            SqlToken::Quoted(_) | SqlToken::Text(_) | SqlToken::Symbol(_) => None,
         }
     }
     pub fn name(&self) -> Option<&str> {
         match self {
-            Token::Word(name) | Token::Quoted(name) => Some(name),
-            Token::Text(_) | Token::Mark(_) => None,
+            SqlToken::Word(name) | SqlToken::Quoted(name) => Some(name),
+            SqlToken::Text(_) | SqlToken::Symbol(_) => None,
         }
     }
 }
 
-pub(super) fn tokens(kind: Kind, sql: &str) -> Vec<Token> {
+pub(super) fn tokenize(kind: DatabaseKind, sql: &str) -> Vec<SqlToken> {
     let mut found = Vec::new();
     let mut rest = sql;
     while let Some(first) = rest.chars().next() {
-        let (token, length) = token(kind, first, rest);
+        let (token, length) = next_token(kind, first, rest);
         found.extend(token);
         rest = &rest[length..];
     }
     found
 }
 
-/// The token at the beginning, if one is there, and how many bytes are read.
-fn token(kind: Kind, first: char, rest: &str) -> (Option<Token>, usize) {
-    let server = kind == Kind::Sqlserver;
+/// The token at the start of `rest`, if any, and the number of bytes consumed.
+fn next_token(kind: DatabaseKind, first: char, rest: &str) -> (Option<SqlToken>, usize) {
+    let is_sqlserver = kind == DatabaseKind::Sqlserver;
     match first {
         _ if first.is_whitespace() => (None, first.len_utf8()),
-        '-' if rest.starts_with("--") => (None, behind(rest, 2, "\n")),
-        '/' if rest.starts_with("/*") => (None, comment(rest)),
+        '-' if rest.starts_with("--") => (None, offset_after(rest, 2, "\n")),
+        '/' if rest.starts_with("/*") => (None, comment_length(rest)),
         '\'' => {
-            let length = behind(rest, 1, "'");
+            let length = offset_after(rest, 1, "'");
             (Some(text(rest[1..length].trim_end_matches('\''))), length)
         }
         '"' => quoted(rest, "\""),
-        '[' if server => quoted(rest, "]"),
-        '$' if !server => {
+        '[' if is_sqlserver => quoted(rest, "]"),
+        '$' if !is_sqlserver => {
             let tag: usize =
                 rest[1..].chars().take_while(|c| c.is_alphanumeric() || *c == '_').map(char::len_utf8).sum();
             let is_text = rest[1 + tag..].starts_with('$') && !rest[1..].starts_with(|c: char| c.is_ascii_digit());
             match is_text {
-                true => (Some(text("")), behind(rest, tag + 2, &rest[..tag + 2])),
-                false => (Some(Token::Mark('$')), 1),
+                true => (Some(text("")), offset_after(rest, tag + 2, &rest[..tag + 2])),
+                false => (Some(SqlToken::Symbol('$')), 1),
             }
         }
-        _ if first.is_ascii_digit() => (Some(Token::Mark('0')), name_length(rest, server)),
-        _ if first.is_alphabetic() || first == '_' || (server && matches!(first, '@' | '#')) => {
-            let length = name_length(rest, server);
+        _ if first.is_ascii_digit() => (Some(SqlToken::Symbol('0')), name_length(rest, is_sqlserver)),
+        _ if first.is_alphabetic() || first == '_' || (is_sqlserver && matches!(first, '@' | '#')) => {
+            let length = name_length(rest, is_sqlserver);
             let word = rest[..length].to_lowercase();
-            // E'it\'s'
-            if !server && word == "e" && rest[length..].starts_with('\'') {
-                return (Some(text("")), escaped(rest, length + 1));
+            // A PostgreSQL escape string, such as `E'it\'s'`, allows backslash escapes.
+            if !is_sqlserver && word == "e" && rest[length..].starts_with('\'') {
+                return (Some(text("")), escaped_string_end(rest, length + 1));
             }
-            (Some(Token::Word(word)), length)
+            (Some(SqlToken::Word(word)), length)
         }
-        _ => (Some(Token::Mark(first)), first.len_utf8()),
+        _ => (Some(SqlToken::Symbol(first)), first.len_utf8()),
     }
 }
 
-/// A string. What stands in PostgreSQL's `E'…'` and `$$…$$` is not needed, so those are empty.
-fn text(written: &str) -> Token {
-    Token::Text(written.to_owned())
+/// A string token. PostgreSQL's `E'…'` and `$$…$$` strings are left empty because their content is not needed.
+fn text(written: &str) -> SqlToken {
+    SqlToken::Text(written.to_owned())
 }
 
-fn name_length(text: &str, server: bool) -> usize {
-    let belongs = |c: &char| c.is_alphanumeric() || matches!(c, '_' | '$') || (server && matches!(c, '@' | '#'));
+fn name_length(text: &str, is_sqlserver: bool) -> usize {
+    let belongs = |c: &char| c.is_alphanumeric() || matches!(c, '_' | '$') || (is_sqlserver && matches!(c, '@' | '#'));
     text.chars().take_while(belongs).map(char::len_utf8).sum()
 }
 
-/// The offset behind the next `end`, looked for from the offset `from` on.
-fn behind(text: &str, from: usize, end: &str) -> usize {
+/// The offset just past the next `end`, searching from `from`.
+fn offset_after(text: &str, from: usize, end: &str) -> usize {
     text[from..].find(end).map_or(text.len(), |at| from + at + end.len())
 }
 
-fn quoted(text: &str, end: &str) -> (Option<Token>, usize) {
-    let length = behind(text, 1, end);
-    (Some(Token::Quoted(text[1..length].trim_end_matches(end).to_lowercase())), length)
+fn quoted(text: &str, end: &str) -> (Option<SqlToken>, usize) {
+    let length = offset_after(text, 1, end);
+    (Some(SqlToken::Quoted(text[1..length].trim_end_matches(end).to_lowercase())), length)
 }
 
-/// Comments are nested in both products.
-fn comment(text: &str) -> usize {
+/// The length of a block comment. Both databases allow nested comments.
+fn comment_length(text: &str) -> usize {
     let (mut depth, mut at) = (0_usize, 0);
     while at < text.len() {
         let rest = &text.as_bytes()[at..];
@@ -113,8 +113,8 @@ fn comment(text: &str) -> usize {
     text.len()
 }
 
-/// The offset behind a string in which `\'` does not end it.
-fn escaped(text: &str, from: usize) -> usize {
+/// The offset just past a string literal with backslash escapes.
+fn escaped_string_end(text: &str, from: usize) -> usize {
     let mut skip = false;
     for (at, c) in text[from..].char_indices() {
         match c {

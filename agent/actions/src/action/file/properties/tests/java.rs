@@ -1,5 +1,5 @@
-//! Lets `java.util.Properties` read edited files in usual layouts. This is the part `properties` of `tests/long`, which
-//! installs Java.
+//! Checks edited files in common layouts against the real `java.util.Properties`. This is the `properties` part of
+//! `tests/long`, which installs Java.
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
@@ -7,9 +7,9 @@ use encoding_rs::mem::encode_latin1_lossy;
 
 use super::*;
 
-type Read = BTreeMap<String, String>;
+type LoadedProperties = BTreeMap<String, String>;
 
-const TEXTS: [&str; 6] = [
+const SAMPLE_FILES: [&str; 6] = [
     "# Zugang für den Pool\ndb.host=10.0.0.1\ndb.hosts = a, b,c\ndb.password=alt\n",
     "db.host : 10.0.0.1\n! db.host=old\n  db.hosts=a,\\\n    b,\\\n    c\n\ndb.password\n",
     "db.host 10.0.0.1\ndb.hosts a\\,b\\,c\nname=Größe\\: groß\n",
@@ -18,12 +18,12 @@ const TEXTS: [&str; 6] = [
     "",
 ];
 
-const EDITS: [&str; 6] = ["nothing", "set", "set anew", "unset", "remove", "add"];
+const EDITS: [&str; 6] = ["nothing", "set", "set new", "unset", "remove", "add"];
 
-fn edit(document: &mut Document, how: &str) {
-    match how {
+fn edit(document: &mut PropertiesDocument, edit_name: &str) {
+    match edit_name {
         "set" => document.set("db.host", "grün:=#"),
-        "set anew" => document.set("größe b", " x\\"),
+        "set new" => document.set("größe b", " x\\"),
         "unset" => document.unset("db.host"),
         "remove" => document.remove_from_list("*", "b"),
         "add" => document.add_to_list("db.hosts", "ö"),
@@ -31,12 +31,12 @@ fn edit(document: &mut Document, how: &str) {
     };
 }
 
-/// What Java should read after the edit, given what it read before.
-fn wanted(mut read: Read, how: &str) -> Read {
+/// Returns the properties that Java should load after the named edit, given those that it loaded before the edit.
+fn expected_properties(mut read: LoadedProperties, edit_name: &str) -> LoadedProperties {
     let items = |value: &str| value.split(',').map(|item| item.trim().to_owned()).collect::<Vec<_>>();
-    match how {
+    match edit_name {
         "set" => drop(read.insert("db.host".into(), "grün:=#".into())),
-        "set anew" => drop(read.insert("größe b".into(), " x\\".into())),
+        "set new" => drop(read.insert("größe b".into(), " x\\".into())),
         "unset" => drop(read.remove("db.host")),
         "remove" => read.values_mut().filter(|value| items(value).iter().any(|item| item == "b")).for_each(|value| {
             *value = items(value).into_iter().filter(|item| item != "b").collect::<Vec<_>>().join(",");
@@ -52,18 +52,18 @@ fn wanted(mut read: Read, how: &str) -> Read {
     read
 }
 
-/// Prepares a result for the comparison: lists are compared by their items. A key that begins with a byte order mark is
-/// left out, and so is the empty key that Java sees in a backslash at the very end.
-fn plain(read: &Read) -> Read {
+/// Normalizes a result so that lists are compared by item. Skips a key that starts with a byte order mark, and the
+/// empty key that Java reads from a trailing backslash.
+fn normalize(read: &LoadedProperties) -> LoadedProperties {
     let is_compared = |key: &str| !key.is_empty() && !key.starts_with("ï»¿");
     let items = |value: &str| value.split(',').map(str::trim).collect::<Vec<_>>().join(",");
     read.iter().filter(|(key, _)| is_compared(key)).map(|(key, value)| (key.clone(), items(value))).collect()
 }
 
-fn java(files: &Path, stored: &Path) -> BTreeMap<String, Read> {
+fn load_with_java(files: &Path, stored: &Path) -> BTreeMap<String, LoadedProperties> {
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/action/file/properties/tests/Read.java");
-    let said = Command::new("java").arg(program).args([files, stored]).output().expect("a JDK");
-    assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
+    let output = Command::new("java").arg(program).args([files, stored]).output().expect("a JDK");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let text = |numbers: &str| {
         let units = numbers
             .as_bytes()
@@ -75,19 +75,19 @@ fn java(files: &Path, stored: &Path) -> BTreeMap<String, Read> {
         let mut words = line.split(' ');
         let name = words.next().expect("a name").to_owned();
         let read = words.map(|word| word.split_once('=').expect("a key")).map(|(key, value)| (text(key), text(value)));
-        (name, read.collect::<Read>())
+        (name, read.collect::<LoadedProperties>())
     };
-    String::from_utf8(said.stdout).expect("ASCII").lines().map(line).collect()
+    String::from_utf8(output.stdout).expect("ASCII").lines().map(line).collect()
 }
 
 #[test]
-#[ignore = "needs a JDK, which tests/long brings"]
-fn java_reads_what_was_meant_however_a_file_is_saved() {
+#[ignore = "requires a JDK, which tests/long installs"]
+fn java_loads_edited_properties_in_every_encoding() {
     let directory = tempfile::tempdir().unwrap();
     let [files, stored] = ["files", "stored"].map(|name| directory.path().join(name));
-    [&files, &stored].into_iter().for_each(|folder| fs::create_dir(folder).unwrap());
+    [&files, &stored].into_iter().for_each(|subdirectory| fs::create_dir(subdirectory).unwrap());
     let mut names = Vec::new();
-    for (number, text) in TEXTS.into_iter().enumerate() {
+    for (number, text) in SAMPLE_FILES.into_iter().enumerate() {
         for end in ["\n", "\r\n", "\r"] {
             for ended in [true, false] {
                 let text = if ended { text } else { text.trim_end_matches('\n') };
@@ -96,10 +96,10 @@ fn java_reads_what_was_meant_however_a_file_is_saved() {
                 let saved = [encode_latin1_lossy(&text).into_owned(), text.into_bytes(), marked.into_bytes()];
                 for (saved, bytes) in saved.iter().enumerate() {
                     let name = format!("{number}-{}-{ended}-{saved}", end.escape_debug().to_string().replace('\\', ""));
-                    for how in EDITS {
-                        let mut document = Document::parse(bytes);
-                        edit(&mut document, how);
-                        fs::write(files.join(format!("{name}-{}", how.replace(' ', "-"))), document.to_bytes())
+                    for edit_name in EDITS {
+                        let mut document = PropertiesDocument::parse(bytes);
+                        edit(&mut document, edit_name);
+                        fs::write(files.join(format!("{name}-{}", edit_name.replace(' ', "-"))), document.to_bytes())
                             .unwrap();
                     }
                     names.push(name);
@@ -107,16 +107,17 @@ fn java_reads_what_was_meant_however_a_file_is_saved() {
             }
         }
     }
-    let read = java(&files, &stored);
+    let read = load_with_java(&files, &stored);
     assert_eq!(read.len(), names.len() * EDITS.len());
     for name in names {
-        for how in EDITS {
-            let file = format!("{name}-{}", how.replace(' ', "-"));
+        for edit_name in EDITS {
+            let file = format!("{name}-{}", edit_name.replace(' ', "-"));
             let (before, after) = (&read[&format!("{name}-nothing")], &read[&file]);
-            let wanted = plain(&wanted(plain(before), how));
-            assert_eq!(plain(after), wanted, "{file}: {}", fs::read(files.join(&file)).unwrap().escape_ascii());
-            // A file that `store` has written is read correctly too.
-            let own: Read = Document::parse(&fs::read(stored.join(&file)).unwrap()).loaded().into_iter().collect();
+            let expected = normalize(&expected_properties(normalize(before), edit_name));
+            assert_eq!(normalize(after), expected, "{file}: {}", fs::read(files.join(&file)).unwrap().escape_ascii());
+            // Also check that Baton's parser correctly reads a file written by `java.util.Properties.store`.
+            let own: LoadedProperties =
+                PropertiesDocument::parse(&fs::read(stored.join(&file)).unwrap()).java_entries().into_iter().collect();
             assert_eq!(own, *after, "{file}, stored");
         }
     }

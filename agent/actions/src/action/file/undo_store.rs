@@ -1,0 +1,222 @@
+//! Saves the files that a run's steps replace, for `undo`, until the run's directory is removed. The original is on
+//! disk before the file changes, so the agent may be killed at any point. A retried step does not mistake the changed
+//! file for the original.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use baton_model::outcome::Fault;
+use baton_platform::atomic_file::{self, AtomicWriteOptions};
+use serde::{Deserialize, Serialize};
+
+use super::original::{FileSnapshot, sha256};
+use crate::action::ActionContext;
+
+/// The subdirectory of the run's directory that holds the originals.
+const ORIGINALS_DIRECTORY: &str = "files";
+
+/// Metadata of a file as it was before a step changed it. If `written_sha256` equals `original_sha256`, the file was
+/// saved by `file.backup` instead of by an edit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedOriginal {
+    pub step: String,
+    pub path: PathBuf,
+    pub existed: bool,
+    pub mode: u32,
+    pub uid: u32,
+    pub gid: u32,
+    pub original_sha256: String,
+    /// The digest of the content that the step was about to write.
+    pub written_sha256: String,
+    /// The sequence number among the run's saved files.
+    pub number: u64,
+}
+
+/// The directory in which a task saves original files for undo, and the step to which those files belong.
+#[derive(Debug, Clone)]
+pub struct FileUndoStore {
+    /// The directory that holds the saved originals. It is `None` in a dry run.
+    directory: Option<PathBuf>,
+    step: String,
+    is_undo: bool,
+}
+
+impl FileUndoStore {
+    pub fn of(context: &ActionContext) -> Self {
+        let step = context.task().map(|task| task.step.to_string()).unwrap_or_default();
+        // An undo step uses the originals saved by the step that it undoes, so strip the suffix: `4/undo` becomes `4`.
+        let own = step.split("/undo").next().unwrap_or_default().to_owned();
+        let directory = context.run_directory().map(|run| run.join(ORIGINALS_DIRECTORY));
+        Self { directory, is_undo: own != step, step: own }
+    }
+
+    pub fn is_dry_run(&self) -> bool {
+        self.directory.is_none()
+    }
+
+    fn directory(&self) -> Result<&Path, Fault> {
+        self.directory.as_deref().ok_or_else(|| {
+            let message = "cannot save the original of a file during a dry run.";
+            Fault::new("BTN-0527", message, "Run the step outside a dry run.")
+        })
+    }
+}
+
+/// Saves the file at `path` before `written` replaces it. Returns the path of the saved copy.
+pub fn save_original(
+    originals: &FileUndoStore,
+    path: &Path,
+    original: &FileSnapshot,
+    written: &[u8],
+) -> Result<PathBuf, Fault> {
+    let directory = originals.directory()?;
+    let step = originals.step.clone();
+    let stem = stem(directory, &step, path);
+    let bytes = original.bytes.as_deref().unwrap_or_default();
+    let (original_sha256, written_sha256) = (sha256(bytes), sha256(written));
+    let failed = |error: String| store_error("save the original of", path, &error);
+    let options = AtomicWriteOptions { mode: Some(0o600), ..AtomicWriteOptions::default() };
+    let all = list_saved(directory).map_err(|error| failed(error.to_string()))?;
+    let earlier = all.iter().find(|saved| saved.step == step && saved.path == path);
+    if let Some(earlier) = earlier
+        && original.exists()
+        && (original_sha256 == earlier.written_sha256 || original_sha256 == earlier.original_sha256)
+        && earlier.existed
+    {
+        // An earlier attempt of this step has already saved the original file. Keep that copy, and update only the
+        // digest of the new content.
+        let meta = SavedOriginal { written_sha256, ..earlier.clone() };
+        write_metadata(&stem, &meta, &options).map_err(failed)?;
+        return Ok(stem.with_extension("original"));
+    }
+    if earlier.is_some_and(|earlier| !earlier.existed && original_sha256 == earlier.written_sha256) {
+        return Ok(stem.with_extension("original"));
+    }
+    std::fs::create_dir_all(directory).map_err(|error| failed(error.to_string()))?;
+    let saved_path = stem.with_extension("original");
+    atomic_file::write(&saved_path, bytes, &options).map_err(|error| failed(error.to_string()))?;
+    // Write a metadata file for the saved copy. A copy without one is treated as a leftover of an interrupted attempt.
+    let meta = SavedOriginal {
+        step,
+        path: path.to_owned(),
+        existed: original.exists(),
+        mode: original.mode,
+        uid: original.uid,
+        gid: original.gid,
+        original_sha256,
+        written_sha256,
+        number: all.iter().map(|saved| saved.number + 1).max().unwrap_or_default(),
+    };
+    write_metadata(&stem, &meta, &options).map_err(failed)?;
+    Ok(saved_path)
+}
+
+/// Saves a file's current content before a restore overwrites it. This preserves changes that were made outside the
+/// run.
+pub fn save_overwritten(originals: &FileUndoStore, path: &Path, bytes: &[u8]) -> Result<PathBuf, Fault> {
+    let saved_path = stem(originals.directory()?, &originals.step, path).with_extension("overwritten");
+    let options = AtomicWriteOptions { mode: Some(0o600), ..AtomicWriteOptions::default() };
+    atomic_file::write(&saved_path, bytes, &options)
+        .map_err(|error| store_error("save the current content of", path, &error.to_string()))?;
+    Ok(saved_path)
+}
+
+/// Finds the saved version of `path` to restore.
+///
+/// An undo step gets the version that the undone step replaced, or else the run's last saved copy. A regular step gets
+/// the last backup, or else the version from before the run.
+pub fn find_original(originals: &FileUndoStore, path: &Path) -> Result<Option<(SavedOriginal, Vec<u8>)>, Fault> {
+    let directory = originals.directory()?;
+    let failed = |error: io::Error| store_error("read the original of", path, &error.to_string());
+    let mut candidates: Vec<SavedOriginal> =
+        list_saved(directory).map_err(failed)?.into_iter().filter(|saved| saved.path == path).collect();
+    candidates.sort_by_key(|saved| saved.number);
+    let own = candidates.iter().find(|saved| saved.step == originals.step);
+    let backup = || candidates.iter().rfind(|saved| saved.existed && saved.written_sha256 == saved.original_sha256);
+    let saved = match originals.is_undo {
+        true => own.or(candidates.last()),
+        false => backup().or(candidates.first()),
+    };
+    let Some(saved) = saved else { return Ok(None) };
+    let bytes = read_original(directory, saved).map_err(failed)?;
+    if sha256(&bytes) != saved.original_sha256 {
+        return Err(store_error("read the original of", path, "the saved copy's checksum does not match"));
+    }
+    Ok(Some((saved.clone(), bytes)))
+}
+
+/// Whether the run has read or written content with this digest at `path`.
+pub fn is_known_content(originals: &FileUndoStore, path: &Path, sha256: &str) -> Result<bool, Fault> {
+    let all = list_saved(originals.directory()?)
+        .map_err(|error| store_error("read the original of", path, &error.to_string()))?;
+    let mut candidates = all.iter().filter(|saved| saved.path == path);
+    Ok(candidates.any(|saved| saved.written_sha256 == sha256 || saved.original_sha256 == sha256))
+}
+
+/// Whether a run of this group has already applied an edit to the file at `path`. `make` computes the edit's result
+/// from a saved original, and that result is compared with what the run wrote.
+pub fn was_edit_applied(
+    originals: &FileUndoStore,
+    path: &Path,
+    make: impl Fn(&[u8]) -> Option<Vec<u8>>,
+) -> Result<bool, Fault> {
+    let failed = |error: io::Error| store_error("read the originals of", path, &error.to_string());
+    let Some(group) = originals.directory()?.parent().and_then(Path::parent) else { return Ok(false) };
+    for run in std::fs::read_dir(group).map_err(failed)? {
+        let directory = run.map_err(failed)?.path().join(ORIGINALS_DIRECTORY);
+        // An old run's directory may be deleted during this scan, so treat a missing directory as empty.
+        let saved = match directory.is_dir() {
+            true => list_saved(&directory).or_else(empty_if_not_found).map_err(failed)?,
+            false => Vec::new(),
+        };
+        for saved in saved.iter().filter(|saved| saved.path == path && saved.existed) {
+            let original = read_original(&directory, saved).or_else(empty_if_not_found).map_err(failed)?;
+            if make(&original).is_some_and(|made| sha256(&made) == saved.written_sha256) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+fn empty_if_not_found<T>(error: io::Error) -> io::Result<Vec<T>> {
+    if error.kind() == io::ErrorKind::NotFound { Ok(Vec::new()) } else { Err(error) }
+}
+
+fn read_original(directory: &Path, saved: &SavedOriginal) -> io::Result<Vec<u8>> {
+    std::fs::read(stem(directory, &saved.step, &saved.path).with_extension("original"))
+}
+
+fn write_metadata(stem: &Path, meta: &SavedOriginal, options: &AtomicWriteOptions) -> Result<(), String> {
+    let text = serde_json::to_vec_pretty(meta).expect("strings and numbers are always JSON");
+    atomic_file::write(&stem.with_extension("json"), &text, options).map_err(|error| error.to_string())
+}
+
+fn list_saved(directory: &Path) -> io::Result<Vec<SavedOriginal>> {
+    let entries = match std::fs::read_dir(directory) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(error),
+    };
+    let mut all = Vec::new();
+    for entry in entries {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "json") {
+            all.push(serde_json::from_slice(&std::fs::read(path)?).map_err(io::Error::other)?);
+        }
+    }
+    Ok(all)
+}
+
+fn stem(directory: &Path, step: &str, path: &Path) -> PathBuf {
+    let digest = sha256(format!("{step}\n{}", path.display()).as_bytes());
+    directory.join(&digest[..24])
+}
+
+fn store_error(operation: &str, path: &Path, reason: &str) -> Fault {
+    Fault::new(
+        "BTN-0527",
+        format!("cannot {operation} {}: {reason}.", path.display()),
+        "Check that the agent's state directory has free space and is owned by the agent's user.",
+    )
+}

@@ -1,0 +1,300 @@
+//! The libpq connection string with which a standby connects to its upstream.
+//!
+//! The step supplies the upstream and the role. All other options (TLS, certificates, timeouts) are site-specific and
+//! come from the server's existing `primary_conninfo`, which a primary may also have without using it.
+
+use baton_model::{action::pg::PgUpstream, outcome::Fault};
+
+use super::{follow::saved_files_directory, upstream::run_pg_program};
+use crate::{action::ActionContext, host::postmaster::LocalPgServer, secrets::Secret};
+
+const PRIMARY_CONNINFO: &str = "primary_conninfo";
+/// Connection parameters that are not copied from the existing `primary_conninfo`, because the step supplies them or
+/// they only select among multiple hosts.
+const OVERRIDDEN_PARAMETERS: [&str; 9] = [
+    "host",
+    "hostaddr",
+    "port",
+    "user",
+    "password",
+    "application_name",
+    "replication",
+    "target_session_attrs",
+    "load_balance_hosts",
+];
+/// Connection parameters that hold secrets. They are never passed as command-line arguments, which every user on the
+/// host can read.
+const SECRET_PARAMETERS: [&str; 5] =
+    ["password", "sslpassword", "scram_client_key", "scram_server_key", "oauth_client_secret"];
+/// The connect timeout used if the existing connection string has none. Without it, connecting to a dead host blocks
+/// until the TCP timeout.
+const CONNECT_TIMEOUT: (&str, &str) = ("connect_timeout", "5");
+
+/// A connection string key and its value. For duplicate keys the last one wins.
+type ConninfoParameter = (String, String);
+
+/// Connection parameters for an upstream server.
+pub(super) struct UpstreamConninfo<'a> {
+    pub upstream: &'a PgUpstream,
+    password: Option<Secret>,
+    options: Vec<ConninfoParameter>,
+    /// Whether the server had no existing connection options.
+    pub has_no_site_options: bool,
+}
+
+impl<'a> UpstreamConninfo<'a> {
+    /// Reads the server's current connection options. Call this before the task changes them.
+    pub async fn load(
+        server: &LocalPgServer,
+        upstream: &'a PgUpstream,
+        context: &ActionContext,
+    ) -> Result<Self, Fault> {
+        let explicit = context.password(upstream.password.as_ref()).await?;
+        let existing = read_primary_conninfo(server, context).await.unwrap_or_else(|fault| {
+            context.output().line(format!("cannot read {PRIMARY_CONNINFO} of {}: {}", server.name, fault.message));
+            String::new()
+        });
+        let existing = parse_conninfo(&existing).unwrap_or_else(|| {
+            context.output().line(format!(
+                "{PRIMARY_CONNINFO} of {} is not a valid connection string and will be replaced",
+                server.name
+            ));
+            Vec::new()
+        });
+        for (name, value) in existing.iter().filter(|(name, _)| SECRET_PARAMETERS.contains(&name.as_str())) {
+            context.redactor().remember(name, &Secret::new(value.clone()));
+        }
+        Ok(Self::new(upstream, explicit, existing))
+    }
+
+    fn new(upstream: &'a PgUpstream, explicit: Option<Secret>, existing: Vec<ConninfoParameter>) -> Self {
+        // Reuse the existing password only if the new connection uses the same PostgreSQL user.
+        let is_same_role = parameter_value(&existing, "user") == Some(upstream.user.as_str());
+        let saved = parameter_value(&existing, "password").filter(|_| is_same_role);
+        let password = explicit.or_else(|| saved.map(|password| Secret::new(password.to_owned())));
+        let is_bare = existing.is_empty();
+        let mut options: Vec<ConninfoParameter> =
+            existing.into_iter().filter(|(name, _)| !OVERRIDDEN_PARAMETERS.contains(&name.as_str())).collect();
+        let (name, seconds) = CONNECT_TIMEOUT;
+        if parameter_value(&options, name).is_none() {
+            options.push((name.to_owned(), seconds.to_owned()));
+        }
+        Self { upstream, password, options, has_no_site_options: is_bare }
+    }
+
+    /// The new `primary_conninfo`, including secrets. `name` is the standby's `application_name`.
+    pub fn format_primary_conninfo(&self, name: &str) -> String {
+        let password = self.password.iter().map(|password| format_parameter("password", password.expose()));
+        let options = self.options.iter().map(|(name, value)| format_parameter(name, value));
+        self.format_conninfo(password.chain(options), &format!("application_name={name}"))
+    }
+
+    /// The connection string for a client program's command line, without secrets or `dbname`.
+    pub fn format_argument(&self, extra: &str) -> String {
+        let is_safe_argument =
+            |(name, _): &&ConninfoParameter| name != "dbname" && !SECRET_PARAMETERS.contains(&name.as_str());
+        let options = self.options.iter().filter(is_safe_argument);
+        self.format_conninfo(options.map(|(name, value)| format_parameter(name, value)), extra)
+    }
+
+    /// Environment variables that pass the password to a client program.
+    pub fn environment(&self) -> Vec<(String, Secret)> {
+        self.password.iter().map(|password| ("PGPASSWORD".to_owned(), password.clone())).collect()
+    }
+
+    fn format_conninfo(&self, options: impl Iterator<Item = String>, extra: &str) -> String {
+        let PgUpstream { host, port, user, .. } = self.upstream;
+        let location = [format_parameter("host", host), format!("port={port}"), format_parameter("user", user)];
+        location.into_iter().chain(options).chain([extra.to_owned()]).collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// Returns the server's current `primary_conninfo`, or an empty string. It may be set in a file included from
+/// `postgresql.conf`, and only PostgreSQL can resolve all includes.
+async fn read_primary_conninfo(server: &LocalPgServer, context: &ActionContext) -> Result<String, Fault> {
+    let written = server.auto_conf_value(PRIMARY_CONNINFO);
+    // An interrupted `pg_rewind` leaves the upstream's `primary_conninfo` or an empty value behind. In that case, use
+    // the value that was saved before the rewind.
+    let is_rewind_leftover = server.rewind_marker_path().exists() || written.as_ref().is_some_and(String::is_empty);
+    let saved = saved_files_directory(context)
+        .filter(|_| is_rewind_leftover)
+        .and_then(|saved| LocalPgServer::auto_conf_value_in(&saved, PRIMARY_CONNINFO));
+    if let Some(written) = saved.or(written) {
+        return Ok(written);
+    }
+    let file = server.configuration();
+    let directory = file.as_ref().and_then(|file| file.parent()).unwrap_or(&server.data);
+    // Pass the directory in `PGDATA` instead of as an argument. Otherwise the component's probe, which looks for the
+    // data directory in process arguments, would mistake this command for a running server.
+    let location = ("PGDATA".to_owned(), Secret::new(directory.display().to_string()));
+    let arguments = ["postgres", "-C", PRIMARY_CONNINFO].map(str::to_owned);
+    let stdout = run_pg_program(server, arguments.into(), vec![location], context).await?;
+    Ok(stdout.trim_end_matches('\n').to_owned())
+}
+
+/// Returns the `application_name` in a connection string.
+pub(super) fn application_name(conninfo: &str) -> Option<String> {
+    parameter_value(&parse_conninfo(conninfo)?, "application_name").map(str::to_owned)
+}
+
+/// The name that a primary shows for a standby with these settings.
+pub(super) fn standby_name(conninfo: &str, cluster_name: &str) -> String {
+    let fallback = if cluster_name.is_empty() { "walreceiver" } else { cluster_name };
+    application_name(conninfo).filter(|name| !name.is_empty()).unwrap_or_else(|| fallback.to_owned())
+}
+
+fn parameter_value<'a>(parameters: &'a [ConninfoParameter], name: &str) -> Option<&'a str> {
+    parameters.iter().rev().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+}
+
+fn format_parameter(name: &str, value: &str) -> String {
+    format!("{name}='{}'", value.replace('\\', "\\\\").replace('\'', "\\'"))
+}
+
+/// Parses a libpq connection string in key/value or URI form, or returns `None`. Hosts in a URI are skipped.
+fn parse_conninfo(text: &str) -> Option<Vec<ConninfoParameter>> {
+    let address = ["postgresql://", "postgres://"].into_iter().find_map(|scheme| text.strip_prefix(scheme));
+    address.map_or_else(|| parse_key_value_form(text), parse_uri_form)
+}
+
+/// Parses a connection string in key/value form, such as `host=a password = 'it\'s'`.
+fn parse_key_value_form(text: &str) -> Option<Vec<ConninfoParameter>> {
+    let (mut found, mut rest) = (Vec::new(), text.trim_start());
+    while !rest.is_empty() {
+        let (name, after) = rest.split_once('=')?;
+        let name = name.trim_end();
+        if name.is_empty() || name.contains(char::is_whitespace) {
+            return None;
+        }
+        let (value, next) = first_value(after.trim_start())?;
+        found.push((name.to_owned(), value));
+        rest = next.trim_start();
+    }
+    Some(found)
+}
+
+/// Splits off the value at the start of the text, and returns it with the remainder.
+fn first_value(text: &str) -> Option<(String, &str)> {
+    let quoted = text.strip_prefix('\'');
+    let text = quoted.unwrap_or(text);
+    let (mut value, mut chars) = (String::new(), text.char_indices());
+    while let Some((at, character)) = chars.next() {
+        match character {
+            '\\' => value.extend(chars.next().map(|(_, character)| character)),
+            '\'' if quoted.is_some() => return Some((value, &text[at + 1..])),
+            _ if quoted.is_none() && character.is_whitespace() => return Some((value, &text[at..])),
+            _ => value.push(character),
+        }
+    }
+    quoted.is_none().then_some((value, ""))
+}
+
+/// Parses a connection URI without its scheme: `user:password@host:port/dbname?name=value&name=value`.
+fn parse_uri_form(text: &str) -> Option<Vec<ConninfoParameter>> {
+    let login = text.split('/').next().and_then(|first| first.split_once('@')).map(|(login, _)| login);
+    let rest = login.map_or(text, |login| &text[login.len() + 1..]);
+    let (user, password) = login.unwrap_or_default().split_once(':').unwrap_or((login.unwrap_or_default(), ""));
+    let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let mut found = vec![("user", user), ("password", password)];
+    found.extend(location.split_once('/').map(|(_, name)| ("dbname", name)));
+    for part in query.split('&').filter(|part| !part.is_empty()) {
+        // `ssl=true` is the JDBC spelling of `sslmode=require`.
+        found.push(if part == "ssl=true" { ("sslmode", "require") } else { part.split_once('=')? });
+    }
+    let explicit = found.into_iter().filter(|(_, value)| !value.is_empty());
+    explicit.map(|(name, value)| Some((percent_decode(name)?, percent_decode(value)?))).collect()
+}
+
+/// Decodes percent-encoded text.
+fn percent_decode(text: &str) -> Option<String> {
+    let (mut bytes, mut chars) = (Vec::with_capacity(text.len()), text.bytes());
+    while let Some(byte) = chars.next() {
+        let mut digit = || char::from(chars.next()?).to_digit(16);
+        bytes.push(if byte == b'%' { u8::try_from(digit()? * 16 + digit()?).ok()? } else { byte });
+    }
+    String::from_utf8(bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn upstream() -> PgUpstream {
+        PgUpstream { host: "10.0.0.2".into(), port: 5433, user: "it's".into(), password: None }
+    }
+
+    fn conninfo_after_switchover(existing: &str) -> String {
+        let upstream = PgUpstream { user: "repl".to_owned(), ..upstream() };
+        UpstreamConninfo::new(&upstream, None, parse_conninfo(existing).expect("a connection string"))
+            .format_primary_conninfo("pg1")
+    }
+
+    #[test]
+    fn conninfo_escapes_special_characters_in_password() {
+        let upstream = upstream();
+        let login = UpstreamConninfo::new(&upstream, Some(Secret::new(r"a\b'c d".to_owned())), Vec::new());
+        let expected =
+            r"host='10.0.0.2' port=5433 user='it\'s' password='a\\b\'c d' connect_timeout='5' application_name=pg1";
+        assert_eq!(login.format_primary_conninfo("pg1"), expected);
+        assert_eq!(parameter_value(&parse_conninfo(expected).expect("its own form"), "password"), Some(r"a\b'c d"));
+        assert_eq!(
+            login.format_argument("dbname=x"),
+            r"host='10.0.0.2' port=5433 user='it\'s' connect_timeout='5' dbname=x"
+        );
+    }
+
+    /// Regression test: a primary and standby configured with `sslmode=verify-full` lost that option on their first
+    /// switchover.
+    #[test]
+    fn switchover_changes_conninfo_host_and_keeps_options() {
+        let saved = "host='10.0.0.2' port=5433 user='repl' password='a b' sslmode='verify-full' sslrootcert='/etc/my ca' \
+                    connect_timeout='2' application_name=pg1";
+        let existing = "host=pg2,pg3 hostaddr=10.0.0.9 port = 5432 user=repl password='a b' sslmode = verify-full \
+                   sslrootcert=/etc/my\\ ca connect_timeout=2 target_session_attrs=read-write application_name=old";
+        assert_eq!(conninfo_after_switchover(existing), saved);
+        assert_eq!(conninfo_after_switchover(saved), saved, "rewriting is idempotent");
+        let uri =
+            "postgresql://repl:a%20b@[::1]:5432,pg3/?sslmode=verify-full&sslrootcert=/etc/my%20ca&connect_timeout=2";
+        assert_eq!(conninfo_after_switchover(uri), saved);
+        assert!(
+            !conninfo_after_switchover("user=other password=x").contains("password"),
+            "the password belongs to another role"
+        );
+    }
+
+    #[test]
+    fn conninfo_secrets_never_appear_in_command_arguments() {
+        let upstream = PgUpstream { user: "repl".to_owned(), ..upstream() };
+        let existing = parse_conninfo("user=repl password=one sslpassword=two sslkey=/k dbname=orders")
+            .expect("a connection string");
+        let login = UpstreamConninfo::new(&upstream, None, existing);
+        assert_eq!(
+            login.format_argument("dbname=postgres"),
+            "host='10.0.0.2' port=5433 user='repl' sslkey='/k' connect_timeout='5' dbname=postgres"
+        );
+        let environment = login.environment();
+        assert!(matches!(&environment[..], [(name, password)] if name == "PGPASSWORD" && password.expose() == "one"));
+        assert!(login.format_primary_conninfo("pg1").contains("sslpassword='two'"));
+    }
+
+    #[test]
+    fn malformed_connection_strings_are_rejected() {
+        for text in ["host", "host=a sslmode", "password='open", "a b=c", "postgres://h/?sslmode", "postgres://h/d%4"] {
+            assert_eq!(parse_conninfo(text), None, "{text}");
+        }
+        assert_eq!(parse_conninfo("  "), Some(Vec::new()));
+    }
+
+    #[test]
+    fn standby_name_is_parsed_from_application_name() {
+        let strings = [
+            "user=repl application_name=pg2 host=10.0.0.1",
+            "user='repl' application_name = 'pg2'",
+            "postgres://repl@10.0.0.1/?application_name=pg2",
+        ];
+        for conninfo in strings {
+            assert_eq!(application_name(conninfo).as_deref(), Some("pg2"), "{conninfo}");
+        }
+        assert_eq!((application_name("host=10.0.0.1 user=repl"), application_name("")), (None, None));
+    }
+}

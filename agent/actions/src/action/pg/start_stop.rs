@@ -1,0 +1,663 @@
+//! `pg.stop` and `pg.start`: shut down a primary cleanly, and start a server in the requested role.
+//!
+//! The agent's guard also uses this stop on hosts that must not be primary. Standbys keep running, since they may run
+//! on any host. A server stopped here is marked as a standby, so any later start is read-only until a step makes it
+//! primary.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use async_trait::async_trait;
+use baton_model::{
+    action::{
+        pg::{PgRole, PgServer, PgStartParams, PgStopParams},
+        process::ProcessSelector,
+        service::ServiceManagerSpec,
+    },
+    outcome::{DryRunObservation, Fault},
+};
+use serde_json::Value;
+use tokio::time::{Instant, timeout};
+
+use super::{
+    POLL_INTERVAL_MAX, archive::wait_for_archiver, open_session, standby_end::read_standby_wal_end, statement_error,
+    wal_end::read_wal_end, wal_end_json,
+};
+use crate::{
+    action::{ActionContext, ActionEffect, ActionFailure, HostAction, PollBackoff},
+    host::{
+        ownership,
+        postmaster::{
+            LocalPgServer, Lsn, PgControlData, PgControlState, PgServerMode, PgServerSnapshot, SERVER_PROGRAM_NAMES,
+        },
+        processes::{self, ProcessHandle, ProcessInfo, ProcessMatcher, ProcessMatches, Signal},
+        services,
+    },
+};
+
+/// During shutdown, a walsender with pending WAL that makes no progress for this long is terminated. Its standby is
+/// hung and would delay the shutdown by a minute. If that standby then lacks WAL, this is detected before any
+/// promotion.
+const WALSENDER_STALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The stall timeout for a walsender that may have no WAL left to send.
+const WALSENDER_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The part of a step's timeout reserved for the shutdown, so that the preceding checkpoint cannot use it up.
+const SHUTDOWN_TIME_RESERVE: Duration = Duration::from_secs(15);
+/// A start has failed if the server has no process for this long. Until then it may still be launching.
+const NO_PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// A postmaster terminates its children within 5 s of SIGQUIT. If it takes longer than this, it is hung.
+const IMMEDIATE_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[async_trait]
+impl HostAction for PgStopParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let (server, status) = match find_and_inspect_server(&self.server, context).await {
+            Ok(seen) => seen,
+            Err(fault) if context.task().is_none() => {
+                return observe_unreadable_server(fault, find_server_processes().await.as_ref());
+            }
+            Err(fault) => return Err(fault),
+        };
+        let description = format!("{}: {}", server.name, status.describe());
+        Ok(match status.mode() {
+            PgServerMode::Writable => DryRunObservation::Differs { change: format!("stop {description}") },
+            // A runbook step must also mark the stopped server to start as a standby. The agent's fencing guard, which
+            // has no task, only needs the server to be down; the host may start it again if it is allowed to be
+            // primary.
+            PgServerMode::Down if context.task().is_some() && would_restart_as_primary(&status) => {
+                DryRunObservation::Differs { change: format!("mark to start as a standby: {description}") }
+            }
+            PgServerMode::ReadOnly | PgServerMode::Down => DryRunObservation::InPlace { note: description },
+        })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        let mut status = server.inspect(context.lookup_timeout()).await?;
+        let was_down = status.mode() == PgServerMode::Down;
+        if status.mode() == PgServerMode::ReadOnly
+            || was_down && (context.task().is_none() || !would_restart_as_primary(&status))
+        {
+            let data = build_stop_result(&server, &status, self.read_log, context).await;
+            let summary = format!("{}: {}", server.name, status.describe());
+            return Ok(ActionEffect { summary, data, changed: Some(false) });
+        }
+        if self.checkpoint && status.accepts_connections() {
+            let time_limit = checkpoint_timeout(context.time_left());
+            match timeout(time_limit, checkpoint(&server, &status, context)).await {
+                Ok(Ok(())) => {}
+                // A failed checkpoint is not fatal: it only makes the shutdown take longer.
+                Ok(Err(fault)) if !context.is_cancelled() => {
+                    context.output().line(format!("checkpoint before the shutdown failed: {fault}"));
+                }
+                // The checkpoint used up its time. Fail while the server still serves clients, because a shutdown
+                // started now would not finish before the timeout.
+                Ok(Err(_)) | Err(_) => {
+                    let message = format!(
+                        "{} was not stopped: the checkpoint before the shutdown did not finish in time",
+                        server.name
+                    );
+                    let remedy = "Retry the step, which will have less data to flush, or increase its timeout.";
+                    return Err(Fault::new("BTN-0836", message, remedy).into());
+                }
+            }
+            // Only a runbook step waits for WAL archiving. When the agent fences a server, it stops the server
+            // regardless of archiving.
+            if context.task().is_some() {
+                wait_for_archiver(&server, checkpoint_timeout(context.time_left()), context).await?;
+            }
+        }
+        let started = Instant::now();
+        // A step that skips the checkpoint kills the server after a third of its time, which leaves the rest for
+        // reading the WAL. Fencing by the agent has its own deadline, `stop_within`.
+        let kill_at = (!self.checkpoint && context.task().is_some()).then(|| started + context.time_left() / 3);
+        loop {
+            shut_down_cleanly(&server, status, kill_at, context).await?;
+            server.set_standby_signal(true)?;
+            let marked = processes::now_ticks();
+            status = server.inspect(context.lookup_timeout()).await?;
+            // Check that all server processes started after the standby marker was written. A server that restarted
+            // before then missed the marker, and accepts writes again.
+            if status.processes.iter().all(|process| process.started_ticks > marked) {
+                break;
+            }
+        }
+        let description = status.describe();
+        let summary = match was_down {
+            true => format!("{} will now start as a standby: {description}", server.name),
+            false => format!("stopped {} in {} ms: {description}", server.name, started.elapsed().as_millis()),
+        };
+        Ok(ActionEffect {
+            summary,
+            data: build_stop_result(&server, &status, self.read_log, context).await,
+            changed: Some(true),
+        })
+    }
+
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        let status = server.inspect(context.lookup_timeout()).await?;
+        Ok(build_stop_result(&server, &status, self.read_log, context).await)
+    }
+
+    fn repeatable(&self) -> bool {
+        true
+    }
+
+    fn repeatable_without_check(&self) -> bool {
+        true
+    }
+}
+
+async fn find_and_inspect_server(
+    location: &PgServer,
+    context: &ActionContext,
+) -> Result<(LocalPgServer, PgServerSnapshot), Fault> {
+    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
+    let status = server.inspect(context.lookup_timeout()).await?;
+    Ok((server, status))
+}
+
+/// Finds PostgreSQL server processes on this host. `None` if the agent lacks permission to see all processes.
+async fn find_server_processes() -> Option<ProcessMatches> {
+    if ownership::effective_uid() != 0 {
+        return None;
+    }
+    for program in SERVER_PROGRAM_NAMES {
+        let selector = ProcessSelector { program: Some(program.to_owned()), ..ProcessSelector::default() };
+        let found = processes::find(&ProcessMatcher::new(&selector).ok()?).await.ok()?;
+        if found != ProcessMatches::default() {
+            return Some(found);
+        }
+    }
+    Some(ProcessMatches::default())
+}
+
+/// Determines the state of a server whose files are unreadable, for example after a disk failure. It counts as down if
+/// no PostgreSQL server runs on this host. Otherwise a failover away from a host with a failed disk would be
+/// impossible.
+fn observe_unreadable_server(fault: Fault, servers: Option<&ProcessMatches>) -> Result<DryRunObservation, Fault> {
+    if servers == Some(&ProcessMatches::default()) {
+        return Ok(DryRunObservation::InPlace {
+            note: format!("no PostgreSQL server is running on this host, and {}", fault.message),
+        });
+    }
+    Err(fault)
+}
+
+/// Requests a fast shutdown, and waits until all processes have exited. Those that still run at `kill_at` are killed.
+async fn shut_down_cleanly(
+    server: &LocalPgServer,
+    mut status: PgServerSnapshot,
+    mut kill_at: Option<Instant>,
+    context: &ActionContext,
+) -> Result<(), ActionFailure> {
+    match status.postmaster() {
+        Some(postmaster) => server.signal_process(postmaster, Signal::INT)?,
+        // These processes have outlived their postmaster, so nothing else would terminate them.
+        None => status.processes.iter().try_for_each(|left| server.signal_process(left, Signal::KILL))?,
+    }
+    let (mut backoff, mut senders) = (PollBackoff::up_to(POLL_INTERVAL_MAX), WalSenderTracker::default());
+    let (mut has_checkpoint, mut is_killed) = (false, false);
+    while !status.processes.is_empty() {
+        // Once the shutdown checkpoint is written, give the standbys time to receive it, because its LSN later proves
+        // that a standby has every commit.
+        if status.control.state == PgControlState::Stopped && !std::mem::replace(&mut has_checkpoint, true) {
+            kill_at = kill_at.map(|at| at.max(Instant::now() + WALSENDER_STALL_TIMEOUT));
+        }
+        if kill_at.is_some_and(|at| Instant::now() >= at) {
+            if !std::mem::replace(&mut is_killed, true) {
+                context.output().line(format!("killing {}: the fast shutdown did not finish in time", server.name));
+            }
+            kill_processes(server, &status)?;
+        }
+        if !wait_for_exit_or_poll(&status, &mut backoff, context).await {
+            let message = format!(
+                "{} did not shut down in time: {}",
+                server.name,
+                describe_shutdown_delay(status.control.state, &status.describe())
+            );
+            let remedy = "The server rejects connections meanwhile. Check the PostgreSQL log. pg.start with role: \
+             primary forces an immediate shutdown and restarts it.";
+            return Err(Fault::new("BTN-0836", message, remedy).into());
+        }
+        status = server.inspect(context.lookup_timeout()).await?;
+        for stuck in senders.find_stalled(&status.control, &status.processes, Instant::now()) {
+            context.output().line(format!(
+                "terminating walsender {stuck}, whose standby has stopped receiving WAL: {}",
+                stuck.arguments.join(" ")
+            ));
+            server.signal_process(&stuck, Signal::TERM)?;
+        }
+    }
+    Ok(())
+}
+
+/// Describes what delays a shutdown. After the shutdown checkpoint, only WAL archiving can.
+fn describe_shutdown_delay(state: PgControlState, description: &str) -> String {
+    match state {
+        PgControlState::Stopped => {
+            "the shutdown checkpoint is complete, and the server is waiting for archive_command".to_owned()
+        }
+        _ => description.to_owned(),
+    }
+}
+
+/// Waits until the server exits or one poll interval passes. Returns false on timeout.
+async fn wait_for_exit_or_poll(status: &PgServerSnapshot, backoff: &mut PollBackoff, context: &ActionContext) -> bool {
+    let handle = status.postmaster().and_then(|postmaster| ProcessHandle::open(postmaster).ok().flatten());
+    match handle.map(|handle| handle.exit_waiter()) {
+        // The kernel reports the exit. Polling is only needed to detect hung standbys, and it takes CPU time from the
+        // shutdown.
+        Some(exit) if exit.is_event_driven() => tokio::select! {
+            () = exit.wait() => !context.is_cancelled(),
+            () = context.cancelled() => false,
+            () = tokio::time::sleep(POLL_INTERVAL_MAX) => true,
+        },
+        Some(exit) => tokio::select! {
+            () = exit.wait() => !context.is_cancelled(),
+            has_time = backoff.pause(context) => has_time,
+        },
+        None => backoff.pause(context).await,
+    }
+}
+
+/// Builds the stop's result data for later steps. If `read_wal` is true and the server has crashed, reads its
+/// end-of-WAL LSN from the WAL files.
+async fn build_stop_result(
+    server: &LocalPgServer,
+    status: &PgServerSnapshot,
+    read_wal: bool,
+    context: &ActionContext,
+) -> Value {
+    let end = match status.wal_end() {
+        None if read_wal && status.has_crashed() => read_wal_end(server, context).await,
+        end => end,
+    };
+    wal_end_json(server, status, status.role(), end)
+}
+
+/// Whether the server is down and would start as a primary. Its end-of-WAL LSN then cannot be relied on, because the
+/// server may restart and write more WAL at any moment.
+fn would_restart_as_primary(status: &PgServerSnapshot) -> bool {
+    status.mode() == PgServerMode::Down && !status.was_standby() && !status.has_standby_signal
+}
+
+pub(super) async fn checkpoint(
+    server: &LocalPgServer,
+    status: &PgServerSnapshot,
+    context: &ActionContext,
+) -> Result<(), Fault> {
+    context.progress(format!("running a checkpoint on {}", server.name), None);
+    open_session(server, status, context).await?.batch("CHECKPOINT").await.map_err(|error| statement_error(&error))
+}
+
+/// The timeout of the checkpoint before a shutdown, given the time left for both.
+fn checkpoint_timeout(left: Duration) -> Duration {
+    left.saturating_sub(SHUTDOWN_TIME_RESERVE).max(left / 2)
+}
+
+/// Walsender processes, each with its last LSN (from the process title) and the time when that last changed.
+#[derive(Default)]
+struct WalSenderTracker(BTreeMap<i32, (String, Instant)>);
+
+impl WalSenderTracker {
+    /// Returns the walsenders that are hung.
+    ///
+    /// Walsenders are legitimately idle while the server writes the shutdown checkpoint. Terminating one during that
+    /// time would keep the checkpoint from reaching its standby.
+    fn find_stalled(&mut self, control: &PgControlData, processes: &[ProcessInfo], now: Instant) -> Vec<ProcessInfo> {
+        let titles = processes.iter().map(|process| (process, process.arguments.join(" ")));
+        let senders: Vec<(&ProcessInfo, String)> = titles.filter(|(_, title)| title.contains("walsender")).collect();
+        let sent = |title: &str| title.split_whitespace().next_back().and_then(|last| last.parse::<Lsn>().ok());
+        let furthest = senders.iter().filter_map(|(_, title)| sent(title)).max().max(Some(control.checkpoint));
+        let mut stuck = Vec::new();
+        for (process, title) in senders {
+            let stall_timeout = match control.state {
+                PgControlState::Stopping => None,
+                PgControlState::Stopped => Some(WALSENDER_STALL_TIMEOUT),
+                _ if sent(&title).is_some_and(|sent| Some(sent) < furthest) => Some(WALSENDER_STALL_TIMEOUT),
+                _ => Some(WALSENDER_IDLE_TIMEOUT),
+            };
+            let tracked = self.0.entry(process.pid).or_insert_with(|| (title.clone(), now));
+            if tracked.0 != title || stall_timeout.is_none() {
+                *tracked = (title, now);
+            } else if stall_timeout.is_some_and(|stall_timeout| now.duration_since(tracked.1) >= stall_timeout) {
+                tracked.1 = now;
+                stuck.push(process.clone());
+            }
+        }
+        stuck
+    }
+}
+
+#[async_trait]
+impl HostAction for PgStartParams {
+    async fn observe(&self, context: &ActionContext) -> Result<DryRunObservation, Fault> {
+        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        let status = server.inspect(context.lookup_timeout()).await?;
+        let description = format!("{}: {}", server.name, status.describe());
+        Ok(match is_running_as(self.role, &status) {
+            true => DryRunObservation::InPlace { note: description },
+            false => DryRunObservation::Differs { change: format!("start {description}") },
+        })
+    }
+
+    async fn act(&self, context: &ActionContext) -> Result<ActionEffect, ActionFailure> {
+        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        let status = start(&server, self.role, context).await?;
+        let summary = format!("started {}: {}", server.name, status.describe());
+        Ok(ActionEffect { summary, data: build_start_result(&server, &status, context).await?, changed: None })
+    }
+
+    async fn unchanged_data(&self, context: &ActionContext) -> Result<Value, Fault> {
+        let server = LocalPgServer::find(&self.server, context.lookup_timeout()).await?;
+        let status = server.inspect(context.lookup_timeout()).await?;
+        build_start_result(&server, &status, context).await
+    }
+
+    fn repeatable(&self) -> bool {
+        true
+    }
+
+    fn repeatable_without_check(&self) -> bool {
+        true
+    }
+}
+
+fn is_running_as(role: PgRole, status: &PgServerSnapshot) -> bool {
+    match role {
+        PgRole::Primary => status.accepts_writes(),
+        PgRole::Standby => status.accepts_connections() && status.mode() == PgServerMode::ReadOnly,
+    }
+}
+
+async fn build_start_result(
+    server: &LocalPgServer,
+    status: &PgServerSnapshot,
+    context: &ActionContext,
+) -> Result<Value, Fault> {
+    if status.mode() != PgServerMode::ReadOnly {
+        return Ok(wal_end_json(server, status, "primary", None));
+    }
+    Ok(wal_end_json(server, status, "standby", read_standby_wal_end(server, status, context).await?))
+}
+
+/// Kills every process of a primary when there is no time for a clean shutdown. Killing only the postmaster would leave
+/// its children running briefly.
+pub async fn kill(location: &PgServer, context: &ActionContext) -> Result<String, Fault> {
+    context.policy().check_postgres(location.name())?;
+    let server = LocalPgServer::find(location, context.lookup_timeout()).await?;
+    let status = server.inspect(context.lookup_timeout()).await?;
+    if status.mode() != PgServerMode::Writable {
+        return Ok(format!("nothing to kill for {}: {}", server.name, status.describe()));
+    }
+    kill_processes(&server, &status)?;
+    server.set_standby_signal(true)?;
+    Ok(format!("killed {} processes of {}", status.processes.len(), server.name))
+}
+
+fn kill_processes(server: &LocalPgServer, status: &PgServerSnapshot) -> Result<(), Fault> {
+    // Kill the postmaster first, so that it starts no new processes.
+    server.signal(status, Signal::KILL)?;
+    status.processes.iter().try_for_each(|process| server.signal_process(process, Signal::KILL))
+}
+
+/// Stops a standby, or any remaining processes of the server.
+pub(super) async fn stop_standby(
+    server: &LocalPgServer,
+    context: &ActionContext,
+) -> Result<PgServerSnapshot, ActionFailure> {
+    let mut status = server.inspect(context.lookup_timeout()).await?;
+    match status.postmaster() {
+        Some(postmaster) => server.signal_process(postmaster, Signal::INT)?,
+        None => status.processes.iter().try_for_each(|left| server.signal_process(left, Signal::KILL))?,
+    }
+    let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
+    while !status.processes.is_empty() {
+        if !wait_for_exit_or_poll(&status, &mut backoff, context).await {
+            return Err(state_timeout_failure(server, &status));
+        }
+        status = server.inspect(context.lookup_timeout()).await?;
+    }
+    Ok(status)
+}
+
+/// Starts the server, and waits until it accepts connections in the requested role.
+pub(super) async fn start(
+    server: &LocalPgServer,
+    role: PgRole,
+    context: &ActionContext,
+) -> Result<PgServerSnapshot, ActionFailure> {
+    let mut status = server.inspect(context.lookup_timeout()).await?;
+    if is_running_as(role, &status) {
+        return Ok(status);
+    }
+    if server.rewind_marker_path().exists() {
+        let message = format!("pg_rewind of {} was interrupted; the data directory is inconsistent", server.name);
+        return Err(Fault::new("BTN-0837", message, "Run the rejoin runbook to take a new base backup.").into());
+    }
+    if let Some(other) = start_blocker(role, &status) {
+        let message = format!("{} {other}", server.name);
+        return Err(Fault::new("BTN-0837", message, start_blocker_remedy(role)).into());
+    }
+    let mut backoff = PollBackoff::up_to(POLL_INTERVAL_MAX);
+    // The server is hung in shutdown, or its processes have outlived the postmaster. An immediate shutdown loses
+    // nothing, because the next start replays the WAL.
+    let (mut is_signalled, kill_at) = (false, Instant::now() + IMMEDIATE_SHUTDOWN_TIMEOUT);
+    // The server is already becoming primary: it is in crash recovery or has been promoted.
+    let is_becoming_primary =
+        |status: &PgServerSnapshot| role == PgRole::Primary && (status.is_starting() || status.accepts_connections());
+    while status.mode() == PgServerMode::Writable && !is_becoming_primary(&status) {
+        if !std::mem::replace(&mut is_signalled, true) {
+            let signal = if status.postmaster().is_some() { Signal::QUIT } else { Signal::KILL };
+            let first = status.postmaster().map_or(status.processes.as_slice(), std::slice::from_ref);
+            first.iter().try_for_each(|process| server.signal_process(process, signal))?;
+        } else if Instant::now() >= kill_at {
+            kill_processes(server, &status)?;
+        }
+        if !backoff.pause(context).await {
+            return Err(state_timeout_failure(server, &status));
+        }
+        status = server.inspect(context.lookup_timeout()).await?;
+    }
+    server.set_standby_signal(role == PgRole::Standby)?;
+    while status.mode() == PgServerMode::Down && status.has_zombie_postmaster() {
+        if !backoff.pause(context).await {
+            return Err(state_timeout_failure(server, &status));
+        }
+        status = server.inspect(context.lookup_timeout()).await?;
+    }
+    if status.mode() == PgServerMode::Down {
+        context.progress(format!("starting {}", server.service), None);
+        services::manager(&ServiceManagerSpec::Auto, context).await?.start(&server.service, context).await?;
+    }
+    let (mut backoff, mut last_alive) = (PollBackoff::up_to(POLL_INTERVAL_MAX), Instant::now());
+    loop {
+        status = server.inspect(context.lookup_timeout()).await?;
+        if is_running_as(role, &status) {
+            return Ok(status);
+        }
+        if status.mode() != PgServerMode::Down {
+            last_alive = Instant::now();
+        }
+        if last_alive.elapsed() >= NO_PROCESS_TIMEOUT || !backoff.pause(context).await {
+            return Err(state_timeout_failure(server, &status));
+        }
+    }
+}
+
+/// Returns the reason why the server cannot be started in `role`, if any.
+///
+/// In particular, a standby must not be started as a primary without a promotion: it would stay on the same timeline,
+/// and its WAL could not be distinguished from the real primary's.
+fn start_blocker(role: PgRole, status: &PgServerSnapshot) -> Option<&'static str> {
+    match (role, status.mode()) {
+        (PgRole::Standby, PgServerMode::Writable) if status.accepts_connections() => {
+            Some("is running as a primary: stop it with pg.stop")
+        }
+        (PgRole::Primary, PgServerMode::ReadOnly) => Some("is a standby: promote it with pg.promote"),
+        (PgRole::Primary, PgServerMode::Down) if status.was_standby() => Some(
+            "last ran as a standby and may lack commits: start it with role: standby, then promote it with \
+             pg.promote",
+        ),
+        _ => None,
+    }
+}
+
+/// Returns the remedy for a start that [`start_blocker`] refused. A primary becomes a standby when its host reboots, so
+/// that case is not blamed on the runbook.
+fn start_blocker_remedy(role: PgRole) -> &'static str {
+    match role {
+        PgRole::Primary => {
+            "If this host still holds the primary role, run \"baton abort RUN\", then run the start runbook."
+        }
+        PgRole::Standby => "Correct the runbook, or stop the server first.",
+    }
+}
+
+fn state_timeout_failure(server: &LocalPgServer, status: &PgServerSnapshot) -> ActionFailure {
+    let message = format!("{} did not reach the requested state in time: {}", server.name, status.describe());
+    let remedy =
+        "Check the PostgreSQL log on the host. If the server is in crash recovery, increase the step's timeout.";
+    ActionFailure::Failed(Fault::new("BTN-0837", message, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::postmaster::tests::server_status;
+
+    #[test]
+    fn start_never_turns_standby_into_primary() {
+        type Case<'a> = (PgControlState, &'a [i32], &'a str, Option<&'a str>, Option<&'a str>);
+        let cases: [Case<'_>; 7] = [
+            (PgControlState::Stopped, &[], "", None, None),
+            (PgControlState::InProduction, &[], "", None, None),
+            (PgControlState::StoppedInRecovery, &[], "", Some("may lack commits"), None),
+            (PgControlState::InRecovery, &[], "", Some("may lack commits"), None),
+            (PgControlState::InRecovery, &[10], "starting", Some("is a standby"), None),
+            (PgControlState::InRecovery, &[10], "ready", Some("is a standby"), None),
+            (PgControlState::InProduction, &[10], "ready", None, Some("running as a primary")),
+        ];
+        for (state, pids, status, as_primary, as_standby) in cases {
+            let snapshot = server_status(state, pids, status, true);
+            for (role, reason) in [(PgRole::Primary, as_primary), (PgRole::Standby, as_standby)] {
+                let description = start_blocker(role, &snapshot);
+                let matches_expected = description.is_some() == reason.is_some()
+                    && reason.is_none_or(|reason| description.unwrap_or("").contains(reason));
+                assert!(matches_expected, "{role:?} {state:?} {status}: {description:?}");
+            }
+        }
+        assert!(start_blocker_remedy(PgRole::Primary).contains("the start runbook"), "a reboot is not a runbook error");
+    }
+
+    /// Regression test: a failover found the primary down in the middle of a restart. The primary came back and
+    /// accepted writes, and the standby was promoted without those writes.
+    #[test]
+    fn stopped_server_may_restart_as_primary_until_marked_standby() {
+        let cases: [(PgControlState, &[i32], bool, bool); 6] = [
+            (PgControlState::Stopped, &[], false, true),
+            (PgControlState::Stopped, &[], true, false),
+            (PgControlState::InProduction, &[], false, true),
+            (PgControlState::InProduction, &[], true, false),
+            (PgControlState::StoppedInRecovery, &[], false, false),
+            (PgControlState::InProduction, &[10], false, false),
+        ];
+        for (state, pids, is_marked, expected) in cases {
+            let status = server_status(state, pids, "ready", is_marked);
+            assert_eq!(would_restart_as_primary(&status), expected, "{state:?} {pids:?} {is_marked}");
+        }
+    }
+
+    /// Regression test: after a disk failure, failover was impossible because the server could not be confirmed to be
+    /// down.
+    #[test]
+    fn unreadable_server_is_down_if_no_postgres_process_runs() {
+        let is_down = |servers: Option<&ProcessMatches>| {
+            let fault = Fault::new("BTN-0830", "there is no PostgreSQL server 15/main here", "");
+            matches!(observe_unreadable_server(fault, servers), Ok(DryRunObservation::InPlace { .. }))
+        };
+        let (parent, group, started_ticks, uid) = (1, 10, 1, 100);
+        let process = ProcessInfo {
+            pid: 10,
+            parent,
+            group,
+            started_ticks,
+            executable: None,
+            arguments: vec!["postgres".to_owned()],
+            uid,
+            unreadable: false,
+        };
+        assert!(is_down(Some(&ProcessMatches::default())));
+        assert!(!is_down(Some(&ProcessMatches { matching: vec![process.clone()], ..ProcessMatches::default() })));
+        assert!(
+            !is_down(Some(&ProcessMatches { unreadable: vec![process.clone()], ..ProcessMatches::default() })),
+            "it hangs in the kernel"
+        );
+        assert!(!is_down(Some(&ProcessMatches { in_containers: vec![process], ..ProcessMatches::default() })));
+        assert!(!is_down(None), "this agent may not see all processes");
+    }
+
+    /// Regression test: a server whose shutdown was blocked by WAL archiving was reported as accepting writes, which
+    /// hid the archiving problem.
+    #[test]
+    fn shutdown_blocked_by_archiving_reports_archive_command() {
+        assert!(describe_shutdown_delay(PgControlState::Stopped, "it takes writes").contains("archive_command"));
+        assert_eq!(describe_shutdown_delay(PgControlState::Stopping, "it takes writes"), "it takes writes");
+    }
+
+    #[test]
+    fn checkpoint_timeout_reserves_time_for_shutdown() {
+        for (left, time_limit) in [(60, 45), (20, 10), (0, 0)] {
+            assert_eq!(checkpoint_timeout(Duration::from_secs(left)), Duration::from_secs(time_limit));
+        }
+    }
+
+    /// Returns the pids of stalled walsenders, given a `pg_control` state, two walsender LSNs and the elapsed
+    /// milliseconds.
+    fn stalled_pids(
+        senders: &mut WalSenderTracker,
+        started: Instant,
+        state: PgControlState,
+        sent: [&str; 2],
+        ms: u64,
+    ) -> String {
+        let process = |pid: i32, title: String| {
+            let arguments = vec![format!("postgres: 15/main: {title}")];
+            let (parent, group, started_ticks, uid) = (1, 1, 1, 100);
+            ProcessInfo { pid, parent, group, started_ticks, executable: None, arguments, uid, unreadable: false }
+        };
+        let sender =
+            |pid: i32, sent: &str| process(pid, format!("walsender baton 10.0.0.{pid}(4000) streaming {sent}"));
+        let all = [process(1, "checkpointer".to_owned()), sender(2, sent[0]), sender(3, sent[1])];
+        let control = PgControlData { system: 1, state, checkpoint: Lsn(0x200_0000), timeline: 1 };
+        let found = senders.find_stalled(&control, &all, started + Duration::from_millis(ms));
+        found.iter().map(|seen| seen.pid.to_string()).collect()
+    }
+
+    #[test]
+    fn only_stalled_walsenders_are_terminated_during_shutdown() {
+        let (started, mut senders) = (Instant::now(), WalSenderTracker::default());
+        let mut ended =
+            |ms, other| stalled_pids(&mut senders, started, PgControlState::InProduction, ["0/3000000", other], ms);
+        assert_eq!(ended(0, "0/3000000"), "");
+        assert_eq!(ended(900, "0/3000100"), "");
+        assert_eq!(ended(1_000, "0/3000100"), "2");
+        assert_eq!(ended(1_100, "0/3000100"), "", "it is already exiting");
+        assert_eq!(ended(1_900, "0/3000100"), "", "it may have nothing left to send");
+        assert_eq!(ended(10_900, "0/3000100"), "23");
+    }
+
+    #[test]
+    fn idle_walsender_survives_during_shutdown_checkpoint() {
+        let (started, mut senders) = (Instant::now(), WalSenderTracker::default());
+        let mut ended = |ms, state| stalled_pids(&mut senders, started, state, ["0/3000000", "0/3000000"], ms);
+        assert_eq!(ended(0, PgControlState::InProduction), "");
+        assert_eq!(ended(100, PgControlState::Stopping), "");
+        assert_eq!(ended(30_000, PgControlState::Stopping), "", "there is nothing to send");
+        // The walsenders are not terminated right after the shutdown checkpoint either, because sending it takes a
+        // moment.
+        assert_eq!(ended(30_900, PgControlState::Stopped), "");
+        assert_eq!(ended(31_000, PgControlState::Stopped), "23");
+    }
+}

@@ -1,0 +1,64 @@
+//! Read-only queries: those of dry runs, prechecks, probes and samples, and every `unless`. In an ordinary step a query
+//! may have side effects. Here the server prevents them, with a read-only or rolled-back transaction. Statements that a
+//! rollback cannot undo are rejected.
+
+use baton_model::{
+    action::sql::{DatabaseKind, SqlQuerySideEffect},
+    outcome::Fault,
+};
+
+use crate::action::ActionContext;
+
+/// The error code for a read-only query that tries to write.
+const WRITE_ATTEMPT_CODE: &str = "BTN-0725";
+/// The error code for a linked-server query that needs an unavailable distributed transaction coordinator.
+const DISTRIBUTED_TRANSACTION_CODE: &str = "BTN-0477";
+
+/// Whether queries must be read-only: outside a task, or in a precheck.
+pub(super) fn is_read_only(context: &ActionContext) -> bool {
+    context.task().is_none_or(|task| task.step.is_precheck())
+}
+
+/// Rejects a statement that takes effect even if its transaction is rolled back.
+pub(super) fn reject_irreversible(kind: DatabaseKind, sql: &str) -> Result<(), Fault> {
+    let SqlQuerySideEffect::NonTransactional(operation) = SqlQuerySideEffect::of(kind, sql) else { return Ok(()) };
+    let message = format!("{operation} cannot be rolled back, so it is not allowed in a read-only query: {sql}");
+    Err(Fault::new(
+        "BTN-0724",
+        message,
+        "Run it as a sql.exec step, with an unless condition that is true once it is done.",
+    ))
+}
+
+/// Builds the error for a read-only query that the server rejected because it tried to write.
+pub(super) fn write_attempt_fault(server_message: &str) -> Fault {
+    let message = format!("the query must be read-only here, but tried to modify data: {server_message}");
+    Fault::new(WRITE_ATTEMPT_CODE, message, "Use a plain SELECT. Make changes in a sql.exec step.")
+}
+
+/// Builds the error for a query that cannot reach a linked server from inside a transaction.
+pub(super) fn distributed_transaction_fault(server_message: &str) -> Fault {
+    let message = format!(
+        "result unknown: a read-only query runs in a transaction, which could not extend to the linked \
+         server: {server_message}"
+    );
+    let remedy = "Query that server with a plain SELECT: SELECT … FROM OPENQUERY(SERVER, 'SELECT …'). Or start the \
+     Distributed Transaction Coordinator (MSDTC) on both servers.";
+    Fault::new(DISTRIBUTED_TRANSACTION_CODE, message, remedy)
+}
+
+/// The error for a connection that is closed at BEGIN. The server does respond, so this does not count as a server
+/// failure.
+pub(super) fn statement_pooler_fault(server_message: &str) -> Fault {
+    let message = format!(
+        "result unknown: the server responds, but the connection does not accept transactions: {server_message}"
+    );
+    let remedy = "A connection pooler is in statement mode. Set its pool_mode to transaction or session, or connect to \
+     the server directly.";
+    Fault::new("BTN-0478", message, remedy)
+}
+
+/// Whether retrying cannot change the result.
+pub(super) fn is_final(fault: &Fault) -> bool {
+    [WRITE_ATTEMPT_CODE, DISTRIBUTED_TRANSACTION_CODE].contains(&fault.code.as_str())
+}

@@ -1,0 +1,132 @@
+//! Test support for actions: a context with a policy, secrets and temporary directories.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use baton_model::{
+    action::Action,
+    ids::{HostName, StepId, TaskId},
+    outcome::Fault,
+};
+use serde_json::Value;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::{ActionContext, ActionContextOptions, HostAction, ProgressNote, bind};
+use crate::host::HostEnvironment;
+use crate::policy::Policy;
+use crate::secrets::{Secret, SecretProvider};
+
+/// A temporary run directory that provides contexts for steps.
+pub struct ActionTestFixture {
+    pub directory: tempfile::TempDir,
+    pub host: HostEnvironment,
+    pub secrets: BTreeMap<String, String>,
+    /// The host's policy. Allows everything by default.
+    pub policy: &'static str,
+    pub cancel: CancellationToken,
+    /// Simulates a dry run, as in `baton plan`: there is no run directory.
+    pub is_dry_run: bool,
+}
+
+const ALLOW_ALL_POLICY: &str =
+    "services=['*']\npaths=['/**']\nprograms=['/**']\nusers=['*']\nsecrets=['*']\ncmdlets=['*']\ndatabases=['*']";
+
+struct StaticSecretProvider(BTreeMap<String, String>);
+
+#[async_trait]
+impl SecretProvider for StaticSecretProvider {
+    async fn secret(&self, name: &str) -> Result<Secret, Fault> {
+        Ok(Secret::new(self.0.get(name).cloned().expect("the test gives every secret that it names")))
+    }
+}
+
+impl ActionTestFixture {
+    pub fn new() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (secrets, cancel) = (BTreeMap::new(), CancellationToken::new());
+        Self {
+            directory,
+            host: HostEnvironment::default(),
+            secrets,
+            policy: ALLOW_ALL_POLICY,
+            cancel,
+            is_dry_run: false,
+        }
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().canonicalize().expect("it exists").join(name)
+    }
+
+    /// Creates a file on the host.
+    pub fn file(&self, name: &str, bytes: impl AsRef<[u8]>) -> String {
+        std::fs::write(self.path(name), bytes).expect("written");
+        self.path(name).to_str().expect("text").to_owned()
+    }
+
+    /// Creates a program on the host.
+    pub fn script(&self, name: &str, body: &str) -> String {
+        let path = self.file(name, format!("#!/bin/bash\n{body}\n"));
+        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+        std::fs::set_permissions(&path, mode).expect("mode set");
+        path
+    }
+
+    pub fn context(&self, step: &str, timeout: Duration) -> ActionContext {
+        self.context_with_notes(step, timeout).0
+    }
+
+    pub fn context_with_notes(&self, step: &str, timeout: Duration) -> (ActionContext, mpsc::Receiver<ProgressNote>) {
+        let run_directory = self.path("run");
+        let task = run_directory.join(step.replace('/', "_"));
+        std::fs::create_dir_all(&task).expect("made");
+        let (progress, notes) = mpsc::channel(64);
+        let context = ActionContext::new(ActionContextOptions {
+            task: Some(TaskId {
+                run: "pom-1".parse().expect("a run"),
+                step: StepId(step.to_owned()),
+                host: HostName::new("h1").expect("a name"),
+                attempt: 1,
+            }),
+            directory: Some(task),
+            run_directory: (!self.is_dry_run).then_some(run_directory),
+            policy: Arc::new(Policy::parse(Path::new("/policy"), self.policy).expect("a policy")),
+            secrets: Arc::new(StaticSecretProvider(self.secrets.clone())),
+            host: self.host.clone(),
+            timeout,
+            cancel: self.cancel.clone(),
+            progress: Some(progress),
+        });
+        (context.expect("a context"), notes)
+    }
+}
+
+/// Creates an action from a runbook's parameters.
+pub fn action(name: &str, params: Value) -> Box<dyn HostAction> {
+    bind(&Action::parse(name, &params).expect("parameters")).expect("they make sense")
+}
+
+/// Whether the test runs as root. If not, this prints a notice and the calling test skips its checks.
+pub fn is_root() -> bool {
+    if rustix::process::geteuid().is_root() {
+        return true;
+    }
+    assert!(std::env::var_os("CI").is_none(), "this test needs root");
+    eprintln!("NOT TRIED: this test needs root");
+    false
+}
+
+/// Waits for a condition, with a deadline.
+pub async fn wait_for(mut condition: impl FnMut() -> bool) {
+    let end = tokio::time::Instant::now() + Duration::from_secs(20);
+    while !condition() {
+        assert!(tokio::time::Instant::now() < end, "timed out waiting for the condition");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}

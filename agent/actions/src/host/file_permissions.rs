@@ -1,0 +1,92 @@
+//! Detects whether other users can write a file that the agent trusts: its policy, or its configuration, which names a
+//! program that runs as root. This only warns, so that existing hosts keep working.
+
+use std::{
+    fmt,
+    fs::Metadata,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+const STICKY: u32 = 0o1000;
+
+/// Checks whether a user other than root or the agent's user can write the file or a directory above it. If so, returns
+/// a warning with that path and the reason.
+pub fn find_insecure_path(file: &Path) -> Option<InsecureFileWarning> {
+    let real = file.canonicalize().ok()?;
+    let find = |path: &Path| Some((path.to_owned(), untrusted_write_access(&path.metadata().ok()?, false, None)?));
+    let (path, reason) = real.ancestors().find_map(find)?;
+    Some(InsecureFileWarning { file: file.to_owned(), place: path, why: reason })
+}
+
+/// A warning that untrusted users can modify a trusted file.
+#[derive(Debug)]
+pub struct InsecureFileWarning {
+    file: PathBuf,
+    place: PathBuf,
+    why: String,
+}
+
+impl fmt::Display for InsecureFileWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (file, path, reason) = (self.file.display(), self.place.display(), &self.why);
+        write!(f, "BTN-0411 other users can modify {file} and thereby control this agent: {path} {reason}. ")?;
+        write!(f, "Run \"chown root:root {path} && chmod go-w {path}\" on this host.")
+    }
+}
+
+/// Returns the reason why an untrusted user can modify this file or directory, if any. Root, the agent's user and
+/// `besides` are trusted.
+///
+/// If `new` is true, a directory must also not let untrusted users add files.
+pub fn untrusted_write_access(metadata: &Metadata, new: bool, besides: Option<u32>) -> Option<String> {
+    let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+    let is_own = [0, user].contains(&metadata.uid());
+    if !is_own && Some(metadata.uid()) != besides {
+        return Some(format!("is owned by user {}", metadata.uid()));
+    }
+    // In a sticky directory, users cannot replace each other's files. A symlink's own mode is irrelevant: it is
+    // replaced through its directory.
+    if metadata.is_symlink() || metadata.is_dir() && !new && metadata.mode() & STICKY != 0 {
+        return None;
+    }
+    if metadata.mode() & 0o002 != 0 {
+        return Some("is world-writable".to_owned());
+    }
+    // Members of root's group are trusted. Write access for any other group is not.
+    let is_shared = metadata.mode() & 0o020 != 0 && !(is_own && [0, group].contains(&metadata.gid()));
+    is_shared.then(|| format!("is writable by group {}", metadata.gid()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::PermissionsExt};
+
+    use super::*;
+
+    #[test]
+    fn insecure_file_warning_names_writable_path() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let config_directory = directory.path().canonicalize().expect("real").join("baton");
+        let file = config_directory.join("policy.toml");
+        fs::create_dir(&config_directory).expect("made");
+        fs::write(&file, "").expect("written");
+        for (of_folder, of_file, path) in [
+            (0o755, 0o644, None),
+            (0o755, 0o646, Some(&file)),
+            (0o757, 0o644, Some(&config_directory)),
+            (0o1777, 0o644, None),
+            (0o700, 0o600, None),
+        ] {
+            fs::set_permissions(&config_directory, fs::Permissions::from_mode(of_folder)).expect("set");
+            fs::set_permissions(&file, fs::Permissions::from_mode(of_file)).expect("set");
+            let finding = find_insecure_path(&file);
+            assert_eq!(finding.as_ref().map(|finding| &finding.place), path, "{of_folder:o} {of_file:o}: {finding:?}");
+            if let (Some(finding), Some(path)) = (finding, path) {
+                let remedy = format!("chmod go-w {}", path.display());
+                assert!(finding.to_string().contains(&remedy), "{finding}");
+            }
+        }
+        assert!(find_insecure_path(&config_directory.join("absent")).is_none());
+    }
+}

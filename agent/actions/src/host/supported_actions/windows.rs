@@ -1,0 +1,15 @@
+//! On Windows, PostgreSQL servers cannot be managed through their files, and slons not at all.
+
+use baton_model::outcome::Fault;
+
+pub fn check(action: &str) -> Result<(), Fault> {
+    if !action.starts_with("pg.") && !["slony.start", "slony.stop"].contains(&action) {
+        return Ok(());
+    }
+    let message = format!("{action} requires a Linux host, but this host runs Windows.");
+    Err(Fault::new(
+        "BTN-0562",
+        message,
+        "Run the step on another host, or use service.start and service.stop to control the server.",
+    ))
+}

@@ -1,0 +1,34 @@
+//! Loads the system CA certificates from the certificate stores of the machine and of the agent's user.
+
+use std::{
+    io,
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use rustls::RootCertStore;
+
+/// How long the CA certificates are cached.
+const CACHE_TTL: Duration = Duration::from_secs(60);
+
+/// Returns the system CAs. There are over a hundred, so they are cached for a minute. Windows downloads some public
+/// ones only when its own programs need them.
+pub fn roots() -> io::Result<Arc<RootCertStore>> {
+    static CACHE: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
+    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((then, roots)) = cache.as_ref()
+        && then.elapsed() < CACHE_TTL
+    {
+        return Ok(roots.clone());
+    }
+    let found = rustls_native_certs::load_native_certs();
+    let mut roots = RootCertStore::empty();
+    let (added, _) = roots.add_parsable_certificates(found.certs);
+    if added == 0 {
+        let why = found.errors.first().map_or_else(|| "no certificates found".to_owned(), ToString::to_string);
+        return Err(io::Error::other(format!("cannot use the Windows certificate store: {why}; set ca_file")));
+    }
+    let roots = Arc::new(roots);
+    *cache = Some((Instant::now(), roots.clone()));
+    Ok(roots)
+}

@@ -1,0 +1,374 @@
+//! Derives from an action's parameters what it will access. This list is checked before every observation and every
+//! change, so that no action can skip the policy. An action that learns more at run time, such as the executable behind
+//! a name, checks the policy again itself.
+
+use baton_model::{
+    action::{
+        Action,
+        exec::{CommandSpec, ExecCheckParams},
+        pg::PgServer,
+        process::ProcessSelector,
+        service::{ServiceManagerSpec, ServiceReadiness},
+        slony::SlonyServer,
+        sql::Connection,
+        wait::ReadinessProbe,
+    },
+    text::{TextSegment, TextWithSecrets},
+};
+
+use super::{environment, search_paths};
+
+/// One resource that an action needs the policy to allow.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PolicyRequirement {
+    Service(String),
+    Path(String),
+    /// A program that the action runs, given as an absolute path.
+    Program(String),
+    /// A program whose processes the action finds or stops, given as a path or a file name.
+    Process(String),
+    Database {
+        host: String,
+        port: u16,
+        database: String,
+    },
+    User(String),
+    Secret(String),
+    /// An environment variable that affects which code the program runs.
+    Variable(String),
+    /// A program's `PATH` or `HOME` variable. It needs a policy entry only if the directories that it names are
+    /// insecure. `user` is the user that the program runs as, if not the agent's.
+    SearchPath {
+        variable: String,
+        value: String,
+        user: Option<String>,
+    },
+    /// The directory in which a program is started.
+    Directory {
+        directory: String,
+        program: String,
+    },
+    /// A PowerShell cmdlet.
+    Cmdlet(String),
+    /// A PostgreSQL server with everything that belongs to it: its files, processes, user and programs.
+    Postgres(String),
+}
+
+/// Returns the action's policy requirements, in the order of its parameters.
+pub fn policy_requirements(action: &Action) -> Vec<PolicyRequirement> {
+    let mut list = PolicyRequirementList::default();
+    match action {
+        Action::ServiceStart(p) => list.service(&p.name, &p.manager, p.ready.as_ref()),
+        Action::ServiceStop(p) => list.service(&p.name, &p.manager, None),
+        Action::ServiceRestart(p) => list.service(&p.name, &p.manager, p.ready.as_ref()),
+        Action::ServiceRunning(p) => list.service(&p.name, &p.manager, p.ready.as_ref()),
+        Action::ServiceStopped(p) => list.service(&p.name, &p.manager, None),
+        Action::ProcessStop(p) => {
+            list.selector(&p.selector());
+            p.watchdogs.iter().for_each(|watchdog| list.selector(watchdog));
+        }
+        // Reading the process table needs no permission.
+        Action::ProcessRunning(_) => {}
+        // Querying free space opens no file.
+        Action::HostRoom(_) => {}
+        Action::FileProperties(p) => {
+            list.path(&p.path);
+            p.set.values().for_each(|text| list.text(text));
+        }
+        Action::FileLine(p) => list.path(&p.path),
+        Action::FileReplace(p) => list.path(&p.path),
+        Action::FileTemplate(p) => {
+            list.path(&p.path);
+            list.text(&p.content);
+        }
+        Action::FileCopy(p) => {
+            list.path(&p.from);
+            list.path(&p.to);
+        }
+        Action::FileBackup(p) => list.path(&p.path),
+        Action::FileRestore(p) => list.path(&p.path),
+        Action::FileDigest(p) => p.paths.iter().for_each(|path| list.path(path)),
+        Action::ExecRun(p) => {
+            list.command(&p.command());
+            p.stdin.iter().for_each(|text| list.text(text));
+            p.unless.iter().for_each(|command| list.command(command));
+            p.creates.iter().for_each(|path| list.path(path));
+        }
+        Action::ExecCheck(p) => list.check(p),
+        Action::SqlExec(p) => list.connection(&p.connection),
+        Action::SqlQuery(p) => list.connection(&p.connection),
+        Action::SlonyState(p) => list.servers(&[Some(&p.server)], &p.databases),
+        Action::SlonyEvidence(p) => list.servers(&[Some(&p.server)], &p.databases),
+        Action::SlonyAdvanceSequences(p) => list.servers(&[Some(&p.server)], &p.databases),
+        Action::SlonyDrop(p) => list.servers(&[Some(&p.server)], &p.databases),
+        Action::SlonyCopy(p) => list.servers(&[Some(&p.from), Some(&p.to)], &p.databases),
+        Action::SlonyStart(p) => {
+            list.servers(&[Some(&p.server)], &p.databases);
+            p.scripts
+                .values()
+                .chain(p.watchdogs.values())
+                .for_each(|script| list.0.push(PolicyRequirement::Program(script.clone())));
+            p.user.iter().for_each(|user| list.0.push(PolicyRequirement::User(user.clone())));
+        }
+        Action::SlonyStop(p) => {
+            list.servers(&[Some(&p.server)], &p.databases);
+            list.0.push(PolicyRequirement::Process("slon".to_owned()));
+            p.watchdogs.iter().for_each(|watchdog| list.0.push(PolicyRequirement::Process(watchdog.clone())));
+        }
+        Action::SlonyInit(p) => list.servers(&[Some(&p.origin), p.subscriber.as_ref()], &p.databases),
+        Action::SlonyJoin(p) => list.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases),
+        Action::SlonySubscribe(p) => list.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases),
+        Action::SlonyCaughtUp(p) => list.servers(&[Some(&p.origin), Some(&p.subscriber)], &p.databases),
+        Action::SlonyMoveSet(p) => list.servers(&[Some(&p.old_origin), Some(&p.new_origin)], &p.databases),
+        Action::SlonyFailover(p) => list.servers(&[Some(&p.failed), Some(&p.backup)], &p.databases),
+        Action::SlonyOrigin(p) => list.servers(&[Some(&p.server)], &p.databases),
+        Action::SlonyVerify(p) => list.servers(&[Some(&p.origin), p.subscriber.as_ref()], &p.databases),
+        Action::SlonyLostRows(p) => list.servers(&[Some(&p.server)], &p.databases),
+        Action::ExecPowershell(p) => {
+            list.program(std::slice::from_ref(&p.shell));
+            let cmdlets = std::iter::once(&p.run).chain(&p.get);
+            list.0.extend(cmdlets.map(|cmdlet| PolicyRequirement::Cmdlet(cmdlet.cmdlet.clone())));
+        }
+        Action::PgState(p) => list.postgres(&p.server),
+        Action::PgReady(p) => list.postgres(&p.server),
+        Action::PgStop(p) => list.postgres(&p.server),
+        Action::PgStart(p) => list.postgres(&p.server),
+        Action::PgPromote(p) => list.postgres(&p.server),
+        Action::PgForcePromote(p) => list.postgres(&p.server),
+        Action::PgFollow(p) => {
+            list.postgres(&p.server);
+            p.upstream.password.iter().for_each(|text| list.text(text));
+        }
+        Action::PgSynchronous(p) => list.postgres(&p.server),
+        Action::PgLogicalState(p) => list.connection(&p.connection),
+        Action::MssqlAgSynchronized(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgRole(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgSample(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgFailover(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgForceFailover(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgResume(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgSuspend(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgSetMode(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgAdd(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgJoin(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlAgLeave(p) => list.group(&p.connection, &p.replicas),
+        Action::MssqlBackup(p) => list.database(&p.connection, &p.database),
+        Action::MssqlRestore(p) => list.database(&p.connection, &p.database),
+        Action::MssqlKillConnections(p) => list.database(&p.connection, &p.database),
+        Action::MssqlLogShippingState(p) => list.database(&p.connection, &p.database),
+        Action::MssqlLogShippingRemove(p) => list.database(&p.connection, &p.database),
+        Action::MssqlLogShippingCopy(p) => {
+            list.database(&p.connection, &p.database);
+            list.path(&p.source);
+            list.path(&p.destination);
+        }
+        Action::MssqlLogShippingApply(p) => {
+            list.database(&p.connection, &p.database);
+            list.path(&p.directory);
+        }
+        Action::MssqlLogShippingRecover(p) => list.database(&p.connection, &p.database),
+        Action::MssqlLogShippingPrimary(p) => list.database(&p.connection, &p.database),
+        Action::MssqlLogShippingSecondary(p) => list.database(&p.connection, &p.database),
+        // Probing a port or URL needs no permission on this host, but the CA file is read.
+        Action::WaitTcp(_) => {}
+        Action::WaitHttp(p) => p.ca_file.iter().for_each(|path| list.path(path)),
+        Action::WaitUntil(p) => list.check(&p.check()),
+        Action::WaitPause(_) => {}
+    }
+    list.0
+}
+
+#[derive(Default)]
+struct PolicyRequirementList(Vec<PolicyRequirement>);
+
+impl PolicyRequirementList {
+    fn service(&mut self, name: &str, manager: &ServiceManagerSpec, ready: Option<&ServiceReadiness>) {
+        self.0.push(PolicyRequirement::Service(name.to_owned()));
+        if let ServiceManagerSpec::Commands { start, stop, status } = manager {
+            [start, stop, status].into_iter().for_each(|command| self.command(command));
+        }
+        match ready.and_then(|ready| ready.probe.as_ref()) {
+            Some(ReadinessProbe::Command(command)) => self.command(command),
+            Some(ReadinessProbe::Http(page)) => page.ca_file.iter().for_each(|path| self.path(path)),
+            Some(ReadinessProbe::Tcp(_)) | None => {}
+        }
+        let others = ready.into_iter().flat_map(|ready| &ready.services);
+        self.0.extend(others.map(|name| PolicyRequirement::Service(name.clone())));
+    }
+    fn path(&mut self, path: &str) {
+        self.0.push(PolicyRequirement::Path(path.to_owned()));
+    }
+    fn text(&mut self, text: &TextWithSecrets) {
+        if let TextWithSecrets::Pieces { pieces } = text {
+            let secrets = pieces.iter().filter_map(|piece| match piece {
+                TextSegment::Secret(name) => Some(PolicyRequirement::Secret(name.clone())),
+                TextSegment::Text(_) => None,
+            });
+            self.0.extend(secrets);
+        }
+    }
+    fn program(&mut self, argv: &[String]) {
+        self.0.push(PolicyRequirement::Program(argv.first().cloned().unwrap_or_default()));
+    }
+    fn command(&mut self, command: &CommandSpec) {
+        self.program(&command.argv);
+        command.user.iter().for_each(|user| self.0.push(PolicyRequirement::User(user.clone())));
+        self.0.extend(
+            command.environment.iter().filter_map(|(name, text)| variable(name, text, command.user.as_deref())),
+        );
+        command.environment.values().for_each(|text| self.text(text));
+        let program = command.argv.first().cloned().unwrap_or_default();
+        self.0.extend(command.directory.clone().map(|directory| PolicyRequirement::Directory { directory, program }));
+    }
+    fn check(&mut self, check: &ExecCheckParams) {
+        self.command(&check.command());
+        check.stdin.iter().for_each(|text| self.text(text));
+    }
+    /// Adds the requirement for a process selector's program. If the selector names no program, nothing is added, and
+    /// the policy is checked for each process before any is stopped.
+    fn selector(&mut self, selector: &ProcessSelector) {
+        self.0.extend(selector.program.clone().map(PolicyRequirement::Process));
+    }
+    fn connection(&mut self, connection: &Connection) {
+        self.0.push(PolicyRequirement::Database {
+            host: connection.host.clone(),
+            port: connection.port(),
+            database: connection.database.clone(),
+        });
+        connection.password.iter().for_each(|text| self.text(text));
+        connection.ca_file.iter().for_each(|path| self.path(path));
+    }
+    /// Adds requirements for all instances of an availability group, because the action may send statements to any of
+    /// them.
+    fn group(&mut self, connection: &Connection, replicas: &[Connection]) {
+        self.connection(connection);
+        replicas.iter().for_each(|replica| self.connection(replica));
+    }
+    /// Adds requirements for the connection and for the database that the action operates on.
+    fn database(&mut self, connection: &Connection, database: &str) {
+        self.connection(connection);
+        if database != connection.database {
+            self.0.push(PolicyRequirement::Database {
+                host: connection.host.clone(),
+                port: connection.port(),
+                database: database.to_owned(),
+            });
+        }
+    }
+    fn postgres(&mut self, place: &PgServer) {
+        self.0.push(PolicyRequirement::Postgres(place.name().to_owned()));
+        // For a Debian cluster, the service name is derived from the cluster name. For any other installation the
+        // parameters could name any service, so the policy must allow it.
+        if let PgServer::Installation(own) = place {
+            self.0.push(PolicyRequirement::Service(own.service.clone()));
+        }
+    }
+    fn servers(&mut self, servers: &[Option<&SlonyServer>], databases: &[String]) {
+        for server in servers.iter().copied().flatten() {
+            for database in databases {
+                self.0.push(PolicyRequirement::Database {
+                    host: server.address.clone(),
+                    port: server.port,
+                    database: database.clone(),
+                });
+            }
+            server.password.iter().for_each(|text| self.text(text));
+        }
+    }
+}
+
+/// What the policy must allow for an environment variable, if anything.
+fn variable(name: &str, text: &TextWithSecrets, user: Option<&str>) -> Option<PolicyRequirement> {
+    let seen = environment::effective_name(name);
+    Some(match text.plain() {
+        // Check `PATH` and `HOME` by their directories, unless the variable's name itself contains a value or the value
+        // contains a secret.
+        Some(value) if search_paths::DIRECTORY_VARIABLES.contains(&name) => PolicyRequirement::SearchPath {
+            variable: name.to_owned(),
+            value: value.to_owned(),
+            user: user.map(str::to_owned),
+        },
+        _ if environment::is_sensitive(seen) => PolicyRequirement::Variable(seen.to_owned()),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn exec_requirements_include_programs_users_paths_and_secrets() {
+        let params = json!({
+            "argv": ["/bin/do", "x"], "user": "postgres", "creates": "/srv/done",
+            "environment": { "P": { "pieces": [{ "text": "a" }, { "secret": "fdb" }] } },
+            "unless": { "argv": ["/bin/test"] },
+        });
+        let action = Action::parse("exec.run", &params).expect("an action");
+        let expected = [
+            PolicyRequirement::Program("/bin/do".into()),
+            PolicyRequirement::User("postgres".into()),
+            PolicyRequirement::Secret("fdb".into()),
+            PolicyRequirement::Program("/bin/test".into()),
+            PolicyRequirement::Path("/srv/done".into()),
+        ];
+        assert_eq!(policy_requirements(&action), expected);
+    }
+
+    #[test]
+    fn requirements_include_sensitive_variables_and_working_directory() {
+        let names = ["BASH_ENV", "BASH_FUNC_ls%%", "LD_PRELOAD", "PATH=/x", "PERL5OPT", "PYTHONPATH", "ENV=x;"];
+        let others = ["DB_PASSWORD", "PGPASSWORD", "PYTHONUNBUFFERED", "LDAP_HOST", "ENVIRONMENT"];
+        let environment: serde_json::Map<String, serde_json::Value> =
+            names.iter().chain(&others).map(|name| ((*name).to_owned(), json!("$(id)"))).collect();
+        let program = json!({ "argv": ["/bin/do"], "environment": environment, "directory": "/srv" });
+        let of = |name: &str, params| policy_requirements(&Action::parse(name, &params).expect("an action"));
+        let mut expected = vec![PolicyRequirement::Program("/bin/do".into())];
+        let seen = ["BASH_ENV", "BASH_FUNC_ls%%", "ENV", "LD_PRELOAD", "PATH", "PERL5OPT", "PYTHONPATH"];
+        expected.extend(seen.map(|name| PolicyRequirement::Variable(name.to_owned())));
+        expected.push(PolicyRequirement::Directory { directory: "/srv".into(), program: "/bin/do".into() });
+        for name in ["exec.run", "exec.check", "wait.until"] {
+            assert_eq!(of(name, program.clone()), expected, "{name}");
+        }
+        let nested = of("exec.run", json!({ "argv": ["/bin/do"], "unless": program }));
+        assert_eq!(nested[1..], expected);
+    }
+
+    #[test]
+    fn search_path_is_checked_by_directory_unless_it_contains_secret() {
+        let secret = json!({ "pieces": [{ "secret": "folders" }] });
+        let params = json!({
+            "argv": ["/bin/do"], "user": "app", "environment": { "HOME": "/srv/app", "LANG": "C", "PATH": secret },
+        });
+        let search_path = PolicyRequirement::SearchPath {
+            variable: "HOME".into(),
+            value: "/srv/app".into(),
+            user: Some("app".to_owned()),
+        };
+        let expected = [
+            PolicyRequirement::Program("/bin/do".into()),
+            PolicyRequirement::User("app".into()),
+            search_path,
+            PolicyRequirement::Variable("PATH".into()),
+            PolicyRequirement::Secret("folders".into()),
+        ];
+        assert_eq!(policy_requirements(&Action::parse("exec.run", &params).expect("an action")), expected);
+    }
+
+    #[test]
+    fn process_selector_without_program_adds_no_policy_requirement() {
+        let params = json!({ "arguments_contain": "x", "watchdogs": [{ "program": "/opt/dog" }, { "user": "app" }] });
+        let action = Action::parse("process.stop", &params).expect("an action");
+        assert_eq!(policy_requirements(&action), [PolicyRequirement::Process("/opt/dog".into())]);
+    }
+
+    #[test]
+    fn slony_action_needs_policy_for_each_database_on_both_servers() {
+        let server = |port: u16| json!({ "name": "a", "address": "127.0.0.1", "port": port, "user": "u" });
+        let params =
+            json!({ "databases": ["fdb", "edb"], "origin": server(1), "subscriber": server(2), "primary": "a" });
+        let action = Action::parse("slony.join", &params).expect("an action");
+        assert_eq!(policy_requirements(&action).len(), 4);
+    }
+}

@@ -1,0 +1,121 @@
+//! Probes a component by running a command: running, stopped, or unknown. An exit code can distinguish only two of
+//! these. A client that is refused, or whose TLS fails, usually exits with the same code as one whose server is down. A
+//! refusal never counts as "not running".
+
+use baton_model::{action::exec::CommandSpec, group::CommandProbe, outcome::Fault};
+
+use super::ProbeResult;
+use crate::{
+    action::{ActionContext, exec::expectation::ProgramOutputExpectation},
+    host::program::{OutputCaptureMode, ProgramError, ProgramOutput, ProgramSpec, db_client_errors, line},
+};
+
+pub(super) struct CommandProbeRunner {
+    command: CommandSpec,
+    /// The expression that proves that the component does not run.
+    stopped: Option<ProgramOutputExpectation>,
+}
+
+impl CommandProbeRunner {
+    pub(super) fn new(probe: &CommandProbe) -> Result<Self, Fault> {
+        let read = |text: &str| ProgramOutputExpectation::parse("\"stopped\" of the command probe", text);
+        let stopped = probe.stopped.as_deref().map(read).transpose()?;
+        Ok(Self { command: probe.command(), stopped })
+    }
+
+    pub(super) async fn check(&self, context: &ActionContext) -> ProbeResult {
+        let program = match ProgramSpec::from_command(&self.command, context).await {
+            Ok(program) => ProgramSpec { capture: OutputCaptureMode::Response, ..program },
+            Err(fault) => return ProbeResult::Unknown(fault.to_string()),
+        };
+        match program.run(context).await {
+            Ok(output) => self.evaluate(&output, context),
+            // The probe timed out; it was not cancelled.
+            Err(ProgramError::Killed(fault)) if context.is_overdue() && !context.cancel_token().is_cancelled() => {
+                ProbeResult::Unhealthy(fault.to_string())
+            }
+            Err(error) => ProbeResult::Unknown(error.to_string()),
+        }
+    }
+
+    fn evaluate(&self, output: &ProgramOutput, context: &ActionContext) -> ProbeResult {
+        let program = line::short(&self.command.argv);
+        let description = format!("{program}: {}{}", output.format_status(), output.quoted_last_line(context));
+        let is_proven =
+            self.stopped.as_ref().zip(output.code()).map(|(stopped, code)| stopped.evaluate(output, code, context));
+        match is_proven {
+            // Check for a refused login even if the `stopped` expression matches. A client that tries two addresses may
+            // find no server on one and have its password rejected on the other.
+            Some(Ok(true)) if db_client_errors::was_refused(output) => {
+                return ProbeResult::Unknown(format!(
+                    "{description}; the \"stopped\" expression is true, but the login was refused"
+                ));
+            }
+            Some(Ok(true)) => return ProbeResult::Stopped(description),
+            Some(Err(error)) => {
+                return ProbeResult::Unknown(format!(
+                    "{description}; cannot evaluate the \"stopped\" expression: {error}"
+                ));
+            }
+            Some(Ok(false)) | None => {}
+        }
+        if output.is_success() {
+            return ProbeResult::Healthy(format!("{program}: {}", output.format_status()));
+        }
+        match &self.stopped {
+            Some(_) => ProbeResult::Unknown(format!("{description}, which is inconclusive")),
+            // The probe has no `stopped` expression, so a refused login leaves the component's state unknown.
+            None if db_client_errors::was_refused(output) => ProbeResult::Unknown(description),
+            None => ProbeResult::Unhealthy(description),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::action::test_support::ActionTestFixture;
+
+    #[tokio::test]
+    async fn command_probe_with_refused_login_returns_unknown() {
+        const PROOF: Option<&str> = Some("output == '1' || stderr.matches('READONLY|Connection refused')");
+        const TWO_ADDRESSES: &str = "connection to server at \"localhost\" (::1), port 5432 failed: Connection refused\n\
+             connection to server at \"localhost\" (127.0.0.1), port 5432 failed: FATAL:  password authentication failed for user \"u\"";
+        let refused = "ERROR 1045 (28000): Access denied for user 'baton'@'db1' (using password: YES)";
+        for (stopped, code, stdout, stderr, expected) in [
+            (None, 0, "", "", "runs"),
+            (None, 1, "closed", "", "does not answer well"),
+            (None, 1, "", "Could not connect to Redis at db1:6379: Connection refused", "does not answer well"),
+            (None, 1, "", refused, "cannot tell"),
+            (PROOF, 0, "0", "", "runs"),
+            (PROOF, 0, "1", "", "stopped"),
+            (PROOF, 1, "", "READONLY You can't write against a read only replica.", "stopped"),
+            (PROOF, 1, "", "Could not connect to Redis at db1:6379: Connection refused", "stopped"),
+            (PROOF, 1, "", refused, "cannot tell"),
+            (PROOF, 1, "", "SSL_connect failed: certificate verify failed", "cannot tell"),
+            (PROOF, 1, "", "ERR max number of clients reached", "cannot tell"),
+            (PROOF, 2, "", "", "cannot tell"),
+            (PROOF, 2, "", TWO_ADDRESSES, "cannot tell"),
+            (Some("lines[3] == 'x'"), 1, "", "", "cannot tell"),
+            (Some("exit_code == 3"), 3, "", "", "stopped"),
+        ] {
+            let probe = json!({ "argv": ["/bin/ask"], "stopped": stopped });
+            let probe: CommandProbe = serde_json::from_value(probe).expect("a probe");
+            let program = CommandProbeRunner::new(&probe).expect("it makes sense");
+            let fixture = ActionTestFixture::new();
+            let context = fixture.context("1", Duration::from_secs(1));
+            let actual = match program.evaluate(&ProgramOutput::with(code, stdout, stderr), &context) {
+                ProbeResult::Healthy(_) => "runs",
+                ProbeResult::Unhealthy(_) => "does not answer well",
+                ProbeResult::Stopped(_) => "stopped",
+                ProbeResult::Unknown(_) => "cannot tell",
+                other => panic!("{other:?}"),
+            };
+            assert_eq!(actual, expected, "{stopped:?}: {code}, {stdout:?}, {stderr:?}");
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Probes whether a process is alive, and detects its death immediately. Each process is tracked by a handle and not
+//! only its pid, so pid reuse cannot mislead. No signals are sent.
+
+use baton_encoding::join_truncated;
+use baton_model::{action::process::ProcessSelector, outcome::Fault};
+use futures::{StreamExt, stream::FuturesUnordered};
+
+use super::ProbeResult;
+use crate::{
+    action::process::{bad_selector, describe_selector},
+    host::processes::{self, ProcessExitWaiter, ProcessHandle, ProcessInfo, ProcessMatcher},
+};
+
+/// Maximum number of matching processes that are tracked at once, oldest first, because each takes a file descriptor.
+/// If a server has more, [`ProcessProbe::changed`] resolves when the last tracked one has exited. Regular probes
+/// continue regardless.
+const TRACKED_MAX: usize = 64;
+
+pub(super) struct ProcessProbe {
+    selector: ProcessSelector,
+    matcher: ProcessMatcher,
+    tracked: Vec<TrackedProcess>,
+    /// Whether all tracked processes have exited since the last check.
+    all_exited: bool,
+    /// Whether the last observed process has died. If so, any hung and unreadable process is a different one, because
+    /// it existed before that death.
+    died: bool,
+    /// When a host process was last seen alive, in clock ticks since boot. A process that ran in a container at the
+    /// same time is a different one.
+    last_alive_ticks: u64,
+    /// At the last check no process matched on the host, although matching processes run in containers.
+    is_down_despite_container_match: bool,
+}
+
+struct TrackedProcess {
+    info: ProcessInfo,
+    exit: ProcessExitWaiter,
+}
+
+impl ProcessProbe {
+    pub(super) fn new(selector: &ProcessSelector) -> Result<Self, Fault> {
+        let matcher = ProcessMatcher::new(selector).map_err(bad_selector)?;
+        let selector = selector.clone();
+        let (handle, is_down_beside_containers) = (Vec::new(), false);
+        Ok(Self {
+            selector,
+            matcher,
+            tracked: handle,
+            all_exited: false,
+            died: false,
+            last_alive_ticks: 0,
+            is_down_despite_container_match: is_down_beside_containers,
+        })
+    }
+
+    pub(super) fn is_down_despite_container_match(&self) -> bool {
+        self.is_down_despite_container_match
+    }
+
+    pub(super) async fn check(&mut self) -> ProbeResult {
+        self.scan().await.unwrap_or_else(|fault| ProbeResult::Unknown(fault.to_string()))
+    }
+
+    async fn scan(&mut self) -> Result<ProbeResult, Fault> {
+        self.is_down_despite_container_match = false;
+        // Copied, so that the tracked processes survive if this future is dropped while it waits.
+        let before: Vec<ProcessInfo> = self.tracked.iter().map(|watched| watched.info.clone()).collect();
+        if !self.all_exited && !before.is_empty() {
+            // Fast path: usually all are still alive, and the rest of /proc need not be read.
+            let pids = before.iter().map(|process| process.pid).collect();
+            let now = processes::find_among(&self.matcher, Some(pids)).await.map_err(bad_selector)?;
+            // A tracked process that has become unreadable still counts as alive, because it was identified earlier.
+            let lives = |process: &ProcessInfo| {
+                let mut living = now.matching.iter().chain(&now.unreadable);
+                living.any(|now| now.pid == process.pid && now.started_ticks == process.started_ticks)
+            };
+            if before.iter().all(lives) {
+                self.last_alive_ticks = processes::now_ticks();
+                return Ok(ProbeResult::Healthy(format_running(&before)));
+            }
+        }
+        let found = processes::find(&self.matcher).await.map_err(bad_selector)?;
+        let uncertainty = found.uncertainty();
+        let ran_concurrently = found.in_containers.iter().any(|process| process.started_ticks <= self.last_alive_ticks);
+        let container_uncertainty = found.container_uncertainty().filter(|_| !ran_concurrently);
+        let mut found = found.matching;
+        // An exiting process has released the memory that identifies it. Keep tracking it until it has exited.
+        let unmatched = before.iter().filter(|process| !found.contains(process)).cloned().collect();
+        let exiting = processes::filter_exiting(unmatched).await?;
+        self.tracked.clear();
+        self.all_exited = false;
+        found.extend(exiting.iter().cloned());
+        found.sort_by_key(|process| (process.started_ticks, process.pid));
+        for process in &found {
+            if self.tracked.len() == TRACKED_MAX {
+                break;
+            }
+            // If no handle can be opened, the process has just exited or descriptors are exhausted. The next check
+            // finds out.
+            if let Ok(Some(handle)) = ProcessHandle::open(process) {
+                self.tracked.push(TrackedProcess { exit: handle.exit_waiter(), info: handle.info });
+            }
+        }
+        // List the live processes before the exiting ones, so that a process that exits in between appears in both
+        // lists instead of in neither.
+        let alive: Vec<&ProcessInfo> = found.iter().filter(|process| process.is_alive()).collect();
+        let gone: Vec<&ProcessInfo> = before.iter().filter(|process| !process.is_alive()).collect();
+        self.died = alive.is_empty() && (self.died || !gone.is_empty());
+        self.is_down_despite_container_match = alive.is_empty() && ran_concurrently && uncertainty.is_none();
+        if !alive.is_empty() {
+            self.last_alive_ticks = processes::now_ticks();
+        } else if let Some(reason) = container_uncertainty {
+            return Ok(ProbeResult::Unknown(reason));
+        }
+        Ok(match (alive.is_empty(), gone.is_empty()) {
+            (false, _) if alive.iter().all(|process| exiting.contains(process)) => {
+                ProbeResult::Transitioning(format!("{} is exiting", format_names(alive)))
+            }
+            (false, true) => ProbeResult::Healthy(format_running(alive)),
+            (false, false) if alive.iter().any(|process| before.contains(process)) => {
+                ProbeResult::Healthy(format_running(alive))
+            }
+            (false, false) => {
+                ProbeResult::Healthy(format!("{}; {} exited earlier", format_running(alive), format_names(gone)))
+            }
+            (true, false) => ProbeResult::Died(format!("{} has exited", format_names(gone))),
+            (true, true) => match (before.is_empty(), uncertainty) {
+                (true, Some(reason)) if !self.died => ProbeResult::Unknown(reason),
+                (true, _) => {
+                    ProbeResult::Unhealthy(format!("no process {} is running", describe_selector(&self.selector)))
+                }
+                (false, _) => {
+                    ProbeResult::Unhealthy(format!("{} is now running a different program", format_names(&before)))
+                }
+            },
+        })
+    }
+
+    /// Resolves when the last tracked process has exited.
+    pub(super) async fn changed(&mut self) {
+        if self.all_exited || self.tracked.is_empty() {
+            return std::future::pending().await;
+        }
+        let mut living: FuturesUnordered<_> = self.tracked.iter().map(|watched| watched.exit.wait()).collect();
+        while living.next().await.is_some() {}
+        drop(living);
+        self.all_exited = true;
+    }
+}
+
+fn format_running<'a>(process: impl IntoIterator<Item = &'a ProcessInfo>) -> String {
+    format!("{} is running", format_names(process))
+}
+
+fn format_names<'a>(process: impl IntoIterator<Item = &'a ProcessInfo>) -> String {
+    /// Maximum number of process names shown in a probe result.
+    const SHOWN: usize = 4;
+    join_truncated(process, SHOWN)
+}

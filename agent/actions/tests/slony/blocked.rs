@@ -1,0 +1,171 @@
+//! Tests Slony changes that are blocked by an open transaction, a reader, a deadlock or a stopped slon.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use crate::appliances::{self, DATABASES, SlonyFixture, SlonyTestServer, signal};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_slony_set_move_is_rolled_back_or_resumed() {
+    let world = SlonyFixture::replicated().await;
+    let (a, b) = (&world.a, &world.b);
+    let forward = json!({ "old_origin": a.server(), "new_origin": b.server() });
+
+    // An open transaction blocks LOCK SET, and slonik is killed while it waits.
+    let holder = a.client("postgres").await;
+    holder.batch_execute("BEGIN; SELECT txid_current()").await.expect("a transaction");
+    let moving = {
+        let context = world.context(CancellationToken::new(), Duration::from_secs(90));
+        let action = SlonyFixture::action(
+            "slony.move_set",
+            json!({ "databases": ["fdb"], "old_origin": forward["old_origin"], "new_origin": forward["new_origin"] }),
+        );
+        tokio::spawn(async move { action.act(&context).await })
+    };
+    let locked = async || {
+        let row = a
+            .client("fdb")
+            .await
+            .query_one("SELECT set_locked IS NOT NULL FROM _slony.sl_set", &[])
+            .await
+            .expect("a row");
+        row.get::<_, bool>(0)
+    };
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+    while !locked().await {
+        assert!(tokio::time::Instant::now() < deadline, "never locked");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let own_pid = std::process::id();
+    let slonik = || appliances::processes(|arguments| arguments.first().is_some_and(|name| name.ends_with("slonik")));
+    let is_own_child = |pid: &i32| {
+        std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
+            stat.rsplit(')').next().is_some_and(|rest| rest.split_whitespace().nth(1) == Some(&own_pid.to_string()))
+        })
+    };
+    let pids: Vec<i32> = slonik().into_iter().filter(is_own_child).collect();
+    assert_eq!(pids.len(), 1, "one slonik waits for the open transaction");
+    signal(pids[0], libc::SIGKILL);
+    let failure = moving.await.expect("no panic").expect_err("slonik was killed");
+    assert!(failure.to_string().contains("all sets that had not moved were unlocked"), "{failure}");
+    assert!(!locked().await, "compensated");
+    holder.batch_execute("COMMIT").await.expect("ended");
+    a.client("fdb")
+        .await
+        .execute("INSERT INTO session (note) VALUES ('after')", &[])
+        .await
+        .expect("A takes writes again");
+
+    // Simulate an agent that died and left the replication set locked. An abort moves the set back to the origin that
+    // still has it, which only unlocks it.
+    let back = json!({ "old_origin": b.server(), "new_origin": a.server() });
+    a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+    world.assert_changes("slony.move_set", back.clone()).await;
+    assert!(!locked().await, "nothing was moved, and A takes writes");
+
+    // An attempt that cannot continue also unlocks the replication set, and the next attempt then proceeds.
+    a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+    world.stop_slons(b).await;
+    world.assert_fails_with("slony.move_set", forward.clone(), "BTN-0771").await;
+    assert!(!locked().await, "nothing was moved, and A takes writes");
+    world.start_slons(b).await;
+    a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+    let observed = world.observe("slony.move_set", forward.clone()).await.expect("an observation");
+    assert!(format!("{observed:?}").contains("from A, where an earlier attempt left the set locked"), "{observed:?}");
+    world.assert_changes("slony.move_set", forward.clone()).await;
+
+    // MOVE SET was sent while the new origin's slon is down, so no node is the origin and the error explains what to
+    // do. An abort waits for that slon and then moves the set back. A retry finds the set already moved.
+    for (is_abort, next) in [(true, &forward), (false, &back)] {
+        world.stop_slons(a).await;
+        for database in DATABASES {
+            let client = b.client(database).await;
+            client.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+            client.batch_execute("SELECT _slony.moveSet(1, 1)").await.expect("sent");
+        }
+        let observed = world.observe("slony.move_set", next.clone()).await.expect("an observation");
+        assert!(format!("{observed:?}").contains("no node is the origin"), "{observed:?}");
+        if is_abort {
+            let fault = world.assert_fails_with("slony.move_set", next.clone(), "BTN-0772").await;
+            assert!(fault.message.contains("connected to A"), "{fault}");
+        }
+        let (settled, ()) = tokio::join!(world.act("slony.move_set", next.clone()), world.start_slons(a));
+        settled.expect("it settles");
+        world.assert_unchanged("slony.move_set", next.clone()).await;
+    }
+
+    // The subscriber is lost after the replication set was locked. An abort needs only the server that still has the
+    // set.
+    a.client("fdb").await.batch_execute("SELECT _slony.lockSet(1)").await.expect("locked");
+    b.kill();
+    world.assert_changes("slony.move_set", back).await;
+    assert!(!locked().await, "A takes writes");
+    world.assert_fails_with("slony.move_set", forward, "BTN-0710").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blocked_slony_schema_drop_reports_blocking_session() {
+    let world = SlonyFixture::replicated().await;
+    let b = &world.b;
+    world.stop_slons(b).await;
+    let reader = b.client("fdb").await;
+    reader.batch_execute("BEGIN; SELECT * FROM session").await.expect("a reader");
+    let pid: i32 = reader.query_one("SELECT pg_backend_pid()", &[]).await.expect("a row").get(0);
+    let blocked = json!({ "server": b.server(), "lock_timeout": "1s" });
+    let fault = world.assert_fails_with("slony.drop", blocked.clone(), "BTN-0749").await;
+    assert!(
+        fault.message.contains(&format!("pid {pid} "))
+            && fault.message.contains("application test")
+            && fault.message.contains("SELECT pg_backend_pid"),
+        "{fault}"
+    );
+    let state = world.act("slony.state", json!({ "server": b.server() })).await.expect("a state").data;
+    assert_eq!(state["fdb"]["role"], "subscriber", "nothing was dropped");
+    assert_eq!(state["fdb"]["view"]["sets"][0]["tables"], 3);
+    let mut ending = blocked;
+    ending["end_blockers"] = json!(true);
+    world.assert_changes("slony.drop", ending).await;
+    reader.query("SELECT 1", &[]).await.expect_err("the blocker was ended");
+}
+
+/// Spawns a session that deadlocks with a schema drop. It locks one Slony table, waits until the drop holds a second
+/// table and blocks on the first, and then requests the second.
+async fn spawn_deadlocking_session(b: &SlonyTestServer) -> tokio::task::JoinHandle<String> {
+    // PostgreSQL aborts whichever session checks for a deadlock first. This session checks much later, so the drop is
+    // the one aborted.
+    let user = b.client("fdb").await;
+    user.batch_execute("BEGIN; SET LOCAL deadlock_timeout = '10min'; SELECT * FROM session").await.expect("a reader");
+    let pid: i32 = user.query_one("SELECT pg_backend_pid()", &[]).await.expect("a row").get(0);
+    let monitor = b.client("fdb").await;
+    tokio::spawn(async move {
+        // A table that the waiting drop has already locked, because it comes before `session`.
+        let sql = "SELECT relation::regclass::text FROM pg_locks JOIN pg_class ON pg_class.oid = relation
+                    WHERE granted AND mode = 'AccessExclusiveLock' AND relkind = 'r'
+                      AND pid IN (SELECT pid FROM pg_stat_activity WHERE $1 = ANY (pg_blocking_pids(pid))) LIMIT 1";
+        let table: String = loop {
+            match monitor.query_opt(sql, &[&pid]).await.expect("it answers") {
+                Some(row) => break row.get(0),
+                None => tokio::task::yield_now().await,
+            }
+        };
+        let used = user.batch_execute(&format!("LOCK TABLE {table} IN ACCESS SHARE MODE; COMMIT")).await;
+        format!("{table}: {used:?}")
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slony_drop_is_retried_after_deadlock() {
+    let world = SlonyFixture::replicated().await;
+    let b = &world.b;
+    world.stop_slons(b).await;
+    // Make the deadlock timeout long enough for the other session to form the deadlock before the drop checks for one,
+    // which it does only once.
+    b.client("postgres").await.batch_execute("ALTER DATABASE fdb SET deadlock_timeout = '3s'").await.expect("set");
+    let user = spawn_deadlocking_session(b).await;
+    let effect = world.assert_changes("slony.drop", json!({ "server": b.server(), "lock_timeout": "60s" })).await;
+    let used = user.await.expect("the user's session");
+    assert!(used.ends_with("Ok(())"), "{used}");
+    assert!(effect.summary.contains("dropped"), "{effect:?}");
+}

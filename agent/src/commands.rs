@@ -1,0 +1,5 @@
+//! The subcommands of `baton-agent`.
+
+pub mod join;
+pub mod restart_check;
+pub mod self_test;

@@ -1,0 +1,148 @@
+//! Maintains the status file for `baton-agent --may-restart`: the groups for which this host is a leased primary, and
+//! whether a task is running.
+//!
+//! On shutdown the agent stops the services of such groups, and any commands it started for a run. Package managers
+//! restart agents unprompted, so they check this first, from another process that cannot read the open journal. If an
+//! agent is running but the file is missing or stale, the answer is no.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use baton_model::{assignment::RoleAssignment, ids::GroupName, outcome::Fault};
+use baton_platform::atomic_file::{self, AtomicWriteOptions};
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    host::processes,
+    lease::is_leased,
+    state::{journal, shared_state::SharedHostState},
+};
+
+const STATUS_FILE: &str = "serving.json";
+
+/// The contents of the restart status file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct RestartSafetyStatus {
+    pid: i32,
+    /// The process start time. Together with the pid, it identifies the process.
+    started_ticks: u64,
+    groups: Vec<GroupName>,
+    /// Whether a task is running on this host.
+    #[serde(default)]
+    works: bool,
+}
+
+impl RestartSafetyStatus {
+    /// Builds the status for the current process.
+    fn for_current_process(groups: Vec<GroupName>, task_running: bool) -> Self {
+        let pid = std::process::id().cast_signed();
+        Self { pid, started_ticks: processes::start_ticks(pid).unwrap_or_default(), groups, works: task_running }
+    }
+
+    fn write(&self, state: &Path) -> Result<(), atomic_file::AtomicFileError> {
+        let text = serde_json::to_vec(self).expect("a document with string keys");
+        atomic_file::write(&state.join(STATUS_FILE), &text, &AtomicWriteOptions::default())
+    }
+
+    /// Reads the restart status file. Returns `None` if no running agent has written it.
+    fn read(state: &Path) -> Option<Self> {
+        let text = fs::read(state.join(STATUS_FILE)).ok()?;
+        let serving: Self = serde_json::from_slice(&text).ok()?;
+        (processes::start_ticks(serving.pid) == Some(serving.started_ticks)).then_some(serving)
+    }
+}
+
+/// Updates the status file until the token is cancelled. `state` is the agent's state directory.
+pub async fn maintain_status_file(host_state: SharedHostState, state: PathBuf, stop: CancellationToken) {
+    let (mut changes, mut task_running) = (host_state.watch_changes(), host_state.watch_task_running());
+    let mut last_written: Option<(Vec<GroupName>, bool)> = None;
+    loop {
+        let is_busy = *task_running.borrow_and_update();
+        let now = (host_state.read(|state, _| leased_groups(&state.assigned().list)), is_busy);
+        if last_written.as_ref() != Some(&now) {
+            if let Err(error) = RestartSafetyStatus::for_current_process(now.0.clone(), now.1).write(&state) {
+                tracing::warn!(%error, "cannot write the restart status file; package upgrades will not restart this agent");
+                // Remove the status file, because a stale file could wrongly report that a restart is safe. If the
+                // removal fails too, journal writes will also fail and the agent will exit.
+                let _ = fs::remove_file(state.join(STATUS_FILE));
+            }
+            last_written = Some(now);
+        }
+        tokio::select! {
+            () = stop.cancelled() => return,
+            changed = changes.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            changed = task_running.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+fn leased_groups(assigned: &[RoleAssignment]) -> Vec<GroupName> {
+    let leased = assigned.iter().filter(|assignment| is_leased(assignment));
+    leased.map(|assignment| assignment.group.clone()).collect()
+}
+
+/// Checks whether the agent with this state directory can be restarted safely. The error says what would be
+/// interrupted.
+pub fn may_restart(state: &Path) -> Result<(), Fault> {
+    if !journal::is_open(&state.join(journal::FILE)) {
+        return Ok(());
+    }
+    let Some(RestartSafetyStatus { groups, works: task_running, .. }) = RestartSafetyStatus::read(state) else {
+        let message = "cannot determine whether a restart is safe: the running agent is too old or has just started";
+        let remedy = "Restart it manually when this host is not primary of any group with a lease.";
+        return Err(Fault::new("BTN-0486", message, remedy));
+    };
+    if groups.is_empty() && task_running {
+        let message =
+            "cannot restart the agent safely: a runbook is running on this host, and a restart would kill its commands";
+        return Err(Fault::new("BTN-0485", message, "Restart the agent after the run has finished."));
+    }
+    if groups.is_empty() {
+        return Ok(());
+    }
+    let groups = groups.iter().map(GroupName::as_str).collect::<Vec<_>>().join(", ");
+    let message =
+        format!("this host is primary of {groups} and holds a lease: restarting the agent would stop the service");
+    Err(Fault::new("BTN-0485", message, "Move the role to another member, then restart the agent."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::journal::Journal;
+
+    #[test]
+    fn restart_is_allowed_only_when_running_agent_reports_idle() {
+        let directory = tempfile::tempdir().expect("a folder");
+        let state = directory.path();
+        let code = || may_restart(state).err().map(|fault| fault.code);
+        assert_eq!(code(), None, "no agent has ever run");
+        let journal = Journal::open(&state.join(journal::FILE)).expect("a journal");
+        assert_eq!(code().as_deref(), Some("BTN-0486"), "an older version");
+        let idle = RestartSafetyStatus::for_current_process(Vec::new(), false);
+        idle.write(state).expect("written");
+        assert_eq!(code(), None);
+        RestartSafetyStatus { works: true, ..idle.clone() }.write(state).expect("written");
+        assert_eq!(code().as_deref(), Some("BTN-0485"), "a copy that takes hours would be cut off");
+        let earlier = RestartSafetyStatus { started_ticks: idle.started_ticks + 1, ..idle.clone() };
+        earlier.write(state).expect("written");
+        assert_eq!(code().as_deref(), Some("BTN-0486"), "the pid was reused");
+        let primary = RestartSafetyStatus { groups: vec!["pom".parse().expect("a name")], ..idle };
+        primary.write(state).expect("written");
+        let fault = may_restart(state).expect_err("it would stop the service");
+        assert!(fault.code == "BTN-0485" && fault.message.contains("primary of pom"), "{fault}");
+        drop(journal);
+        assert_eq!(code(), None, "the agent has exited, so nothing is interrupted");
+    }
+}

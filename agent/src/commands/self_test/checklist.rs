@@ -1,0 +1,91 @@
+//! The self-test checks for each product: first the common host and database checks, then the product's own.
+//!
+//! They are YAML files, so that an administrator can review them beforehand. They use only read-only actions.
+
+use std::collections::BTreeMap;
+
+use baton_model::yaml;
+use serde::Deserialize;
+use serde_json::Value;
+
+/// The checklists, keyed by the group file's `product`.
+const PRODUCTS: [(&str, &str); 5] = [
+    ("avaya-pom", include_str!("checklist/avaya-pom.yaml")),
+    ("genesys-framework", include_str!("checklist/genesys-framework.yaml")),
+    ("horizon-daas", include_str!("checklist/horizon-daas.yaml")),
+    ("persistent-chat", include_str!("checklist/persistent-chat.yaml")),
+    ("teradata-data-mover", include_str!("checklist/teradata-data-mover.yaml")),
+];
+const COMMON: [&str; 2] = [include_str!("checklist/host.yaml"), include_str!("checklist/sqlserver.yaml")];
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SelfTestChecklist {
+    /// The services of each host role. Each entry is a service's name, or a variable of the group that holds one or
+    /// more (`vars.services.rest`).
+    #[serde(default)]
+    pub services: BTreeMap<String, Vec<String>>,
+    /// The host roles that connect to the group's databases.
+    #[serde(default)]
+    pub databases: Vec<String>,
+    pub questions: Vec<SelfTestCheck>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SelfTestCheck {
+    pub name: String,
+    /// Restricts the check to one operating system: `linux` or `windows`.
+    #[serde(default)]
+    pub system: Option<String>,
+    /// The host roles that this check runs on. If empty, it runs on every host.
+    #[serde(default)]
+    pub on: Vec<String>,
+    /// An expression that yields a list or map. The check runs once per `item`.
+    #[serde(default, rename = "for")]
+    pub items: Option<String>,
+    /// One read-only action, with parameters as in a runbook.
+    pub ask: BTreeMap<String, Value>,
+    /// Errors whose code starts with one of these prefixes do not cause a self-test warning.
+    #[serde(default)]
+    pub fine: Vec<String>,
+    #[serde(default)]
+    pub good: Vec<SelfTestAssertion>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SelfTestAssertion {
+    /// The condition to assert. The expression can use the check's result (`found`) and the check's variables.
+    pub that: String,
+    /// The warning to report if the expression is false.
+    #[serde(rename = "else")]
+    pub otherwise: String,
+}
+
+/// The products that have a checklist.
+pub fn products() -> impl Iterator<Item = &'static str> {
+    PRODUCTS.iter().map(|(name, _)| *name)
+}
+
+impl SelfTestChecklist {
+    /// Returns the product's checklist for this host's operating system.
+    pub fn for_product(product: &str) -> Option<Self> {
+        Self::for_system(product, std::env::consts::OS)
+    }
+
+    /// As [`SelfTestChecklist::for_product`], for a host with another operating system.
+    pub fn for_system(product: &str, system: &str) -> Option<Self> {
+        let (_, text) = PRODUCTS.iter().find(|(name, _)| *name == product)?;
+        let mut sheet = Self::parse(text);
+        let common = COMMON.iter().flat_map(|text| Self::parse(text).questions);
+        let is_for_it = |question: &SelfTestCheck| question.system.as_deref().is_none_or(|only| only == system);
+        sheet.questions = common.chain(sheet.questions).filter(is_for_it).collect();
+        Some(sheet)
+    }
+
+    fn parse(text: &str) -> Self {
+        let tree = yaml::parse("sheet", text).expect("a test reads every sheet").to_json();
+        serde_json::from_value(tree).expect("a test reads every sheet")
+    }
+}

@@ -1,0 +1,50 @@
+//! Builds the error for a task that was cancelled or timed out.
+//!
+//! The run decides how to continue from the error code, so the code must show whether processes of the task may still
+//! be running.
+
+use baton_model::outcome::Fault;
+
+use crate::host::program::{ALL_KILLED, KILL_INCOMPLETE};
+
+/// Combines the reason for the cancellation (`stop`) with the action's own error (`action_fault`). `idempotent` is
+/// whether the runbook declares the action idempotent.
+pub(super) fn cancellation_fault(mut stop: Fault, action_fault: &Fault, idempotent: bool) -> Fault {
+    let still_runs = action_fault.code == KILL_INCOMPLETE;
+    stop.message = format!("{}: {}", stop.message, action_fault.message);
+    // Put the action's remedy before the timeout advice. If an operator cancelled the task, add a remedy only when
+    // processes are still running.
+    if still_runs || !stop.remedy.is_empty() {
+        stop.remedy = format!("{} {}", action_fault.remedy, stop.remedy).trim().to_owned();
+    }
+    // Keep the action's error code, because the coordinator skips a step that is allowed to fail only after
+    // `ALL_KILLED`. The timeout code is not enough: older agents reported it even with processes still running.
+    if still_runs || (idempotent && action_fault.code == ALL_KILLED) {
+        stop.code.clone_from(&action_fault.code);
+    }
+    stop
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cancellation_error_reports_leftover_processes() {
+        let late = || Fault::new("BTN-0461", "g-1/1@db1#1 did not end within 2s", "Give it more time.");
+        let left = Fault::new(KILL_INCOMPLETE, "pid 7 cannot be ended", "End it by hand.");
+        let combined = cancellation_fault(late(), &left, false);
+        assert_eq!(
+            combined.to_string(),
+            "BTN-0469 g-1/1@db1#1 did not end within 2s: pid 7 cannot be ended. End it by hand. Give it more time."
+        );
+        let raised = Fault::new("BTN-0462", "its fence was raised", "");
+        assert_eq!(
+            cancellation_fault(raised, &left, true).to_string(),
+            "BTN-0469 its fence was raised: pid 7 cannot be ended. End it by hand."
+        );
+        let gone = Fault::new(ALL_KILLED, "all of it was killed", "");
+        let codes = [false, true].map(|twice| cancellation_fault(late(), &gone, twice).code);
+        assert_eq!(codes, ["BTN-0461", ALL_KILLED]);
+    }
+}

@@ -1,0 +1,180 @@
+//! Start permits: files that systemd units require in order to start.
+//!
+//! systemd refuses to start such a unit while its file is missing, whether at boot, manually or from another watchdog.
+//! One exception: since systemd 254, automatic restarts (`Restart=`) skip the check, so a forced stop first queues a
+//! stop job for the unit. /run is empty after boot, so nothing starts until a coordinator has confirmed this host's
+//! assignments.
+//!
+//! Only the fencing supervisor creates and removes the files, and it removes one before stopping the component.
+//! `conditions.rs` makes units require them, and a step that starts a component waits for its file. The paths are
+//! defined in `host/start_condition.rs`.
+
+use std::{
+    fmt, fs, io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use tokio::time::Instant;
+
+use crate::{
+    host::start_condition::{PERMIT_DIRECTORY, StartPermitProvider, path},
+    host_state::{ComponentKey, ComponentStartPermission},
+    state::shared_state::SharedHostState,
+};
+
+/// How long a service start waits for its permit file. The wait is needed because the role assignment, its confirmation
+/// and the task order arrive in separate messages.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a service start waits for its permit file if this host is not primary. A message that promotes the host may
+/// still be in flight.
+const DENIED_TIMEOUT: Duration = Duration::from_secs(1);
+/// Poll interval for the permit file.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Manages the start permit files. Clones share state.
+#[derive(Clone)]
+pub struct StartPermitFiles {
+    root: PathBuf,
+    host_state: SharedHostState,
+    /// Whether the last update failed, so that the error is logged only once.
+    failing: Arc<AtomicBool>,
+}
+
+impl fmt::Debug for StartPermitFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StartPermitFiles").field("root", &self.root).finish_non_exhaustive()
+    }
+}
+
+impl StartPermitFiles {
+    /// `root` is the directory at which this process sees the host's /.
+    pub fn new(root: PathBuf, host_state: SharedHostState) -> Self {
+        Self { root, host_state, failing: Arc::default() }
+    }
+
+    /// Creates the permit directory. This is called once a systemd unit requires a permit; no permit files are written
+    /// before that.
+    pub fn open(&self) -> io::Result<()> {
+        fs::create_dir_all(self.local_path(PERMIT_DIRECTORY))
+    }
+
+    /// Maintains one file for each component that may start. /run is in memory, so this never blocks on a disk.
+    pub(crate) fn sync_files(&self, permissions: &[(ComponentKey, ComponentStartPermission)]) {
+        let mut failure = None;
+        for (key, permission) in permissions {
+            let path = self.local_path(&path(key));
+            let result = match permission {
+                ComponentStartPermission::Granted if path.exists() => Ok(()),
+                ComponentStartPermission::Granted => create_permit(&path),
+                ComponentStartPermission::Unconfirmed => Ok(()),
+                ComponentStartPermission::Denied(_) => fs::remove_file(&path),
+            };
+            match result {
+                // Ignore a missing path: either the permit file was already absent, or no systemd unit uses permits.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => failure = Some((path, error)),
+                Ok(()) => {}
+            }
+        }
+        let failed = self.failing.swap(failure.is_some(), Ordering::Relaxed);
+        if let Some((path, error)) = failure.filter(|_| !failed) {
+            tracing::error!(%error, file = %path.display(), "cannot update a systemd start permit file");
+        }
+    }
+
+    fn permit_exists(&self, key: &ComponentKey) -> bool {
+        self.local_path(&path(key)).exists()
+    }
+}
+
+#[async_trait]
+impl StartPermitProvider for StartPermitFiles {
+    fn local_path(&self, path: &str) -> PathBuf {
+        self.root.join(path.trim_start_matches('/'))
+    }
+
+    fn denial_reason(&self, key: &ComponentKey) -> Option<String> {
+        let group = &key.0;
+        match self.host_state.read(|state, now_ms| state.permission(key, now_ms)) {
+            Some(ComponentStartPermission::Granted) => None,
+            Some(ComponentStartPermission::Denied(reason)) => Some(reason.describe(group)),
+            Some(ComponentStartPermission::Unconfirmed) | None if self.permit_exists(key) => None,
+            Some(ComponentStartPermission::Unconfirmed) => {
+                Some(format!("no coordinator has confirmed this host's role in {group} since the agent started"))
+            }
+            None => Some(format!("this host has no such component in group {group}")),
+        }
+    }
+
+    async fn wait_until_granted(&self, key: &ComponentKey) -> Result<(), String> {
+        if let Err(error) = self.open() {
+            return Err(format!("cannot create {PERMIT_DIRECTORY}: {error}"));
+        }
+        let started = Instant::now();
+        loop {
+            let obstacle = self.denial_reason(key);
+            if obstacle.is_none() && self.permit_exists(key) {
+                return Ok(());
+            }
+            let permission = self.host_state.read(|state, now_ms| state.permission(key, now_ms));
+            let timeout = if let Some(ComponentStartPermission::Denied(_)) = permission {
+                DENIED_TIMEOUT
+            } else {
+                PERMIT_TIMEOUT
+            };
+            if started.elapsed() >= timeout {
+                return Err(obstacle.unwrap_or_else(|| format!("permit file {} does not exist", path(key))));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn create_permit(path: &Path) -> io::Result<()> {
+    if let Some(group) = path.parent()
+        && let Err(error) = fs::create_dir(group)
+        && error.kind() != io::ErrorKind::AlreadyExists
+    {
+        return Err(error);
+    }
+    fs::File::create(path).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use baton_platform::clock::ManualClock;
+
+    use super::*;
+    use crate::{host_state::ComponentStopReason, ledger::JournalLedger};
+
+    #[test]
+    fn start_permit_files_are_updated_when_permissions_change() {
+        let root = tempfile::tempdir().expect("a directory");
+        let host_state = SharedHostState::new(Arc::new(ManualClock::at_unix_ms(0)), &JournalLedger::default());
+        let permits = StartPermitFiles::new(root.path().to_owned(), host_state);
+        let keys = [("a", "b.c"), ("a.b", "c")];
+        let keys: [ComponentKey; 2] =
+            keys.map(|(group, name)| (group.parse().expect("a name"), name.parse().expect("a name")));
+        let keep = |first: ComponentStartPermission, second: ComponentStartPermission| {
+            permits.sync_files(&[(keys[0].clone(), first), (keys[1].clone(), second)]);
+            keys.each_ref().map(|key| permits.permit_exists(key))
+        };
+        let (granted, awaited, denied) = (
+            ComponentStartPermission::Granted,
+            ComponentStartPermission::Unconfirmed,
+            ComponentStartPermission::Denied(ComponentStopReason::LeaseExpired),
+        );
+        assert_eq!(keep(granted, denied), [false, false]);
+        assert!(!root.path().join("run").exists(), "no unit requires a permit yet");
+        permits.open().expect("made");
+        assert_eq!(keep(granted, denied), [true, false]);
+        assert_eq!(keep(awaited, granted), [true, true]);
+        assert_eq!(keep(denied, awaited), [false, true]);
+    }
+}

@@ -1,0 +1,495 @@
+//! Supervises one component: probes it while it may run, and stops it when it must not.
+//!
+//! Each component has its own supervisor, so an unresponsive one does not delay the others. A new duty takes effect
+//! immediately, but a stop in progress is completed.
+
+use std::{sync::Arc, time::Duration};
+
+use baton_model::{
+    action::Action,
+    assignment::{AssignedComponent, ComponentHealth},
+    group::{ComponentProbe, jitter},
+    outcome::{DryRunObservation, Fault},
+};
+use baton_platform::random::RandomSource;
+use tokio::{sync::watch, time::Instant};
+
+use super::{ComponentSupervisorInput, health::ProbeFailureCounter, recorder::ComponentStopRecorder};
+use crate::{
+    action::HostAction,
+    assignments::server_of,
+    host_state::{ComponentStopReason, RequiredComponentStop, SupervisorAction},
+    policy::Policy,
+    probe::{HealthProbe, ProbeResult},
+    runner::ActionRunner,
+    state::shared_state::SharedHostState,
+};
+
+mod shared_units;
+mod graceful_stop;
+mod stop_timeout;
+mod stop_preflight;
+mod running_check;
+
+use stop_preflight::StopPreflightCache;
+use stop_timeout::wait_for_stop_timeout;
+
+/// Maximum probe interval for a component that must stay stopped. It overrides a longer configured interval.
+const RETRY_MAX: Duration = Duration::from_secs(5);
+/// Timeout for checking a component after its lease has expired. After that, it is stopped regardless.
+const EXPIRED_LEASE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time allowed for a component to exit after it was stopped or killed. After that, the stop counts as failed.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Poll interval while waiting for a component to exit.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Minimum interval between probes, however often they are triggered.
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum length of a component's status text, in characters.
+const MAX_STATUS_CHARS: usize = 300;
+
+pub(super) struct ComponentSupervisor {
+    recorder: ComponentStopRecorder,
+    watched: AssignedComponent,
+    performer: ActionRunner,
+    host_state: SharedHostState,
+    random: RandomSource,
+    probe: Result<HealthProbe, Fault>,
+    health_counter: ProbeFailureCounter,
+    unverified_stop: Option<UnverifiedComponentStop>,
+    /// When the pending stop became required. Cleared once the component is seen stopped.
+    stop_required_since_ms: Option<u64>,
+    /// Whether the health probe saw the component running while the stop action's check reported it stopped. If so,
+    /// neither a successful stop nor a probe timeout proves that the component has exited.
+    probe_disagrees: bool,
+    /// The last seen `allowed_count`: how many times the component has become allowed to run.
+    allowed: u64,
+    /// Why the health probe was inconclusive while the component was allowed to run. It is kept because a server that
+    /// rejects the probe may also reject the stop command.
+    probe_error: Option<String>,
+    preflight: StopPreflightCache,
+    /// The policy that the probe was last checked against.
+    checked_policy: Option<Arc<Policy>>,
+    /// The cluster generation and Raft log index of the role assignments from which other groups' systemd units were
+    /// last read.
+    shared_units_version: Option<(u64, u64)>,
+}
+
+/// A stop action that succeeded but has no check to confirm that the component has exited.
+#[derive(Clone, Copy)]
+struct UnverifiedComponentStop {
+    index: u64,
+    /// Whether the probe has seen the component running since the stop. If so, a probe timeout is inconclusive, and
+    /// only a process exit proves that it has stopped.
+    seen_running_since: bool,
+}
+
+/// Observed state of a component that must not run.
+enum ComponentRunningState {
+    Stopped(String),
+    Running(String),
+    /// It is unknown whether the component is running. The stop action is idempotent, so it can be run anyway.
+    Unknown(String),
+    /// The health probe now gets no response. Earlier it saw the component running although the stop action's check did
+    /// not.
+    Unresponsive(String),
+}
+
+impl ComponentSupervisor {
+    pub fn new(
+        recorder: ComponentStopRecorder,
+        watched: AssignedComponent,
+        mut performer: ActionRunner,
+        host_state: SharedHostState,
+        random: RandomSource,
+    ) -> Self {
+        // Disable stray process detection for the stop action, because a process that only the probe sees may belong to
+        // another service.
+        performer.host.stray_process_detector = None;
+        let probe = watched.probe.as_ref().map_err(Fault::clone).and_then(HealthProbe::new);
+        let count = ProbeFailureCounter::new(watched.checks);
+        Self {
+            recorder,
+            watched,
+            performer,
+            host_state,
+            random,
+            probe,
+            health_counter: count,
+            unverified_stop: None,
+            stop_required_since_ms: None,
+            probe_disagrees: false,
+            allowed: 0,
+            probe_error: None,
+            preflight: StopPreflightCache::default(),
+            checked_policy: None,
+            shared_units_version: None,
+        }
+    }
+
+    /// Supervises the component until the `duties` channel is closed.
+    pub async fn run(mut self, mut duties: watch::Receiver<ComponentSupervisorInput>) {
+        loop {
+            let input = *duties.borrow_and_update();
+            if input.allowed_count != self.allowed {
+                // The component was allowed to run in the meantime and may have been started unnoticed, so discard the
+                // earlier stop state.
+                self.allowed = input.allowed_count;
+                (self.unverified_stop, self.stop_required_since_ms, self.probe_disagrees) = (None, None, false);
+            }
+            self.refresh_shared_units();
+            self.check_probe_against_policy();
+            let started = Instant::now();
+            let pause = match input.duty {
+                SupervisorAction::Probe(_) => {
+                    let pause = tokio::select! {
+                        biased;
+                        changed = duties.changed() => if changed.is_ok() { continue } else { return },
+                        probe_result = self.probe_as_primary() => self.record_probe_result(probe_result),
+                    };
+                    tokio::select! {
+                        biased;
+                        changed = duties.changed() => if changed.is_ok() { continue } else { return },
+                        () = self.run_preflight() => pause,
+                    }
+                }
+                SupervisorAction::Stop(stopping) => self.enforce_stop(&stopping, &duties).await,
+            };
+            tokio::select! {
+                changed = duties.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(pause) => {}
+                () = probe_triggered(&mut self.probe, started) => {}
+            }
+        }
+    }
+
+    async fn run_probe(&mut self) -> ProbeResult {
+        let probe_result = self.probe_with_timeout(self.watched.timeout.to_std()).await;
+        probe_result.unwrap_or_else(|| ProbeResult::Unhealthy(format!("no answer within {}", self.watched.timeout)))
+    }
+
+    /// A PostgreSQL standby also passes the probe. On the primary's host, a server that is not writable is reported as
+    /// unhealthy.
+    async fn probe_as_primary(&mut self) -> ProbeResult {
+        let probe_result = self.run_probe().await;
+        let is_server = self.watched.exclusive && server_of(&self.watched).is_some();
+        if !is_server || !matches!(probe_result, ProbeResult::Healthy(_)) {
+            return probe_result;
+        }
+        let Ok((_, perform)) = self.prepare_stop_action().await else { return probe_result };
+        match self.performer.observe(perform.as_ref(), self.watched.timeout.to_std()).await {
+            // The stop action has nothing to do, which means that the server is not writable.
+            Ok(DryRunObservation::InPlace { note }) => ProbeResult::Unhealthy(note),
+            Ok(DryRunObservation::Differs { .. } | DryRunObservation::CannotTell { .. }) | Err(_) => probe_result,
+        }
+    }
+
+    async fn probe_with_timeout(&mut self, timeout: Duration) -> Option<ProbeResult> {
+        let context = self.performer.context(timeout);
+        let probe_result = match &mut self.probe {
+            Ok(probe) => tokio::time::timeout(timeout, probe.check(&context)).await.ok(),
+            Err(fault) => Some(ProbeResult::Unknown(fault.to_string())),
+        };
+        match &probe_result {
+            Some(ProbeResult::Healthy(_) | ProbeResult::Transitioning(_)) => self.mark_seen_running(),
+            Some(ProbeResult::Died(_) | ProbeResult::Stopped(_)) => self.probe_disagrees = false,
+            // A failure that arrives after the deadline counts as a timeout.
+            Some(ProbeResult::Unhealthy(_)) if !context.is_overdue() => self.probe_disagrees = false,
+            Some(ProbeResult::Unhealthy(_) | ProbeResult::Unknown(_)) | None => {}
+        }
+        probe_result
+    }
+
+    fn record_probe_result(&mut self, probe_result: ProbeResult) -> Duration {
+        // The component is now allowed to run on this host, so abandon any pending stop.
+        self.recorder.record_abandoned();
+        self.probe_error = match &probe_result {
+            ProbeResult::Unknown(reason) => Some(reason.clone()),
+            _ => None,
+        };
+        let was_down = self.health_counter.has_failures();
+        let health = self.health_counter.record(&probe_result);
+        if was_down && health == ComponentHealth::Healthy {
+            // The component may have been restarted in a way that its stop action does not detect, so repeat the
+            // preflight check.
+            self.preflight = StopPreflightCache::default();
+        }
+        self.report_health(health, probe_result.text(), None);
+        self.probe_interval()
+    }
+
+    /// Makes sure that a component that must not run is stopped.
+    async fn enforce_stop(
+        &mut self,
+        stopping: &RequiredComponentStop,
+        duties: &watch::Receiver<ComponentSupervisorInput>,
+    ) -> Duration {
+        (self.health_counter, self.preflight) =
+            (ProbeFailureCounter::new(self.watched.checks), StopPreflightCache::default());
+        let now_ms = self.host_state.now_ms();
+        let since_ms = *self.stop_required_since_ms.get_or_insert(now_ms);
+        let action = self.prepare_stop_action().await;
+        let state = match &action {
+            Ok((action, perform)) => tokio::select! {
+                biased;
+                () = duty_changed(duties) => return self.abandon_stop(),
+                state = self.check_running_state(stopping, action, perform.as_ref()) => state,
+            },
+            Err(fault) => Err(fault.clone()),
+        };
+        if !matches!(state, Ok(ComponentRunningState::Stopped(_)))
+            && let Some(fault) = self.shared_unit_conflict(stopping.reason)
+        {
+            return self.skip_stop(&fault);
+        }
+        let is_running = match state {
+            Ok(ComponentRunningState::Stopped(note)) => return self.mark_stopped(stopping, &note),
+            Ok(ComponentRunningState::Running(change)) => {
+                let remedy = if self.probe_disagrees { self.stray_process_remedy() } else { "Stopping it." };
+                self.report_health(ComponentHealth::Intruding, &format!("{change}. {remedy}"), None);
+                self.recorder.record_stop_started(stopping).await;
+                true
+            }
+            // It is unknown whether the component is running, so stop it to be safe. No intervention is recorded,
+            // because it was not seen running.
+            Ok(ComponentRunningState::Unknown(reason)) => {
+                self.report_health(ComponentHealth::Unknown, &format!("{reason}; stopping it as a precaution"), None);
+                false
+            }
+            // The component may be hung, but the stop action cannot see it and would have nothing to stop.
+            Ok(ComponentRunningState::Unresponsive(reason)) => {
+                self.report_health(ComponentHealth::Unknown, &reason, None);
+                return self.probe_interval().min(RETRY_MAX);
+            }
+            // The stop action is unusable. The probe may show whether the component is running at all.
+            Err(fault) => return self.handle_unusable_stop(stopping, fault, duties).await,
+        };
+        let (action, perform) = action.expect("the check above used this action");
+        if is_changed(duties) {
+            return self.abandon_stop();
+        }
+        let force = self.kill_target();
+        let is_late = self.is_stop_overdue(stopping);
+        // If the kill fails too, retry the graceful stop.
+        if let Some(force) = force.as_ref().filter(|_| is_running && is_late)
+            && let Ok(summary) = self.kill(stopping, force, Some(perform.as_ref())).await
+        {
+            return self.mark_stopped(stopping, &summary).min(EXIT_TIMEOUT);
+        }
+        let (host_state, key) = (self.host_state.clone(), self.recorder.key.clone());
+        let stop_timed_out = async {
+            match force.as_ref().filter(|_| !is_late) {
+                Some(force) => {
+                    wait_for_stop_timeout(&host_state, &key, stopping, since_ms, duties).await;
+                    force
+                }
+                None => std::future::pending().await,
+            }
+        };
+        let stopped = tokio::select! {
+            biased;
+            stopped = self.stop_gracefully(stopping, &action, perform.as_ref(), duties) => stopped,
+            force = stop_timed_out => self.kill(stopping, force, Some(perform.as_ref())).await,
+        };
+        match stopped {
+            // The component was stopped. Probe it again soon, because something may restart it automatically.
+            Ok(summary) if is_running => self.mark_stopped(stopping, &summary).min(EXIT_TIMEOUT),
+            Ok(summary) => self.mark_stopped(stopping, &summary),
+            Err(_) if is_changed(duties) => self.abandon_stop(),
+            // The stop failed, but the component was never seen running. It may not be installed.
+            Err(fault) if !is_running => self.handle_unusable_stop(stopping, fault, duties).await,
+            Err(fault) => {
+                self.report_health(ComponentHealth::Intruding, &fault.to_string(), None);
+                self.recorder.record_stop_started(stopping).await;
+                self.record_stop_failure(stopping, &fault, is_late)
+            }
+        }
+    }
+
+    /// Abandons the stop because the component was allowed to run again, even briefly. A runbook step may have started
+    /// the component since.
+    fn abandon_stop(&mut self) -> Duration {
+        self.unverified_stop = None;
+        Duration::ZERO
+    }
+
+    async fn prepare_stop_action(&mut self) -> Result<(Action, Box<dyn HostAction>), Fault> {
+        let Some(stop) = &self.watched.stop else {
+            let message = format!("component {} has no stop action", self.watched.component);
+            return Err(Fault::new("BTN-0446", message, "Add \"stop\" to the component in the group file."));
+        };
+        let action = Action::parse(&stop.action, &stop.params).map_err(|error| {
+            Fault::new("BTN-0497", error.to_string(), "Install the same version on agents and coordinators.")
+        })?;
+        let perform = self.performer.prepare(&action, EXPIRED_LEASE_CHECK_TIMEOUT).await?;
+        Ok((action, perform))
+    }
+
+    async fn check_running_state(
+        &mut self,
+        stopping: &RequiredComponentStop,
+        action: &Action,
+        perform: &dyn HostAction,
+    ) -> Result<ComponentRunningState, Fault> {
+        let timeout = match stopping.reason {
+            ComponentStopReason::LeaseExpired => self.watched.timeout.to_std().min(EXPIRED_LEASE_CHECK_TIMEOUT),
+            ComponentStopReason::Standby | ComponentStopReason::Yielding | ComponentStopReason::AgentShutdown => {
+                self.watched.timeout.to_std()
+            }
+        };
+        let reason = match self.observe(perform, timeout).await {
+            Ok(DryRunObservation::InPlace { note }) => return Ok(ComponentRunningState::Stopped(note)),
+            Ok(DryRunObservation::Differs { change }) => {
+                self.mark_seen_running();
+                return Ok(ComponentRunningState::Running(change));
+            }
+            Ok(DryRunObservation::CannotTell { why: reason }) => reason,
+            // If the stop action cannot observe the component, stop it anyway.
+            Err(fault) => fault.to_string(),
+        };
+        // After lease expiry, the stop does not wait for a slow probe unless the stop action has already run once.
+        let unverified_stop = self.unverified_stop.filter(|unverified_stop| unverified_stop.index == stopping.index);
+        let hurry = stopping.reason == ComponentStopReason::LeaseExpired
+            && unverified_stop.is_none_or(|unverified_stop| unverified_stop.seen_running_since);
+        let probe_result = if hurry {
+            let none = || ProbeResult::Unknown(format!("no answer within {timeout:?}"));
+            self.probe_with_timeout(timeout).await.unwrap_or_else(none)
+        } else {
+            self.run_probe().await
+        };
+        match probe_result {
+            ProbeResult::Transitioning(detail) if unverified_stop.is_some() && !perform.repeatable() => {
+                let message = format!("{} was stopped but has not exited yet: {detail}", self.watched.component);
+                Err(Fault::new("BTN-0448", message, "Check on the host what keeps it from stopping."))
+            }
+            ProbeResult::Healthy(detail) | ProbeResult::Transitioning(detail) => {
+                Ok(ComponentRunningState::Running(detail))
+            }
+            ProbeResult::Stopped(detail) => Ok(ComponentRunningState::Stopped(detail)),
+            ProbeResult::Died(detail) | ProbeResult::Unhealthy(detail)
+                if self.only_container_processes_remain(action) =>
+            {
+                Ok(ComponentRunningState::Stopped(detail))
+            }
+            _ if self.probe_disagrees => Ok(ComponentRunningState::Unresponsive(reason)),
+            ProbeResult::Died(detail) if unverified_stop.is_some() => {
+                Ok(ComponentRunningState::Stopped(format!("it was stopped, and {detail}")))
+            }
+            ProbeResult::Unhealthy(detail)
+                if unverified_stop.is_some_and(|unverified_stop| !unverified_stop.seen_running_since) =>
+            {
+                Ok(ComponentRunningState::Stopped(format!("it was stopped, and {detail}")))
+            }
+            ProbeResult::Unhealthy(_) | ProbeResult::Died(_) | ProbeResult::Unknown(_) if perform.repeatable() => {
+                Ok(ComponentRunningState::Unknown(reason))
+            }
+            ProbeResult::Unhealthy(_) | ProbeResult::Died(_) | ProbeResult::Unknown(_) => {
+                let message = format!(
+                    "cannot determine from {1} whether {0} is running: {reason}",
+                    self.watched.component,
+                    action.name()
+                );
+                Err(Fault::new(
+                    "BTN-0447",
+                    message,
+                    "Add \"unless\" or \"creates\" to the component's stop action in the group file.",
+                ))
+            }
+        }
+    }
+
+    /// Returns whether the only matching processes left run in containers. The stop action cannot tell those from the
+    /// component's own processes, but the probe can, because it has seen both running together.
+    fn only_container_processes_remain(&self, action: &Action) -> bool {
+        let (Action::ProcessStop(stop), Ok(ComponentProbe::Process(selector))) = (action, &self.watched.probe) else {
+            return false;
+        };
+        let means_the_same = stop.watchdogs.is_empty() && stop.selector() == *selector;
+        means_the_same && self.probe.as_ref().is_ok_and(HealthProbe::is_down_despite_container_match)
+    }
+
+    fn mark_seen_running(&mut self) {
+        self.unverified_stop = self
+            .unverified_stop
+            .map(|unverified_stop| UnverifiedComponentStop { seen_running_since: true, ..unverified_stop });
+    }
+
+    fn mark_stopped(&mut self, stopping: &RequiredComponentStop, note: &str) -> Duration {
+        self.unverified_stop = self
+            .unverified_stop
+            .map(|unverified_stop| UnverifiedComponentStop { seen_running_since: false, ..unverified_stop });
+        self.stop_required_since_ms = None;
+        self.recorder.record_stopped(note);
+        self.host_state.set_preflight_result(&self.recorder.key, None);
+        self.report_health(ComponentHealth::Stopped, note, Some(stopping.index));
+        // Cap the probe interval, because a component that must stay stopped may be restarted at any time.
+        self.probe_interval().min(RETRY_MAX)
+    }
+
+    async fn handle_unusable_stop(
+        &mut self,
+        stopping: &RequiredComponentStop,
+        fault: Fault,
+        duties: &watch::Receiver<ComponentSupervisorInput>,
+    ) -> Duration {
+        let probe_result = tokio::select! {
+            biased;
+            () = duty_changed(duties) => return self.abandon_stop(),
+            probe_result = self.run_probe() => probe_result,
+        };
+        let detail = match probe_result {
+            ProbeResult::Died(detail)
+                if self.unverified_stop.is_some_and(|unverified_stop| unverified_stop.index == stopping.index) =>
+            {
+                return self.mark_stopped(stopping, &format!("it was stopped, and {detail}"));
+            }
+            ProbeResult::Stopped(detail) => return self.mark_stopped(stopping, &detail),
+            ProbeResult::Healthy(detail) | ProbeResult::Transitioning(detail) => detail,
+            ProbeResult::Unhealthy(_) | ProbeResult::Died(_) | ProbeResult::Unknown(_) => {
+                return self.skip_stop(&fault);
+            }
+        };
+        self.report_health(ComponentHealth::Intruding, &format!("{detail}; {fault}"), None);
+        self.recorder.record_stop_started(stopping).await;
+        let is_late = self.is_stop_overdue(stopping);
+        if let Some(force) = self.kill_target().filter(|_| is_late && !is_changed(duties))
+            && let Ok(summary) = self.kill(stopping, &force, None).await
+        {
+            return self.mark_stopped(stopping, &summary).min(EXIT_TIMEOUT);
+        }
+        self.record_stop_failure(stopping, &fault, is_late)
+    }
+
+    fn report_health(&self, health: ComponentHealth, detail: &str, stopped_under: Option<u64>) {
+        let line: String =
+            detail.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_STATUS_CHARS).collect();
+        self.host_state.record_health(&self.recorder.key, health, line.trim().to_owned(), stopped_under);
+    }
+
+    /// Adds jitter, so that the agents of a site do not all probe at the same time.
+    fn probe_interval(&self) -> Duration {
+        let every = self.watched.every;
+        Duration::from_millis(every.0 + self.random.up_to(jitter(every)))
+    }
+}
+
+/// Completes when the fencing supervisor sends a new action for this component.
+async fn duty_changed(duties: &watch::Receiver<ComponentSupervisorInput>) {
+    // If the sender is gone, that counts as a change too.
+    let _ = duties.clone().changed().await;
+}
+
+fn is_changed(duties: &watch::Receiver<ComponentSupervisorInput>) -> bool {
+    duties.has_changed().unwrap_or(true)
+}
+
+/// Completes when the probe requests an early check, but no sooner than `MIN_PROBE_INTERVAL` after `started`.
+async fn probe_triggered(probe: &mut Result<HealthProbe, Fault>, started: Instant) {
+    match probe {
+        Ok(probe) => probe.changed().await,
+        Err(_) => std::future::pending().await,
+    }
+    tokio::time::sleep_until(started + MIN_PROBE_INTERVAL).await;
+}
+
+#[cfg(test)]
+mod tests;

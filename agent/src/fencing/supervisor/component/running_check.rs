@@ -1,0 +1,186 @@
+//! Determines whether a component is running, using both the stop action's check and the health probe. The probe can
+//! override the check.
+//!
+//! A stop action sees only the processes that it would stop. It misses a server that was started manually, or runs in
+//! another systemd unit or a container. A probe that targets another host cannot override the check. Once the probe has
+//! seen the component running, a probe timeout does not prove that it has stopped.
+
+use std::time::Duration;
+
+use baton_model::{
+    assignment::AssignedComponent,
+    group::ComponentProbe,
+    outcome::{DryRunObservation, Fault},
+};
+
+use super::ComponentSupervisor;
+use crate::{
+    action::{HostAction, process::AMBIGUOUS_PROCESS_REMEDY, wait::http::HttpTarget},
+    assignments::{ComponentResourceFootprint, may_serve_stopped},
+    fencing::stray_processes,
+    host::{addresses, processes::ProcessInfo},
+    host_state::ComponentKey,
+    probe::ProbeResult,
+};
+
+/// Timeout for the health probe when it is used to verify that a component reported as stopped is really down.
+const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl ComponentSupervisor {
+    /// Runs the stop action's check. If that finds nothing but the probe sees the component, it counts as running.
+    pub(super) async fn observe(
+        &mut self,
+        perform: &dyn HostAction,
+        timeout: Duration,
+    ) -> Result<DryRunObservation, Fault> {
+        let note = match self.performer.observe(perform, timeout).await {
+            Ok(DryRunObservation::InPlace { note }) => note,
+            other => {
+                // If the stop action now sees the component running, it agrees with the probe and is able to stop the
+                // component.
+                self.probe_disagrees &= !matches!(other, Ok(DryRunObservation::Differs { .. }));
+                return other;
+            }
+        };
+        Ok(match self.cross_check_with_probe(&note).await {
+            Some(change) => {
+                self.probe_disagrees = true;
+                DryRunObservation::Differs { change }
+            }
+            None if self.probe_disagrees => DryRunObservation::CannotTell {
+                why: format!("{note}, but the probe saw the component running earlier and is now inconclusive"),
+            },
+            None => DryRunObservation::InPlace { note },
+        })
+    }
+
+    /// Probes a component that the stop action reports as stopped, and describes anything found running. `note` is the
+    /// stop action's explanation.
+    pub(super) async fn cross_check_with_probe(&mut self, note: &str) -> Option<String> {
+        if may_serve_stopped(&self.watched) {
+            return None;
+        }
+        let timeout = self.watched.timeout.to_std().min(CROSS_CHECK_TIMEOUT);
+        let change = match self.probe_with_timeout(timeout).await? {
+            ProbeResult::Healthy(detail) => format!("{note}, but {detail}: something else started it"),
+            ProbeResult::Transitioning(detail) => format!("{note}, but {detail}"),
+            ProbeResult::Unhealthy(_) | ProbeResult::Stopped(_) | ProbeResult::Died(_) | ProbeResult::Unknown(_) => {
+                return None;
+            }
+        };
+        let is_here = match &self.watched.probe {
+            Ok(probe) => probe_targets_this_host(probe).await,
+            Err(_) => true,
+        };
+        let others = self.other_groups_components();
+        let own = match &self.watched.probe {
+            _ if !is_here => None,
+            Ok(ComponentProbe::Process(selector)) => {
+                stray_processes::own_processes(selector, &others).await.map(|left| {
+                    let describe =
+                        |detail: &ProcessInfo| format!("{note}, but something else started it: {}", detail.describe());
+                    left.first().map_or(change, describe)
+                })
+            }
+            _ => (!probes_other_group(&self.watched, &others)).then_some(change),
+        };
+        // Ignore the probe if its address now points to another host, or if it matched another group's component.
+        self.probe_disagrees &= own.is_some();
+        own
+    }
+
+    /// The remedy for a component that the probe sees running but the stop action does not.
+    pub(super) fn stray_process_remedy(&self) -> &'static str {
+        match &self.watched.probe {
+            Ok(ComponentProbe::Process(_)) => AMBIGUOUS_PROCESS_REMEDY,
+            _ => "Find out what started it on the host, and stop that.",
+        }
+    }
+
+    /// Returns evidence that the component is still running, from the stop action's check or the probe.
+    pub(super) async fn running_evidence(&mut self, perform: Option<&dyn HostAction>) -> Option<String> {
+        let timeout = self.watched.timeout.to_std().min(CROSS_CHECK_TIMEOUT);
+        if let Some(perform) = perform {
+            match self.observe(perform, timeout).await {
+                Ok(DryRunObservation::InPlace { .. }) => return None,
+                Ok(DryRunObservation::Differs { change }) => return Some(change),
+                Ok(DryRunObservation::CannotTell { .. }) | Err(_) => {}
+            }
+        }
+        match self.probe_with_timeout(timeout).await {
+            Some(ProbeResult::Healthy(detail) | ProbeResult::Transitioning(detail)) => Some(detail),
+            _ if self.probe_disagrees => {
+                Some("the probe saw the component running earlier and is now inconclusive".to_owned())
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether the probe matches a component that another group may run on this host. Called when this component's
+/// own systemd unit is stopped.
+fn probes_other_group(watched: &AssignedComponent, others: &[(ComponentKey, ComponentResourceFootprint)]) -> bool {
+    let probed = ComponentResourceFootprint::of(&AssignedComponent { stop: None, ..watched.clone() });
+    others.iter().any(|(_, other)| other.overlaps(&probed))
+}
+
+/// Whether the probe's address points to this host. A virtual IP or load balancer points to the current primary.
+async fn probe_targets_this_host(probe: &ComponentProbe) -> bool {
+    let (host, port) = match probe {
+        ComponentProbe::Service(_) | ComponentProbe::Process(_) | ComponentProbe::Command(_) => return true,
+        ComponentProbe::Tcp(port) => (port.host.clone(), port.port),
+        ComponentProbe::Http(page) => match HttpTarget::parse(&page.url) {
+            Ok(target) => (target.host, target.port),
+            Err(_) => return true,
+        },
+        ComponentProbe::Sql(query) => (query.connection.host.clone(), query.connection.port()),
+    };
+    // The address has just responded to the probe. If it cannot be resolved now, assume that it points to this host.
+    addresses::resolves_to_this_host(&host, port).await.unwrap_or(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use baton_model::assignment::StopAction;
+
+    use super::*;
+    use crate::test_support::{DummyServerProcess, exclusive_component};
+
+    async fn count_own_processes(
+        server: &DummyServerProcess,
+        others: &[(ComponentKey, ComponentResourceFootprint)],
+    ) -> Option<usize> {
+        stray_processes::own_processes(&server.selector, others).await.map(|left| left.len())
+    }
+
+    #[tokio::test]
+    async fn stop_verification_probe_ignores_processes_of_other_groups() {
+        let (one, other) = (DummyServerProcess::start().await, DummyServerProcess::start().await);
+        let watched = |server: &DummyServerProcess| AssignedComponent {
+            probe: Ok(ComponentProbe::Process(server.selector.clone())),
+            ..exclusive_component()
+        };
+        let theirs = |server: &DummyServerProcess| {
+            let watched = watched(server);
+            (("other".parse().expect("a name"), watched.component.clone()), ComponentResourceFootprint::of(&watched))
+        };
+        assert_eq!(count_own_processes(&one, &[theirs(&other), theirs(&one)]).await, None);
+        assert_eq!(count_own_processes(&one, &[theirs(&other)]).await, Some(1));
+        // Both groups use this program, but the other group's server runs in its own systemd unit.
+        let stop = StopAction { action: "service.stop".to_owned(), params: serde_json::json!({ "name": "pg-b" }) };
+        let in_a_unit = ComponentResourceFootprint::of(&AssignedComponent { stop: Some(stop), ..watched(&one) });
+        assert_eq!(count_own_processes(&one, &[(theirs(&one).0, in_a_unit)]).await, Some(1));
+    }
+
+    #[tokio::test]
+    async fn localhost_and_process_probes_are_classified_as_local() {
+        let probe = |probe| serde_json::from_value::<ComponentProbe>(probe).expect("a probe");
+        for here in [
+            serde_json::json!({ "tcp": { "host": "localhost", "port": 5432 } }),
+            serde_json::json!({ "http": { "url": "http://127.0.0.1:8080/" } }),
+            serde_json::json!({ "process": { "program": "postgres" } }),
+        ] {
+            assert!(probe_targets_this_host(&probe(here.clone())).await, "{here}");
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Protects other groups' servers on the same host from being stopped along with this component.
+//!
+//! One unit can cover several servers, as Debian's `postgresql` does. A server that another group names by its own unit
+//! is excluded. If both groups name the same unit, ownership is ambiguous, so the unit is left running and reported.
+//! The exception is lease expiry: the unit is then stopped, because the new primary does not wait for this host.
+
+use std::time::Duration;
+
+use baton_model::{
+    action::{Action, service::is_same_unit},
+    assignment::ComponentHealth,
+    outcome::Fault,
+};
+
+use super::{ComponentSupervisor, RETRY_MAX};
+use crate::{
+    assignments::ComponentResourceFootprint,
+    host_state::{ComponentStopReason, SupervisorAction},
+};
+
+impl ComponentSupervisor {
+    /// Refreshes the list of systemd units that belong to other groups on this host.
+    pub(super) fn refresh_shared_units(&mut self) {
+        let index = self.host_state.read(|state, _| (state.assigned().generation, state.assigned().index));
+        if self.shared_units_version != Some(index) {
+            self.shared_units_version = Some(index);
+            self.performer.host.other_groups_units = self.host_state.other_groups_units(&self.recorder.key.0);
+        }
+    }
+
+    /// Returns an error if the stop would also stop a server that another group may run here, unless fencing depends on
+    /// this stop.
+    pub(super) fn shared_unit_conflict(&self, reason: ComponentStopReason) -> Option<Fault> {
+        let stop = self.watched.stop.as_ref().and_then(|stop| Action::parse(&stop.action, &stop.params).ok());
+        let Some(Action::ServiceStop(stop)) = stop else { return None };
+        let own = &self.recorder.key.0;
+        let (group, component) = self.host_state.read(|state, now_ms| {
+            if state.is_stop_assumed(own, reason, now_ms) {
+                return None;
+            }
+            let other = state.supervisor_actions(now_ms).into_iter().find(|((group, _), watched, duty)| {
+                let may_run = group != own && watched.exclusive && matches!(duty, SupervisorAction::Probe(_));
+                may_run
+                    && ComponentResourceFootprint::of(watched).units().iter().any(|unit| is_same_unit(unit, &stop.name))
+            });
+            other.map(|(key, _, _)| key)
+        })?;
+        let message = format!(
+            "not stopping {}: it is also component {component} of group {group}, which is allowed to run on \
+             this host",
+            stop.name
+        );
+        Some(Fault::new("BTN-0457", message, "Give each group its own systemd unit, such as postgresql@15-main."))
+    }
+
+    /// Skips the stop, because the component's state is unknown or it must not be touched.
+    pub(super) fn skip_stop(&mut self, fault: &Fault) -> Duration {
+        self.stop_required_since_ms = None;
+        self.host_state.set_preflight_result(&self.recorder.key, Some(fault.to_string()));
+        self.report_health(ComponentHealth::Unknown, &fault.to_string(), None);
+        self.probe_interval().min(RETRY_MAX)
+    }
+}

@@ -1,0 +1,152 @@
+//! Detects VM pauses. The lease clock stops during a pause, so the primary role may have moved meanwhile.
+//!
+//! Compares the system clocks with the hardware clock (RTC), which is slow to read, has one-second resolution, and can
+//! be set by operators or programs. A clock adjustment must not be mistaken for a pause, or the primary would lose its
+//! lease unnecessarily.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use baton_model::time::TimeSpan;
+use baton_platform::clock::Clock;
+use tokio_util::sync::CancellationToken;
+
+use crate::{host::blocking, state::shared_state::SharedHostState};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// The directory through which the hardware clock is read.
+const RTC_DIRECTORY: &str = "/sys/class/rtc";
+/// Shorter pauses are ignored: every lease has this much margin, and the hardware clock has one-second resolution.
+const MIN_PAUSE_MS: i64 = 3_000;
+/// A reading is discarded if sampling all clocks takes longer than this.
+const MAX_READ_DURATION_MS: u64 = 500;
+/// If the hardware clock is within this tolerance of the wall clock, a jump is assumed to be a clock adjustment.
+const SYNC_TOLERANCE_MS: i64 = 2_000;
+/// The hardware clock may use another time zone. Zone offsets are multiples of 15 minutes, so a pause of exactly such a
+/// length goes undetected.
+const ZONE_MS: i64 = 15 * 60 * 1_000;
+
+/// All clocks, read at the same moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ClockReading {
+    hardware_ms: u64,
+    boot_ms: u64,
+    wall_ms: u64,
+}
+
+/// The result of comparing two clock readings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum VmPauseCheckResult {
+    Normal,
+    Paused(TimeSpan),
+    /// The hardware clock jumped backwards without being set, and is no longer used.
+    Broken,
+}
+
+/// Runs until the token is cancelled. Returns early if the machine has no hardware clock.
+pub(super) async fn watch(host_state: SharedHostState, clock: Arc<dyn Clock>, stop: CancellationToken) {
+    let mut last = None;
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+        }
+        // Pause detection is unnecessary while no group on this host has a lease.
+        if host_state.shortest_lease().is_none() {
+            last = None;
+            continue;
+        }
+        let clock = clock.clone();
+        let read = blocking::run_blocking_call(READ_TIMEOUT, move |call| {
+            call.enter(Path::new(RTC_DIRECTORY)).ok().map(|()| read_clocks(clock.as_ref()))
+        });
+        let reading = match read.await {
+            Ok(Some(ClockReadResult::All(reading))) => reading,
+            Ok(Some(ClockReadResult::Absent)) => return,
+            // Skip a failed clock reading. The next reading is compared with the last successful one.
+            Ok(Some(ClockReadResult::TooSlow) | None) | Err(_) => continue,
+        };
+        match last.replace(reading).map_or(VmPauseCheckResult::Normal, |last| compare_readings(last, reading)) {
+            VmPauseCheckResult::Normal => {}
+            VmPauseCheckResult::Paused(lasted) => host_state.record_vm_pause(lasted),
+            VmPauseCheckResult::Broken => {
+                tracing::warn!("disabling VM pause detection: the hardware clock is unreliable");
+                return;
+            }
+        }
+    }
+}
+
+enum ClockReadResult {
+    All(ClockReading),
+    TooSlow,
+    Absent,
+}
+
+fn read_clocks(clock: &dyn Clock) -> ClockReadResult {
+    let boot_ms = clock.boot_ms();
+    let Some(hardware_ms) = clock.hardware_ms() else { return ClockReadResult::Absent };
+    let (wall_ms, after_ms) = (clock.now_unix_ms(), clock.boot_ms());
+    let is_late = after_ms.saturating_sub(boot_ms) > MAX_READ_DURATION_MS;
+    if is_late {
+        ClockReadResult::TooSlow
+    } else {
+        ClockReadResult::All(ClockReading { hardware_ms, boot_ms, wall_ms })
+    }
+}
+
+fn compare_readings(last: ClockReading, now: ClockReading) -> VmPauseCheckResult {
+    let passed = |now: u64, last: u64| now as i64 - last as i64;
+    let counted = passed(now.boot_ms, last.boot_ms);
+    let ahead = passed(now.hardware_ms, last.hardware_ms) - counted;
+    if ahead.abs() < MIN_PAUSE_MS {
+        return VmPauseCheckResult::Normal;
+    }
+    let off = passed(now.hardware_ms, now.wall_ms).rem_euclid(ZONE_MS);
+    let is_right = off.min(ZONE_MS - off) <= SYNC_TOLERANCE_MS;
+    let wall_jumped = (passed(now.wall_ms, last.wall_ms) - counted).abs() >= MIN_PAUSE_MS;
+    // Not a VM pause: the hardware clock was only synced to the wall clock. If both clocks jumped forward, however, the
+    // hypervisor may have corrected them after a pause.
+    if is_right && (ahead < 0 || !wall_jumped) {
+        return VmPauseCheckResult::Normal;
+    }
+    if ahead > 0 { VmPauseCheckResult::Paused(TimeSpan(ahead.unsigned_abs())) } else { VmPauseCheckResult::Broken }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+
+    /// Compares two clock readings taken one second apart. `hardware` and `wall` are the extra jumps of those clocks,
+    /// and `offset` is the hardware clock's initial error, all in milliseconds.
+    fn jumped(offset: i64, hardware: i64, wall: i64) -> VmPauseCheckResult {
+        let begun = 1_800_000_000_000_i64;
+        let reading = |seconds: i64, hardware: i64, wall: i64| ClockReading {
+            hardware_ms: (begun + offset + seconds * 1_000 + hardware) as u64,
+            boot_ms: (50_000 + seconds * 1_000) as u64,
+            wall_ms: (begun + 700 + seconds * 1_000 + wall) as u64,
+        };
+        compare_readings(reading(0, 0, 0), reading(1, hardware, wall))
+    }
+
+    #[test]
+    fn vm_pause_is_distinguished_from_clock_adjustment() {
+        assert_eq!(jumped(0, 0, 0), VmPauseCheckResult::Normal);
+        assert_eq!(jumped(0, 1_000, 0), VmPauseCheckResult::Normal, "it is read in whole seconds");
+        // Test a hardware clock that is correct, one that is wrong, and one set to another time zone.
+        for offset in [0, -7_000, 2 * HOUR] {
+            assert_eq!(jumped(offset, 40_000, 0), VmPauseCheckResult::Paused(TimeSpan::from_secs(40)));
+        }
+        // A pause is detected even if the hypervisor corrects the wall clock immediately.
+        assert_eq!(jumped(0, 40_000, 40_000), VmPauseCheckResult::Paused(TimeSpan::from_secs(40)));
+        // The system corrects the hardware clock in either direction, or an operator sets all clocks back.
+        assert_eq!(jumped(-7_000, 7_000, 0), VmPauseCheckResult::Normal);
+        assert_eq!(jumped(7_000, -7_000, 0), VmPauseCheckResult::Normal);
+        assert_eq!(jumped(0, -HOUR, -HOUR), VmPauseCheckResult::Normal);
+        // Daylight saving time starts while the hardware clock uses local time.
+        assert_eq!(jumped(HOUR, HOUR, 0), VmPauseCheckResult::Normal);
+        assert_eq!(jumped(0, -40_000, 0), VmPauseCheckResult::Broken);
+    }
+}

@@ -1,0 +1,318 @@
+//! The host's watchdog. It resets the host if the agent hangs while it needs to fence a component, or if fencing fails.
+//!
+//! Only the supervisor loop feeds it, so a hung supervisor cannot keep the host alive. If a required watchdog is
+//! missing, the agent reports that and keeps running, because a host without an agent would fence nothing. The
+//! coordinators then do not assume that this host is fenced when it is unreachable.
+
+use std::{io, path::PathBuf};
+
+use baton_model::time::TimeSpan;
+use serde::Deserialize;
+
+use crate::host_state::{RequiredWatchdogMode, WatchdogStatus};
+
+#[cfg_attr(windows, path = "watchdog/windows.rs")]
+mod device;
+
+pub use device::validate_options;
+
+/// Added to the lease's `stop_within` for the watchdog timeout, to leave time for killing a component that does not
+/// stop.
+const TIMEOUT_MARGIN: TimeSpan = TimeSpan::from_secs(2);
+/// Maximum time by which the watchdog reset may follow the lease's `stop_within`. A later reset risks split brain,
+/// because the coordinators wait only four seconds past `stop_within`.
+const MAX_TIMEOUT_MARGIN: TimeSpan = TimeSpan::from_secs(3);
+/// Retry interval after the device could not be opened.
+const OPEN_RETRY_MS: u64 = 10_000;
+/// Retry interval while this host does not need the watchdog yet.
+const PREFLIGHT_RETRY_MS: u64 = 60_000;
+
+/// The section `[watchdog]` of the configuration.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct WatchdogOptions {
+    pub device: PathBuf,
+    pub mode: WatchdogMode,
+}
+
+impl Default for WatchdogOptions {
+    fn default() -> Self {
+        Self { device: PathBuf::from("/dev/watchdog"), mode: WatchdogMode::Auto }
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WatchdogMode {
+    Off,
+    /// Use a watchdog if there is one.
+    #[default]
+    Auto,
+    /// Without a working watchdog, this host is not trusted to fence itself.
+    Required,
+}
+
+/// An open watchdog. It resets the host if it is not fed in time.
+pub trait WatchdogDevice: Send {
+    /// Requests a timeout and returns the one that the device actually uses.
+    fn set_timeout(&mut self, requested: TimeSpan) -> io::Result<TimeSpan>;
+    fn feed(&mut self) -> io::Result<()>;
+    /// Disarms the device (magic close). A `nowayout` device may ignore this.
+    fn disarm(&mut self) -> io::Result<()>;
+    /// Whether the device cannot be disarmed once opened (`nowayout`).
+    fn is_nowayout(&self) -> bool;
+    /// Whether the timeout may have to expire twice before the host resets. This cannot be determined in advance.
+    fn may_expire_twice(&self) -> bool;
+    /// Explains why this device would not reset the host after the agent dies, even though it can be fed.
+    fn limitation(&self) -> Option<&'static str>;
+}
+
+/// Opens the device, which arms it.
+pub type OpenWatchdogFn = Box<dyn Fn() -> io::Result<Box<dyn WatchdogDevice>> + Send>;
+
+/// Why the watchdog cannot be relied on.
+#[derive(Debug, thiserror::Error)]
+pub enum WatchdogError {
+    #[error(
+        "BTN-0449 cannot use watchdog {}: {error}. Load a driver (modprobe softdog) and configure its \
+         device, such as /dev/watchdog1, or set [watchdog] mode = \"auto\"",
+        .device.display()
+    )]
+    Unusable { device: PathBuf, error: io::Error },
+    #[error(
+        "BTN-0450 watchdog {} has a timeout of {timeout}, but the lease allows at most {max_timeout}. Use another \
+         driver (modprobe softdog), give the group's lease a longer stop_within, or set [watchdog] mode = \
+         \"auto\"",
+        .device.display()
+    )]
+    TimeoutTooLong { device: PathBuf, timeout: TimeSpan, max_timeout: TimeSpan },
+}
+
+/// Resets a simulated host, which has no device.
+pub trait SimulatedWatchdog: Send {
+    /// Postpones the reset until at least this long from now.
+    fn feed(&mut self, within: TimeSpan);
+    /// Disarms the timer.
+    fn close(&mut self);
+}
+
+/// Controls the host's watchdog. Owned by the supervisor loop.
+pub struct Watchdog {
+    options: WatchdogOptions,
+    open: OpenWatchdogFn,
+    opened: Option<OpenWatchdog>,
+    /// The last reported reason why the watchdog is unreliable.
+    problem: Option<String>,
+    failed_ms: Option<u64>,
+    /// The lease's `stop_within` value and the time of the last attempt to open the watchdog device.
+    last_attempt: Option<(TimeSpan, u64)>,
+    /// Whether the `nowayout` warning has been logged.
+    nowayout_logged: bool,
+    timer: Option<Box<dyn SimulatedWatchdog>>,
+}
+
+struct OpenWatchdog {
+    device: Box<dyn WatchdogDevice>,
+    /// The `stop_within` from which the timeout was derived.
+    stop_within: Option<TimeSpan>,
+    /// Time from the last feed until the host resets.
+    timeout: TimeSpan,
+    /// Whether it was logged that the device can be neither closed nor fed.
+    failure_logged: bool,
+}
+
+impl Watchdog {
+    /// Creates the watchdog controller without opening the device. Opening arms the device, and a `nowayout` device
+    /// would then reset the host after the agent exits.
+    pub fn new(options: WatchdogOptions) -> Self {
+        let path = options.device.clone();
+        let open = move || device::open(&path);
+        Self::with_opener(options, Box::new(open))
+    }
+
+    fn with_opener(options: WatchdogOptions, open: OpenWatchdogFn) -> Self {
+        let (opened, problem, failed_ms, tried) = (None, None, None, None);
+        Self { options, open, opened, problem, failed_ms, last_attempt: tried, nowayout_logged: false, timer: None }
+    }
+
+    /// Creates a watchdog backed by a simulated timer instead of a device.
+    pub fn simulated(timer: Box<dyn SimulatedWatchdog>) -> Self {
+        let options = WatchdogOptions { mode: WatchdogMode::Off, ..WatchdogOptions::default() };
+        let open: OpenWatchdogFn = Box::new(|| Err(io::Error::other("there is no device")));
+        Self { timer: Some(timer), ..Self::with_opener(options, open) }
+    }
+
+    /// Called by the supervisor on every tick. While fencing, the device is not fed, so its timeout bounds how long the
+    /// stop may take.
+    pub fn update(&mut self, demand: RequiredWatchdogMode, now_ms: u64) {
+        if let Some(timer) = &mut self.timer {
+            return match demand {
+                RequiredWatchdogMode::Off => timer.close(),
+                RequiredWatchdogMode::Fencing => {}
+                RequiredWatchdogMode::Alive(stop_within) | RequiredWatchdogMode::Stopping(stop_within) => {
+                    timer.feed(stop_within)
+                }
+            };
+        }
+        match demand {
+            RequiredWatchdogMode::Off => {
+                self.failed_ms = None;
+                self.disarm_or_feed();
+            }
+            RequiredWatchdogMode::Fencing => {}
+            RequiredWatchdogMode::Alive(stop_within) | RequiredWatchdogMode::Stopping(stop_within) => {
+                self.keep_alive(stop_within, now_ms)
+            }
+        }
+    }
+
+    /// Tests a required watchdog device before this host becomes primary: opens it, sets the timeout, and disarms it if
+    /// possible. `stop_within` is the shortest stop timeout of this host's leases; if it is `None`, nothing is done.
+    pub fn preflight(&mut self, stop_within: Option<TimeSpan>, now_ms: u64) {
+        let is_wanted = self.options.mode == WatchdogMode::Required && self.timer.is_none();
+        let Some(stop_within) = stop_within.filter(|_| is_wanted) else { return };
+        let is_known = self.last_attempt.is_some_and(|(of, at_ms)| {
+            of == stop_within && (self.problem.is_none() || now_ms.saturating_sub(at_ms) < PREFLIGHT_RETRY_MS)
+        });
+        if !is_known {
+            self.arm_and_check(stop_within, now_ms);
+            self.disarm_or_feed();
+        }
+    }
+
+    /// Called on agent exit. The device stays armed if fencing is incomplete, and is disarmed if components are
+    /// deliberately left running.
+    pub fn shut_down(&mut self, demand: RequiredWatchdogMode) {
+        if matches!(demand, RequiredWatchdogMode::Fencing | RequiredWatchdogMode::Stopping(_)) {
+            return;
+        }
+        self.update(RequiredWatchdogMode::Off, 0);
+        if let Some(timeout) = self.opened.as_ref().map(|opened| opened.timeout) {
+            // Try to disarm the device anyway. If its driver does not report `nowayout`, the agent has only assumed
+            // that it cannot be disarmed.
+            self.disarm();
+            tracing::warn!(
+                "the watchdog may still be armed; if so, it resets the host in {timeout} unless the agent restarts"
+            );
+        }
+    }
+
+    /// Whether the supervisor can rely on the watchdog.
+    pub fn status(&self) -> WatchdogStatus {
+        let problem = self.problem.clone().filter(|_| self.options.mode == WatchdogMode::Required);
+        WatchdogStatus { unavailable_reason: problem }
+    }
+
+    fn keep_alive(&mut self, stop_within: TimeSpan, now_ms: u64) {
+        if self.options.mode == WatchdogMode::Off {
+            return;
+        }
+        let in_backoff = self.failed_ms.is_some_and(|failed_ms| now_ms.saturating_sub(failed_ms) < OPEN_RETRY_MS);
+        // An unusable watchdog must still be disarmed or fed, or it would reset a healthy host.
+        if in_backoff || !self.arm_and_check(stop_within, now_ms) {
+            self.disarm_or_feed();
+        }
+    }
+
+    /// Opens the device or feeds it, and reports whether it can be relied on. Returns false if it cannot be used.
+    fn arm_and_check(&mut self, stop_within: TimeSpan, now_ms: u64) -> bool {
+        self.last_attempt = Some((stop_within, now_ms));
+        let fed = self.feed(stop_within);
+        let is_fed = fed.is_ok();
+        self.failed_ms = (!is_fed).then_some(now_ms);
+        let problem = fed.err().or_else(|| self.check_limitation()).or_else(|| self.check_timeout(stop_within));
+        self.report_problem(problem);
+        is_fed
+    }
+
+    /// Logs a watchdog problem only when it changes, because most hosts have no watchdog and need none.
+    fn report_problem(&mut self, problem: Option<WatchdogError>) {
+        let message = problem.as_ref().map(ToString::to_string);
+        if message == self.problem {
+            return;
+        }
+        match &problem {
+            Some(problem) if self.options.mode == WatchdogMode::Required => tracing::error!("{problem}"),
+            Some(WatchdogError::Unusable { device, error }) => {
+                tracing::info!(device = %device.display(), %error, "no watchdog on this host");
+            }
+            Some(WatchdogError::TimeoutTooLong { timeout, max_timeout, .. }) => {
+                tracing::warn!("the watchdog timeout is {timeout}, but the lease allows at most {max_timeout}");
+            }
+            None => tracing::info!("the watchdog is working again"),
+        }
+        self.problem = message;
+    }
+
+    /// Opens the device if necessary, updates its timeout if that has changed, and feeds it.
+    fn feed(&mut self, stop_within: TimeSpan) -> Result<(), WatchdogError> {
+        let unusable = |error: io::Error| WatchdogError::Unusable { device: self.options.device.clone(), error };
+        if self.opened.is_none() {
+            let path = &self.options.device;
+            if device::is_nowayout_device(path) && !std::mem::replace(&mut self.nowayout_logged, true) {
+                tracing::warn!(
+                    "arming watchdog {} because a group with a lease has an exclusive component on this \
+                     host. The driver cannot be disarmed (nowayout): from now on the host resets if no \
+                     agent is running",
+                    path.display()
+                );
+            }
+            let device = (self.open)().map_err(unusable)?;
+            self.opened = Some(OpenWatchdog { device, stop_within: None, timeout: TimeSpan(0), failure_logged: false });
+        }
+        let opened = self.opened.as_mut().expect("it was opened above");
+        if opened.stop_within != Some(stop_within) {
+            // Some watchdogs reset the host only on the second expiry. If such a watchdog is required, halve its
+            // timeout, even though the host may then reset early.
+            let is_certain = self.options.mode == WatchdogMode::Required && opened.device.may_expire_twice();
+            let expirations = if is_certain { 2 } else { 1 };
+            let each = opened
+                .device
+                .set_timeout(TimeSpan((stop_within.0 + TIMEOUT_MARGIN.0) / expirations))
+                .map_err(unusable)?;
+            opened.timeout = TimeSpan(each.0 * expirations);
+            opened.stop_within = Some(stop_within);
+            tracing::info!(after = %opened.timeout, "watchdog armed");
+        }
+        opened.device.feed().map_err(unusable)
+    }
+
+    fn check_limitation(&self) -> Option<WatchdogError> {
+        let flaw = self.opened.as_ref()?.device.limitation()?;
+        Some(WatchdogError::Unusable { device: self.options.device.clone(), error: io::Error::other(flaw) })
+    }
+
+    fn check_timeout(&self, stop_within: TimeSpan) -> Option<WatchdogError> {
+        let (timeout, max_timeout) = (self.opened.as_ref()?.timeout, TimeSpan(stop_within.0 + MAX_TIMEOUT_MARGIN.0));
+        (timeout > max_timeout).then(|| WatchdogError::TimeoutTooLong {
+            device: self.options.device.clone(),
+            timeout,
+            max_timeout,
+        })
+    }
+
+    /// Disarms a device that is unneeded or unusable. A `nowayout` device is fed for the life of the process instead.
+    fn disarm_or_feed(&mut self) {
+        let Some(opened) = self.opened.as_mut().filter(|opened| opened.device.is_nowayout()) else {
+            return self.disarm();
+        };
+        let fed = opened.device.feed();
+        let was_failing = std::mem::replace(&mut opened.failure_logged, fed.is_err());
+        if let Err(error) = fed
+            && !was_failing
+        {
+            tracing::error!(%error, "cannot disarm or feed the watchdog, so it may reset this host: switch over to another member and check the driver");
+        }
+    }
+
+    fn disarm(&mut self) {
+        let Some(mut opened) = self.opened.take() else { return };
+        if let Err(error) = opened.device.disarm() {
+            tracing::warn!(%error, "cannot disarm the watchdog, so it may reset this host: check the driver");
+        }
+        tracing::info!("the watchdog is no longer needed");
+    }
+}
+
+#[cfg(test)]
+mod tests;

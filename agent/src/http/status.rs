@@ -1,0 +1,200 @@
+//! HTTP status endpoints that report this host's role to load balancers.
+//!
+//! A host is reported as primary only while its lease is valid. Without a lease, a coordinator must have confirmed the
+//! role recently.
+
+use std::{sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use baton_model::{
+    action::pg::PgServer,
+    assignment::{HostRole, RoleAssignment},
+    ids::HostName,
+    time::{Moment, TimeSpan},
+};
+use baton_platform::clock::Clock;
+use baton_web::{HostRoleProvider, UNCONFIRMED_MAX};
+
+use crate::{
+    assignments::{is_former, server_of},
+    host::postmaster::LocalPgServer,
+    http::metrics::AgentMetrics,
+    state::{role_confirmations::RoleConfirmations, shared_state::SharedHostState},
+};
+
+/// Timeout for reading a PostgreSQL server's files.
+const FILE_READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Serves the HTTP status endpoints from this host's state.
+pub struct HttpStatusSource {
+    host_state: SharedHostState,
+    host: HostName,
+    confirmations: RoleConfirmations,
+    clock: Arc<dyn Clock>,
+    metrics: Option<AgentMetrics>,
+}
+
+impl HttpStatusSource {
+    /// `clock` must be the clock that `host_state` uses. `metrics` is `None` if metrics are disabled.
+    pub fn new(
+        host_state: SharedHostState,
+        host: HostName,
+        confirmations: RoleConfirmations,
+        clock: Arc<dyn Clock>,
+        metrics: Option<AgentMetrics>,
+    ) -> Arc<Self> {
+        Arc::new(Self { host_state, host, confirmations, clock, metrics })
+    }
+
+    /// Returns the reason why this host's primary role may be stale, or `None` if a coordinator confirmed the role
+    /// recently.
+    fn unconfirmed_reason(
+        &self,
+        assignment: &RoleAssignment,
+        confirmed_ms: Option<u64>,
+        now_ms: u64,
+    ) -> Option<String> {
+        let Some(confirmed_ms) = confirmed_ms else {
+            return Some("no coordinator has confirmed the role since this agent started".to_owned());
+        };
+        let elapsed = TimeSpan(now_ms.saturating_sub(confirmed_ms));
+        let max_age = assignment.lease.map_or(UNCONFIRMED_MAX, |lease| lease.lasts.to_std().min(UNCONFIRMED_MAX));
+        if elapsed.to_std() < max_age {
+            return None;
+        }
+        let since = Moment(self.clock.now_unix_ms().saturating_sub(elapsed.0)).utc();
+        let ago = TimeSpan::from_secs(elapsed.0 / 1_000);
+        Some(format!("no coordinator has confirmed the role since {since} ({ago} ago)"))
+    }
+}
+
+#[async_trait]
+impl HostRoleProvider for HttpStatusSource {
+    async fn role_status(&self, group: &str, host: Option<&str>) -> Option<baton_web::HostRoleStatus> {
+        if host.is_some_and(|host| host != self.host.as_str()) {
+            return None;
+        }
+        let confirmed_ms = self.confirmations.last(group);
+        self.host_state.read(|state, now_ms| {
+            let assignment = state.assigned().list.iter().find(|of| of.group.as_str() == group)?;
+            // A group that this host has left is still fenced, but is not reported to clients.
+            if is_former(assignment) {
+                return None;
+            }
+            let lease_report =
+                state.lease_reports(now_ms).into_iter().find(|lease_report| lease_report.group == assignment.group)?;
+            Some(role_status(assignment, lease_report.lease_left.0, || {
+                self.unconfirmed_reason(assignment, confirmed_ms, now_ms)
+            }))
+        })
+    }
+
+    /// Checks that the database is writable by inspecting only its files and processes. A load balancer health check
+    /// must not cause a database login.
+    async fn check_writable(&self, group: &str) -> Result<(), String> {
+        let servers: Vec<PgServer> = self.host_state.read(|state, _| {
+            let assignment = state.assigned().list.iter().find(|of| of.group.as_str() == group);
+            let components = assignment.into_iter().flat_map(|of| &of.components);
+            components.filter(|watched| watched.exclusive).filter_map(server_of).collect()
+        });
+        if servers.is_empty() {
+            return Err("cannot check for writability: no exclusive component on this host uses pg.stop".into());
+        }
+        for place in &servers {
+            let server = LocalPgServer::find(place, FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
+            let status = server.inspect(FILE_READ_TIMEOUT).await.map_err(|fault| fault.message)?;
+            if !status.accepts_writes() {
+                return Err(format!("{}: {}", server.name, status.describe()));
+            }
+        }
+        Ok(())
+    }
+
+    async fn healthy(&self) -> Result<(), String> {
+        Ok(())
+    }
+
+    async fn metrics(&self) -> Option<String> {
+        self.metrics.as_ref().map(|metrics| metrics.render(&self.host_state))
+    }
+}
+
+/// Whether this host can hold a lease: the group has one, and there is an exclusive component to stop when it expires.
+pub(crate) fn is_leased(assignment: &RoleAssignment) -> bool {
+    assignment.lease.is_some() && assignment.components.iter().any(|watched| watched.exclusive)
+}
+
+fn role_status(
+    assignment: &RoleAssignment,
+    lease_left_ms: u64,
+    unconfirmed: impl FnOnce() -> Option<String>,
+) -> baton_web::HostRoleStatus {
+    // Without a lease, the host is reported as primary only if a coordinator has recently confirmed the role.
+    let leased = is_leased(assignment);
+    let unconfirmed = if assignment.part == HostRole::Primary && !leased { unconfirmed() } else { None };
+    let in_doubt = unconfirmed.is_some();
+    let why_not = match assignment.part {
+        HostRole::Primary if leased && lease_left_ms == 0 => Some("the lease has expired".to_owned()),
+        HostRole::Primary => unconfirmed,
+        HostRole::Yielding => Some("this host is giving up the primary role".to_owned()),
+        HostRole::Standby => Some("another member is primary".to_owned()),
+        HostRole::Shared => Some("this host does not belong to any member".to_owned()),
+    };
+    baton_web::HostRoleStatus {
+        group: assignment.group.to_string(),
+        primary: why_not.is_none(),
+        member: assignment.member.as_ref().map(ToString::to_string),
+        epoch: assignment.epoch.0,
+        lease_left_ms: leased.then_some(lease_left_ms),
+        why_not,
+        in_doubt,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use baton_model::{group::Lease, ids::Epoch};
+    use baton_platform::clock::ManualClock;
+
+    use super::*;
+    use crate::ledger::{JournalLedger, StoredAssignments};
+
+    /// Returns the role status of a primary that has no exclusive component.
+    async fn primary(source: &HttpStatusSource) -> baton_web::HostRoleStatus {
+        source.role_status("g", None).await.expect("the group is known")
+    }
+
+    #[tokio::test]
+    async fn primary_without_lease_is_reported_only_while_coordinators_confirm_it() {
+        const LASTS: TimeSpan = TimeSpan::from_secs(5);
+        let lease = Lease { lasts: LASTS, stop_within: TimeSpan::from_secs(1) };
+        for (lease, max_age) in [(None, TimeSpan(UNCONFIRMED_MAX.as_millis() as u64)), (Some(lease), LASTS)] {
+            let clock = ManualClock::at_unix_ms(1_800_000_000_000);
+            clock.advance_ms(100_000);
+            let group = "g".parse().expect("a name");
+            let (epoch, index, member, part) = (Epoch(1), 1, None, HostRole::Primary);
+            let assignment =
+                RoleAssignment { group, epoch, index, member, part, lease, components: Vec::new(), forced: false };
+            let assigned = Arc::new(StoredAssignments { generation: 1, index, list: vec![assignment] });
+            let host_state =
+                SharedHostState::new(Arc::new(clock.clone()), &JournalLedger { assigned, ..JournalLedger::default() });
+            let confirmations = RoleConfirmations::default();
+            let host = "h1".parse().expect("a name");
+            let source =
+                HttpStatusSource::new(host_state.clone(), host, confirmations.clone(), Arc::new(clock.clone()), None);
+
+            // The stored assignment says primary, but the role may have moved while the host was offline.
+            let status = primary(&source).await;
+            assert!(!status.primary && status.in_doubt, "{status:?}");
+            confirmations.record_response(host_state.now_ms(), None, ["g".parse().expect("a name")]);
+            clock.advance_ms(max_age.0 - 1);
+            assert!(primary(&source).await.primary);
+            clock.advance_ms(1);
+            let status = primary(&source).await;
+            assert!(!status.primary && status.in_doubt, "{status:?}");
+            let reason = status.why_not.expect("a reason");
+            let since = format!("no coordinator has confirmed the role since 2027-01-15 08:01 UTC ({max_age} ago)");
+            assert!(reason.starts_with(&since), "{reason}");
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! On Unix, systemd starts the agent as an ordinary process, sends it signals, and captures its stderr.
+
+use std::path::{Path, PathBuf};
+
+use baton_platform::telemetry::LogTarget;
+
+/// Always fails on Unix. The agent's restart time is measured only on Windows; here systemd and the watchdog enforce
+/// leases.
+pub async fn measure(_: &Path) -> anyhow::Result<String> {
+    anyhow::bail!("BTN-0567 cannot run this self-test: the agent's restart time is measured only on Windows hosts")
+}
+
+/// Explains why this host may be unable to hold a lease. Always `None` on Linux, which has systemd and the watchdog.
+pub fn restart_time_problem(_: &Path) -> Option<String> {
+    None
+}
+
+/// Runs the agent on this thread.
+pub fn serve(work: impl FnOnce() -> anyhow::Result<()> + Send + 'static) -> anyhow::Result<()> {
+    work()
+}
+
+/// The log's target. `file` comes from the configuration.
+pub fn log_target(file: Option<PathBuf>) -> LogTarget {
+    file.map_or(LogTarget::Stderr, LogTarget::File)
+}

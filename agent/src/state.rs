@@ -1,0 +1,6 @@
+//! The agent's durable and shared state.
+
+pub mod counters;
+pub mod journal;
+pub mod role_confirmations;
+pub mod shared_state;

@@ -1,0 +1,266 @@
+//! The journal: the agent's durable state. A commit returns only after fsync, so a power loss never loses state that
+//! the agent has acted on.
+//!
+//! The agent exits if the journal cannot be written, because an unrecorded action could run twice.
+
+use std::{
+    fs,
+    io::{self, ErrorKind},
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use redb::{
+    Database, DatabaseError, ReadOnlyDatabase, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
+};
+
+use baton_platform::{atomic_file, clock::Clock, os};
+
+use crate::{
+    lease,
+    ledger::{JournalChange, JournalLedger},
+};
+
+mod tables;
+
+/// The file's name in the agent's state directory.
+pub const FILE: &str = "journal.redb";
+
+const META: TableDefinition<&str, u64> = TableDefinition::new("meta");
+const LEADER: TableDefinition<&str, &[u8]> = TableDefinition::new("ruler");
+const MARKS: TableDefinition<&str, u64> = TableDefinition::new("marks");
+const RAISED: TableDefinition<&str, u64> = TableDefinition::new("raised");
+const FLOORS: TableDefinition<&str, u64> = TableDefinition::new("floors");
+/// The table of tasks. Its key is the task id as JSON, because the id's display form could be ambiguous.
+const TASKS: TableDefinition<&str, &[u8]> = TableDefinition::new("tasks");
+/// The table with two rows: this host's role assignments, and the state of the wait for the first lease renewal.
+const ASSIGNED: TableDefinition<&str, &[u8]> = TableDefinition::new("assigned");
+/// The table of component stops that the agent has begun on its own initiative, keyed by (group, component) as JSON.
+const PENDING_INTERVENTIONS: TableDefinition<&str, &[u8]> = TableDefinition::new("undertaken");
+const INTERVENTIONS: TableDefinition<u64, &[u8]> = TableDefinition::new("deeds");
+/// The key in the `ASSIGNED` table that stores the wait for the first lease renewal.
+const WAITING: &str = "waiting";
+/// The key in the `META` table that stores the highest sequence number of an intervention (a component stop initiated
+/// by the agent).
+const INTERVENTION_LAST: &str = "deed_last";
+/// A key in META, set when the file was corrupt and redb rolled back to an earlier commit.
+const DAMAGED: &str = "damaged";
+
+/// The journal's schema version. Version 2 added the tables used for fencing. An agent that supports only version 1
+/// would not stop components that must not run.
+pub const SCHEMA: u64 = 2;
+/// The size of the database cache. It is small because the journal's contents are held in memory anyway.
+const CACHE_BYTES: usize = 1 << 20;
+/// How long to wait for another process to release the file lock, and the retry interval.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// An error opening, reading or writing the journal.
+#[derive(Debug, thiserror::Error)]
+pub enum JournalError {
+    #[error(
+        "BTN-0451 cannot access the journal: {0}. The agent cannot run without it. Check that the disk is \
+         healthy and not full, that the file is writable, and that no other agent has it open; then restart \
+         the agent"
+    )]
+    Database(Box<redb::Error>),
+    #[error(
+        "BTN-0454 the journal is corrupt: {0}. The agent will not use or repair it. Keep the file, and \
+         follow \"An agent's journal is lost\" in docs/disaster.md"
+    )]
+    Damaged(String),
+    #[error(
+        "BTN-0452 the journal has schema version {found}, but this agent supports version {SCHEMA}. Install \
+         the agent version that wrote it, or a newer one"
+    )]
+    Schema { found: u64 },
+    #[error("BTN-0453 cannot parse journal entry {key}: {reason}")]
+    InvalidEntry { key: String, reason: String },
+}
+
+impl<E: Into<redb::Error>> From<E> for JournalError {
+    fn from(error: E) -> Self {
+        match error.into() {
+            redb::Error::Corrupted(what) => Self::Damaged(what),
+            redb::Error::Io(io) if matches!(io.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
+                Self::Damaged(io.to_string())
+            }
+            other => Self::Database(Box::new(other)),
+        }
+    }
+}
+
+/// The journal database and its in-memory copy.
+pub struct Journal {
+    database: Database,
+    ledger: JournalLedger,
+    /// Changes applied to the ledger but not yet written to disk.
+    buffered: Vec<JournalChange>,
+}
+
+impl Journal {
+    /// Opens or creates the journal. Waits for the file lock, which a killed agent's forked child may still hold until
+    /// it calls exec.
+    pub fn open(path: &Path) -> Result<Self, JournalError> {
+        Self::open_with_timeout(path, LOCK_TIMEOUT)
+    }
+
+    fn open_with_timeout(path: &Path, timeout: Duration) -> Result<Self, JournalError> {
+        create(path)?;
+        let started = Instant::now();
+        loop {
+            match Database::builder().set_cache_size(CACHE_BYTES).create(path) {
+                Err(DatabaseError::DatabaseAlreadyOpen) if started.elapsed() < timeout => {
+                    thread::sleep(LOCK_RETRY_INTERVAL)
+                }
+                opened => return Self::from_database(opened?),
+            }
+        }
+    }
+    /// Opens the journal on any storage backend, such as a simulated disk.
+    pub fn open_backend(backend: impl StorageBackend) -> Result<Self, JournalError> {
+        let mut builder = Database::builder();
+        Self::from_database(builder.set_cache_size(CACHE_BYTES).create_with_backend(backend)?)
+    }
+
+    fn from_database(mut database: Database) -> Result<Self, JournalError> {
+        verify_checksums(&mut database)?;
+        let write = database.begin_write()?;
+        {
+            let mut meta = write.open_table(META)?;
+            let found = meta.get("schema")?.map(|value| value.value());
+            match found {
+                // Upgrading from schema version 1 needs no migration, because version 2 only adds empty tables.
+                None | Some(1) => drop(meta.insert("schema", SCHEMA)?),
+                Some(SCHEMA) => {}
+                Some(found) => return Err(JournalError::Schema { found }),
+            }
+            write.open_table(LEADER)?;
+            write.open_table(MARKS)?;
+            write.open_table(RAISED)?;
+            write.open_table(FLOORS)?;
+            write.open_table(TASKS)?;
+            write.open_table(ASSIGNED)?;
+            write.open_table(PENDING_INTERVENTIONS)?;
+            write.open_table(INTERVENTIONS)?;
+        }
+        write.commit()?;
+        let ledger = tables::read(&database)?;
+        Ok(Self { database, ledger, buffered: Vec::new() })
+    }
+
+    /// At startup, records when the host began waiting for its first lease renewal, if it has a lease. `boot_id_file`
+    /// holds the kernel boot id from the agent's previous start.
+    pub fn begin_waiting(&mut self, clock: &dyn Clock, boot_id_file: &Path) -> Result<(), JournalError> {
+        let machine = os::boot_id();
+        // If the file is lost or unreadable, this counts as a new boot, which is the safer assumption.
+        let rebooted = std::fs::read_to_string(boot_id_file).unwrap_or_default() != machine;
+        if let Err(error) = std::fs::write(boot_id_file, &machine) {
+            tracing::warn!(%error, file = %boot_id_file.display(), "cannot save the boot id; the next agent start will be treated as a reboot");
+        }
+        self.begin_waiting_on(machine.trim(), rebooted, clock.boot_ms())
+    }
+
+    /// Like `begin_waiting`, with an explicit boot id.
+    pub fn begin_waiting_on(&mut self, machine: &str, rebooted: bool, now_ms: u64) -> Result<(), JournalError> {
+        let waiting = lease::first_renewal_wait(self.ledger.waiting.as_ref(), machine, rebooted, now_ms);
+        let desired = self.ledger.assigned.list.iter().any(lease::is_leased).then_some(waiting);
+        if desired == self.ledger.waiting {
+            return Ok(());
+        }
+        self.commit(vec![JournalChange::Waiting(desired)])
+    }
+
+    pub fn ledger(&self) -> &JournalLedger {
+        &self.ledger
+    }
+
+    /// Atomically writes the changes and waits for fsync before updating the ledger. Does nothing if there are no
+    /// changes.
+    pub fn commit(&mut self, changes: Vec<JournalChange>) -> Result<(), JournalError> {
+        if changes.is_empty() { Ok(()) } else { self.write(&changes) }
+    }
+
+    /// Buffers changes that are safe to lose in a crash. They apply to the ledger immediately, and are written with the
+    /// next commit.
+    pub fn buffer(&mut self, changes: Vec<JournalChange>) {
+        changes.iter().for_each(|change| self.ledger.apply(change.clone()));
+        self.buffered.extend(changes);
+    }
+
+    /// Writes any buffered changes to disk.
+    pub fn flush(&mut self) -> Result<(), JournalError> {
+        if self.buffered.is_empty() { Ok(()) } else { self.write(&[]) }
+    }
+
+    fn write(&mut self, changes: &[JournalChange]) -> Result<(), JournalError> {
+        let mut next = self.ledger.clone();
+        changes.iter().for_each(|change| next.apply(change.clone()));
+        // Entries that are no longer needed are deleted in the same transaction, so the journal does not grow.
+        let superfluous = next.prunable_entries();
+        superfluous.iter().for_each(|change| next.apply(change.clone()));
+
+        // redb's default is durable: the commit returns after the fsync.
+        let write = self.database.begin_write()?;
+        for change in self.buffered.iter().chain(changes).chain(&superfluous) {
+            tables::write(&write, change)?;
+        }
+        write.commit()?;
+        self.buffered.clear();
+        self.ledger = next;
+        Ok(())
+    }
+}
+
+/// Creates the journal file if it does not exist. redb rejects a partially created file, so it is built under a
+/// temporary name and linked into place. Otherwise a power loss could leave a file that looks corrupt.
+fn create(path: &Path) -> Result<(), JournalError> {
+    let temp_path = path.with_extension("creating");
+    let ignore_not_found = |removed: io::Result<()>| match removed {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    };
+    // An interrupted creation may have left this file.
+    ignore_not_found(fs::remove_file(&temp_path))?;
+    if !path.exists() {
+        drop(Database::create(&temp_path)?);
+        // Use a hard link, which fails if the journal exists. A rename could overwrite a journal that another agent has
+        // just created.
+        match fs::hard_link(&temp_path, path) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            linked => linked?,
+        }
+        ignore_not_found(fs::remove_file(&temp_path))?;
+    }
+    // Sync the directory even if the file existed: its creator may have been killed before doing so.
+    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    atomic_file::fsync_path(directory)?;
+    Ok(())
+}
+
+/// Whether an agent has this journal open. An agent that starts at this very moment waits until the check is done.
+pub fn is_open(path: &Path) -> bool {
+    matches!(ReadOnlyDatabase::open(path), Err(DatabaseError::DatabaseAlreadyOpen))
+}
+
+/// Verifies every page checksum. redb does this only after a crash, and a lost entry could make a task run twice.
+fn verify_checksums(database: &mut Database) -> Result<(), JournalError> {
+    if !database.check_integrity()? {
+        // redb rolled back to the previous commit. Set a flag so that the next start does not treat it as the latest
+        // state.
+        let write = database.begin_write()?;
+        write.open_table(META)?.insert(DAMAGED, 1)?;
+        write.commit()?;
+    }
+    let read = database.begin_read()?;
+    let marked = match read.open_table(META) {
+        Ok(meta) => meta.get(DAMAGED)?.is_some(),
+        Err(redb::TableError::TableDoesNotExist(_)) => false,
+        Err(error) => return Err(error.into()),
+    };
+    if marked { Err(JournalError::Damaged("checksum mismatch in the latest commits".to_owned())) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+//! Tracks when coordinators last confirmed this host's role assignments, meaning that no other host had become primary.
+//!
+//! Load balancers need this for groups without a lease. A confirmation is dated to when a majority of the coordinators
+//! last agreed. One coordinator's response is not enough: a partitioned coordinator keeps naming the old primary.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use baton_model::ids::GroupName;
+use baton_proto::v1::Confirmation;
+
+/// Maximum heartbeat interval on a host that load balancers query. It is short enough that several heartbeats are sent
+/// before a role confirmation expires.
+pub const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(3);
+
+/// The last confirmation time per group, in milliseconds on the clock that includes suspend. Clones share state.
+#[derive(Debug, Clone, Default)]
+pub struct RoleConfirmations(Arc<Mutex<BTreeMap<GroupName, u64>>>);
+
+impl RoleConfirmations {
+    /// Records the response to a heartbeat sent at `sent_ms`. `reported` lists the groups that this host included in
+    /// that heartbeat.
+    pub fn record_response(
+        &self,
+        sent_ms: u64,
+        response: Option<Confirmation>,
+        reported: impl IntoIterator<Item = GroupName>,
+    ) {
+        // An older coordinator does not say what it confirms, so any response counts as a confirmation.
+        let Some(response) = response else { return self.record(sent_ms, reported) };
+        // Count back from the heartbeat's send time. The response was created later, so the confirmation never appears
+        // more recent than it is.
+        if let Some(at_ms) = sent_ms.checked_sub(response.majority_ago_ms) {
+            self.record(
+                at_ms,
+                reported.into_iter().filter(|group| response.groups.iter().any(|of| of == group.as_str())),
+            );
+        }
+    }
+
+    /// Returns when a coordinator last confirmed this host's role in the group, or `None` if that has not happened
+    /// since the agent started.
+    pub fn last(&self, group: &str) -> Option<u64> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(group).copied()
+    }
+
+    fn record(&self, at_ms: u64, groups: impl IntoIterator<Item = GroupName>) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for group in groups {
+            let known = last.entry(group).or_insert(at_ms);
+            *known = at_ms.max(*known);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn groups() -> [GroupName; 2] {
+        ["g", "h"].map(|name| name.parse().expect("a name"))
+    }
+
+    #[test]
+    fn role_confirmation_time_is_when_coordinator_majority_last_agreed() {
+        let confirmations = RoleConfirmations::default();
+        let confirm = |sent_ms, groups: &[&str], majority_ago_ms| {
+            let groups = groups.iter().map(|group| (*group).to_owned()).collect();
+            confirmations.record_response(sent_ms, Some(Confirmation { groups, majority_ago_ms }), self::groups());
+        };
+        confirm(10_000, &[], 0);
+        assert_eq!(confirmations.last("g"), None, "g has another primary, or its primary is unknown");
+        confirm(10_000, &["g"], 20_000);
+        assert_eq!(confirmations.last("g"), None, "before this host was up");
+        confirm(10_000, &["g", "another"], 4_000);
+        assert_eq!((confirmations.last("g"), confirmations.last("h")), (Some(6_000), None));
+        assert_eq!(confirmations.last("another"), None, "it is not this host's");
+        // A partitioned coordinator still responds, but confirms nothing newer.
+        confirm(20_000, &["g"], 14_000);
+        confirm(21_000, &["g"], 15_500);
+        assert_eq!(confirmations.last("g"), Some(6_000));
+    }
+
+    #[test]
+    fn any_response_from_older_coordinator_confirms_role() {
+        let confirmations = RoleConfirmations::default();
+        confirmations.record_response(10_000, None, groups());
+        assert_eq!((confirmations.last("g"), confirmations.last("h")), (Some(10_000), Some(10_000)));
+    }
+}

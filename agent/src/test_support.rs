@@ -1,0 +1,73 @@
+//! Helpers for tests: an exclusive component, a server process, and waiting for a condition.
+
+use std::{
+    process::{Child, Command},
+    sync::atomic::{AtomicU32, Ordering},
+    time::Duration,
+};
+
+use baton_model::{action::process::ProcessSelector, assignment::AssignedComponent, outcome::Fault, time::TimeSpan};
+use tokio::time::Instant;
+
+use crate::host::processes;
+
+/// Returns an exclusive component. A host holds a lease only if it has one.
+pub fn exclusive_component() -> AssignedComponent {
+    AssignedComponent {
+        component: "worker".parse().expect("a name"),
+        probe: Err(Fault::new("BTN-0174", "no", "")),
+        every: TimeSpan(1_000),
+        timeout: TimeSpan(1_000),
+        checks: 3,
+        exclusive: true,
+        stop: None,
+    }
+}
+
+/// A dummy server process for probes to find. Killed on drop.
+pub struct DummyServerProcess {
+    pub selector: ProcessSelector,
+    child: Child,
+}
+
+/// The dummy server's program. An absolute path is used because the host policy would have to list a bare name.
+const PROGRAM: &str = "/bin/sleep";
+
+impl DummyServerProcess {
+    pub async fn start() -> Self {
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        // Pad the argument to a fixed length, so that one dummy process's argument is never a substring of another's.
+        let seconds = format!("{:010}.{:06}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let child = Command::new(PROGRAM).arg(&seconds).spawn().expect("started");
+        let pid = child.id().cast_signed();
+        // A newly spawned process does not show its arguments immediately.
+        wait_for(|| processes::read_process(pid).is_some_and(|seen| seen.arguments.contains(&seconds))).await;
+        let selector =
+            ProcessSelector { program: Some(PROGRAM.to_owned()), arguments_contain: Some(seconds), user: None };
+        Self { selector, child }
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    pub fn is_running(&mut self) -> bool {
+        self.child.try_wait().expect("a child").is_none()
+    }
+}
+
+impl Drop for DummyServerProcess {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Waits for a condition, with a deadline.
+pub async fn wait_for(mut condition: impl FnMut() -> bool) {
+    let end = Instant::now() + Duration::from_secs(20);
+    while !condition() {
+        assert!(Instant::now() < end, "timed out waiting for the condition");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}

@@ -1,0 +1,67 @@
+//! A test case: one action with its parameters, the system that it acts on, and how to undo it.
+//!
+//! A test case has no assertions of its own. It describes its system as a text snapshot of files, servers and
+//! processes, and [`super::cycle`] compares the snapshots.
+
+use std::path::Path;
+
+use async_trait::async_trait;
+use baton_model::time::TimeSpan;
+use serde_json::Value;
+
+/// The external system that a test case acts on.
+#[async_trait]
+pub trait SystemUnderTest: Send + Sync {
+    /// Returns everything that the action could change, as text. `kept` is the directory of the current run.
+    async fn snapshot(&self, kept: &Path) -> String;
+
+    /// How often the effect happened, if that can be counted.
+    fn effects(&self) -> Option<usize> {
+        None
+    }
+
+    /// Restores the initial state, for changes that no action can undo.
+    async fn undo(&self) {}
+
+    /// Breaks the system so that a check action fails.
+    async fn inject_failure(&self) {}
+}
+
+/// How the action is undone.
+pub enum UndoMethod {
+    /// The action is undone by another action in the same run, as with `undo` in a runbook.
+    Action(&'static str, Value),
+    /// The action is undone by restoring the fixture with [`SystemUnderTest::undo`].
+    RestoreFixture,
+    /// The action needs no undo, because its effect lasts only for the current run.
+    NextRun,
+}
+
+pub enum ActionEffectKind {
+    /// The action changes something that can be observed before and after.
+    Changes(UndoMethod),
+    /// A read-only check. `fails_within` is the timeout used when it is expected to fail.
+    Checks { fails_within: TimeSpan },
+    /// The effect cannot be observed. After a crash mid-action the outcome is *unknown*, and the agent does not retry
+    /// automatically.
+    Unobservable,
+}
+
+pub struct ActionTestCase<'a> {
+    pub action: &'static str,
+    pub params: Value,
+    pub kind: ActionEffectKind,
+    pub system: &'a dyn SystemUnderTest,
+    /// Steps that must come first in the same run.
+    pub setup_steps: Vec<(&'static str, Value)>,
+}
+
+impl<'a> ActionTestCase<'a> {
+    pub fn changes(action: &'static str, params: Value, undo: UndoMethod, world: &'a dyn SystemUnderTest) -> Self {
+        Self { action, params, kind: ActionEffectKind::Changes(undo), system: world, setup_steps: Vec::new() }
+    }
+
+    pub fn checks(action: &'static str, params: Value, fails_within: TimeSpan, world: &'a dyn SystemUnderTest) -> Self {
+        Self { action, params, kind: ActionEffectKind::Checks { fails_within }, system: world, setup_steps: Vec::new() }
+    }
+}

@@ -1,0 +1,51 @@
+//! Helpers for comparing system state as text snapshots, and for waiting on a condition.
+
+use std::{
+    fmt::Write as _,
+    fs,
+    os::unix::fs::MetadataExt as _,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+/// Fails with the first line that differs.
+pub fn assert_same(actual: &str, expected: &str, label: &str) {
+    if actual == expected {
+        return;
+    }
+    let differs = actual.lines().zip(expected.lines()).find(|(actual, expected)| actual != expected);
+    panic!("{label}: first {differs:?}\n--- is\n{actual}\n--- should be\n{expected}");
+}
+
+/// Waits for a condition, with a deadline.
+pub async fn until(label: &str, mut condition: impl FnMut() -> bool) {
+    let end = Instant::now() + Duration::from_secs(30);
+    while !condition() {
+        assert!(Instant::now() < end, "not in time: {label}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Lists every file under a directory, with its name, mode, owner and contents.
+pub fn files_below(directory: &Path) -> String {
+    let mut found = Vec::new();
+    let mut directories = vec![directory.to_owned()];
+    while let Some(next) = directories.pop() {
+        for entry in fs::read_dir(&next).into_iter().flatten().flatten() {
+            if entry.file_type().expect("a kind").is_dir() {
+                directories.push(entry.path());
+            } else {
+                found.push(entry.path());
+            }
+        }
+    }
+    found.sort();
+    let mut text = String::new();
+    for path in found {
+        let metadata = path.symlink_metadata().expect("it is there");
+        let name = path.strip_prefix(directory).expect("below it").display().to_string();
+        let bytes = fs::read(&path).expect("read");
+        let _ = writeln!(text, "{name} {:o} {} {}", metadata.mode(), metadata.uid(), bytes.escape_ascii());
+    }
+    text
+}

@@ -1,0 +1,97 @@
+//! Tests the load balancer endpoints: a host is reported as primary only while that is certain.
+
+use std::cell::RefCell;
+
+use baton_model::assignment::HostRole;
+use baton_proto::v1 as pb;
+
+use crate::{
+    PROBE_INTERVAL,
+    daemon::{DummyDaemon, assignment, lease},
+    start_primary,
+    support::world::{AgentTestEnv, start_and_connect, until},
+};
+
+/// Sends a GET request, as a load balancer would. Returns the status code and body.
+fn http_get(port: u16, path: &str) -> (u16, String) {
+    use std::io::{Read as _, Write as _};
+    let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).expect("somebody listens");
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: agent\r\nConnection: close\r\n\r\n").expect("asked");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("answered");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a head and a body");
+    let status = head.split(' ').nth(1).expect("a status").parse().expect("a number");
+    (status, body.to_owned())
+}
+
+#[tokio::test]
+async fn primary_endpoint_returns_200_only_while_lease_is_valid() {
+    let mut env = AgentTestEnv::new();
+    let port = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
+    env.configuration = format!("[http]\nlisten = \"127.0.0.1:{port}\"\nmetrics = true\n");
+    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_primary(&mut env, &mut coordinator, &daemon, 3_000).await;
+    let group = assignment(HostRole::Primary, 10, lease(3_000), Vec::new()).group;
+    let primary_path = format!("/groups/{group}/primary");
+    let (status, body) = http_get(port, &primary_path);
+    assert_eq!(status, 200, "{body}");
+    assert!(body.contains("\"lease_left_ms\""), "{body}");
+    assert_eq!(http_get(port, &format!("/groups/{group}/standby")).0, 503);
+    assert_eq!(http_get(port, "/groups/nobody/primary").0, 404);
+    assert_eq!(http_get(port, &format!("{primary_path}/another-host")).0, 404, "an agent speaks for its own host");
+    assert_eq!(http_get(port, "/health").0, 200);
+    let (_, metrics) = http_get(port, "/metrics");
+    let has_metric = |beginning: &str| metrics.lines().any(|line| line.starts_with(beginning));
+    let left = format!("baton_agent_lease_left_seconds{{group=\"{group}\"}} ");
+    assert!(has_metric("baton_agent_coordinators 1") && has_metric(&left), "{metrics}");
+    let standby = assignment(HostRole::Standby, 11, lease(3_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
+    peer.assign((1, 11), &[standby]).await;
+    peer.assigned(11).await;
+    assert_eq!(http_get(port, &primary_path).0, 503);
+    assert_eq!(http_get(port, &format!("/groups/{group}/standby")).0, 200);
+    // The host becomes primary again in a new epoch, but its lease is not renewed. The endpoint must report the expiry
+    // without any message from a coordinator.
+    let mut again = assignment(HostRole::Primary, 12, lease(3_000), vec![daemon.borrow().watched(PROBE_INTERVAL)]);
+    again.epoch.0 += 1;
+    peer.renew(1, std::slice::from_ref(&again));
+    peer.assign((1, 12), &[again]).await;
+    peer.assigned(12).await;
+    peer.until("the lease", async |peer| peer.lease_reports.iter().any(|t| t.index == 12 && t.lease_left.0 > 0)).await;
+    assert_eq!(http_get(port, &primary_path).0, 200);
+    drop(peer);
+    drop(coordinator);
+    until("503", || http_get(port, &primary_path).0 == 503).await;
+    let (_, body) = http_get(port, &primary_path);
+    assert!(body.contains("the lease has expired"), "{body}");
+}
+
+#[tokio::test]
+async fn primary_endpoint_without_lease_requires_coordinator_confirmation() {
+    let mut env = AgentTestEnv::new();
+    let port = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
+    env.configuration = format!("[http]\nlisten = \"127.0.0.1:{port}\"\n");
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let primary = assignment(HostRole::Primary, 10, None, Vec::new());
+    let primary_path = format!("/groups/{}/primary", primary.group);
+    // This coordinator is the leader, but no quorum has confirmed it.
+    peer.confirmation = Some(pb::Confirmation::default());
+    peer.assign((1, 10), std::slice::from_ref(&primary)).await;
+    peer.assigned(10).await;
+    assert_eq!(http_get(port, &primary_path).0, 503);
+    peer.confirmation = Some(pb::Confirmation { groups: vec![primary.group.to_string()], majority_ago_ms: 0 });
+    peer.until("200", async |_| http_get(port, &primary_path).0 == 200).await;
+    // The role may have moved while the agent was down, and its heartbeats now go unanswered.
+    env.kill();
+    env.start(&[&coordinator]);
+    until("it listens", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()).await;
+    let (status, body) = http_get(port, &primary_path);
+    assert_eq!(status, 503, "{body}");
+    assert!(body.contains("no coordinator has confirmed the role since this agent started"), "{body}");
+    assert_eq!(
+        http_get(port, &format!("/groups/{}/standby", primary.group)).0,
+        503,
+        "the standby role is unconfirmed too"
+    );
+}

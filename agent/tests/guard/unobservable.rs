@@ -1,0 +1,347 @@
+//! Tests components that must not run but cannot be observed. They are stopped anyway, and one that is not installed is
+//! not reported as running.
+
+use std::{
+    cell::RefCell,
+    time::{Duration, Instant},
+};
+
+use baton_model::{
+    assignment::{AssignedComponent, ComponentHealth, HostRole, StopAction},
+    group::ComponentProbe,
+    time::TimeSpan,
+};
+
+use crate::{
+    PROBE_INTERVAL,
+    daemon::{DummyDaemon, assignment, lease},
+    support::{
+        AgentConnection,
+        world::{AgentTestEnv, start_and_connect, until},
+    },
+};
+
+#[tokio::test]
+async fn component_is_stopped_when_unless_command_is_missing() {
+    assert_stopped_despite_broken_check(|missing_path| serde_json::json!({ "argv": [missing_path] })).await;
+}
+
+#[tokio::test]
+async fn component_is_stopped_when_unless_secret_is_missing() {
+    // The policy allows the secret, but it does not exist.
+    let secret = serde_json::json!({ "pieces": [{ "secret": "fdb" }] });
+    assert_stopped_despite_broken_check(
+        |_| serde_json::json!({ "argv": ["/bin/sh", "-c", "exit 1"], "environment": { "P": secret } }),
+    )
+    .await;
+}
+
+/// Asserts that the component is stopped although its `unless` check is broken. The `unless` closure builds that check
+/// from the path of a missing program.
+async fn assert_stopped_despite_broken_check(unless: impl Fn(&str) -> serde_json::Value) {
+    let mut env = AgentTestEnv::new();
+    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let missing_path = missing_program(&mut env);
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let stop = Some(kill_unless(daemon.borrow_mut().start(), unless(&missing_path)));
+    let watched = AssignedComponent { stop, ..daemon.borrow().watched(PROBE_INTERVAL) };
+    peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
+    peer.until("its end", async |_| !daemon.borrow_mut().is_running()).await;
+    peer.until("quiet", async |peer| is_fenced(peer)).await;
+    assert!(peer.interventions.iter().all(|intervention| !intervention.failed), "{:?}", peer.interventions);
+    // The host stays fenced, although the check of the component's state never succeeds.
+    assert_stays_true(&mut peer, async |peer| assert!(is_fenced(peer), "{:?}", peer.health_reports)).await;
+}
+
+/// The test's stop command sends a signal and returns immediately, as many real stop commands do.
+#[tokio::test]
+async fn supervisor_waits_briefly_for_component_to_exit() {
+    for has_working_check in [false, true] {
+        let peer = stop_slow_component(0.05, has_working_check, |pid| format!("kill {pid}")).await;
+        assert!(peer.interventions.iter().all(|intervention| !intervention.failed), "{:?}", peer.interventions);
+    }
+}
+
+/// The test's stop command fails on its second run because there is nothing left to stop, as many real stop commands
+/// do.
+#[tokio::test]
+async fn component_exiting_late_after_non_idempotent_stop_counts_as_stopped() {
+    let peer = stop_slow_component(2.5, false, |pid| format!("mkdir $0 && kill {pid}")).await;
+    assert!(
+        peer.interventions.iter().any(|intervention| intervention.failed),
+        "a failure was reported in the meantime: {:?}",
+        peer.interventions
+    );
+}
+
+/// Stops a component that exits slowly. Returns the session once the host is fenced.
+async fn stop_slow_component(seconds: f32, has_working_check: bool, stop: impl Fn(u32) -> String) -> AgentConnection {
+    let mut env = AgentTestEnv::new();
+    let daemon = RefCell::new(DummyDaemon::slow(&mut env, "worker", seconds));
+    let missing_path = missing_program(&mut env);
+    let once = env.path_string("once");
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let pid = daemon.borrow_mut().start();
+    until("its traps", || daemon.borrow().is_up()).await;
+    let mut stop = unless_missing(&missing_path, &["/bin/sh", "-c", &stop(pid), &once]);
+    if has_working_check {
+        stop.params["unless"] = serde_json::json!({ "argv": ["/bin/sh", "-c", format!("! kill -0 {pid}")] });
+    }
+    let watched = AssignedComponent { stop: Some(stop), ..daemon.borrow().watched(PROBE_INTERVAL) };
+    peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
+    // The `unless` check still sees a component that is shutting down.
+    peer.until("quiet", async |peer| !daemon.borrow_mut().is_running() && is_fenced(peer)).await;
+    peer
+}
+
+/// An unresponsive component may still be running. Only a stop that succeeds after it was last seen running proves that
+/// it has exited.
+#[tokio::test]
+async fn unresponsive_component_is_stopped_again_if_seen_running_after_stop() {
+    let mut env = AgentTestEnv::new();
+    let missing_path = missing_program(&mut env);
+    let (once, up) = (env.path_string("once"), env.path_string("up"));
+    std::fs::write(&up, "").expect("written");
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    // This stop command leaves the component running, and succeeds only on its first run.
+    let stop = unless_missing(&missing_path, &["/bin/sh", "-c", "mkdir $0", &once]);
+    let watched = component_with_command_probe(&["/bin/sh", "-c", "test -e $0", &up], stop);
+    peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
+    let fails = |peer: &AgentConnection| {
+        peer.interventions.iter().any(|intervention| {
+            intervention.failed && intervention.what.contains("does not confirm that it has exited")
+        })
+    };
+    peer.until("the failed stop report", async |peer| fails(peer)).await;
+    std::fs::remove_file(&up).expect("removed");
+    assert_stays_true(&mut peer, async |peer| assert!(!is_fenced(peer), "{:?}", peer.health_reports)).await;
+    std::fs::remove_dir(&once).expect("removed");
+    peer.until("quiet", async |peer| is_fenced(peer)).await;
+}
+
+#[tokio::test]
+async fn component_is_stopped_again_on_second_lease_expiry() {
+    assert_stopped_on_each_expiry(false).await;
+}
+
+#[tokio::test]
+async fn hung_probe_does_not_block_next_stop() {
+    assert_stopped_on_each_expiry(true).await;
+}
+
+/// Asserts that the component is stopped on each of two lease expiries, with a renewal in between. `hangs_after_stop`
+/// selects whether the probe hangs from the first stop on, or only after it has seen the component stopped.
+async fn assert_stopped_on_each_expiry(hangs_after_stop: bool) {
+    let mut env = AgentTestEnv::new();
+    let missing_path = missing_program(&mut env);
+    let (hangs, stops) = (env.path_string("hangs"), env.path_string("stops"));
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let probe = ["/bin/sh", "-c", "[ ! -e $0 ] || exec /usr/bin/tail -f /dev/null; exit 1", &hangs];
+    let script = if hangs_after_stop { ": > $1; echo stopped >> $0" } else { "echo stopped >> $0" };
+    let stop = unless_missing(&missing_path, &["/bin/sh", "-c", script, &stops, &hangs]);
+    let watched =
+        AssignedComponent { timeout: TimeSpan::from_secs(3600), ..component_with_command_probe(&probe, stop) };
+    let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched]);
+    let over = |peer: &AgentConnection| peer.lease_reports.iter().all(|lease_report| lease_report.lease_left.0 == 0);
+    let leased = |peer: &AgentConnection| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0);
+    peer.renew(1, std::slice::from_ref(&primary));
+    peer.assign((1, 10), std::slice::from_ref(&primary)).await;
+    peer.until("the lease", async |peer| leased(peer)).await;
+    let before = env.line_count("stops");
+    peer.renewals.clear();
+    peer.until("its stop", async |peer| over(peer) && env.line_count("stops") > before).await;
+    if !hangs_after_stop {
+        let stopped =
+            |peer: &AgentConnection| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Stopped);
+        peer.until("its end", async |peer| stopped(peer)).await;
+        std::fs::write(&hangs, "").expect("written");
+    }
+    // The hung probe cannot tell whether the component has been restarted.
+    peer.renew(1, &[primary]);
+    peer.until("the lease again", async |peer| leased(peer)).await;
+    let stopped = env.line_count("stops");
+    peer.renewals.clear();
+    peer.until("its stop again", async |_| env.line_count("stops") > stopped).await;
+}
+
+#[tokio::test]
+async fn component_stop_is_reported_despite_concurrent_lease_renewal() {
+    let watched = |daemon: &DummyDaemon, stop| AssignedComponent { stop: Some(stop), ..daemon.watched(PROBE_INTERVAL) };
+    assert_stop_reported_after_renewal(ComponentHealth::Healthy, watched).await;
+}
+
+#[tokio::test]
+async fn stop_of_unobservable_component_is_reported_despite_concurrent_lease_renewal() {
+    assert_stop_reported_after_renewal(ComponentHealth::Failed, |_, stop| {
+        component_with_command_probe(&["/bin/sh", "-c", "exit 1"], stop)
+    })
+    .await;
+}
+
+/// Asserts that the stop is reported even though the lease was renewed. The report matters because nothing restarts the
+/// component automatically.
+async fn assert_stop_reported_after_renewal(
+    health: ComponentHealth,
+    watched: impl Fn(&DummyDaemon, StopAction) -> AssignedComponent,
+) {
+    let mut env = AgentTestEnv::new();
+    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let missing_path = missing_program(&mut env);
+    let (stops, ends) = (env.path_string("stops"), env.path_string("ends"));
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let script =
+        format!("kill -9 {}; echo stopped >> $0; until test -e $1; do sleep 0.05; done", daemon.borrow_mut().start());
+    let stop = unless_missing(&missing_path, &["/bin/sh", "-c", &script, &stops, &ends]);
+    let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched(&daemon.borrow(), stop)]);
+    let leased = |peer: &AgentConnection| peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0);
+    peer.renew(1, std::slice::from_ref(&primary));
+    peer.assign((1, 10), std::slice::from_ref(&primary)).await;
+    peer.until("a look", async |peer| peer.health_reports.iter().any(|seen| seen.health == health)).await;
+    peer.renewals.clear();
+    peer.until("its stop", async |_| env.line_count("stops") > 0).await;
+    peer.renew(1, &[primary]);
+    peer.until("the lease again", async |peer| leased(peer)).await;
+    std::fs::write(&ends, "").expect("written");
+    peer.until("the intervention", async |peer| !peer.interventions.is_empty()).await;
+    assert!(peer.interventions[0].what.starts_with("stopped worker: the lease of g"), "{:?}", peer.interventions);
+}
+
+#[tokio::test]
+async fn stopped_component_is_polled_at_normal_interval() {
+    let mut env = AgentTestEnv::new();
+    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let checks_file = env.path_string("looks");
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let pid = daemon.borrow_mut().start();
+    let check_script = format!("echo looked >> $0; ! kill -0 {pid}");
+    let unless = serde_json::json!({ "argv": ["/bin/sh", "-c", check_script, checks_file] });
+    let watched = AssignedComponent { stop: Some(kill_unless(pid, unless)), ..daemon.borrow().watched(PROBE_INTERVAL) };
+    let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched]);
+    // The probe sees the component, and the stop action has its own `unless` check.
+    peer.renew(1, std::slice::from_ref(&primary));
+    peer.assign((1, 10), &[primary]).await;
+    peer.until("a look", async |peer| peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Healthy))
+        .await;
+    peer.renewals.clear();
+    peer.until("its end", async |_| !daemon.borrow_mut().is_running()).await;
+    peer.until("its end seen", async |peer| {
+        peer.health_reports.iter().any(|seen| seen.health == ComponentHealth::Stopped)
+    })
+    .await;
+    let (started, before) = (Instant::now(), env.line_count("looks"));
+    assert_stays_true(&mut peer, async |_| {}).await;
+    let due = started.elapsed().as_millis() as u64 / PROBE_INTERVAL.0;
+    let check_script = (env.line_count("looks") - before) as u64;
+    assert!(check_script > 0 && check_script <= due + 3, "{check_script} checks ran, expected about {due}");
+}
+
+/// Repeats an assertion over many probe intervals.
+async fn assert_stays_true(peer: &mut AgentConnection, assertion: impl AsyncFn(&AgentConnection)) {
+    let started = Instant::now();
+    peer.until("many intervals", async |peer| {
+        assertion(peer).await;
+        started.elapsed() > Duration::from_secs(2)
+    })
+    .await;
+}
+
+fn is_fenced(peer: &AgentConnection) -> bool {
+    peer.lease_reports.iter().any(|lease_report| lease_report.quiet)
+}
+
+#[tokio::test]
+async fn hung_probe_does_not_delay_stop_after_lease_expiry() {
+    let mut env = AgentTestEnv::new();
+    let daemon = RefCell::new(DummyDaemon::new(&mut env, "worker"));
+    let missing_path = missing_program(&mut env);
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let pid = daemon.borrow_mut().start();
+    // The probe hangs for as long as the component is running.
+    let asked = env.path_string("asked");
+    let hangs = format!("echo asked >> {asked}; exec /usr/bin/tail --pid={pid} -f /dev/null");
+    let hangs = serde_json::json!({ "argv": ["/bin/sh", "-c", hangs] });
+    let watched = AssignedComponent {
+        probe: Ok(ComponentProbe::Command(serde_json::from_value(hangs).expect("a command"))),
+        timeout: TimeSpan::from_secs(3600),
+        stop: Some(kill_unless(pid, serde_json::json!({ "argv": [missing_path] }))),
+        ..daemon.borrow().watched(PROBE_INTERVAL)
+    };
+    let primary = assignment(HostRole::Primary, 10, lease(3_000), vec![watched]);
+    peer.renew(1, std::slice::from_ref(&primary));
+    peer.assign((1, 10), &[primary]).await;
+    peer.until("the lease, and a probe", async |peer| {
+        env.line_count("asked") > 0 && peer.lease_reports.iter().any(|lease_report| lease_report.lease_left.0 > 0)
+    })
+    .await;
+    assert!(daemon.borrow_mut().is_running());
+    drop(peer);
+    drop(coordinator);
+    until("its end", || !daemon.borrow_mut().is_running()).await;
+    assert!(env.line_count("asked") > 1, "the probe ran again after the lease expired");
+}
+
+/// A program that the policy allows and that does not exist.
+fn missing_program(env: &mut AgentTestEnv) -> String {
+    let missing_path = env.path_string("nowhere");
+    env.policy = env.policy.replace("programs = [", &format!("programs = ['{missing_path}', "));
+    missing_path
+}
+
+/// A component with a command as its probe.
+fn component_with_command_probe(probe: &[&str], stop: StopAction) -> AssignedComponent {
+    let probe = serde_json::json!({ "argv": probe });
+    AssignedComponent {
+        component: "worker".parse().expect("a name"),
+        probe: Ok(ComponentProbe::Command(serde_json::from_value(probe).expect("a command"))),
+        every: PROBE_INTERVAL,
+        timeout: TimeSpan::from_secs(20),
+        checks: 3,
+        exclusive: true,
+        stop: Some(stop),
+    }
+}
+
+/// Builds a stop action whose `unless` command does not exist.
+fn unless_missing(missing_path: &str, argv: &[&str]) -> StopAction {
+    StopAction {
+        action: "exec.run".into(),
+        params: serde_json::json!({ "argv": argv, "unless": { "argv": [missing_path] } }),
+    }
+}
+
+fn kill_unless(pid: u32, unless: serde_json::Value) -> StopAction {
+    let params = serde_json::json!({ "argv": ["/bin/sh", "-c", format!("kill -9 {pid}")], "unless": unless });
+    StopAction { action: "exec.run".into(), params }
+}
+
+/// The host does not have the component's systemd unit, as if the product were not installed.
+#[tokio::test]
+async fn uninstalled_component_is_not_reported_as_running() {
+    let mut env = AgentTestEnv::new();
+    env.policy += "services = ['baton-nowhere']\n";
+    let mut coordinator = env.coordinator("c1").await;
+    let mut peer = start_and_connect(&mut env, &mut coordinator, 1).await;
+    let service = serde_json::json!({ "name": "baton-nowhere" });
+    let watched = AssignedComponent {
+        component: "worker".parse().expect("a name"),
+        probe: Ok(ComponentProbe::Service(serde_json::from_value(service.clone()).expect("a selector"))),
+        every: PROBE_INTERVAL,
+        timeout: TimeSpan::from_secs(2),
+        checks: 3,
+        exclusive: true,
+        stop: Some(StopAction { action: "service.stop".into(), params: service }),
+    };
+    peer.assign((1, 10), &[assignment(HostRole::Standby, 10, None, vec![watched])]).await;
+    peer.until("a look", async |peer| !peer.health_reports.is_empty()).await;
+    let unknown =
+        |peer: &AgentConnection| peer.health_reports.iter().all(|seen| seen.health == ComponentHealth::Unknown);
+    assert_stays_true(&mut peer, async |peer| assert!(unknown(peer), "{:?}", peer.health_reports)).await;
+    assert!(peer.interventions.is_empty(), "{:?}", peer.interventions);
+}

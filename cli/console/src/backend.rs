@@ -1,0 +1,39 @@
+//! The console's backend: views and commands of the coordinators, and output to the operator's terminal.
+//!
+//! This is a trait so that the pages can be tested without a network.
+
+use async_trait::async_trait;
+use baton_model::{
+    ids::{GroupName, HostName, RunId},
+    outcome::Fault,
+    view::{GroupView, HostView, PlanView, RunSummary, RunView, SystemStatusView},
+};
+use baton_proto::v1::{ActRequest, PlanRequest, StartRequest};
+
+#[async_trait]
+pub trait ConsoleBackend: Send + Sync + 'static {
+    async fn status(&self) -> Result<SystemStatusView, Fault>;
+
+    async fn group(&self, group: &GroupName) -> Result<GroupView, Fault>;
+
+    /// The runs of one group or of all groups, newest first.
+    async fn runs(&self, group: Option<&GroupName>) -> Result<Vec<RunSummary>, Fault>;
+
+    async fn hosts(&self) -> Result<Vec<HostView>, Fault>;
+
+    async fn run(&self, run: &RunId) -> Result<RunView, Fault>;
+
+    /// A task's full output. If its host is unreachable, returns the known part with a note.
+    async fn output(&self, run: &RunId, step: &str, host: &HostName) -> Result<String, Fault>;
+
+    async fn plan(&self, request: PlanRequest) -> Result<PlanView, Fault>;
+
+    /// Starts a run. Repeating a request with the same `request_id` returns the same run.
+    async fn start(&self, request: StartRequest) -> Result<RunId, Fault>;
+
+    /// Sends a command to a run. A repeated `request_id` is answered but not applied twice.
+    async fn act(&self, request: ActRequest) -> Result<RunView, Fault>;
+
+    /// Prints a line on the terminal that started the console.
+    fn print_line(&self, words: &str);
+}

@@ -1,0 +1,150 @@
+//! The read-only pages, and the event stream that keeps them up to date.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    extract::{Path, RawQuery, State},
+    http::header,
+    response::{Html, IntoResponse, Redirect, Response, Sse},
+};
+use baton_model::{
+    ids::{GroupName, HostName, RunId},
+    outcome::Fault,
+};
+
+use super::{WebConsole, code, field, local_time};
+use crate::{
+    page::{self, PageRenderContext},
+    route::LivePageRoute,
+    run_commands::parse_form,
+    stream,
+};
+
+pub(super) async fn groups(State(console): State<Arc<WebConsole>>) -> Response {
+    console.render_page(LivePageRoute::Groups).await
+}
+
+pub(super) async fn group(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, group)): Path<(String, String)>,
+) -> Response {
+    match group.parse::<GroupName>() {
+        Ok(group) => console.render_page(LivePageRoute::Group(group)).await,
+        Err(_) => console.not_found_page(),
+    }
+}
+
+pub(super) async fn run(State(console): State<Arc<WebConsole>>, Path((_, run)): Path<(String, String)>) -> Response {
+    match run.parse::<RunId>() {
+        Ok(run) => console.render_page(LivePageRoute::Run(run)).await,
+        Err(_) => console.not_found_page(),
+    }
+}
+
+pub(super) async fn back_to_run(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, run)): Path<(String, String)>,
+) -> Response {
+    match run.parse::<RunId>() {
+        Ok(run) => Redirect::to(&console.reader.url(format_args!("run/{run}"))).into_response(),
+        Err(_) => console.not_found_page(),
+    }
+}
+
+pub(super) async fn runs(State(console): State<Arc<WebConsole>>) -> Response {
+    console.render_page(LivePageRoute::Runs).await
+}
+
+pub(super) async fn hosts(State(console): State<Arc<WebConsole>>) -> Response {
+    console.render_page(LivePageRoute::Hosts).await
+}
+
+/// Serves the page that shows when each failover runbook last succeeded. It has no live updates, because it needs every
+/// known run and rarely changes.
+pub(super) async fn drills(State(console): State<Arc<WebConsole>>) -> Response {
+    let both = async { Ok::<_, Fault>((console.backend.status().await?, console.backend.runs(None).await?)) };
+    match both.await {
+        Ok((view, runs)) => {
+            let reader = console.new_page_context();
+            let sheet = page::drills::render(&view.groups, &runs, view.cluster.now, &reader);
+            Html(page::render_document(&sheet, None, &reader)).into_response()
+        }
+        Err(fault) => console.error_page(&fault, "", None),
+    }
+}
+
+pub(super) async fn help(State(console): State<Arc<WebConsole>>) -> Response {
+    let reader = console.new_page_context();
+    Html(page::render_document(&page::help::render(local_time(), &reader), None, &reader)).into_response()
+}
+
+pub(super) async fn help_for_code(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, code)): Path<(String, String)>,
+) -> Response {
+    let reader = console.new_page_context();
+    match page::help::render_code(&code, local_time(), &reader) {
+        Some(sheet) => Html(page::render_document(&sheet, None, &reader)).into_response(),
+        // The error code may be unknown to this binary because it comes from a newer coordinator or agent.
+        None => {
+            let message = format!("{code:?} is not in this version's manual.");
+            let remedy = "Look it up in the manual of the coordinators' version.";
+            console.error_page(&Fault::new(code::NOT_FOUND, message, remedy), "help", None)
+        }
+    }
+}
+
+pub(super) async fn output(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, run)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let query = parse_form(query.unwrap_or_default().as_bytes());
+    let (step, host) = (field(&query, "step"), field(&query, "host").parse::<HostName>());
+    let (Ok(run), Ok(host)) = (run.parse::<RunId>(), host) else { return console.not_found_page() };
+    match console.backend.output(&run, step, &host).await {
+        Ok(output) => {
+            let reader = console.new_page_context();
+            let sheet = page::output::render(&run, step, &host, &output, local_time(), &reader);
+            Html(page::render_document(&sheet, None, &reader)).into_response()
+        }
+        Err(fault) => console.error_page(&fault, &format!("run/{run}"), None),
+    }
+}
+
+/// Serves the report as a download. It is not shown inline, because the content security policy forbids its embedded
+/// stylesheet.
+pub(super) async fn report(State(console): State<Arc<WebConsole>>, Path((_, run)): Path<(String, String)>) -> Response {
+    let Ok(run) = run.parse::<RunId>() else { return console.not_found_page() };
+    let both = async { Ok::<_, Fault>((console.backend.run(&run).await?, console.backend.group(&run.group).await?)) };
+    match both.await {
+        Ok((view, group)) => {
+            let name = format!("attachment; filename=\"{run}.html\"");
+            let file = page::report::render_document(&view, &group, &console.reader.zone);
+            ([(header::CONTENT_DISPOSITION, name)], Html(file)).into_response()
+        }
+        Err(fault) => console.error_page(&fault, &format!("run/{run}"), None),
+    }
+}
+
+pub(super) async fn live(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, route)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let Ok(route) = route.parse::<LivePageRoute>() else { return console.not_found_page() };
+    let mut query = parse_form(query.unwrap_or_default().as_bytes());
+    let page = query.remove("page").unwrap_or_default();
+    let reader = PageRenderContext { page_id: page, client_side_timers: true, ..console.reader.clone() };
+    // Refresh a run page more often than other pages, because runs change faster than groups.
+    let interval = if matches!(route, LivePageRoute::Run(_)) { Duration::from_secs(1) } else { Duration::from_secs(2) };
+    let zone = reader.zone.clone();
+    let refresh = move || {
+        let (console, route, reader) = (console.clone(), route.clone(), reader.clone());
+        async move {
+            console.record_activity();
+            console.page_content(&route, &reader).await.map_err(|fault| fault.message)
+        }
+    };
+    Sse::new(stream::live_updates(refresh, interval, zone)).into_response()
+}

@@ -1,0 +1,146 @@
+//! Starts runs from the console: shows the plan and its possible data loss, then starts exactly what was shown.
+
+use std::{collections::HashMap, sync::Arc, time::Instant};
+
+use axum::{
+    extract::{Path, RawForm, RawQuery, State},
+    http::StatusCode,
+    response::{Html, IntoResponse, Redirect, Response},
+};
+use baton_model::{
+    ids::{GroupName, RunId, RunbookName},
+    outcome::Fault,
+    plan::RunbookKind,
+    runbook::ADOPT,
+    view::{GroupView, PlanView, RunbookView},
+};
+use baton_proto::v1::PlanRequest;
+
+use super::{WebConsole, code, field, is_unavailable, local_time, lock};
+use crate::{
+    page::{
+        self,
+        plan::{RunPlanPageParams, StartablePlan},
+    },
+    plan_requests::{self, DisplayedPlan},
+    run_commands::parse_form,
+};
+
+pub(super) async fn plan(
+    State(console): State<Arc<WebConsole>>,
+    Path((_, group, runbook)): Path<(String, String, String)>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let (Ok(group), Ok(runbook)) = (group.parse::<GroupName>(), runbook.parse::<RunbookName>()) else {
+        return console.not_found_page();
+    };
+    let plan_request =
+        plan_requests::build_plan_request(&group, &runbook, &parse_form(query.unwrap_or_default().as_bytes()));
+    console.show_plan(&group, &runbook, plan_request, None).await
+}
+
+pub(super) async fn start(State(console): State<Arc<WebConsole>>, RawForm(form): RawForm) -> Response {
+    let fields = parse_form(&form);
+    let shown = lock(&console.plan_cache).find(field(&fields, "plan"), Instant::now());
+    let Some(shown) = shown else {
+        let fault = Fault::new(code::PLAN_EXPIRED, "this plan has expired.", "Create a new plan and start that.");
+        return console.error_page(&fault, "", None);
+    };
+    let (group, runbook) = (shown.view.plan.group.clone(), shown.view.plan.runbook.clone());
+    let plan_request =
+        PlanRequest { reason: field(&fields, "reason").trim().to_owned(), observe: true, ..shown.request.clone() };
+    match console.start_shown_plan(shown, &fields).await {
+        Ok(run) => Redirect::to(&console.reader.url(format_args!("run/{run}"))).into_response(),
+        // The run may have started, so no new plan is offered.
+        Err(fault) if is_unavailable(&fault) => console.form_error_page(&fault, ("start", &fields), ""),
+        // Plan again; the operator must retype the confirmation.
+        Err(fault) => console.show_plan(&group, &runbook, plan_request, Some(fault)).await,
+    }
+}
+
+/// Builds the view of the built-in `adopt` runbook, which records a change of primary made outside Baton. The
+/// coordinators list this runbook only if the group file defines its own version.
+fn builtin_adopt_runbook(name: &RunbookName) -> RunbookView {
+    RunbookView {
+        name: name.clone(),
+        kind: RunbookKind::Planned,
+        description: String::new(),
+        transfers: true,
+        asks: Vec::new(),
+        practised: None,
+        ready: None,
+    }
+}
+
+impl WebConsole {
+    async fn start_shown_plan(
+        &self,
+        mut shown: DisplayedPlan,
+        fields: &HashMap<String, String>,
+    ) -> Result<RunId, Fault> {
+        let (id, reason) = (field(fields, "plan"), field(fields, "reason").trim());
+        if reason != shown.view.plan.reason {
+            let plan_request = PlanRequest { reason: reason.to_owned(), observe: false, ..shown.request.clone() };
+            let replanned = self.backend.plan(plan_request).await?;
+            shown = shown.with_reason(reason, replanned)?;
+            lock(&self.plan_cache).update(id, shown.clone());
+        }
+        self.backend.start(shown.start_request(id, field(fields, "typed").trim())).await
+    }
+
+    /// Renders the plan page. `refused` is the reason why the previous plan did not start.
+    async fn show_plan(
+        &self,
+        group: &GroupName,
+        runbook: &RunbookName,
+        mut plan_request: PlanRequest,
+        refused: Option<Fault>,
+    ) -> Response {
+        let view = match self.backend.group(group).await {
+            Ok(view) => view,
+            Err(fault) => return self.error_page(&fault, "", None),
+        };
+        let own = view.runbooks.iter().find(|known| known.name == *runbook).cloned();
+        let known = own.or_else(|| (runbook.as_str() == ADOPT).then(|| builtin_adopt_runbook(runbook)));
+        let Some(known) = known else { return self.not_found_page() };
+        let planned = self.request_plan(&mut plan_request, &known).await;
+        let (status, refused) = match (&planned, refused) {
+            (_, Some(refused)) => (StatusCode::CONFLICT, Some(refused)),
+            (Err(fault), None) => (StatusCode::CONFLICT, Some(fault.clone())),
+            (Ok(_), None) => (StatusCode::OK, None),
+        };
+        self.plan_page(&view, &known, plan_request, planned.ok(), refused.as_ref(), status)
+    }
+
+    fn plan_page(
+        &self,
+        group: &GroupView,
+        runbook: &RunbookView,
+        request: PlanRequest,
+        planned: Option<PlanView>,
+        refused: Option<&Fault>,
+        status: StatusCode,
+    ) -> Response {
+        let reader = self.new_page_context();
+        let wanted = RunPlanPageParams { group, runbook, request: &request, now: local_time() };
+        let offer = planned.as_ref().map(|view| StartablePlan { id: &reader.page_id, view });
+        let sheet = page::plan::render(&wanted, offer.as_ref(), refused, &reader);
+        let html = page::render_document(&sheet, None, &reader);
+        if let Some(view) = planned {
+            lock(&self.plan_cache).insert(reader.page_id, DisplayedPlan { request, view }, Instant::now());
+        }
+        (status, Html(html)).into_response()
+    }
+
+    /// Requests a plan. The flag that accepts data loss is set only if the runbook can lose data, because steps may
+    /// depend on that flag.
+    async fn request_plan(&self, plan_request: &mut PlanRequest, runbook: &RunbookView) -> Result<PlanView, Fault> {
+        plan_request.accept_data_loss = runbook.kind == RunbookKind::Forced;
+        let view = self.backend.plan(plan_request.clone()).await?;
+        if view.needs_acceptance() == plan_request.accept_data_loss {
+            return Ok(view);
+        }
+        plan_request.accept_data_loss = view.needs_acceptance();
+        self.backend.plan(plan_request.clone()).await
+    }
+}

@@ -1,0 +1,51 @@
+//! The confirmation page for an irreversible run command. It shows the command's effect.
+
+use baton_model::{
+    digest::Digest,
+    view::{RunCommandView, RunView},
+};
+use maud::html;
+
+use super::{PageBody, PageFragment, PageRenderContext, run::title, run_buttons::label};
+use crate::run_commands::RunCommand;
+
+/// Returns a digest of what the operator confirms: the run's phase and the description of the command's effect. Any
+/// part of the description after a semicolon is excluded, because it changes with every step.
+pub fn confirmation_token(view: &RunView, offered: &RunCommandView) -> String {
+    let effect = offered.says.split(';').next().unwrap_or_default();
+    Digest::of_bytes(format!("{} {effect}", view.summary.phase).as_bytes()).short().to_owned()
+}
+
+/// Renders the confirmation page. `reason` is the text that the operator entered on the run page.
+pub fn render(
+    view: &RunView,
+    offered: &RunCommandView,
+    command: &RunCommand,
+    reason: &str,
+    context: &PageRenderContext,
+) -> PageBody {
+    let run = &view.summary.id;
+    let button_label = label(offered).trim_end_matches('…');
+    let markup = html! {
+        section.sheet.first {
+            h1 { (run) ": " (button_label) "?" }
+            p { (title(view)) @if !view.summary.why.is_empty() { ": " (view.summary.why) } }
+            p { b { (offered.says) } }
+            form method="post" action=(context.url(format_args!("run/{run}/say"))) {
+                // Pressing Enter in a field activates the form's first button. This hidden, disabled button prevents
+                // that from submitting a command.
+                button hidden disabled {}
+                input type="hidden" name="page" value=(context.page_id);
+                input type="hidden" name="word" value=(command.encode());
+                label { "Reason " input name="reason" value=(reason) required autocomplete="off" maxlength="500"; }
+                p.do {
+                    button.main name="sure" value=(confirmation_token(view, offered)) { (button_label) }
+                    a.button href=(context.url(format_args!("run/{run}"))) { "Cancel" }
+                    code.soft { (offered.command) }
+                }
+            }
+        }
+    };
+    let parts = vec![PageFragment { id: "sure", markup }];
+    PageBody { title: format!("{run}: {button_label}?"), now: view.now, has_form: true, parts }
+}

@@ -1,0 +1,367 @@
+//! Golden tests of pages rendered as text.
+
+use axum::http::StatusCode;
+use baton_console::page::{PageBody, PageRenderContext, drills, group, groups, render_document, report, run, wall};
+use baton_model::{
+    assignment::ComponentHealth,
+    outage::Outage,
+    outcome::Fault,
+    plan::RunbookKind,
+    readiness::RunbookReadiness,
+    time::TimeSpan,
+    view::{AutoFailoverView, ComponentView, GroupView, LeaseView, RunView, RunbookReadinessView, SystemStatusView},
+};
+use baton_platform::identity::OperatorRole;
+
+use crate::{
+    browser::{TestBrowser, page_context},
+    clusters, documents, text,
+};
+
+fn render_text(body: &PageBody) -> String {
+    text::extract_text(&render_document(body, None, &page_context(OperatorRole::Operator)))
+}
+
+#[tokio::test]
+async fn navigation_tabs_and_error_help_pages_render() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    for (path, expected) in [
+        ("runs", "\npom-17 switchover\n"),
+        ("hosts", "db1 db1.example.org\npom\n[bad]unreachable\n"),
+        ("drills", "\nduration\ndowntime\npom\nswitchover\n[unk]none recorded"),
+        ("help", "\nBTN-0101\nThe group is busy"),
+        ("help/BTN-0731", "BTN-0731\nSlony's schema is not complete"),
+        ("run/pom-17/output?step=5%5Bedb%5D&host=db2", "\npom-17 5[edb] db2: <b>[U+202E]all</b>"),
+    ] {
+        let page = text::extract_text(&browser.get(&format!("{base}/{path}")).await.expect(StatusCode::OK).body);
+        assert!(page.contains(expected), "no {expected:?} in\n{page}");
+    }
+    let run = browser.get(&format!("{base}/run/pom-17")).await.body;
+    for path in ["help/BTN-0731", "run/pom-17/output?step=2&amp;host=db2"] {
+        assert!(run.contains(&format!("href=\"{base}/{path}\"")), "{run}");
+    }
+    browser.get(&format!("{base}/help/BTN-9999")).await.expect(StatusCode::NOT_FOUND);
+}
+
+#[tokio::test]
+async fn page_load_retries_once_before_reporting_unreachable_coordinators() {
+    let (browser, base) = TestBrowser::logged_in(page_context(OperatorRole::Operator)).await;
+    browser.backend.0.lock().unwrap().status_failures = 1;
+    browser.get(&format!("{base}/")).await.expect(StatusCode::OK);
+    browser.backend.0.lock().unwrap().status_failures = 2;
+    let page = browser.get(&format!("{base}/")).await.expect(StatusCode::SERVICE_UNAVAILABLE).body;
+    assert!(page.contains("no coordinator can be reached.") && page.contains("data-live="), "{page}");
+}
+
+#[test]
+fn overview_page_shows_groups_and_alerts() {
+    let status = SystemStatusView::new(clusters::cluster_view(), vec![clusters::group_view()]);
+    let run = documents::halted();
+    insta::assert_snapshot!(
+        "groups",
+        render_text(&groups::render(&status, Some(&run), &page_context(OperatorRole::Operator)))
+    );
+    let nothing = SystemStatusView::new(clusters::cluster_view(), vec![]);
+    let calm = render_text(&groups::render(&nothing, None, &page_context(OperatorRole::Operator)));
+    assert!(calm.starts_with("[ok] No active alerts\nThere are no groups yet"), "{calm}");
+}
+
+#[test]
+fn alert_unrelated_to_a_run_links_to_plan_or_group_page() {
+    let mut group = clusters::group_view();
+    (group.open_run, group.members[0].standing) = (None, "standby".into());
+    group.components = vec![ComponentView {
+        expected_down: None,
+        component: "database".parse().unwrap(),
+        host: "db2".parse().unwrap(),
+        member: Some("db2".parse().unwrap()),
+        exclusive: true,
+        health: Some(ComponentHealth::Failed),
+        since: Some(documents::at(50)),
+        at: None,
+        what: String::new(),
+    }];
+    let render = |group: &GroupView| {
+        let status = SystemStatusView::new(clusters::cluster_view(), vec![group.clone()]);
+        render_document(
+            &groups::render(&status, None, &page_context(OperatorRole::Operator)),
+            None,
+            &page_context(OperatorRole::Operator),
+        )
+    };
+    let page = render(&group);
+    assert!(page.contains("href=\"/KEY/group/pom/plan/switchover\">Plan switchover…</a>"), "{page}");
+    group.members[0].standing = "detached".into();
+    assert!(render(&group).contains("href=\"/KEY/group/pom\">View pom</a>"), "{}", render(&group));
+}
+
+#[test]
+fn report_marks_forced_failover_as_forced() {
+    let mut view = documents::finished(documents::transferred(), "succeeded", "");
+    view.summary.kind = RunbookKind::Forced;
+    let file = report::render_document(&view, &clusters::group_view(), &jiff::tz::TimeZone::UTC);
+    let page = text::extract_text(&file);
+    assert!(page.contains("\npom moved from db1 to db2 (forced)\n"), "{page}");
+    assert!(page.contains(", finished at 2026-11-21 03:01:20 (") && file.contains("<tr class=\"turn\">"), "{page}");
+    assert!(page.contains("data loss unknown\n"), "{page}");
+}
+
+#[test]
+fn report_compares_downtime_and_data_loss_with_objectives() {
+    let mut view = documents::finished(documents::transferred(), "succeeded", "");
+    let mut group = clusters::group_view();
+    group.objective = serde_json::from_str(r#"{"served_by":"db","back_within":"5m","lose_at_most":"30s"}"#).unwrap();
+    let render = |view: &RunView| text::extract_text(&report::render_document(view, &group, &jiff::tz::TimeZone::UTC));
+    assert!(render(&view).contains("not measured no coordinator observed when"), "{}", render(&view));
+    let outage =
+        |to: u64| Outage { from: documents::at(10), to: Some(documents::at(to)), within: TimeSpan::from_secs(5) };
+    view.outage = Some(outage(52));
+    let page = render(&view);
+    assert!(page.contains("downtime at most 42.0s objective 5m: met\n"), "{page}");
+    assert!(page.contains("data loss none objective 30s: met\n"), "{page}");
+    view.outage = Some(outage(900));
+    assert!(render(&view).contains("objective 5m: missed"), "{}", render(&view));
+}
+
+/// Returns a group without alerts.
+fn healthy_group() -> GroupView {
+    let mut group = clusters::group_view();
+    group.members.retain(|member| member.primary);
+    (group.open_run, group.roles) = (None, Default::default());
+    group
+}
+
+#[test]
+fn failover_drills_page_lists_least_recently_tested_runbook_first() {
+    let (done, mut older) = (documents::skipped().summary, healthy_group());
+    older.name = "alone".parse().unwrap();
+    let once = |group: &str, minute: u64| {
+        let mut run = done.clone();
+        (run.group, run.started.when) = (group.parse().unwrap(), documents::at(60 * minute));
+        run
+    };
+    // The runs are listed newest first. The rolled-back run must not count as a successful drill.
+    let runs = [documents::rolled_back().summary, once("pom", 9), once("alone", 5), once("pom", 1)];
+    let page = render_text(&drills::render(
+        &[healthy_group(), older],
+        &runs,
+        documents::at(900),
+        &page_context(OperatorRole::Operator),
+    ));
+    let (first, second) = (page.find("03:05:00").unwrap(), page.find("03:09:00").unwrap());
+    assert!(first < second && !page.contains("03:01:00"), "{page}");
+}
+
+#[test]
+fn healthy_group_shows_time_when_it_became_ready() {
+    let mut group = healthy_group();
+    let render = |group: &GroupView| {
+        let status = SystemStatusView::new(clusters::cluster_view(), vec![group.clone()]);
+        let context = page_context(OperatorRole::Operator);
+        (
+            render_text(&groups::render(&status, None, &context)),
+            text::extract_text(&wall::render_document(&wall::render(&status, &context), &context)),
+        )
+    };
+    let (page, screen) = render(&group);
+    assert!(page.contains("\n[ok]healthy\n") && screen.contains("\n[ok]healthy\n"), "{page}\n{screen}");
+    group.runbooks[0].ready =
+        Some(RunbookReadinessView { readiness: RunbookReadiness::Ready, since: documents::at(0), left_out: vec![] });
+    let (page, screen) = render(&group);
+    assert!(page.contains("\n[ok]ready since 03:00:00\n") && screen.contains("\n[ok]ready\n"), "{page}\n{screen}");
+}
+
+#[test]
+fn report_lists_decisions_and_embeds_run_json() {
+    let mut view = documents::halted();
+    view.reason = "</script><b>\u{202e}patching \u{e0041}".into();
+    let file = report::render_document(&view, &clusters::group_view(), &jiff::tz::TimeZone::UTC);
+    let (_, document) = file.split_once("id=\"document\">").unwrap();
+    let (document, _) = document.split_once("</script>").unwrap();
+    assert_eq!(serde_json::from_str::<RunView>(document).unwrap(), view);
+    let page = text::extract_text(&file);
+    for expected in [
+        "switchover of pom, db1 to db2: the role has not moved yet\n",
+        "downtime not measured\n",
+        "03:00:00\nana\nstarted switchover of pom: “patching”\n",
+        "2\nMove the availability group\ndb2 (2 attempts)\n[bad]failed\n4.0s\n",
+        "Active alerts for pom\npom-17 (switchover) is halted: step 2 failed on db2, since 2026-11-21 03:01\n",
+    ] {
+        assert!(page.contains(expected), "no {expected:?} in\n{page}");
+    }
+}
+
+#[test]
+fn public_status_page_hides_user_names_and_free_text() {
+    let mut group = clusters::group_view();
+    group.warnings = vec!["ana says <b>that</b> the disk is full".into()];
+    group.automatic = Some(AutoFailoverView {
+        mode: "on".into(),
+        what: String::new(),
+        paused: Some(documents::ana(40, "the disk is full")),
+        limited: None,
+        judged: vec![],
+        watches: vec![],
+        watches_any: vec![],
+    });
+    let mut alone = group.clone();
+    (alone.name, alone.open_run) = ("alone".parse().unwrap(), None);
+    alone.members.retain(|member| member.primary);
+    alone.roles.clear();
+    let status = SystemStatusView::new(clusters::cluster_view(), vec![alone, group]);
+    assert!(status.matters.iter().any(|matter| matter.says.contains("ana")), "the full alert contains the user name");
+    let context = page_context(OperatorRole::Viewer);
+    let page = text::extract_text(&wall::render_document(&wall::render(&status, &context), &context));
+    assert!(!page.contains("ana") && !page.contains("disk"), "{page}");
+    let (halted, paused) = (page.find("\npom\n").unwrap(), page.find("\nalone\n").unwrap());
+    assert!(halted < paused && page.starts_with("[bad] pom: pom-17 is halted\nfor 0:11 and "), "{page}");
+    assert!(page[paused..].contains("automatic failover is paused"), "{page}");
+}
+
+#[test]
+fn members_share_one_column_when_too_many_sites() {
+    let mut group = clusters::group_view();
+    let member = group.members[0].clone();
+    group.members.extend(["a", "b", "c", "d"].map(|site| {
+        let mut member = member.clone();
+        (member.name, member.site) = (site.parse().unwrap(), Some(site.to_owned()));
+        member
+    }));
+    let status = SystemStatusView::new(clusters::cluster_view(), vec![group]);
+    let page = render_text(&groups::render(&status, None, &page_context(OperatorRole::Operator)));
+    assert!(page.contains("\ngroup\nmembers\nfailover readiness\n"), "{page}");
+    assert!(page.contains("\n[prim]db2 primary\n[off]a detached\n[off]b detached\n"), "{page}");
+}
+
+#[test]
+fn group_page_shows_members_runbooks_and_runs() {
+    let (mut view, runs) = (clusters::group_view(), [documents::halted().summary, documents::rolled_back().summary]);
+    let page = render_text(&group::render(&view, &runs, &page_context(OperatorRole::Operator)));
+    for expected in [
+        "[off] db1 detached\nnorth\ndata movement paused on pomdb1\ndb1 db1.example.org\n[bad]unreachable\n",
+        "[prim] db2 primary\nnorth\ndb2 db2.example.org\n[ok]agent\ndb3 db3.example.org\n[unk]unknown\n",
+        "\nproxy not part of a member\nweb1 web1.example.org\n[bad]unreachable\n",
+        "\nswitchover\nMove the database\nPlan…\n",
+        "\n[bad] pom-17 switchover halted: step 2 failed on db2 03:00:00\n[skip] pom-17 switchover rolled back: ",
+    ] {
+        assert!(page.contains(expected), "no {expected:?} in\n{page}");
+    }
+    let because = Fault::new("BTN-0260", "a login is missing on db1.", "Make it.");
+    view.runbooks[0].ready = Some(RunbookReadinessView {
+        readiness: RunbookReadiness::NotReady { because },
+        since: documents::at(0),
+        left_out: vec!["p1 asks a person".into()],
+    });
+    let page = render_text(&group::render(&view, &runs, &page_context(OperatorRole::Operator)));
+    let expected = "[wait]not ready since 03:00:00, because a login is missing on db1. Make it. BTN-0260\nnot included in the check: p1 asks";
+    assert!(page.contains(expected), "{page}");
+}
+
+#[test]
+fn group_page_lists_all_retained_runs() {
+    let run = |number| {
+        let mut run = documents::skipped().summary;
+        run.id.number = number;
+        run
+    };
+    let runs: Vec<_> = (1..=14).map(run).collect();
+    let page = render_text(&group::render(&healthy_group(), &runs, &page_context(OperatorRole::Operator)));
+    assert!(page.contains("\n2 older\n") && page.contains("\n[ok] pom-14 switchover"), "{page}");
+}
+
+#[test]
+fn lease_renewal_does_not_change_group_page() {
+    let render = |left: u64| {
+        let lease = LeaseView {
+            lasts: TimeSpan(10_000),
+            stop_within: TimeSpan(5_000),
+            holders: [("db2".parse().unwrap(), Some(TimeSpan(left)))].into(),
+        };
+        render_text(&group::render(
+            &GroupView { lease: Some(lease), ..healthy_group() },
+            &[],
+            &page_context(OperatorRole::Operator),
+        ))
+    };
+    assert!(render(8_400).contains("\nlease of 10s\n[ok]held\n"), "{}", render(8_400));
+    assert_eq!(render(8_400), render(6_100));
+    assert!(render(1_900).contains("\n[wait]1.9s left at last report\n"), "{}", render(1_900));
+}
+
+#[test]
+fn halted_run_page_shows_cause_and_available_commands() {
+    insta::assert_snapshot!(
+        "run_halted",
+        render_text(&run::render(&documents::halted(), &page_context(OperatorRole::Operator)))
+    );
+}
+
+#[test]
+fn forbidden_command_button_is_disabled_with_reason() {
+    let mut view = documents::waiting();
+    documents::offer(&mut view, [documents::offered_command("approve", " 5", "approve it, as somebody else than ana")]);
+    let render = |view: &RunView, context: &PageRenderContext| render_text(&run::render(view, context));
+    let (operator, approver) = (page_context(OperatorRole::Operator), page_context(OperatorRole::Approver));
+    let page = render(&view, &operator);
+    assert!(page.contains("than ana. Requires the approver role; your role is operator baton approve"), "{page}");
+    assert!(render(&view, &approver).contains("than ana baton approve"));
+    let own = render(&view, &PageRenderContext { user: "ana".into(), ..approver.clone() });
+    assert!(own.contains("than ana. You started this run, so another person must approve it baton approve"), "{own}");
+    assert!(render(&view, &PageRenderContext { read_only: true, ..approver }).contains("This console is read-only"));
+}
+
+#[test]
+fn command_denied_by_access_file_is_disabled() {
+    let mut view = documents::waiting();
+    let mut approve = documents::offered_command("approve", " 5", "approve it");
+    approve.refused = Some("the access file makes eva viewer, and this takes approver.".to_owned());
+    documents::offer(&mut view, [approve]);
+    let page = render_text(&run::render(&view, &page_context(OperatorRole::Approver)));
+    assert!(page.contains("approve it. Not allowed: the access file makes eva viewer"), "{page}");
+}
+
+#[test]
+fn run_page_shows_current_primary_and_downtime() {
+    let render = |view: &RunView| render_text(&run::render(view, &page_context(OperatorRole::Operator)));
+    let mut view = documents::transferred();
+    let outage = Outage { from: documents::at(13), to: None, within: TimeSpan::from_secs(5) };
+    view.outage = Some(outage);
+    let page = render(&view);
+    assert!(page.contains("\ndb2 is now primary; service has been down since 03:00:13, for 1:10\n"), "{page}");
+    view.outage = Some(Outage { to: Some(documents::at(55)), ..outage });
+    let page = render(&view);
+    assert!(page.contains("\ndb2 is now primary\n") && page.contains("downtime\nat most 42.0s\n"), "{page}");
+}
+
+#[test]
+fn run_timeline_marks_primary_role_transfer() {
+    let page = render_text(&run::render(&documents::transferred(), &page_context(OperatorRole::Operator)));
+    assert!(page.contains("\n3 the role moved at 03:00:14: db2 is primary, in epoch 5\n"), "{page}");
+}
+
+#[test]
+fn run_page_explains_when_run_is_aborting_or_outcome_unknown() {
+    let mut view = documents::view("aborting", vec![]);
+    view.words.clear();
+    let page = render_text(&run::render(&view, &page_context(OperatorRole::Operator)));
+    assert!(page.starts_with("[run] pom-17 is aborting\n") && !page.contains("Older coordinators"), "{page}");
+    let page = render_text(&run::render(&documents::unknown(), &page_context(OperatorRole::Operator)));
+    assert!(page.contains("\nThe outcome of the step is unknown. Check the host;"), "{page}");
+}
+
+#[test]
+fn waiting_run_shows_blocker_and_remaining_time() {
+    for (view, expected) in [
+        (documents::waiting(), "Step p1 asks: Log off all agents from the system. Is nobody working any more?"),
+        (
+            documents::transfer_blocked(),
+            "db3: out of reach, and may serve until its lease has certainly run out, for 0:12 more",
+        ),
+        (documents::agent_disconnected(), "Step 2 waits for db2: its agent is not connected, for 1:00 more"),
+        (documents::waiting_for_window(), "Step 2 waits for window maintenance, which opens 2026-11-22 01:00 UTC"),
+    ] {
+        let page = render_text(&run::render(&view, &page_context(OperatorRole::Operator)));
+        assert!(page.contains(expected), "no {expected:?} in\n{page}");
+        assert!(view.summary.why.is_empty() || !page.contains(&view.summary.why), "the reason is shown twice:\n{page}");
+    }
+}

@@ -1,0 +1,50 @@
+//! `baton notifications`: lists and tests notification channels.
+
+use baton_model::{
+    ids::ChannelName,
+    view::{NotificationTestResultView, NotificationsView},
+};
+use baton_proto::v1::ActRequest;
+use clap::{Args, Subcommand};
+
+use super::CliSession;
+use crate::{exit::ExitStatus, failure::CliError, output::notifications};
+
+/// List notification channels and their last delivery
+#[derive(Debug, Args)]
+pub struct NotificationsArgs {
+    #[command(subcommand)]
+    verb: Option<NotificationsCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum NotificationsCommand {
+    /// Send a test notification to a channel
+    ///
+    /// Every coordinator sends one, because any of them may become the leader.
+    Test { channel: ChannelName },
+}
+
+impl NotificationsArgs {
+    pub async fn perform(&self, session: &CliSession) -> Result<ExitStatus, CliError> {
+        if let Some(NotificationsCommand::Test { channel }) = &self.verb {
+            return test_channel(session, channel).await;
+        }
+        let view: NotificationsView = session.client()?.get("notices", "").await?;
+        session.print_result(&view, || notifications::channels(&view, &session.style))?;
+        Ok(ExitStatus::Done)
+    }
+}
+
+async fn test_channel(session: &CliSession, channel: &ChannelName) -> Result<ExitStatus, CliError> {
+    let mut client = session.client()?;
+    let request = ActRequest {
+        request_id: client.request_id(),
+        verb: "notify".to_owned(),
+        guard: channel.to_string(),
+        ..ActRequest::default()
+    };
+    let results: Vec<NotificationTestResultView> = client.act(request).await?;
+    session.print_result(&results, || notifications::test_results(&results, &session.style))?;
+    Ok(if results.iter().all(|result| result.fault.is_none()) { ExitStatus::Done } else { ExitStatus::Failed })
+}

@@ -1,0 +1,125 @@
+//! Tests interactive prompts on a pseudo-terminal.
+
+use std::{
+    fs::File,
+    io::{Read as _, Write as _},
+    process::Stdio,
+};
+
+use baton_model::{outcome::Fault, plan::RunbookKind};
+use rustix::{
+    fs::{Mode, OFlags, open},
+    pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
+};
+
+use crate::{
+    coordinator::{CliTestEnv, MockCoordinator, MockCoordinatorState},
+    data_loss, documents,
+};
+
+/// Runs the command on a pseudo-terminal and replies to each prompt with the next of `answers`. Returns the exit code
+/// and all terminal output.
+fn run_on_terminal(env: &CliTestEnv, leader: &MockCoordinator, arguments: &[&str], answers: &[&str]) -> (i32, String) {
+    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+    grantpt(&master).unwrap();
+    unlockpt(&master).unwrap();
+    let name = ptsname(&master, Vec::new()).unwrap();
+    let slave = || Stdio::from(open(&name, OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).unwrap());
+    let mut command = env.command(&[leader], arguments);
+    command.stdin(slave()).stderr(slave());
+    let mut child = command.spawn().unwrap();
+    // Close our copies of the slave end, so that reading stops when the command exits.
+    drop(command);
+    let mut terminal = File::from(master);
+    let (mut output, mut answered, mut buffer) = (String::new(), 0, [0; 4096]);
+    // The master returns EIO once the slave end is closed.
+    while let Ok(bytes @ 1..) = terminal.read(&mut buffer) {
+        output.push_str(&String::from_utf8_lossy(&buffer[..bytes]));
+        let prompts = output.matches("to cancel: ").count() + output.matches("start it: ").count();
+        if prompts > answered {
+            let answer = answers.get(answered).unwrap_or_else(|| panic!("asked once more than expected:\n{output}"));
+            terminal.write_all(format!("{answer}\n").as_bytes()).unwrap();
+            answered += 1;
+        }
+    }
+    let code = child.wait().unwrap().code().expect("the process was not killed by a signal");
+    assert_eq!(answered, answers.len(), "asked less often than expected:\n{output}");
+    (code, output)
+}
+
+fn leader(env: &CliTestEnv) -> MockCoordinator {
+    let script = MockCoordinatorState {
+        plan: Some(data_loss::plan_view()),
+        views: vec![documents::skipped()],
+        ..MockCoordinatorState::default()
+    };
+    MockCoordinator::start(env, script)
+}
+
+const FAILOVER: [&str; 3] = ["failover", "pom", "--accept-data-loss"];
+
+#[test]
+fn typed_group_name_accepts_data_loss_and_confirms_start() {
+    let env = CliTestEnv::new();
+    let leader = leader(&env);
+    let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["pom"]);
+    assert_eq!(code, 0, "{output}");
+    let (before, _) = output.split_once("Type the group name").expect("asked");
+    assert!(before.contains("SQL1 had") && before.contains("Worst case: prices"), "the estimate comes first\n{output}");
+    assert!(before.contains("\x1b[1m"), "the plan keeps its colours\n{output}");
+    assert_eq!(leader.script.lock().unwrap().starts[0].accepted_data_loss, "pom");
+    let (_, plain) = run_on_terminal(&env, &leader, &["failover", "pom", "--accept-data-loss", "--no-color"], &["pom"]);
+    assert!(plain.contains("Worst case: prices") && !plain.contains("\x1b["), "{plain}");
+}
+
+#[test]
+fn wrong_answer_at_prompt_starts_no_run() {
+    let env = CliTestEnv::new();
+    let leader = leader(&env);
+    for (answer, expected) in [("yes", "name \"pom\", got \"yes\""), ("", "got \"\""), ("Pom", "got \"Pom\"")] {
+        let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &[answer]);
+        assert!(code == 5 && output.contains("BTN-0171") && output.contains(expected), "{code}\n{output}");
+    }
+    // Without `--accept-data-loss`, the command does not prompt for the group name.
+    let (code, output) = run_on_terminal(&env, &leader, &["failover", "pom"], &[]);
+    assert!(code == 5 && output.contains("BTN-0170"), "{code}\n{output}");
+    // Passing the name accepts the data loss, but the start still needs confirmation.
+    let (code, output) = run_on_terminal(&env, &leader, &["failover", "pom", "--accept-data-loss=pom"], &["no"]);
+    assert!(code == 5 && output.contains("BTN-0807 not confirmed: expected \"yes\", got \"no\"."), "{code}\n{output}");
+    assert!(leader.script.lock().unwrap().starts.is_empty());
+}
+
+#[test]
+fn group_name_prompt_appears_even_without_data_loss_estimate() {
+    let env = CliTestEnv::new();
+    let script = MockCoordinatorState {
+        plan: Some(documents::plan(RunbookKind::Forced)),
+        views: vec![documents::skipped()],
+        ..MockCoordinatorState::default()
+    };
+    let leader = MockCoordinator::start(&env, script);
+    let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["yes"]);
+    assert!(code == 5 && output.contains("BTN-0171"), "{code}\n{output}");
+    let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["pom"]);
+    assert_eq!(code, 0, "{output}");
+    // Without `--accept-data-loss`, answering "yes" starts the run. The run's consequence is shown once, above the
+    // prompt.
+    let (code, output) = run_on_terminal(&env, &leader, &["failover", "pom"], &["yes"]);
+    assert_eq!((code, output.matches("db2 becomes primary of pom").count()), (0, 1), "{output}");
+    let script = leader.script.lock().unwrap();
+    let accepted: Vec<&str> = script.starts.iter().map(|start| start.accepted_data_loss.as_str()).collect();
+    assert_eq!(accepted, ["pom", ""]);
+}
+
+#[test]
+fn operator_is_prompted_again_when_data_loss_estimate_increases() {
+    let env = CliTestEnv::new();
+    let leader = leader(&env);
+    let worse = Fault::new("BTN-0172", "the data-loss bill got worse since it was shown: stock was not in it.", "");
+    leader.script.lock().unwrap().start_rejection = Some(worse);
+    let (code, output) = run_on_terminal(&env, &leader, &FAILOVER, &["pom", "leave it"]);
+    assert!(code == 5 && output.contains("BTN-0172") && output.contains("BTN-0171"), "{code}\n{output}");
+    assert_eq!(output.matches("Worst case: prices").count(), 2, "shown twice\n{output}");
+    let script = leader.script.lock().unwrap();
+    assert_eq!((script.plans.len(), script.starts.len()), (2, 1));
+}

@@ -1,0 +1,106 @@
+//! Tracks confirmed lease holders: hosts whose agents have acknowledged the lease and all requirements of the group
+//! file. Only these count as fenced when they are unreachable and their lease has expired.
+//!
+//! The record applies to every run, leader and attempt in an epoch. It never assumes anything that an agent may not
+//! know or could not do.
+
+use std::collections::BTreeSet;
+
+use baton_model::ids::{Epoch, GroupName, HostName};
+
+use crate::{
+    assign,
+    command::{GroupDefinition, HostsWithUnchangedLeaseTerms, ProposalResult},
+    level::FeatureLevel,
+    state::{Group, ReplicatedState},
+};
+
+use super::confirm_cause::truncate_text;
+
+/// Records an agent's report that it holds or has released the lease. `index` is the Raft log index of the agent's
+/// current role assignment.
+pub(super) fn confirm_holder(
+    state: &mut ReplicatedState,
+    name: &GroupName,
+    host: &HostName,
+    epoch: Epoch,
+    index: u64,
+) -> ProposalResult {
+    let Some(group) = state.groups.get_mut(name) else { return ProposalResult::Already };
+    if group.epoch != epoch || !assign::lease_holders(group).any(|holder| holder == host) {
+        return ProposalResult::Already;
+    }
+    // The agent's role assignment predates the current group file, and the agent may never receive the newer one.
+    if index < group.defined {
+        return ProposalResult::Already;
+    }
+    let was_unconfirmed = group.doubted.remove(host).is_some();
+    if group.holding.insert(host.clone()) || was_unconfirmed { ProposalResult::Done } else { ProposalResult::Already }
+}
+
+pub(super) fn unconfirm_holder(
+    state: &mut ReplicatedState,
+    name: &GroupName,
+    host: &HostName,
+    epoch: Epoch,
+    reason: &str,
+) -> ProposalResult {
+    let Some(group) = state.groups.get_mut(name).filter(|group| group.epoch == epoch) else {
+        return ProposalResult::Already;
+    };
+    let is_holder = assign::lease_holders(group).any(|holder| holder == host);
+    if !is_holder || !group.holding.contains(host) && group.doubted.contains_key(host) {
+        return ProposalResult::Already;
+    }
+    group.holding.remove(host);
+    group.doubted.insert(host.clone(), truncate_text(reason));
+    ProposalResult::Done
+}
+
+/// Updates the confirmed lease holders before the group's definition changes. `defined` is the Raft log index of the
+/// change, if the cluster's feature level records it.
+pub(super) fn redefine(
+    group: &mut Group,
+    new: &GroupDefinition,
+    as_before: Option<&HostsWithUnchangedLeaseTerms>,
+    defined: Option<u64>,
+    level: FeatureLevel,
+) {
+    let Some(defined) = defined else {
+        // More components may have to stop at lease expiry, so the agents must confirm the lease again.
+        if group.definition.lease != new.lease {
+            group.holding.clear();
+        }
+        return;
+    };
+    // Ignore the list of hosts with unchanged lease requirements unless it was computed against the current group
+    // definition.
+    let as_before = as_before.filter(|unchanged| unchanged.defined == group.defined);
+    let is_unchanged = |host: &HostName| as_before.is_some_and(|unchanged| unchanged.hosts.contains(host));
+    let (holding, unconfirmed): (BTreeSet<HostName>, BTreeSet<HostName>) =
+        std::mem::take(&mut group.holding).into_iter().partition(is_unchanged);
+    group.holding = holding;
+    let why = text!(
+        level,
+        definition_unacknowledged,
+        "its agent has not acknowledged the latest group file, which has stricter lease requirements"
+    );
+    group.doubted.extend(unconfirmed.into_iter().map(|host| (host, why.clone())));
+    group.doubted.retain(|host, _| new.hosts.contains(host));
+    group.defined = defined;
+}
+
+/// Drops the lease terms of earlier group files once all those leases have expired.
+pub(super) fn forget_old_lease(state: &mut ReplicatedState, name: &GroupName, defined: u64) -> ProposalResult {
+    let Some(group) = state.groups.get_mut(name) else { return ProposalResult::Already };
+    // A waiting role transfer keeps the lease terms that it started with.
+    if group.definition.lease.is_some() || group.defined != defined || group.open_run.is_some() {
+        return ProposalResult::Already;
+    }
+    if group.lease_before.take().is_none() {
+        return ProposalResult::Already;
+    }
+    group.holding.clear();
+    group.doubted.clear();
+    ProposalResult::Done
+}

@@ -1,0 +1,76 @@
+//! Records interventions: actions that an agent took on its own initiative. Repeated reports are deduplicated.
+
+use baton_model::{assignment::AgentIntervention, ids::HostName, outcome::Fault};
+
+use crate::{
+    command::ProposalResult,
+    state::{
+        ReplicatedState,
+        automatic::{ALERTS_MAX, AgentInterventionAlert},
+    },
+};
+
+use super::{LogApplyContext, confirm_cause::truncate_text};
+
+/// Maximum number of interventions (actions that an agent took on its own initiative) in one log entry.
+const INTERVENTIONS_MAX: usize = 64;
+
+/// Whether any intervention is new and belongs to a group that contains the host.
+pub(super) fn has_new_interventions(
+    state: &ReplicatedState,
+    host: &HostName,
+    interventions: &[AgentIntervention],
+) -> bool {
+    interventions.iter().any(|intervention| {
+        let group = state.groups.get(&intervention.group).filter(|group| group.definition.hosts.contains(host));
+        group.is_some_and(|group| {
+            group.alerts.heard.get(host).is_none_or(|last_number| intervention.number > *last_number)
+        })
+    })
+}
+
+pub(super) fn record(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    host: &HostName,
+    interventions: &[AgentIntervention],
+) -> Result<ProposalResult, Fault> {
+    if interventions.len() > INTERVENTIONS_MAX {
+        return Err(Fault::new(
+            "BTN-0120",
+            text!(
+                context.level,
+                too_many_interventions,
+                "{host} reported {count} interventions at once; the limit is {INTERVENTIONS_MAX}.",
+                host,
+                INTERVENTIONS_MAX,
+                count = interventions.len()
+            ),
+            "This is a defect; report it.",
+        ));
+    }
+    let mut recorded = false;
+    for intervention in interventions {
+        // Drop the intervention if the group was removed or does not contain this host.
+        let Some(group) = state.groups.get_mut(&intervention.group) else { continue };
+        if !group.definition.hosts.contains(host) {
+            continue;
+        }
+        let last_number = group.alerts.heard.entry(host.clone()).or_default();
+        if intervention.number <= *last_number {
+            continue;
+        }
+        *last_number = intervention.number;
+        if group.alerts.latest.len() == ALERTS_MAX {
+            group.alerts.latest.pop_front();
+        }
+        let intervention = AgentIntervention { what: truncate_text(&intervention.what), ..intervention.clone() };
+        group.alerts.latest.push_back(AgentInterventionAlert {
+            host: host.clone(),
+            deed: intervention,
+            recorded: context.author.when,
+        });
+        recorded = true;
+    }
+    Ok(if recorded { ProposalResult::Done } else { ProposalResult::Already })
+}

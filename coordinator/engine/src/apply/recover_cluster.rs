@@ -1,0 +1,126 @@
+//! Disaster recovery: restarts the cluster from one coordinator's state or from a backup. Later changes are unknown.
+//!
+//! Every counter that hosts remember therefore jumps past any value they may have seen, and a group's role cannot move
+//! until an operator has confirmed its primary.
+
+use baton_model::{
+    ids::{Epoch, GroupName, RunId},
+    outcome::Fault,
+};
+
+use crate::{
+    command::ProposalResult,
+    state::{RecoveryRecord, ReplicatedState, RunPhase, run::StepVerdict},
+};
+
+use super::{LogApplyContext, confirm_cause, group_not_found, raise_generation, record_history, with_run};
+
+pub(super) fn recover(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    generation: u64,
+    jump: u64,
+    provisional: bool,
+) -> Result<ProposalResult, Fault> {
+    // A provisional restore does not contact any host, so its counters are advanced only when it takes over from the
+    // former cluster.
+    let advance = |number: u64| if provisional { number } else { jump_counter(number, jump) };
+    raise_generation::raise(state, generation)?;
+    state.begun = context.index;
+    // Add the counter jump of any earlier disaster recovery, because the entries lost then are still unknown.
+    let lost = state.last_recovery.map_or(0, |before| before.leap);
+    state.last_recovery =
+        Some(RecoveryRecord { at: context.author.when, leap: lost.saturating_add(jump), provisional });
+    for removed in state.removed.values_mut() {
+        removed.epoch = Epoch(advance(removed.epoch.0));
+        removed.revision = advance(removed.revision);
+        removed.last_run = advance(removed.last_run);
+        // Do not notify hosts that the group was removed. It may have been recreated in the lost log entries, and its
+        // hosts would then stop fencing its exclusive components.
+        removed.hosts.clear();
+    }
+    let why = text!(
+        context.level,
+        recovered,
+        "the coordinators were recovered and may have lost recent changes: check the hosts"
+    );
+    let mut open = Vec::new();
+    for group in state.groups.values_mut() {
+        // Advance the epoch past any value already used. Runbooks name files after the epoch, and would treat an
+        // existing file as work already done.
+        group.epoch = Epoch(advance(group.epoch.0));
+        group.revision = advance(group.revision);
+        group.last_run = advance(group.last_run);
+        group.unsettled = Some(context.author.when);
+        group.disputed = None;
+        // Require hosts to confirm their leases again. The former coordinators may still renew the lease of a host that
+        // does not know of the recovery, so such a host must not count as fenced.
+        group.defined = context.index;
+        group.holding.clear();
+        if group.definition.automatic.is_some() && group.automatic.paused.is_none() {
+            group.automatic.paused = Some(context.author.clone());
+        }
+        // The scheduled run may already have started or been canceled in the log entries that were lost.
+        if let Some(booking) = group.booking.as_mut().filter(|booking| booking.missed.is_none()) {
+            booking.missed = Some(why.clone());
+        }
+        open.extend(group.open_run.clone());
+    }
+    open.iter().try_for_each(|run| halt(state, context, run, &why))?;
+    Ok(ProposalResult::Done)
+}
+
+/// Blocks a group because a host has seen newer state than the coordinators have. The block lasts until an operator
+/// confirms the primary, even if that host disconnects.
+pub(super) fn dispute(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    name: &GroupName,
+    evidence: &str,
+) -> Result<ProposalResult, Fault> {
+    let level = state.level;
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
+    if group.disputed.is_some() {
+        return Ok(ProposalResult::Already);
+    }
+    group.disputed = Some(evidence.to_owned());
+    group.unsettled.get_or_insert(context.author.when);
+    group.revision += 1;
+    group.holding.clear();
+    record_history(group, level, context, format!("the recorded state is outdated: {evidence}"));
+    if let Some(run) = group.open_run.clone() {
+        halt(state, context, &run, "a host has seen newer state than the coordinators")?;
+    }
+    Ok(ProposalResult::Done)
+}
+
+/// Adds the jump and rounds up to the next thousand, so that operators can see the gap in the numbering.
+pub(super) fn jump_counter(number: u64, jump: u64) -> u64 {
+    (number.saturating_add(jump) / 1000).saturating_add(1).saturating_mul(1000)
+}
+
+fn halt(state: &mut ReplicatedState, context: &LogApplyContext<'_>, id: &RunId, reason: &str) -> Result<(), Fault> {
+    if state.runs.get(id).is_some_and(|run| run.phase == RunPhase::Checking) {
+        return confirm_cause::cancel(state, context, id, reason).map(drop);
+    }
+    with_run(state, id, |_, run| {
+        for step in run.steps.values_mut() {
+            // A lease that had expired may have been granted again in the log entries that were lost.
+            if matches!(step.verdict, StepVerdict::AwaitsLease { .. }) {
+                step.verdict = StepVerdict::Failed { why: reason.to_owned() };
+                step.ended = Some(context.author.when);
+            }
+        }
+        // Raise the run's fence, because hosts may hold task orders from the lost log entries. Those orders become
+        // stale, while tasks known to the recovered state continue.
+        run.mark = context.index;
+        run.phase = match std::mem::replace(&mut run.phase, RunPhase::Running) {
+            RunPhase::Running => RunPhase::Halted { why: reason.to_owned() },
+            RunPhase::Aborting => RunPhase::AbortHalted { why: reason.to_owned() },
+            halted => halted,
+        };
+        let also = run.cancel_failback(context.level);
+        run.record_event(context.author, format!("halted: {reason}{also}"));
+        Ok(())
+    })
+}

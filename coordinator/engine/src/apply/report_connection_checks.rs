@@ -1,0 +1,96 @@
+//! Records the results of a connection check. Every node computes the same verdict from them.
+
+use std::sync::Arc;
+
+use baton_model::{
+    ids::{RunId, StepId},
+    outcome::Fault,
+    plan::StepOperation,
+};
+
+use crate::{
+    command::ProposalResult,
+    connection_check::{
+        CONNECTION_CHECKS_MAX, ConnectionOutcome, CoordinatorConnectivityReport, REASON_BYTES_MAX, verify_unreachable,
+    },
+    level::FeatureLevel,
+    progress,
+    state::{ReplicatedState, run::StepVerdict},
+};
+
+use super::{LogApplyContext, with_run};
+
+/// The connection check results in a proposal.
+pub(super) struct ConnectionReport<'a> {
+    pub index: u64,
+    pub checks: &'a [CoordinatorConnectivityReport],
+    pub coordinators: u32,
+}
+
+pub(super) fn report(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    id: &RunId,
+    step: &StepId,
+    results: &ConnectionReport<'_>,
+) -> Result<ProposalResult, Fault> {
+    if !state.runs.contains_key(id) {
+        return Ok(ProposalResult::Already);
+    }
+    with_run(state, id, |state, run| {
+        let plan = Arc::clone(&run.plan);
+        let planned = plan.steps().find(|planned| planned.id == *step);
+        let Some((endpoints, from)) = planned.and_then(|planned| match &planned.work {
+            StepOperation::ProveUnreachable { endpoints, from, .. } => Some((endpoints, *from)),
+            _ => None,
+        }) else {
+            return Ok(ProposalResult::Already);
+        };
+        // Ignore the results of an earlier check.
+        let is_current =
+            run.steps.get(step).is_some_and(|state| state.verdict == StepVerdict::Probing { index: results.index });
+        if !is_current || run.phase.is_finished() || run.phase.is_abort() {
+            return Ok(ProposalResult::Already);
+        }
+        check_size(results.checks, endpoints.len(), context.level)?;
+        let verdict = match verify_unreachable(endpoints, results.checks, from, results.coordinators, context.level) {
+            Ok(note) => StepVerdict::Done { note, by: None },
+            Err(why) => StepVerdict::Failed { why },
+        };
+        if let StepVerdict::Done { note: message, .. } | StepVerdict::Failed { why: message } = &verdict {
+            run.record_event(context.author, format!("step {step}: {message}"));
+        }
+        if let Some(current) = run.steps.get_mut(step) {
+            current.verdict = verdict;
+            current.ended = Some(context.author.when);
+        }
+        progress::advance(state, run, context.author, context.index);
+        Ok(ProposalResult::Done)
+    })
+}
+
+/// Limits the size of the replicated state. Leaders truncate before proposing, so a larger report indicates a bug.
+fn check_size(checks: &[CoordinatorConnectivityReport], endpoints: usize, level: FeatureLevel) -> Result<(), Fault> {
+    let long = |check: &CoordinatorConnectivityReport| {
+        let why = check.endpoints.iter().map(|result| match &result.connection {
+            ConnectionOutcome::Made => 0,
+            ConnectionOutcome::NotMade { why } | ConnectionOutcome::CannotTell { why } => why.len(),
+        });
+        check.endpoints.len() > endpoints || why.max().unwrap_or(0) > REASON_BYTES_MAX
+    };
+    if checks.len() <= CONNECTION_CHECKS_MAX && !checks.iter().any(long) {
+        return Ok(());
+    }
+    Err(Fault::new(
+        "BTN-0120",
+        text!(
+            level,
+            connection_results_too_large,
+            "the connection check results of {count} coordinators for {endpoints} endpoints exceed the \
+                 size limit.",
+            endpoints,
+            count = checks.len()
+        ),
+        "This is a defect; report it.",
+    ))
+}

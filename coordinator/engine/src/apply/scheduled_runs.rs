@@ -1,0 +1,303 @@
+//! Scheduled runs, at most one per group. Forced runs and runs that can lose data cannot be scheduled, because no
+//! operator may be present to review them.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use baton_model::{
+    author::{ChangeActor, ChangeAuthor},
+    digest::Digest,
+    ids::{GroupName, MemberName, RunId, RunbookName},
+    outcome::Fault,
+    plan::{ExecutionPlan, RunbookKind},
+    runbook::ADOPT,
+    time::{Moment, TimeSpan},
+};
+
+use crate::{
+    command::ProposalResult,
+    level::FeatureLevel,
+    state::{DrillFailback, DrillRun, ReplicatedState, Run, RunPhase, ScheduledRun},
+};
+
+use super::{
+    LogApplyContext, confirm_cause::truncate_text, define_group::group_busy, group_not_found, record_history, start_run,
+};
+
+/// How long automatic drills are suspended after an operator postpones them.
+const DRILL_POSTPONEMENT: TimeSpan = TimeSpan::from_secs(7 * 86_400);
+
+/// Schedules the plan that the operator reviewed.
+pub(super) fn schedule_run(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    at: Moment,
+    inputs: &BTreeMap<String, String>,
+    plan: &ExecutionPlan,
+) -> Result<ProposalResult, Fault> {
+    check_schedulable(plan, at, context.author.when, context.level)?;
+    // A group can have only one scheduled run. Keep that slot free for a running drill's failback, or the primary role
+    // would stay on the other member.
+    let has_failback = |run: &&Run| run.drill.as_ref().is_some_and(|drill| drill.back.is_some());
+    if let Some(run) = state.open_run(&plan.group).filter(has_failback) {
+        let message = text!(
+            context.level,
+            failback_reserved,
+            "cannot schedule a run: {run} is a drill, and its failback must be scheduled next.",
+            run = run.id
+        );
+        return Err(Fault::new(
+            "BTN-0352",
+            message,
+            text!(
+                context.level,
+                failback_reserved_remedy,
+                "Schedule the run after the failback. See \"baton bookings\"."
+            ),
+        ));
+    }
+    let scheduled = ScheduledRun {
+        number: context.index,
+        at,
+        by: context.author.clone(),
+        runbook: plan.runbook.clone(),
+        to: plan.new.clone(),
+        inputs: inputs.clone(),
+        shown: Some(Arc::new(plan.clone())),
+        drill: None,
+        missed: None,
+    };
+    store_schedule(state, context, &plan.group, scheduled)
+}
+
+pub(super) fn schedule_drill(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    name: &GroupName,
+    at: Moment,
+    runbook: &RunbookName,
+    failback: &DrillFailback,
+) -> Result<ProposalResult, Fault> {
+    // Reject a drill while another run is unfinished, or the drill would start unexpectedly when that run ends.
+    if let Some(open) = state.groups.get(name).and_then(|group| group.open_run.as_ref()) {
+        return Err(group_busy(name, open, context.level));
+    }
+    let drill = Some(DrillRun { back: Some(failback.clone()) });
+    store_schedule(state, context, name, drill_schedule(context.index, at, context.author, runbook, None, drill))
+}
+
+fn drill_schedule(
+    number: u64,
+    at: Moment,
+    by: &ChangeAuthor,
+    runbook: &RunbookName,
+    to: Option<MemberName>,
+    drill: Option<DrillRun>,
+) -> ScheduledRun {
+    let (by, runbook) = (by.clone(), runbook.clone());
+    ScheduledRun { number, at, by, runbook, to, inputs: BTreeMap::new(), shown: None, drill, missed: None }
+}
+
+fn store_schedule(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    name: &GroupName,
+    scheduled: ScheduledRun,
+) -> Result<ProposalResult, Fault> {
+    let level = state.level;
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
+    // A new drill replaces a scheduled drill.
+    let is_replaceable = |existing: &ScheduledRun| {
+        existing.missed.is_some() || (existing.is_drill_start() && scheduled.is_drill_start())
+    };
+    if let Some(existing) = group.booking.as_ref().filter(|existing| !is_replaceable(existing)) {
+        let message = text!(
+            level,
+            already_scheduled,
+            "{name} already has a scheduled run: {runbook} at {at}, scheduled by {author}.",
+            name,
+            runbook = existing.runbook,
+            at = existing.at.utc(),
+            author = existing.by.who
+        );
+        return Err(Fault::new(
+            "BTN-0352",
+            message,
+            text!(level, already_scheduled_remedy, "Cancel it first with \"baton unbook {name}\".", name),
+        ));
+    }
+    let subject = if scheduled.drill.is_some() { "a drill" } else { scheduled.runbook.as_str() };
+    let description = text!(level, scheduled, "scheduled {subject} for {at}", subject, at = scheduled.at.utc());
+    group.booking = Some(scheduled);
+    record_history(group, level, context, description);
+    Ok(ProposalResult::Done)
+}
+
+/// Updates the schedule after a run has moved the role. A scheduled drill or failback assumed the old primary, so it is
+/// removed. If the run was the successful first half of a drill, its failback is scheduled.
+pub(super) fn update_after_transfer(state: &mut ReplicatedState, id: &RunId) {
+    let (number, latest) = (state.index, state.latest);
+    let (Some(run), Some(group)) = (state.runs.get(id), state.groups.get_mut(&id.group)) else { return };
+    if !run.transferred {
+        return;
+    }
+    group.booking.take_if(|scheduled| scheduled.drill.is_some());
+    let failback = run.drill.as_ref().and_then(|drill| drill.back.as_ref());
+    let Some(DrillFailback { runbook, stay }) = failback.filter(|_| run.phase == RunPhase::Succeeded) else { return };
+    if group.booking.as_ref().is_none_or(|existing| existing.missed.is_some()) {
+        let (at, to) = (run.ended.unwrap_or(latest).plus(*stay), Some(run.plan.old.clone()));
+        group.booking = Some(drill_schedule(number, at, &run.started, runbook, to, Some(DrillRun { back: None })));
+    }
+}
+
+/// Postpones automatic drills and cancels a scheduled drill, but not a failback.
+pub(super) fn postpone_drill(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    name: &GroupName,
+) -> Result<ProposalResult, Fault> {
+    let level = state.level;
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
+    let until = context.author.when.plus(DRILL_POSTPONEMENT);
+    group.booking.take_if(|scheduled| scheduled.is_drill_start());
+    group.drill_put_off = Some(until);
+    record_history(
+        group,
+        level,
+        context,
+        text!(level, drills_postponed, "automatic drills postponed until {until}", until = until.utc()),
+    );
+    Ok(ProposalResult::Done)
+}
+
+/// Checks that the plan can be scheduled. Also called when the plan is shown, so that the operator does not confirm a
+/// plan that is then rejected.
+pub fn check_schedulable(plan: &ExecutionPlan, at: Moment, now: Moment, level: FeatureLevel) -> Result<(), Fault> {
+    check_unattended(plan, level)?;
+    if at > now {
+        return Ok(());
+    }
+    let message =
+        text!(level, time_in_past, "cannot schedule a run for {at}: that time is in the past.", at = at.utc());
+    Err(Fault::new(
+        "BTN-0351",
+        message,
+        text!(level, time_in_past_remedy, "Specify a future time, or omit --at to start the run now."),
+    ))
+}
+
+fn check_unattended(plan: &ExecutionPlan, level: FeatureLevel) -> Result<(), Fault> {
+    let ExecutionPlan { group, runbook, .. } = plan;
+    if plan.kind != RunbookKind::Forced && !plan.loses_data && runbook.as_str() != ADOPT {
+        return Ok(());
+    }
+    let message = text!(
+        level,
+        not_schedulable,
+        "cannot schedule {runbook} of {group}: it requires an operator when it starts.",
+        runbook,
+        group
+    );
+    Err(Fault::new("BTN-0350", message, text!(level, not_schedulable_remedy, "Start it manually, without --at.")))
+}
+
+/// Cancels the scheduled run. A coordinator can only cancel an automatically scheduled drill.
+pub(super) fn cancel(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    name: &GroupName,
+) -> Result<ProposalResult, Fault> {
+    let level = state.level;
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
+    let is_operator = matches!(context.author.who, ChangeActor::Operator(_));
+    let Some(scheduled) = group.booking.take_if(|scheduled| is_operator || scheduled.is_automatic()) else {
+        return Ok(ProposalResult::Already);
+    };
+    // Postpone drills, or an automatic drill would be rescheduled immediately.
+    if is_operator && scheduled.is_drill_start() {
+        group.drill_put_off = Some(context.author.when.plus(DRILL_POSTPONEMENT));
+    }
+    record_history(
+        group,
+        level,
+        context,
+        text!(
+            level,
+            schedule_cancelled,
+            "cancelled the scheduled run of {runbook} at {at}",
+            runbook = scheduled.runbook,
+            at = scheduled.at.utc()
+        ),
+    );
+    Ok(ProposalResult::Done)
+}
+
+/// Starts a scheduled run. `plan` is freshly built and equivalent to the plan that was reviewed.
+pub(super) fn start(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    number: u64,
+    plan: &ExecutionPlan,
+    digest: &Digest,
+) -> Result<ProposalResult, Fault> {
+    let scheduled = state.groups.get(&plan.group).and_then(|group| group.booking.as_ref());
+    let Some(scheduled) = scheduled.filter(|scheduled| scheduled.number == number && scheduled.missed.is_none()) else {
+        let message = text!(
+            context.level,
+            no_longer_scheduled,
+            "cannot start the scheduled run of {group}: it is no longer scheduled.",
+            group = plan.group
+        );
+        return Err(Fault::new("BTN-0353", message, "See \"baton bookings\"."));
+    };
+    check_unattended(plan, context.level)?;
+    let description = match scheduled.drill {
+        Some(_) => text!(context.level, started_as_drill, "started as a drill"),
+        None => text!(
+            context.level,
+            started_as_scheduled,
+            "started as scheduled (requested at {at})",
+            at = scheduled.by.when.utc()
+        ),
+    };
+    let drill = scheduled.drill.clone();
+    let options = start_run::RunStartOptions { acceptance: None, cause: None, drill: drill.as_ref() };
+    let result = start_run::start(state, context, plan, digest, &options)?;
+    if let ProposalResult::Started { run } = &result
+        && let Some(run) = state.runs.get_mut(run)
+    {
+        run.record_event(context.author, description);
+    }
+    if let Some(group) = state.groups.get_mut(&plan.group) {
+        // Remove the scheduled run only if it is still the same one. If the drill has already finished, its failback is
+        // now scheduled instead.
+        group.booking.take_if(|scheduled| scheduled.number == number);
+    }
+    Ok(result)
+}
+
+/// Records that a scheduled run did not start and will not be retried.
+pub(super) fn record_missed(
+    state: &mut ReplicatedState,
+    context: &LogApplyContext<'_>,
+    name: &GroupName,
+    number: u64,
+    reason: &str,
+) -> Result<ProposalResult, Fault> {
+    let level = state.level;
+    let group = state.groups.get_mut(name).ok_or_else(|| group_not_found(name))?;
+    let Some(scheduled) =
+        group.booking.as_mut().filter(|scheduled| scheduled.number == number && scheduled.missed.is_none())
+    else {
+        return Ok(ProposalResult::Already);
+    };
+    scheduled.missed = Some(truncate_text(reason));
+    let message = text!(
+        level,
+        schedule_missed,
+        "the scheduled run of {runbook} at {at} did not start",
+        runbook = scheduled.runbook,
+        at = scheduled.at.utc()
+    );
+    record_history(group, level, context, message);
+    Ok(ProposalResult::Done)
+}

@@ -1,0 +1,162 @@
+//! Stores step results: the values registered for later steps, and the facts stored in the group.
+//!
+//! A step that was skipped or had nothing to do does not erase an existing value.
+
+use baton_model::{
+    ids::{GroupName, RunId, TaskId},
+    outcome::{TaskOutcome, TaskReport},
+    plan::PlanStep,
+    time::Moment,
+};
+use serde_json::Value;
+
+use crate::{
+    level::{FeatureLevel, GatedClusterFeature},
+    state::{FACTS_MAX, ReplicatedState, Run, STEP_RESULT_BYTES_MAX, StepState, run::StepVerdict},
+};
+
+/// Actions that do nothing if their work is already done. Their first result remains valid, but the host does not
+/// report it again.
+///
+/// The list is fixed here because every coordinator version must reach the same decision.
+const RUN_ONCE_ACTIONS: [&str; 3] = ["exec.run", "exec.powershell", "sql.exec"];
+
+/// Stores the step's result when its stage finishes. Returns `false`, and fails the step, if the result exceeds the
+/// state's limits.
+pub(super) fn store_result(state: &mut ReplicatedState, run: &mut Run, step: &PlanStep, now: Moment) -> bool {
+    let Some(step_state) = run.steps.get_mut(&step.id) else { return true };
+    step_state.ended.get_or_insert(now);
+    if step.register.is_none() && step.keep.is_none() {
+        return true;
+    }
+    let result = collect_results(step_state);
+    let stored = match (&step.keep, &result) {
+        // A skipped step has no result, so the value stored by an earlier run is kept.
+        (None, _) | (_, None) => check_size(result.as_ref(), state.level),
+        (Some(name), Some(value)) => check_size(Some(value), state.level)
+            .and_then(|()| store_fact(state, &run.plan.group, name, value, step_state)),
+    };
+    if let Err(reason) = stored {
+        step_state.verdict = StepVerdict::Failed { why: reason };
+        return false;
+    }
+    if let Some(name) = &step.register {
+        let value = result.unwrap_or_default();
+        if value.is_null() && state.level.has(GatedClusterFeature::KeepKnownValues) {
+            // Do not overwrite a value that another step has registered under this name.
+            run.registered.entry(name.clone()).or_default();
+        } else {
+            run.registered.insert(name.clone(), value);
+        }
+    }
+    true
+}
+
+/// Returns the host's data for a single-task step, or a map from host to data otherwise. `None` if no host reported.
+fn collect_results(step: &StepState) -> Option<Value> {
+    match step.verdict {
+        StepVerdict::Open => {}
+        StepVerdict::Waiting
+        | StepVerdict::AwaitsWindow
+        | StepVerdict::Probing { .. }
+        | StepVerdict::AwaitsLease { .. }
+        | StepVerdict::Done { .. }
+        | StepVerdict::Skipped { .. }
+        | StepVerdict::Failed { .. } => return None,
+    }
+    let reported = step.tasks.iter().filter_map(|task| Some((&task.host, &task.report.as_ref()?.data)));
+    let result: Vec<_> = reported.collect();
+    match result.as_slice() {
+        [] => None,
+        [(_, only)] if step.tasks.len() == 1 => Some((*only).clone()),
+        several => Some(several.iter().map(|(host, data)| (host.to_string(), (*data).clone())).collect()),
+    }
+}
+
+fn check_size(result: Option<&Value>, level: FeatureLevel) -> Result<(), String> {
+    let bytes = result.map_or(0, |value| value.to_string().len());
+    if bytes <= STEP_RESULT_BYTES_MAX {
+        return Ok(());
+    }
+    Err(text!(
+        level,
+        result_too_large,
+        "the results of its hosts total {bytes} bytes, which exceeds the limit of {STEP_RESULT_BYTES_MAX}",
+        bytes,
+        STEP_RESULT_BYTES_MAX
+    ))
+}
+
+/// Stores a value as a group fact: a step result that later runs can read.
+fn store_fact(
+    state: &mut ReplicatedState,
+    group: &GroupName,
+    name: &str,
+    result: &Value,
+    step: &StepState,
+) -> Result<(), String> {
+    let Some(group) = state.groups.get_mut(group) else { return Ok(()) };
+    let existing = group.facts.get(name);
+    if existing.is_none() && group.facts.len() >= FACTS_MAX {
+        return Err(text!(
+            state.level,
+            too_many_facts,
+            "cannot store fact {name}: the group has reached the limit of {FACTS_MAX} facts",
+            FACTS_MAX,
+            name
+        ));
+    }
+    let value = match existing {
+        Some(existing) if state.level.has(GatedClusterFeature::KeepKnownValues) => {
+            let value = merge_fact(existing, result, step);
+            if value == *existing {
+                return Ok(());
+            }
+            check_size(Some(&value), state.level)?;
+            value
+        }
+        _ => result.clone(),
+    };
+    group.facts.insert(name.to_owned(), value);
+    group.revision += 1;
+    Ok(())
+}
+
+/// Merges a new result into a stored fact. A host without new data keeps its old value, and hosts no longer in the step
+/// are dropped.
+fn merge_fact(existing: &Value, result: &Value, step: &StepState) -> Value {
+    match (existing, result) {
+        (existing, Value::Null) => existing.clone(),
+        (Value::Object(existing), Value::Object(result)) if step.tasks.len() != 1 => {
+            let of_host = |host: String| {
+                let new = result.get(&host).filter(|data| !data.is_null());
+                // A skipped host has no entry.
+                let data = new.or_else(|| existing.get(&host)).or_else(|| result.get(&host))?.clone();
+                Some((host, data))
+            };
+            Value::Object(step.tasks.iter().filter_map(|task| of_host(task.host.to_string())).collect())
+        }
+        (_, result) => result.clone(),
+    }
+}
+
+/// Returns the same task's data from an earlier run of this runbook, for a host that found the work already done and so
+/// reported none.
+pub(crate) fn previous_result(state: &ReplicatedState, run: &Run, id: &TaskId, report: &TaskReport) -> Option<Value> {
+    if !state.level.has(GatedClusterFeature::KeepKnownValues) || report.outcome != TaskOutcome::Unchanged {
+        return None;
+    }
+    let task = run.task(id).filter(|task| RUN_ONCE_ACTIONS.contains(&task.action.as_str()))?;
+    // If `exec.run` skipped its command, the host reports the success code and not the command's original exit code.
+    if !report.data.is_null() && task.action != "exec.run" {
+        return None;
+    }
+    run.planned_step(&id.step).filter(|step| step.register.is_some() || step.keep.is_some())?;
+    let first = RunId { group: id.run.group.clone(), number: 0 };
+    let earlier = state.runs.range(first..id.run.clone()).rev().map(|(_, earlier)| earlier);
+    let same = earlier
+        .filter(|earlier| earlier.plan.runbook == run.plan.runbook)
+        .filter_map(|earlier| earlier.task(id))
+        .filter(|earlier| earlier.action == task.action && earlier.params == task.params);
+    same.filter_map(|earlier| earlier.report.as_ref()).map(|report| &report.data).find(|data| !data.is_null()).cloned()
+}

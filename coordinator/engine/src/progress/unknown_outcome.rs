@@ -1,0 +1,73 @@
+//! Decides when a step that is allowed to fail may also have an unknown outcome.
+//!
+//! Every coordinator version must reach the same decision. The action catalog grows, so the actions are listed here,
+//! and a change requires a new feature level.
+
+use serde_json::Value;
+
+use crate::{
+    level::{FeatureLevel, GatedClusterFeature},
+    state::TaskState,
+};
+
+/// Read-only actions, which are harmless however late they finish.
+const READ_ONLY_ACTIONS: [&str; 13] = [
+    "service.running",
+    "service.stopped",
+    "process.running",
+    "sql.query",
+    "slony.state",
+    "slony.origin",
+    "mssql.ag.synchronized",
+    "mssql.ag.role",
+    "mssql.ag.sample",
+    "mssql.log_shipping.state",
+    "wait.tcp",
+    "wait.http",
+    "wait.until",
+];
+/// Read-only actions added in feature level 4.
+const READ_ONLY_ACTIONS_LEVEL_4: [&str; 4] = ["exec.check", "file.digest", "host.room", "wait.pause"];
+/// Read-only actions added in feature level 5.
+const READ_ONLY_ACTIONS_LEVEL_5: [&str; 2] = ["pg.state", "pg.ready"];
+/// Read-only actions added in feature level 7.
+const READ_ONLY_ACTIONS_LEVEL_7: [&str; 1] = ["pg.logical.state"];
+/// The agent's error code for a command that was killed with all its child processes. After any other code, known or
+/// not, the action may still be running and take effect during later steps.
+const PROCESS_TREE_KILLED_CODE: &str = baton_model::error_code::PROCESS_TREE_KILLED;
+
+/// Whether the action is read-only, and so has no effect regardless of its outcome.
+pub(super) fn is_read_only(action: &str, level: FeatureLevel) -> bool {
+    READ_ONLY_ACTIONS.contains(&action)
+        || (level.has(GatedClusterFeature::HostCheckActions) && READ_ONLY_ACTIONS_LEVEL_4.contains(&action))
+        || (level.has(GatedClusterFeature::PostgresActions) && READ_ONLY_ACTIONS_LEVEL_5.contains(&action))
+        || (level.has(GatedClusterFeature::LogicalReplicationActions) && READ_ONLY_ACTIONS_LEVEL_7.contains(&action))
+}
+
+/// Returns whether an unknown outcome is no worse than a failure: the action is read-only, or it is idempotent and the
+/// agent has certainly killed it.
+pub(super) fn is_harmless(task: &TaskState, level: FeatureLevel) -> bool {
+    if !level.has(GatedClusterFeature::HarmlessUnknownOutcome) {
+        return false;
+    }
+    let fault = task.report.as_ref().and_then(|report| report.fault.as_ref());
+    let was_killed = fault.is_some_and(|fault| fault.code == PROCESS_TREE_KILLED_CODE);
+    let repeatable = task.params.get("repeatable") == Some(&Value::Bool(true));
+    is_read_only(&task.action, level) || (was_killed && repeatable)
+}
+
+#[cfg(test)]
+mod tests {
+    use baton_model::action;
+
+    use super::*;
+
+    #[test]
+    fn read_only_action_lists_match_action_catalog() {
+        let catalogue = action::catalogue();
+        for name in READ_ONLY_ACTIONS.into_iter().chain(READ_ONLY_ACTIONS_LEVEL_4).chain(READ_ONLY_ACTIONS_LEVEL_5) {
+            let entry = catalogue.iter().find(|entry| entry.name == name);
+            assert!(entry.is_some_and(|entry| entry.changes.starts_with("Changes nothing")), "{name}");
+        }
+    }
+}

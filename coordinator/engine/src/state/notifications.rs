@@ -1,0 +1,87 @@
+//! Notification state: the configured channels, the open alerts, and the deliveries to each channel.
+//!
+//! This survives leader changes. A new leader resends unrecorded notifications with the same id, and never repeats
+//! recorded ones.
+
+use std::collections::BTreeMap;
+
+use baton_model::{
+    author::ChangeAuthor,
+    ids::{ChannelName, GroupName},
+    notifications::NotificationSeverity,
+    time::Moment,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::command::DefinitionSource;
+
+/// Maximum number of open alerts. Beyond it, only the most severe are reported.
+pub const OPEN_ALERTS_MAX: usize = 1000;
+
+/// Returns how many alerts may be open before another alert of this severity is dropped.
+///
+/// Lower severities have a lower limit to leave room for critical alerts. A maintenance night may raise hundreds of
+/// minor alerts, which queue until a channel's quiet hours end.
+pub fn open_alerts_limit(severity: NotificationSeverity) -> usize {
+    match severity {
+        NotificationSeverity::Critical => OPEN_ALERTS_MAX,
+        NotificationSeverity::Warning => OPEN_ALERTS_MAX / 4 * 3,
+        NotificationSeverity::Info => OPEN_ALERTS_MAX / 2,
+    }
+}
+
+/// The current notification file, with the open alerts and delivery state.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct NotificationState {
+    pub source: DefinitionSource,
+    /// Whether any channel subscribes to events.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub events: bool,
+    pub by: ChangeAuthor,
+    /// Increases with every change of the file.
+    pub revision: u64,
+    /// Alerts by key: open ones, and resolved ones whose resolution has not reached every channel yet.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub noted: BTreeMap<String, OpenAlert>,
+    /// The last delivery to each channel.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub heard: BTreeMap<ChannelName, LastNotificationDelivery>,
+}
+
+/// An alert that has persisted long enough to be reported.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OpenAlert {
+    /// Log index of the entry that raised the alert. Key and number together identify it permanently.
+    pub number: u64,
+    pub grade: NotificationSeverity,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<GroupName>,
+    pub since: Moment,
+    pub says: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Moment>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(rename = "told")]
+    pub last_sent: BTreeMap<ChannelName, LastNotification>,
+}
+
+/// The last notification about an alert that a channel has accepted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LastNotification {
+    /// Sequence number of this notification for the alert and channel, starting at 1.
+    pub turn: u32,
+    pub at: Moment,
+    pub grade: NotificationSeverity,
+    /// Whether the notification reported the alert as resolved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ended: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LastNotificationDelivery {
+    pub at: Moment,
+    pub says: String,
+}

@@ -1,0 +1,67 @@
+//! A run scheduled for a given time: a plan that an operator reviewed, or a drill.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use baton_model::{
+    author::{ChangeActor, ChangeAuthor},
+    ids::{MemberName, RunbookName},
+    plan::ExecutionPlan,
+    time::{Moment, TimeSpan},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ScheduledRun {
+    /// Log index of the entry that scheduled the run, which identifies it uniquely.
+    pub number: u64,
+    pub at: Moment,
+    pub by: ChangeAuthor,
+    pub runbook: RunbookName,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<MemberName>,
+    /// The inputs as typed. The plan is rebuilt from them at the start time.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub inputs: BTreeMap<String, String>,
+    /// The plan that the operator reviewed. Unset for a drill.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shown: Option<Arc<ExecutionPlan>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drill: Option<DrillRun>,
+    /// Why the run did not start. The entry remains until an operator cancels or replaces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed: Option<String>,
+}
+
+impl ScheduledRun {
+    /// Whether this is the first run of a drill, which moves the role away.
+    pub fn is_drill_start(&self) -> bool {
+        self.failback().is_some()
+    }
+
+    /// Returns the drill's failback. `None` unless this is the first run of a drill.
+    pub fn failback(&self) -> Option<&DrillFailback> {
+        self.drill.as_ref()?.back.as_ref()
+    }
+
+    /// Whether the run was scheduled by the group's drill policy and not by an operator.
+    pub fn is_automatic(&self) -> bool {
+        self.is_drill_start() && matches!(self.by.who, ChangeActor::Coordinator(_))
+    }
+}
+
+/// Marks a run as part of a failover drill.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DrillRun {
+    /// The failback run. Unset if this run is the failback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub back: Option<DrillFailback>,
+}
+
+/// The run that moves the role back after a drill. It is scheduled when the first run has succeeded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DrillFailback {
+    pub runbook: RunbookName,
+    /// How long the role stays on the other member.
+    pub stay: TimeSpan,
+}

@@ -1,0 +1,164 @@
+//! Candidate addresses of each peer, and the channel over which it was last reached.
+//!
+//! openraft keeps its client for a node as long as it is the leader, even if the node's address changes. So the channel
+//! is looked up for every call, and after a failed call the next address is tried. An address does not identify the
+//! responding node: each call's route does ([`crate::peer_guard`]).
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tonic::transport::Channel;
+
+use crate::raft::RaftNode;
+
+/// Creates channels to peers. A channel must connect lazily, and reconnect whenever the connection is lost.
+pub trait PeerConnector: Send + Sync + 'static {
+    /// The channel to node `id`, or an error if the address is invalid.
+    fn channel(&self, id: u64, node: &RaftNode) -> Result<Channel, String>;
+
+    /// The node's candidate addresses, most likely first; never empty. `node` is its entry in the membership when it
+    /// was first called.
+    fn candidate_addresses(&self, _id: u64, node: &RaftNode) -> Vec<RaftNode> {
+        vec![node.clone()]
+    }
+}
+
+impl<F> PeerConnector for F
+where
+    F: Fn(u64, &RaftNode) -> Result<Channel, String> + Send + Sync + 'static,
+{
+    fn channel(&self, id: u64, node: &RaftNode) -> Result<Channel, String> {
+        self(id, node)
+    }
+}
+
+/// Selects the address and channel for each peer. Clones share state.
+#[derive(Clone)]
+pub(crate) struct PeerAddressSelector {
+    connector: Arc<dyn PeerConnector>,
+    nodes: Arc<Mutex<BTreeMap<u64, PeerAddressState>>>,
+}
+
+/// The current address and cached channels of one peer.
+#[derive(Default)]
+struct PeerAddressState {
+    /// The address in use: the last one that responded, or the one being tried.
+    current: Option<RaftNode>,
+    channels: Vec<(RaftNode, Channel)>,
+}
+
+impl PeerAddressSelector {
+    pub(crate) fn new(connector: Arc<dyn PeerConnector>) -> Self {
+        Self { connector, nodes: Arc::default() }
+    }
+
+    /// Returns a copy that reaches the same peers over separate connections.
+    pub(crate) fn with_separate_connections(&self) -> Self {
+        Self::new(self.connector.clone())
+    }
+
+    /// The address for the next call to the node, and the channel.
+    pub(crate) fn channel_to(&self, id: u64, node: &RaftNode) -> Result<(RaftNode, Channel), String> {
+        let candidates = self.connector.candidate_addresses(id, node);
+        let mut nodes = self.lock();
+        let known = nodes.entry(id).or_default();
+        // An address that the node no longer has is not dialled again.
+        known.channels.retain(|(target, _)| candidates.contains(target));
+        let target = known.current.take().filter(|target| candidates.contains(target));
+        let target = target.or_else(|| candidates.first().cloned()).unwrap_or_else(|| node.clone());
+        known.current = Some(target.clone());
+        if let Some((_, channel)) = known.channels.iter().find(|(known, _)| *known == target) {
+            return Ok((target, channel.clone()));
+        }
+        let channel = self
+            .connector
+            .channel(id, &target)
+            .inspect_err(|_| known.current = next_candidate(&candidates, &target))?;
+        known.channels.push((target.clone(), channel.clone()));
+        Ok((target, channel))
+    }
+
+    /// The address at which the node is called now, or would be called first.
+    pub(crate) fn current_address(&self, id: u64, node: &RaftNode) -> RaftNode {
+        let candidates = self.connector.candidate_addresses(id, node);
+        let nodes = self.lock();
+        let known =
+            nodes.get(&id).and_then(|known| known.current.as_ref()).filter(|target| candidates.contains(target));
+        known.or(candidates.first()).unwrap_or(node).clone()
+    }
+
+    /// The node was not reached at this address, so the next call tries another one.
+    pub(crate) fn record_failure(&self, id: u64, node: &RaftNode, target: &RaftNode) {
+        let candidates = self.connector.candidate_addresses(id, node);
+        let mut nodes = self.lock();
+        let Some(known) = nodes.get_mut(&id) else { return };
+        // Another call may have changed the address already.
+        if known.current.as_ref() == Some(target) {
+            known.current = next_candidate(&candidates, target);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PeerAddressState>> {
+        self.nodes.lock().expect("the routes lock is not poisoned")
+    }
+}
+
+/// The next candidate address, wrapping around.
+fn next_candidate(candidates: &[RaftNode], target: &RaftNode) -> Option<RaftNode> {
+    let at = candidates.iter().position(|known| known == target)?;
+    candidates.get((at + 1) % candidates.len()).cloned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tonic::transport::Endpoint;
+
+    use super::*;
+
+    fn at(address: &str) -> RaftNode {
+        RaftNode { name: "c2".to_owned(), address: address.to_owned() }
+    }
+
+    /// A test connector for a node that has moved, so that its first address is invalid.
+    struct MovedNodeConnector;
+
+    impl PeerConnector for MovedNodeConnector {
+        fn channel(&self, _: u64, node: &RaftNode) -> Result<Channel, String> {
+            let address = node.address.strip_prefix("wrong").map_or(Ok(&*node.address), |_| Err("no address"))?;
+            Ok(Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?.connect_lazy())
+        }
+
+        fn candidate_addresses(&self, _: u64, node: &RaftNode) -> Vec<RaftNode> {
+            vec![at("wrong"), at("new:1"), node.clone()]
+        }
+    }
+
+    #[tokio::test]
+    async fn copied_peer_address_selector_opens_separate_connections() {
+        let created = Arc::new(AtomicUsize::new(0));
+        let count = created.clone();
+        let routes = PeerAddressSelector::new(Arc::new(move |_: u64, node: &RaftNode| {
+            count.fetch_add(1, Ordering::Relaxed);
+            MovedNodeConnector.channel(2, node)
+        }));
+        for routes in [&routes, &routes, &routes.with_separate_connections()] {
+            assert!(routes.channel_to(2, &at("c2:1")).is_ok());
+        }
+        assert_eq!(created.load(Ordering::Relaxed), 2);
+    }
+
+    #[tokio::test]
+    async fn peer_address_rotates_only_after_failed_call() {
+        let (routes, old) = (PeerAddressSelector::new(Arc::new(MovedNodeConnector)), at("old:1"));
+        let target = || routes.channel_to(2, &old).map(|(target, _)| target.address);
+        assert_eq!(target(), Err("no address".to_owned()));
+        assert_eq!([target(), target()], [Ok("new:1".to_owned()), Ok("new:1".to_owned())]);
+        routes.record_failure(2, &old, &at("new:1"));
+        routes.record_failure(2, &old, &at("new:1"));
+        assert_eq!(target(), Ok("old:1".to_owned()), "two calls that failed together count once");
+        routes.record_failure(2, &old, &old);
+        assert!(target().is_err(), "the rotation wraps around");
+    }
+}

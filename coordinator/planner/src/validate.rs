@@ -1,0 +1,225 @@
+//! Validates a group by planning each runbook, so that errors show at `baton apply` and not during an incident.
+//!
+//! Each runbook is bound by the same code as a real plan, for every direction in which the role can move. Values that
+//! only an operator or another run can supply (required inputs, facts) stay unknown and cause no error. Neither does a
+//! direction that the runbook's own rules reject. If a runbook can be planned in at least one scenario, errors in the
+//! others are warnings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_model::{
+    action::Action,
+    diagnostic::{ConfigDiagnostic, code},
+    group::Group,
+    ids::{HostName, RunbookName},
+    lint::{self, ConfigFileKind, detect_file_kind, position::in_step},
+    parse::{parse_group, parse_runbook},
+    runbook::Runbook,
+    yaml::{SourcePosition, YamlNode},
+};
+use serde_json::Value;
+
+use crate::window_overlap::DISJOINT_WINDOWS_CODE;
+
+mod direction;
+mod file;
+mod agent_config;
+mod scenario;
+
+pub use direction::has_target;
+use direction::{directions, host_classes};
+pub use file::SourceFile;
+use scenario::{ScenarioError, ScenarioFacts, ValidationScenario};
+
+/// Maximum number of tasks evaluated when a group is validated. Evaluating this many takes a few hundred milliseconds.
+const TASK_BUDGET: usize = 10_000;
+
+/// An error or warning in a group's files.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ValidationFinding {
+    pub diagnostic: ConfigDiagnostic,
+    /// True if the runbook cannot be planned in any scenario, or the definition is invalid on every host. Otherwise the
+    /// finding is a warning.
+    pub is_fatal: bool,
+    /// A stable key for the finding. It changes when the runbook is edited.
+    pub key: String,
+}
+
+/// Validates a group and its runbooks, which must all parse. `facts` holds the values stored by earlier runs, or `None`
+/// if they are unknown.
+pub fn validate_group(
+    group: &Group,
+    file: SourceFile<'_>,
+    runbooks: &[(&RunbookName, SourceFile<'_>)],
+    facts: Option<&BTreeMap<String, Value>>,
+) -> Vec<ValidationFinding> {
+    let classes = host_classes(group);
+    let parsed: Vec<(&RunbookName, SourceFile<'_>, Runbook)> = runbooks
+        .iter()
+        .filter_map(|(name, file)| Some((*name, *file, parse_runbook(file.path, file.text).ok()?)))
+        .collect();
+    let mut findings = agent_config::findings(group, file, &classes);
+    let mut budget = TASK_BUDGET;
+    for (name, file, runbook) in &parsed {
+        let others = parsed.iter().filter(|(other, ..)| other != name).flat_map(|(.., other)| other.all_steps());
+        let stored_facts: BTreeSet<&str> = others.filter_map(|step| step.keep.as_deref()).collect();
+        let validator = RunbookValidator { group, name, file: *file, runbook, stored_facts, host_classes: &classes };
+        findings.extend(validator.findings(facts, &mut budget));
+    }
+    findings
+}
+
+/// Validates the files collected by `baton check`: groups with their runbooks, and standalone runbooks.
+pub fn validate_files(files: &[(String, String)]) -> Vec<ValidationFinding> {
+    let by_path: BTreeMap<String, SourceFile<'_>> =
+        files.iter().map(|(path, text)| (lint::normalize_path(path), SourceFile { path, text })).collect();
+    let mut findings = Vec::new();
+    let mut named = BTreeSet::new();
+    for (path, text) in
+        files.iter().filter(|(path, text)| matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group)))
+    {
+        let Ok(group) = parse_group(path, text) else { continue };
+        let mut runbooks = Vec::new();
+        for (name, file) in &group.runbooks {
+            let resolved_path = lint::resolve_runbook_path(path, file);
+            runbooks.extend(by_path.get(&resolved_path).map(|file| (name, *file)));
+            named.insert(resolved_path);
+        }
+        findings.extend(validate_group(&group, SourceFile { path, text }, &runbooks, None));
+    }
+    for (_, file) in by_path.iter().filter(|(resolved_path, _)| !named.contains(*resolved_path)) {
+        if let (Ok(ConfigFileKind::Runbook), Ok(runbook)) =
+            (detect_file_kind(file.path, file.text), parse_runbook(file.path, file.text))
+        {
+            findings.extend(validate_standalone(*file, &runbook));
+        }
+    }
+    findings
+}
+
+/// Validates a runbook without a group. Only invalid action parameters can be detected.
+fn validate_standalone(file: SourceFile<'_>, runbook: &Runbook) -> Vec<ValidationFinding> {
+    let fixed = runbook.all_actions().filter(|(_, action)| !action.params.to_string().contains("${"));
+    let invalid = fixed.filter_map(|(step, action)| {
+        let (message, remedy) = Action::parse(&action.name, &action.params).ok()?.find_invalid_params()?;
+        let at = in_step(&file.root()?, step.line, &action.name);
+        Some(ValidationFinding { diagnostic: file.diagnostic(at, message, remedy), is_fatal: true, key: String::new() })
+    });
+    invalid.collect()
+}
+
+/// Validates one runbook of a group.
+struct RunbookValidator<'a> {
+    group: &'a Group,
+    name: &'a RunbookName,
+    file: SourceFile<'a>,
+    runbook: &'a Runbook,
+    /// Facts stored by the group's other runbooks.
+    stored_facts: BTreeSet<&'a str>,
+    host_classes: &'a BTreeMap<HostName, String>,
+}
+
+/// The first error found at one position in a file.
+struct ErrorAtFilePosition {
+    fault: ScenarioError,
+    /// Number of scenarios that fail at this position.
+    count: usize,
+    scenario: String,
+}
+
+impl RunbookValidator<'_> {
+    fn findings(&self, facts: Option<&BTreeMap<String, Value>>, budget: &mut usize) -> Vec<ValidationFinding> {
+        let Some(root) = self.file.root() else { return Vec::new() };
+        let (directions, mut skipped) = directions(self.group, self.runbook);
+        let none = BTreeMap::new();
+        let reads_facts = self.file.text.contains("facts");
+        let fact_variants = match facts {
+            Some(facts) if reads_facts && !facts.is_empty() => {
+                vec![ScenarioFacts::Known(&none), ScenarioFacts::Known(facts)]
+            }
+            Some(_) => vec![ScenarioFacts::Known(&none)],
+            None if reads_facts => vec![ScenarioFacts::AssumedEmpty, ScenarioFacts::Unknown],
+            None => vec![ScenarioFacts::AssumedEmpty],
+        };
+        let mut sites: BTreeMap<SourcePosition, ErrorAtFilePosition> = BTreeMap::new();
+        let (mut tried, mut is_plannable) = (0, false);
+        for (old, new) in directions {
+            for &facts in &fact_variants {
+                if *budget == 0 {
+                    skipped += 1;
+                    continue;
+                }
+                let scenario = ValidationScenario { validator: self, old, new, facts, are_inputs_given: false };
+                // The runbook's own rules reject this scenario, so it never runs.
+                let Some(faults) = scenario.errors(budget) else { continue };
+                tried += 1;
+                skipped += usize::from(*budget == 0);
+                let is_valid = match facts {
+                    // This scenario assumes that no facts are stored, but they may exist at run time. A separate
+                    // scenario with unknown facts checks the rest of the runbook.
+                    ScenarioFacts::AssumedEmpty if reads_facts => faults.is_empty(),
+                    _ => !faults.iter().any(|fault| fault.is_certain),
+                };
+                is_plannable = is_plannable || is_valid || self.works_with_inputs(scenario, budget);
+                for fault in faults {
+                    let (at, is_certain) = (self.position(&root, &fault), fault.is_certain);
+                    let description = match fault.subject.contains("facts.") {
+                        true => "until another run has stored the fact".to_owned(),
+                        false => scenario.describe(),
+                    };
+                    let first = || ErrorAtFilePosition { fault, count: 0, scenario: description };
+                    let site = sites.entry(at).or_insert_with(first);
+                    site.count += 1;
+                    site.fault.is_certain |= is_certain;
+                }
+            }
+        }
+        let finding = |(at, site): (SourcePosition, ErrorAtFilePosition)| self.finding(at, site, tried, is_plannable);
+        let mut results: Vec<ValidationFinding> = sites.into_iter().map(finding).collect();
+        if skipped > 0 {
+            let (group, runbook) = (&self.group.name, self.name);
+            let message = format!(
+                "{skipped} scenarios of runbook {runbook} were not fully validated: there are too many to check"
+            );
+            let remedy = format!("check the important ones with \"baton plan {group} {runbook}\"");
+            let mut diagnostic = self.file.diagnostic(SourcePosition { line: 1, column: 1 }, message, &remedy);
+            diagnostic.code = code::NOT_FULLY_VALIDATED;
+            results.push(ValidationFinding { diagnostic, is_fatal: false, key: self.name.to_string() });
+        }
+        results
+    }
+
+    /// Whether the runbook can be planned when every input is supplied.
+    fn works_with_inputs(&self, scenario: ValidationScenario<'_>, budget: &mut usize) -> bool {
+        let faults = scenario.with_inputs().and_then(|scenario| scenario.errors(budget));
+        faults.is_some_and(|faults| !faults.iter().any(|fault| fault.is_certain))
+    }
+
+    fn position(&self, root: &YamlNode, fault: &ScenarioError) -> SourcePosition {
+        fault.line.map_or(SourcePosition { line: 1, column: 1 }, |line| in_step(root, line, &fault.subject))
+    }
+
+    fn finding(
+        &self,
+        at: SourcePosition,
+        site: ErrorAtFilePosition,
+        tried: usize,
+        is_plannable: bool,
+    ) -> ValidationFinding {
+        let ErrorAtFilePosition { fault, count: times, scenario } = site;
+        let is_fatal = fault.is_certain && !is_plannable;
+        let verdict = match (is_fatal, times < tried) {
+            (true, _) => "this runbook can never be planned".to_owned(),
+            (false, true) => format!("this cannot be planned {scenario}"),
+            (false, false) => "this cannot always be planned".to_owned(),
+        };
+        let message = match fault.code {
+            // The warning about maintenance windows that never overlap is shown without the "cannot be planned" prefix.
+            DISJOINT_WINDOWS_CODE => fault.message,
+            _ => format!("{verdict}: {}", fault.message),
+        };
+        let diagnostic = ConfigDiagnostic { code: fault.code, ..self.file.diagnostic(at, message, &fault.remedy) };
+        let of = format!("{} {} {}:{}", self.name, self.runbook.digest, at.line, at.column);
+        ValidationFinding { diagnostic, is_fatal, key: of }
+    }
+}

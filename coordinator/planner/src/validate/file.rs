@@ -1,0 +1,29 @@
+//! The source file that validation findings refer to.
+
+use baton_model::{
+    diagnostic::{ConfigDiagnostic, code},
+    yaml::{self, SourcePosition, YamlNode},
+};
+
+#[derive(Debug, Clone, Copy)]
+pub struct SourceFile<'a> {
+    pub path: &'a str,
+    pub text: &'a str,
+}
+
+impl SourceFile<'_> {
+    pub(super) fn root(&self) -> Option<YamlNode> {
+        yaml::parse(self.path, self.text).ok()
+    }
+
+    pub(super) fn diagnostic(&self, at: SourcePosition, message: String, remedy: &str) -> ConfigDiagnostic {
+        ConfigDiagnostic {
+            file: self.path.to_owned(),
+            line: at.line,
+            column: at.column,
+            code: code::UNPLANNABLE,
+            message,
+            remedy: remedy.to_owned(),
+        }
+    }
+}

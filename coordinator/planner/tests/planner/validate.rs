@@ -1,0 +1,386 @@
+//! Tests that validation finds unplannable runbooks in advance, with the position in the file.
+
+use std::{collections::BTreeMap, fs, path::Path};
+
+use baton_model::{
+    ids::RunbookName,
+    lint::{check_files, check_warnings},
+    parse::parse_group,
+};
+use baton_planner::validate::{SourceFile, ValidationFinding, validate_files, validate_group};
+use serde_json::json;
+
+const GROUP: &str = "group: pom
+primary: db1
+members:
+  db1: { hosts: { database: h1, extra: h3 } }
+  db2: { hosts: { database: h2 } }
+roles: { app: [a1, a2], lone: a1 }
+hosts:
+  h1: { address: 10.0.0.1, vars: { only1: x } }
+  h2: { address: 10.0.0.2 }
+  h3: { address: 10.0.0.3 }
+  a1: { address: 10.0.0.4 }
+  a2: { address: 10.0.0.5 }
+vars: { port: 5432, dbs: a, opt: { a: 5 } }
+connections: { c: { host: \"${host.address}\", database: d, user: u } }
+runbooks: { move: move.yaml }
+";
+/// A step that registers the result of one host.
+const REGISTER_STEP: &str = "  - { on: lone, sql.query: { connection: c, sql: select 1 as h }, register: found }\n";
+
+fn files(group: &str, runbook: &str) -> Vec<(String, String)> {
+    [("pom.yaml", group), ("move.yaml", runbook)].map(|(path, text)| (path.to_owned(), text.to_owned())).to_vec()
+}
+
+/// Validates files that pass the syntax check.
+fn validate(group: &str, runbook: &str) -> Vec<ValidationFinding> {
+    let files = files(group, runbook);
+    assert_eq!(check_files(&files), [], "{runbook}");
+    validate_files(&files)
+}
+
+fn lines(findings: &[ValidationFinding]) -> Vec<String> {
+    findings.iter().map(|finding| format!("{} {}", finding.is_fatal, finding.diagnostic)).collect()
+}
+
+/// Returns the line and column at which `part` occurs in `text`.
+fn position_of(text: &str, part: &str) -> (u32, u32) {
+    let at = text.find(part).unwrap_or_else(|| panic!("{part:?} is not in {text}"));
+    let begins = text[..at].rfind('\n').map_or(0, |end| end + 1);
+    (text[..at].matches('\n').count() as u32 + 1, (at - begins) as u32 + 1)
+}
+
+#[test]
+fn validation_reports_planning_errors_at_source_position() {
+    const FATAL: bool = true;
+    const WARNING: bool = false;
+    let on_app = |keys: &str| format!("  - {{ on: app, {keys} }}\n");
+    let stop = "service.stop: { name: x }";
+    let after = |step: &str| format!("{REGISTER_STEP}{step}");
+    let rows: Vec<(&str, String, &str, bool, &str)> = vec![
+        // This case uses a value that is known only during the run.
+        (
+            "",
+            after(&on_app("for: \"${found.rows}\", service.stop: { name: \"${item.h}\" }")),
+            "\"${found.rows}\"",
+            FATAL,
+            "for uses found",
+        ),
+        (
+            "",
+            after("  - { on: \"host:${found.rows[0].h}\", service.stop: { name: x } }\n"),
+            "\"host:${",
+            FATAL,
+            "on uses found",
+        ),
+        (
+            "",
+            after("  - role.rejoined: { member: \"${found.rows[0].h}\" }\n"),
+            "\"${found.rows[0].h}\"",
+            FATAL,
+            "member uses found",
+        ),
+        (
+            "",
+            after("  - coordinators.unreachable: { tcp: [\"${found.rows[0].h}:1\"] }\n"),
+            "\"${found.rows[0].h}:1\"",
+            FATAL,
+            "the endpoint list uses found",
+        ),
+        // This case uses an input that the operator may omit.
+        (
+            "inputs: { flush: { type: boolean } }\n",
+            on_app(&format!("when: input.flush, {stop}")),
+            "input.flush,",
+            WARNING,
+            "when: input.flush must be true or false, but evaluates to null",
+        ),
+        (
+            "inputs: { servers: { type: list } }\n",
+            on_app(&format!("for: \"${{input.servers}}\", {stop}")),
+            "\"${input.servers}\"",
+            WARNING,
+            "expected a list that is known before the run starts, found null",
+        ),
+        (
+            "inputs: { name: { type: string } }\n",
+            "  - confirm: \"Hello ${input.name}\"\n".to_owned(),
+            "\"Hello",
+            WARNING,
+            "and cannot be inserted into a string",
+        ),
+        // No runbook of the group stores this fact, but a removed runbook may have stored it.
+        (
+            "",
+            on_app(&format!("when: \"facts.mode == 'sync'\", {stop}")),
+            "\"facts.mode",
+            WARNING,
+            "this cannot be planned until another run has stored the fact",
+        ),
+        // The next cases contain typos, some of which affect only one member.
+        (
+            "",
+            on_app("exec.run: { argv: [/bin/x, \"${new.databse.address}\"] }"),
+            "\"${new.databse",
+            FATAL,
+            "there is no field databse in new",
+        ),
+        (
+            "",
+            on_app("exec.run: { argv: [/bin/x, \"${new.vars.nothing}\"] }"),
+            "\"${new.vars",
+            FATAL,
+            "there is no field nothing in new.vars",
+        ),
+        (
+            "",
+            "  - { on: database, exec.run: { argv: [/bin/x, \"${host.adress}\"] } }\n".to_owned(),
+            "\"${host.adress",
+            FATAL,
+            "there is no field adress in host",
+        ),
+        (
+            "",
+            "  - { on: new.database, exec.run: { argv: [/bin/x, \"${host.vars.only1}\"] } }\n".to_owned(),
+            "\"${host.vars",
+            WARNING,
+            "when db1 is primary and db2 is the target",
+        ),
+        ("", format!("  - {{ on: old.extra, {stop} }}\n"), "old.extra", WARNING, "when db2 is primary"),
+        ("", "  - confirm: \"Move ${old.name} away from ${old.site}\"\n".to_owned(), "\"Move", FATAL, "old.site"),
+        // The group's variables replace those of the runbook, and a map is replaced as a whole.
+        (
+            "vars: { dbs: [a, b] }\n",
+            on_app(&format!("for: \"${{vars.dbs}}\", {stop}")),
+            "\"${vars.dbs}\"",
+            FATAL,
+            "expected a list that is known before the run starts, found \"a\"",
+        ),
+        (
+            "vars: { opt: { a: 1, b: 2 } }\n",
+            on_app("service.stop: { name: \"${vars.opt.b}\" }"),
+            "\"${vars.opt.b}\"",
+            FATAL,
+            "there is no field b in vars.opt",
+        ),
+        (
+            "",
+            on_app(&format!("when: \"1 + 1\", {stop}")),
+            "\"1 + 1\"",
+            FATAL,
+            "must be true or false, but evaluates to 2",
+        ),
+        (
+            "require: [{ expect: group.nam == 'pom', because: it is }]\n",
+            "  - confirm: Go on\n".to_owned(),
+            "group.nam",
+            FATAL,
+            "there is no field nam in group",
+        ),
+        // The next cases have action parameters that are invalid on every host.
+        ("", on_app("exec.run: { argv: [ls] }"), "exec.run", FATAL, "not an absolute path"),
+    ];
+    for (head, steps, subject, is_fatal, expected) in rows {
+        let text = format!("runbook: move\n{head}steps:\n{steps}");
+        let found = validate(GROUP, &text);
+        let [finding] = found.as_slice() else { panic!("{text}{:#?}", lines(&found)) };
+        let diagnostic = &finding.diagnostic;
+        assert_eq!((diagnostic.line, diagnostic.column), position_of(&text, subject), "{text}{diagnostic}");
+        assert_eq!((diagnostic.code, finding.is_fatal), ("BTN-0014", is_fatal), "{text}{diagnostic}");
+        assert!(diagnostic.to_string().contains(expected), "{text}{diagnostic}");
+    }
+}
+
+#[test]
+fn validation_accepts_unusual_but_plannable_runbooks() {
+    let undone = "  - on: lone\n    sql.query: { connection: c, sql: select 1 as h }\n    register: found\n    undo: { service.start: { name: \"${found.rows[0].h}\" } }\n";
+    for (head, steps) in [
+        // A number is used where a string is expected.
+        ("", "  - { on: app, exec.run: { argv: [/bin/x, \"${vars.port}\"] } }\n"),
+        ("", "  - { on: app, file.properties: { path: /etc/x, set: { a: \"${vars.port}\" } } }\n"),
+        // An undo action reads the step's registered result.
+        ("", undone),
+        // The operator supplies the value, or a rule rejects the run without it.
+        (
+            "inputs: { host: { type: string, required: true } }\n",
+            "  - { on: \"host:${input.host}\", service.stop: { name: \"${host.vars.what}\" } }\n",
+        ),
+        (
+            "inputs: { all: { type: list, required: true } }\n",
+            "  - { on: app, for: \"${input.all}\", service.stop: { name: \"${item.x}\" } }\n",
+        ),
+        (
+            "require: [{ expect: old.name == 'db1', because: only from db1 }]\n",
+            "  - { on: old.extra, service.stop: { name: x } }\n",
+        ),
+        ("", "  - { on: app, when: vars.port == 1, service.stop: { name: \"${vars.opt.b}\" } }\n"),
+    ] {
+        let text = format!("runbook: move\n{head}steps:\n{steps}");
+        assert_eq!(lines(&validate(GROUP, &text)), [""; 0], "{text}");
+    }
+}
+
+#[test]
+fn non_overlapping_maintenance_windows_are_reported_at_first_window() {
+    let windows = "windows:
+  saturday: { days: [sat], from: '20:00', to: '22:00', time_zone: UTC }
+  sunday: { days: [sun], from: '20:00', to: '22:00', time_zone: UTC }
+";
+    let text = "runbook: move\nsteps:\n  - together:\n      - { confirm: a, window: saturday }\n      - { confirm: b, window: sunday }\n";
+    let found = validate(&format!("{GROUP}{windows}"), text);
+    let [finding] = found.as_slice() else { panic!("{:#?}", lines(&found)) };
+    let diagnostic = &finding.diagnostic;
+    assert_eq!((finding.is_fatal, diagnostic.code), (false, "BTN-0191"), "{diagnostic}");
+    assert_eq!((diagnostic.line, diagnostic.column), position_of(text, "window: saturday"), "{diagnostic}");
+}
+
+#[test]
+fn fact_stored_by_other_runbook_is_not_reported_missing() {
+    let group = GROUP.replace("{ move: move.yaml }", "{ move: move.yaml, look: look.yaml }");
+    let read = "runbook: move\nsteps:\n  - { on: app, service.stop: { name: \"${facts.seen.name}\" } }\n";
+    let with = |keep: &str| {
+        let other_runbook =
+            format!("runbook: look\nsteps:\n  - {{ on: lone, service.running: {{ name: x }}, keep: {keep} }}\n");
+        let mut files = files(&group, read);
+        files.push(("look.yaml".to_owned(), other_runbook));
+        validate_files(&files).len()
+    };
+    assert_eq!((with("seen"), with("other")), (0, 1));
+}
+
+/// An offline check cannot know which facts earlier runs have stored.
+#[test]
+fn unknown_fact_only_warns_but_nearby_typo_is_fatal() {
+    let group = parse_group("pom.yaml", GROUP).unwrap_or_else(|faults| panic!("{faults:#?}"));
+    let text = "runbook: move\nsteps:\n  - { on: app, exec.run: { argv: [/bin/x, \"${facts.mode}\", \"${new.databse.address}\"] } }\n";
+    let name: RunbookName = "move".parse().expect("a name");
+    let facts = BTreeMap::from([("mode".to_owned(), json!("sync"))]);
+    let none = BTreeMap::new();
+    let tried = |text: &str, facts| {
+        let runbooks = [(&name, SourceFile { path: "move.yaml", text })];
+        let found = validate_group(&group, SourceFile { path: "pom.yaml", text: GROUP }, &runbooks, facts);
+        found.iter().map(|finding| (finding.diagnostic.column, finding.is_fatal)).collect::<Vec<_>>()
+    };
+    let (fact, typo) = (position_of(text, "\"${facts").1, position_of(text, "\"${new").1);
+    assert_eq!(tried(text, None), [(fact, false), (typo, true)]);
+    let fixed = text.replace("databse", "database");
+    assert_eq!(tried(&fixed, None), [(fact, false)]);
+    assert_eq!(tried(&fixed, Some(&facts)), [(fact, false)], "a new group has none");
+    assert_eq!(tried(&fixed, Some(&none)), [(fact, true)], "no run has kept it, and none will");
+}
+
+#[test]
+fn field_access_on_multi_host_result_is_reported() {
+    let text = |on: &str| {
+        let other_runbook = REGISTER_STEP.replace("on: lone", &format!("on: {on}"));
+        format!(
+            "runbook: move\nsteps:\n{other_runbook}  - {{ on: lone, when: \"found.rows[0].h == 1\", service.stop: {{ name: x }} }}\n"
+        )
+    };
+    assert_eq!(lines(&validate(GROUP, &text("lone"))), [""; 0]);
+    let found = lines(&validate(GROUP, &text("app")));
+    assert!(found.len() == 1 && found[0].contains("found is registered by 2 hosts"), "{found:?}");
+}
+
+#[test]
+fn validation_checks_probes_stop_actions_samples_and_drift_checks() {
+    let runbook = "runbook: move\nsteps:\n  - confirm: Go on\n";
+    for (part, subject, is_fatal) in [
+        (
+            "components: { web: { on: app, probe: { tcp: { host: \"${host.adress}\", port: 80 } } } }\n",
+            "\"${host.adress}\"",
+            true,
+        ),
+        (
+            "components: { web: { on: app, probe: { command: { argv: [/bin/x, \"${vars.take_writes}\"] } } } }\n",
+            "\"${vars.take",
+            true,
+        ),
+        (
+            "components: { web: { on: database, probe: { service: { name: \"${host.vars.only1}\" } } } }\n",
+            "\"${host.vars.only1",
+            false,
+        ),
+        (
+            "components: { web: { on: database, exclusive: true, probe: { tcp: { host: h, port: 80 } }, stop: { service.stop: { name: \"${vars.wbe}\" } } } }\n",
+            "\"${vars.wbe}\"",
+            true,
+        ),
+        (
+            "alike: { files: { on: app, action: { file.digest: { paths: [\"${host.adress}\"] } } } }\n",
+            "\"${host.adress}\"",
+            true,
+        ),
+        (
+            "samples: { port: { on: app, action: { wait.tcp: { host: \"${host.adress}\", port: 80 } } } }\n",
+            "\"${host.adress}\"",
+            true,
+        ),
+        ("components: { web: { on: app, probe: { http: { url: \"localhost:80\" } } } }\n", "probe", true),
+    ] {
+        let group = format!("{GROUP}{part}");
+        let found = validate_files(&files(&group, runbook));
+        let [finding] = found.as_slice() else { panic!("{part}{:#?}", lines(&found)) };
+        assert_eq!((finding.diagnostic.line, finding.diagnostic.column), position_of(&group, subject), "{part}");
+        assert_eq!((finding.diagnostic.file.as_str(), finding.is_fatal), ("pom.yaml", is_fatal), "{part}");
+    }
+}
+
+/// All twenty members and their hundred hosts have the same structure, so only one of the 380 switchover directions is
+/// validated.
+#[test]
+fn identically_structured_hosts_are_validated_only_once() {
+    let mut group = "group: pom\nprimary: m0\nmembers:\n".to_owned();
+    let mut hosts = "hosts:\n".to_owned();
+    for member in 0..20 {
+        let names: Vec<String> = (0..5).map(|host| format!("h{member}-{host}")).collect();
+        group += &format!("  m{member}: {{ hosts: {{ database: [{}] }} }}\n", names.join(", "));
+        names.iter().for_each(|name| hosts += &format!("  {name}: {{ address: 10.0.0.1 }}\n"));
+    }
+    let group = format!("{group}{hosts}runbooks: {{ move: move.yaml }}\n");
+    let steps = "  - { on: database, service.stop: { name: \"${host.adress}\" } }\n".repeat(3);
+    let found = validate_files(&files(&group, &format!("runbook: move\nsteps:\n{steps}  - role.transfer: {{}}\n")));
+    assert_eq!(found.len(), 3, "{:#?}", lines(&found));
+    assert!(found.iter().all(|finding| finding.is_fatal && finding.diagnostic.code == "BTN-0014"));
+}
+
+/// Validates each group in a directory with the runbooks next to it, in every direction. Returns the number of groups.
+fn validate_directory(directory: &Path) -> usize {
+    let files = fs::read_dir(directory).expect("a product's folder").map(|file| file.expect("a file").file_name());
+    let names: Vec<String> =
+        files.map(|name| name.into_string().expect("a plain name")).filter(|name| name.ends_with(".yaml")).collect();
+    let groups: Vec<&String> = names.iter().filter(|name| name.starts_with("group")).collect();
+    for group in &groups {
+        let of_group = names.iter().filter(|name| name == group || !name.starts_with("group"));
+        let read = |name: &String| (name.clone(), fs::read_to_string(directory.join(name)).expect("a file is text"));
+        let files: Vec<(String, String)> = of_group.map(read).collect();
+        let place = directory.join(group);
+        let place = place.display();
+        assert_eq!(check_files(&files), [], "{place}");
+        assert_eq!(lines(&validate_files(&files)), [""; 0], "{place}");
+        assert_eq!(check_warnings(&files), [], "{place}");
+        // Prove that the files were validated: misspelled names must produce findings.
+        let broken = |text: &str| text.replace(".address", ".adress").replace("host.vars.", "host.vrs.");
+        let broken: Vec<(String, String)> = files.iter().map(|(name, text)| (name.clone(), broken(text))).collect();
+        assert_ne!(lines(&validate_files(&broken)), [""; 0], "{place}");
+    }
+    groups.len()
+}
+
+#[test]
+fn shipped_groups_are_valid_for_every_switchover_direction() {
+    let products = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks");
+    let products = fs::read_dir(&products).expect("the folder").flatten();
+    let groups: usize = products.map(|product| validate_directory(&product.path())).sum();
+    assert!(groups >= 6, "only {groups} groups");
+}
+
+/// Users copy these templates for products that Baton was never tested with, so the templates must be valid.
+#[test]
+fn sample_templates_are_valid_for_every_switchover_direction() {
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/samples");
+    for product in ["your-product", "mariadb"] {
+        assert_eq!(validate_directory(&samples.join(product)), 1, "{product}");
+    }
+}

@@ -1,0 +1,116 @@
+//! The run that automatic failover would start for a group: its plan, and any blockers.
+//!
+//! Both `leader/automatic_failover` and the status use this, so that operators see a blocker before an incident.
+
+use std::collections::BTreeMap;
+
+use baton_engine::state::{self, MemberUnavailability};
+use baton_model::{
+    group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
+    outcome::Fault,
+    plan::ExecutionPlan,
+    time::Moment,
+};
+use baton_planner::PlanRequest;
+
+use crate::state::definitions;
+
+/// Builds the plan that the automatic failover policy would start now. `evidence` describes what has failed, and for
+/// how long.
+pub fn plan(
+    group: &state::Group,
+    definition: &Group,
+    policy: &FailoverPolicy,
+    evidence: &str,
+    now: Moment,
+) -> Result<ExecutionPlan, Fault> {
+    let request = PlanRequest {
+        runbook: policy.runbook.clone(),
+        to: policy.to.clone(),
+        inputs: BTreeMap::new(),
+        reason: format!("automatic: {evidence}"),
+        overrides: BTreeMap::new(),
+        accepted_data_loss: false,
+        now,
+    };
+    let runbook = definitions::runbook_of(group, definition.name.as_str(), &policy.runbook)?;
+    baton_planner::plan(definition, &runbook, &definitions::situation_of(group), &request)
+}
+
+/// Returns a warning if automatic failover is enabled but blocked. Returns `None` if the group status already shows the
+/// cause, such as an open run, a pause or a detached member.
+pub fn warning(group: &state::Group, definition: &Group, now: Moment) -> Option<String> {
+    let Some(AutomaticFailoverSetting::Policy(policy)) = &definition.automatic else { return None };
+    let detached = |condition: &MemberUnavailability| matches!(condition, MemberUnavailability::Detached { .. });
+    let automatic_state = &group.automatic;
+    let is_explained = group.open_run.is_some()
+        || automatic_state.paused.is_some()
+        || automatic_state.limited.is_some()
+        || group.standings.values().any(detached);
+    if policy.mode != FailoverPolicyMode::On || is_explained {
+        return None;
+    }
+    let reason = find_blocker(group, definition, policy, |_| None, now)?;
+    Some(format!("automatic failover is on, but blocked: {reason}"))
+}
+
+/// Returns the reason why the group would not fail over automatically, or `None` if it would for any failure.
+///
+/// `unproven` explains why an unreachable primary host would prevent the failover. `refusal` is the admission check, as
+/// in [`find_blocker`].
+pub fn inactive_reason(
+    group: &state::Group,
+    definition: &Group,
+    unproven: Option<String>,
+    refusal: impl FnOnce(&ExecutionPlan) -> Option<Fault>,
+    now: Moment,
+) -> Option<String> {
+    let automatic_state = &group.automatic;
+    if let Some(paused) = &automatic_state.paused {
+        return Some(format!("it was paused by {}: {}", paused.who, paused.why));
+    }
+    if let Some(limited) = &automatic_state.limited {
+        return Some(format!("it was triggered in {} and has not been rearmed since", limited.by));
+    }
+    match &definition.automatic {
+        None => Some("the group file has no automatic section".to_owned()),
+        Some(AutomaticFailoverSetting::ManualOnly(reason)) => {
+            Some(format!("the group allows only manual failover: {reason}"))
+        }
+        Some(AutomaticFailoverSetting::Policy(policy)) => match policy.mode {
+            FailoverPolicyMode::Off => Some("the group file sets mode: off".to_owned()),
+            FailoverPolicyMode::Observe => Some("the group file sets mode: observe".to_owned()),
+            FailoverPolicyMode::On => find_blocker(group, definition, policy, refusal, now).or(unproven),
+        },
+    }
+}
+
+/// The text recorded for a policy in observe mode, including any reason why the run could not have started.
+pub fn describe_observed(policy: &FailoverPolicy, evidence: &str, blocker: Option<&str>) -> String {
+    let suffix = blocker.map(|reason| format!("; but it was blocked: {reason}")).unwrap_or_default();
+    format!("would have started {}: {evidence}{suffix}", policy.runbook)
+}
+
+/// The reason why the policy's run would be refused if it were due now. `refusal` is the admission check.
+pub fn find_blocker(
+    group: &state::Group,
+    definition: &Group,
+    policy: &FailoverPolicy,
+    refusal: impl FnOnce(&ExecutionPlan) -> Option<Fault>,
+    now: Moment,
+) -> Option<String> {
+    if let Some(to) = policy.to.as_ref().filter(|to| **to == group.primary) {
+        return Some(format!("its target {to} is already the primary"));
+    }
+    let message = |fault: Fault| fault.message.trim_end_matches('.').to_owned();
+    match plan(group, definition, policy, "", now) {
+        Ok(plan) if plan.loses_data => {
+            Some(format!("runbook {} can lose data, which only an operator may accept", policy.runbook))
+        }
+        Ok(plan) => refusal(&plan).map(message),
+        Err(fault) => Some(message(fault)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,161 @@
+//! Queries hosts for what a plan would find there now, before a run exists. A dry run covers every step, and a start
+//! only the prechecks that can refuse it. The start of a drill or scheduled run also covers the steps after the role
+//! transfer.
+//!
+//! The run repeats its prechecks, because conditions may have changed meanwhile. The queries change nothing on a host.
+//! If a host does not respond, the run does not start.
+
+use std::time::Duration;
+
+use baton_model::{
+    action::sql,
+    ids::{HostName, StepId},
+    outcome::{DryRunObservation, Fault},
+    plan::{BlockingPrecheck, ExecutionPlan, PlanStep, PlannedTask, StepCondition, UnreachableHostPolicy},
+    view::TaskDryRunResult,
+};
+use futures::{StreamExt as _, stream};
+
+use crate::agents::sessions::AgentSessionRegistry;
+
+/// Timeout for one host's observation.
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum number of concurrent host queries.
+const CONCURRENT_QUERIES_MAX: usize = 64;
+/// Maximum number of hosts listed in an error. The rest are only counted.
+const LISTED_HOSTS_MAX: usize = 8;
+
+/// Dry-runs every step of the plan.
+pub async fn all_steps(sessions: &AgentSessionRegistry, plan: &ExecutionPlan) -> Vec<TaskDryRunResult> {
+    observe_steps(sessions, plan.steps()).await
+}
+
+/// Dry-runs the prechecks that can refuse the start, and with `after_transfer` also the steps after the role transfer.
+pub async fn before_start(
+    sessions: &AgentSessionRegistry,
+    plan: &ExecutionPlan,
+    after_transfer: bool,
+) -> Vec<TaskDryRunResult> {
+    let prechecks = blocking_prechecks(plan).map(|(step, _)| step);
+    let steps: Vec<&PlanStep> = prechecks.chain(plan.halting_after_transfer().filter(|_| after_transfer)).collect();
+    observe_steps(sessions, steps).await
+}
+
+async fn observe_steps<'a>(
+    sessions: &AgentSessionRegistry,
+    steps: impl IntoIterator<Item = &'a PlanStep>,
+) -> Vec<TaskDryRunResult> {
+    let queries: Vec<(StepId, PlannedTask, Option<String>)> = steps
+        .into_iter()
+        .flat_map(|step| {
+            step.tasks()
+                .iter()
+                .map(|task| (step.id.clone(), task.clone(), reason_to_skip(step, task)))
+                .collect::<Vec<_>>()
+        })
+        .collect();
+    stream::iter(queries)
+        .map(|(step, task, skip_reason)| async move {
+            let result = if task.deferred {
+                Err(Fault::new(
+                    "BTN-0146",
+                    "cannot dry-run this step: its parameters depend on the results of earlier steps.",
+                    "",
+                ))
+            } else if let Some(skip_reason) = skip_reason {
+                Ok(DryRunObservation::CannotTell { why: format!("not asked: {skip_reason}") })
+            } else {
+                sessions.observe(&task.host, &task.action, &task.params, OBSERVE_TIMEOUT).await
+            };
+            let (observation, fault) = match result {
+                Ok(observation) => (Some(observation), None),
+                Err(fault) => (None, Some(fault)),
+            };
+            TaskDryRunResult { step, host: task.host, observation, fault }
+        })
+        .buffered(CONCURRENT_QUERIES_MAX)
+        .collect()
+        .await
+}
+
+/// Returns the reason why the dry run skips this task, if any. Only read-only actions are dry-run. A blocking precheck
+/// is never skipped, because the agent prevents it from changing anything.
+fn reason_to_skip(step: &PlanStep, task: &PlannedTask) -> Option<String> {
+    if step.refusal.is_some() { None } else { sql::dry_run_skip_reason(&task.action, &task.params) }
+}
+
+/// The steps that can refuse a start, except for those that the operator has overridden.
+fn blocking_prechecks(plan: &ExecutionPlan) -> impl Iterator<Item = (&PlanStep, &BlockingPrecheck)> {
+    let is_enforced =
+        |refusal: &BlockingPrecheck| refusal.guard.as_ref().is_none_or(|guard| !plan.overrides.contains_key(guard));
+    plan.steps()
+        .filter(|step| !matches!(step.condition, StepCondition::Never(_)))
+        .filter_map(|step| Some((step, step.refusal.as_ref()?)))
+        .filter(move |(_, refusal)| is_enforced(refusal))
+}
+
+/// The error for the first precheck that has not certainly passed, with each host's result.
+pub fn precheck_refusal(plan: &ExecutionPlan, observations: &[TaskDryRunResult]) -> Option<Fault> {
+    blocking_prechecks(plan).find_map(|(step, refusal)| {
+        let failures: Vec<String> = step.tasks().iter().filter_map(|task| host_failure(step, &task.host, observations)).collect();
+        if failures.is_empty() {
+            return None;
+        }
+        let more = match failures.len().saturating_sub(LISTED_HOSTS_MAX) {
+            0 => String::new(),
+            number => format!("; and {number} more hosts"),
+        };
+        let message = format!(
+            "cannot start runbook {} of {}: precheck {} \"{}\" failed: {}{more}.",
+            plan.runbook,
+            plan.group,
+            step.id,
+            step.name,
+            failures.iter().take(LISTED_HOSTS_MAX).cloned().collect::<Vec<_>>().join("; "),
+        );
+        let remedy = policy_fault(step, observations).map_or(&refusal.remedy, |fault| &fault.remedy);
+        let remedy = remedy.trim().trim_end_matches('.');
+        let remedy = match &refusal.guard {
+            None => format!("{remedy}."),
+            Some(guard) => format!(
+                "{remedy}. Or start the run with --override {guard}=REASON: it then halts at that precheck, for you to decide."
+            ),
+        };
+        Some(Fault::new("BTN-0106", message, remedy))
+    })
+}
+
+/// Returns the first error if the precheck could not run only because of host policy or a missing secret. That error's
+/// remedy is then more useful than the runbook's.
+fn policy_fault<'a>(step: &PlanStep, observations: &'a [TaskDryRunResult]) -> Option<&'a Fault> {
+    let is_failure =
+        |observed: &&TaskDryRunResult| !matches!(observed.observation, Some(DryRunObservation::InPlace { .. }));
+    let mut failures = observations.iter().filter(|observed| observed.step == step.id).filter(is_failure);
+    let first = failures.next()?.fault.as_ref().filter(|fault| fault.is_refusal())?;
+    failures.all(|observed| observed.fault.as_ref().is_some_and(Fault::is_refusal)).then_some(first)
+}
+
+/// The reason why the precheck failed on one host. A missing response counts as a failure.
+fn host_failure(step: &PlanStep, host: &HostName, observations: &[TaskDryRunResult]) -> Option<String> {
+    let Some(observed) = observations.iter().find(|observed| observed.step == step.id && observed.host == *host) else {
+        return Some(format!("{host} was not checked"));
+    };
+    match (&observed.observation, &observed.fault) {
+        (Some(DryRunObservation::InPlace { .. }), _) => None,
+        (Some(DryRunObservation::Differs { change }), _) => {
+            Some(format!("{host} needs a change: {}", change.trim_end()))
+        }
+        (Some(DryRunObservation::CannotTell { why: reason }), _) => {
+            Some(format!("the result on {host} is unknown: {reason}"))
+        }
+        // An unreachable host does not fail the precheck if the step is configured to skip unreachable hosts.
+        (None, Some(fault)) if fault.is_unreachable() && step.unreachable == UnreachableHostPolicy::Skip => None,
+        (None, Some(fault)) => {
+            Some(format!("no result from {host}: {} {}", fault.code, fault.message.trim_end_matches('.')))
+        }
+        (None, None) => Some(format!("no result from {host}")),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,299 @@
+//! Decides whether a runbook could run if it were started now: which host checks its plan needs, and what their results
+//! mean.
+//!
+//! This module is pure; the leader runs the checks. A runbook that would be rejected at the start is never ready.
+//! Prechecks that hold only during an incident, or that an operator confirms, are listed but do not count against it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_engine::state::{self, MemberUnavailability, ReplicatedState};
+use baton_model::{
+    action::sql,
+    error_code,
+    group::Group,
+    ids::{HostName, MemberName, RunbookName},
+    outcome::{DryRunObservation, Fault},
+    plan::{
+        ExecutionPlan, PlanStep, PlannedTask, RunbookKind, StepCondition, StepFailurePolicy, StepOperation,
+        UnreachableHostPolicy,
+    },
+    readiness::{RunbookReadiness, has_own_alert},
+    runbook::{ADOPT, Runbook, RunbookInput, RunbookStepGroup},
+    time::Moment,
+    view::ConfigDriftView,
+};
+use baton_planner::{PlanRequest, validate::has_target};
+
+use crate::state::definitions;
+
+/// Limit on the target members for which one runbook is planned.
+const MAX_TARGETS: usize = 12;
+/// Limit on the characters of a host's response that are quoted in a reason.
+const MAX_QUOTED_CHARS: usize = 300;
+/// Actions whose dry run only queries the service manager.
+const SERVICE_ACTIONS: [&str; 3] = ["service.restart", "service.start", "service.stop"];
+/// Limit on the differences that are named in a reason.
+const MAX_LISTED_DIFFERENCES: usize = 3;
+
+/// Identifies a host check by its host, action, and parameters as JSON.
+pub type HostCheckKey = (HostName, String, String);
+pub type HostCheckResults = BTreeMap<HostCheckKey, Result<DryRunObservation, Fault>>;
+
+/// A dry run of one task on one host.
+#[derive(Debug, Clone, PartialEq)]
+pub struct HostTaskDryRun {
+    step: String,
+    /// Whether the task is a precheck, which must pass. Any other task makes the runbook not ready only if it cannot
+    /// run at all.
+    is_precheck: bool,
+    pub task: PlannedTask,
+    unreachable: UnreachableHostPolicy,
+    /// The remedy to show if this precheck rejects the start.
+    remedy: Option<String>,
+}
+
+/// A runbook planned for each member that could become primary now.
+#[derive(Debug, Default, PartialEq)]
+pub struct PlannedRunbook {
+    /// Planning errors, and reasons why a plan would not start.
+    faults: Vec<Fault>,
+    pub checks: Vec<HostTaskDryRun>,
+    /// Skipped prechecks: those that hold only during an incident, or that an operator confirms.
+    pub skipped: BTreeSet<String>,
+    /// The hosts of the members that would become primary.
+    successors: BTreeSet<HostName>,
+}
+
+impl PlannedRunbook {
+    fn rejected(fault: Fault) -> Self {
+        Self { faults: vec![fault], ..Self::default() }
+    }
+}
+
+/// Plans a runbook as `baton plan` does, for a runbook readiness check. `refusal` returns the reason why a plan could
+/// not start. An error explains why the runbook cannot be checked at present.
+pub fn plan(
+    state: &ReplicatedState,
+    definition: &Group,
+    name: &RunbookName,
+    refusal: impl Fn(&ExecutionPlan) -> Option<Fault>,
+    now: Moment,
+) -> Result<PlannedRunbook, String> {
+    let Some(group) = state.groups.get(&definition.name) else { return Err("its group no longer exists".to_owned()) };
+    if name.as_str() == ADOPT {
+        return Err("it only applies after the role was moved outside of Baton".to_owned());
+    }
+    let runbook = match definitions::runbook_of(group, definition.name.as_str(), name) {
+        Ok(runbook) => runbook,
+        Err(fault) => return Ok(PlannedRunbook::rejected(fault)),
+    };
+    let is_needed = |(name, input): &(&String, &RunbookInput)| {
+        input.required && input.default.is_none() && !runbook.tried_with.contains_key(*name)
+    };
+    let missing_inputs: Vec<&str> = runbook.inputs.iter().filter(is_needed).map(|(name, _)| name.as_str()).collect();
+    if !missing_inputs.is_empty() {
+        return Err(format!("it requires inputs: {}", missing_inputs.join(", ")));
+    }
+    let deferred_prechecks = incident_only_prechecks(&runbook);
+    let (mut planned, mut not_applicable, mut plans) = (PlannedRunbook::default(), Vec::new(), 0);
+    for to in targets(group, definition, &runbook) {
+        let request = PlanRequest {
+            runbook: name.clone(),
+            to: to.cloned(),
+            inputs: runbook.tried_with.clone(),
+            reason: String::new(),
+            // A maintenance window only determines when the run may start, not whether it is ready.
+            overrides: [("window".to_owned(), "nobody starts it".to_owned())].into(),
+            accepted_data_loss: runbook.kind == RunbookKind::Forced,
+            now,
+        };
+        match baton_planner::plan(definition, &runbook, &definitions::situation_of(group), &request) {
+            Ok(plan) => {
+                plans += 1;
+                planned.faults.extend(refusal(&plan));
+                planned.add_plan(&plan, definition, &deferred_prechecks);
+            }
+            Err(fault) if is_not_applicable(&fault, to, group) => not_applicable.push(fault.message),
+            Err(fault) => planned.faults.push(fault),
+        }
+    }
+    match not_applicable.into_iter().next() {
+        Some(reason) if plans == 0 && planned.faults.is_empty() => Err(reason),
+        _ => Ok(planned),
+    }
+}
+
+/// The members that could become primary. A lost member is not a target. If there are none, the planner reports that.
+fn targets<'a>(group: &state::Group, definition: &'a Group, runbook: &Runbook) -> Vec<Option<&'a MemberName>> {
+    let is_lost = |member: &MemberName| matches!(group.standings.get(member), Some(MemberUnavailability::Lost { .. }));
+    let others = definition.members.keys().filter(|member| **member != group.primary && !is_lost(member));
+    let others: Vec<Option<&MemberName>> = others.take(MAX_TARGETS).map(Some).collect();
+    if has_target(runbook) && !others.is_empty() { others } else { vec![None] }
+}
+
+/// The ids of prechecks that hold only when the runbook is needed, without the `for` iteration suffix.
+fn incident_only_prechecks(runbook: &Runbook) -> BTreeSet<String> {
+    let blocks = runbook.prechecks.iter().zip(1..);
+    let steps = blocks.flat_map(|(block, number)| match block {
+        RunbookStepGroup::One(step) => vec![(format!("p{number}"), step)],
+        RunbookStepGroup::Together(steps) => {
+            steps.iter().zip(1..).map(|(step, n)| (format!("p{number}.{n}"), step)).collect()
+        }
+    });
+    steps.filter(|(_, step)| step.holds_later).map(|(id, _)| id).collect()
+}
+
+/// Whether the runbook's own rules reject this target, because it is meant for another primary or another situation.
+fn is_not_applicable(fault: &Fault, to: Option<&MemberName>, group: &state::Group) -> bool {
+    match fault.code.as_str() {
+        error_code::REQUIREMENTS_NOT_MET => true,
+        error_code::TARGET_INELIGIBLE => to.is_some_and(|to| !group.standings.contains_key(to)),
+        _ => false,
+    }
+}
+
+impl PlannedRunbook {
+    /// Adds the checks of one plan, skipping the prechecks that hold only when the runbook is needed.
+    fn add_plan(&mut self, plan: &ExecutionPlan, definition: &Group, deferred_prechecks: &BTreeSet<String>) {
+        if let Some(member) = plan.new.as_ref().and_then(|new| definition.members.get(new)) {
+            self.successors.extend(member.hosts.values().flat_map(|hosts| hosts.0.iter().cloned()));
+        }
+        // A forced runbook assumes that the old primary's hosts are lost.
+        let is_on_lost_host = |task: &&PlannedTask| {
+            plan.kind == RunbookKind::Forced && definition.member_of(&task.host) == Some(&plan.old)
+        };
+        // A step that depends on earlier steps can only be evaluated during the run.
+        let steps = |precheck: bool| {
+            let stages = plan.stages.iter().filter(move |stage| stage.precheck == precheck);
+            stages.flat_map(|stage| &stage.steps).filter(|step| step.condition == StepCondition::Always)
+        };
+        for step in steps(true) {
+            let id = step.id.0.split('[').next().unwrap_or_default();
+            match &step.work {
+                // Ignore prechecks whose failure would not stop the run.
+                StepOperation::Act { .. } if step.on_failure == StepFailurePolicy::Continue => {}
+                _ if deferred_prechecks.contains(id) => {
+                    self.skipped.insert(step.name.clone());
+                }
+                StepOperation::Act { tasks } => {
+                    let (on_lost_hosts, on_live_hosts): (Vec<&PlannedTask>, Vec<&PlannedTask>) =
+                        tasks.iter().partition(is_on_lost_host);
+                    if !on_lost_hosts.is_empty() || on_live_hosts.iter().any(|task| may_write(task)) {
+                        self.skipped.insert(step.name.clone());
+                    }
+                    self.checks
+                        .extend(on_live_hosts.into_iter().filter_map(|task| HostTaskDryRun::for_task(step, task)));
+                }
+                _ => {
+                    self.skipped.insert(step.name.clone());
+                }
+            }
+        }
+        // Also check the steps after the prechecks, because a renamed service would halt the run halfway.
+        for step in steps(false).filter(|step| step.on_failure != StepFailurePolicy::Continue) {
+            let StepOperation::Act { tasks } = &step.work else { continue };
+            let managed =
+                tasks.iter().filter(|task| SERVICE_ACTIONS.contains(&task.action.as_str()) && !is_on_lost_host(task));
+            let checks = managed.filter_map(|task| HostTaskDryRun::for_task(step, task));
+            self.checks.extend(checks.map(|check| HostTaskDryRun { is_precheck: false, ..check }));
+        }
+    }
+
+    /// Decides whether the runbook is ready to run, from the host check results and the hosts' configuration drift.
+    pub fn verdict(&self, results: &HostCheckResults, drift: &[ConfigDriftView]) -> RunbookReadiness {
+        let mut problems = self.faults.clone();
+        problems.extend(self.checks.iter().filter_map(|check| check.problem(results.get(&check.key())?)));
+        problems.extend(drift.iter().filter(|view| self.successors.contains(&view.host)).filter_map(drift_error));
+        // List problems that have no alert of their own first, because they are not reported anywhere else.
+        problems.sort_by_key(has_own_alert);
+        let mut unique: Vec<Fault> = Vec::new();
+        for fault in problems {
+            if !unique.contains(&fault) {
+                unique.push(fault);
+            }
+        }
+        let more = unique.len().saturating_sub(1);
+        match unique.into_iter().next() {
+            None => RunbookReadiness::Ready,
+            Some(because) if more == 0 => RunbookReadiness::NotReady { because },
+            Some(Fault { code, message, remedy }) => {
+                let message = format!("{}; and {more} more.", message.trim_end_matches('.'));
+                RunbookReadiness::NotReady { because: Fault { code, message, remedy } }
+            }
+        }
+    }
+}
+
+impl HostTaskDryRun {
+    /// Builds the host check for a task. Returns `None` if the task is not checked on a host.
+    fn for_task(step: &PlanStep, task: &PlannedTask) -> Option<Self> {
+        let remedy = step.refusal.as_ref().map(|refusal| refusal.remedy.clone());
+        let is_needed = !task.deferred && !may_write(task);
+        let (name, unreachable) = (step.name.clone(), step.unreachable);
+        is_needed.then(|| Self { step: name, is_precheck: true, task: task.clone(), unreachable, remedy })
+    }
+
+    pub fn key(&self) -> HostCheckKey {
+        (self.task.host.clone(), self.task.action.clone(), self.task.params.to_string())
+    }
+
+    /// The reason why this result makes the runbook not ready, if any.
+    fn problem(&self, result: &Result<DryRunObservation, Fault>) -> Option<Fault> {
+        let (step, host) = (&self.step, &self.task.host);
+        let kind = if self.is_precheck { "precheck" } else { "step" };
+        let finding = match result {
+            Ok(_) if !self.is_precheck => return None,
+            Ok(DryRunObservation::InPlace { .. }) => return None,
+            Ok(DryRunObservation::Differs { change }) => format!("{host} requires: {}", first_line(change)),
+            Ok(DryRunObservation::CannotTell { why: reason }) if self.remedy.is_some() => {
+                format!("cannot be determined on {host}: {}", first_line(reason))
+            }
+            Ok(DryRunObservation::CannotTell { .. }) => return None,
+            // An unreachable host is no problem if the step is configured to skip unreachable hosts.
+            Err(fault) if fault.is_unreachable() && self.unreachable == UnreachableHostPolicy::Skip => return None,
+            // An agent that was too busy to answer does not make the runbook not ready.
+            Err(fault) if fault.is_busy() => return None,
+            Err(fault) if fault.is_no_response() => return Some(fault.clone()),
+            Err(fault) if !self.is_precheck && !is_permanent(fault) => return None,
+            Err(fault) => {
+                let message = format!("{kind} \"{step}\" cannot run on {host}: {}", first_line(&fault.message));
+                return Some(Fault::new(&fault.code, message, fault.remedy.clone()));
+            }
+        };
+        let remedy = self.remedy.clone().unwrap_or_default();
+        Some(Fault::new("BTN-0260", format!("precheck \"{step}\" failed: {finding}."), remedy))
+    }
+}
+
+/// Whether the SQL text suggests that the query may write. Periodic readiness checks skip such a query. A real run
+/// executes it once, and the server rolls back its changes.
+fn may_write(task: &PlannedTask) -> bool {
+    !task.deferred && sql::dry_run_skip_reason(&task.action, &task.params).is_some()
+}
+
+/// Whether no earlier step can fix this error: the service does not exist, the host's policy forbids the action, or a
+/// secret is missing.
+fn is_permanent(fault: &Fault) -> bool {
+    fault.is_permanent_refusal() || fault.code == error_code::NO_SUCH_SERVICE
+}
+
+/// The error for a target host that lacks items which the primary's host has.
+fn drift_error(view: &ConfigDriftView) -> Option<Fault> {
+    let ConfigDriftView { name, host, with, differences, only_told, .. } = view;
+    let is_lacking = !only_told && !differences.missing.is_empty();
+    is_lacking.then(|| {
+        let message =
+            format!("{host} differs from {with} in {name}: it {}.", differences.describe(MAX_LISTED_DIFFERENCES));
+        Fault::new("BTN-0261", message, format!("Add the missing items on {host}."))
+    })
+}
+
+/// The first line of a host's response, truncated and without its final period.
+fn first_line(text: &str) -> String {
+    let line = text.trim().lines().next().unwrap_or_default();
+    let truncated: String = line.chars().take(MAX_QUOTED_CHARS).collect();
+    truncated.trim_end_matches('.').to_owned()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,442 @@
+//! Checks whether each group's runbooks are ready to run: plans them, and runs their prechecks on the hosts.
+//!
+//! Each group is checked at fixed wall clock times, so that a new leader continues the schedule. A group is also
+//! checked soon after its file, role or facts change, a run finishes, or an agent reconnects, but never while a run is
+//! open. A runbook counts as not ready only after two consecutive failed checks, because a condition that a run would
+//! wait for may be false briefly.
+//!
+//! The checks must not delay other work: few hosts are queried concurrently, and planning shares a queue with
+//! operators' requests.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use baton_engine::{command::LogCommand, level::GatedClusterFeature, state};
+use baton_log::RaftLog;
+use baton_model::{
+    digest::Digest,
+    ids::{GroupName, HostName, RunbookName},
+    outcome::Fault,
+    plan::ExecutionPlan,
+    readiness::{LatestRunbookReadiness, RunbookReadiness},
+    time::{Moment, TimeSpan},
+    view::{RunbookReadinessView, RunbookView},
+};
+use baton_platform::supervisor::spawn_child;
+use futures::{StreamExt as _, stream};
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use crate::monitoring::{config_drift::ConfigDriftChecker, sampler::HostSampleCollector};
+use crate::{
+    admission::{
+        RunAdmissionChecker, RunTrigger,
+        readiness::{self, HostCheckKey, HostCheckResults, PlannedRunbook},
+    },
+    agents::sessions::{AgentSessionRegistry, SessionId},
+    blocking,
+    leader_task::{LeaderTask, LeaderTaskActivation},
+    proposer::RaftProposer,
+    state::{definitions, replica::StateReplica},
+};
+
+/// Interval between scans for groups that are due.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay between a change to a group and its readiness check, so that a burst of changes needs only one check.
+const DEBOUNCE_DELAY: TimeSpan = TimeSpan::from_secs(30);
+/// Minimum interval between checks of a group. A runbook that was not ready is rechecked after this time.
+const MIN_CHECK_INTERVAL: TimeSpan = TimeSpan::from_secs(60);
+/// Delay between the end of a run and the extra check of a group with a runbook that is not ready.
+const RECHECK_DELAY: TimeSpan = TimeSpan::from_secs(3);
+/// Limit on groups that are checked concurrently.
+const MAX_CONCURRENT_GROUPS: usize = 4;
+/// Limit on concurrent host queries, across all groups.
+const MAX_CONCURRENT_QUERIES: usize = 8;
+/// Limit on host queries in one check of a group. The rest are skipped.
+const MAX_QUERIES_PER_CHECK: usize = 256;
+/// Timeout for one host's response.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Periodically checks runbook readiness. Clones share state.
+#[derive(Clone)]
+pub struct RunbookReadinessChecker {
+    log: RaftLog<StateReplica>,
+    proposer: RaftProposer,
+    sessions: AgentSessionRegistry,
+    sampler: HostSampleCollector,
+    drift_checker: ConfigDriftChecker,
+    term_state: Arc<Mutex<RunbookReadinessTermState>>,
+    permits: Arc<Semaphore>,
+}
+
+/// The readiness checker's state for one leader term.
+#[derive(Default)]
+struct RunbookReadinessTermState {
+    initialized: bool,
+    groups: BTreeMap<GroupName, RunbookReadinessSchedule>,
+    /// The agents that were connected at the last tick.
+    connected: BTreeMap<HostName, SessionId>,
+}
+
+/// Detects changes to a group: its revision, its last run, and whether that run is open.
+type GroupVersion = (u64, u64, bool);
+
+struct RunbookReadinessSchedule {
+    version: GroupVersion,
+    /// The check interval from the group file. `None` if checks are disabled.
+    interval: Option<TimeSpan>,
+    next: Moment,
+    /// The time of an extra readiness check. The next regular check still takes place.
+    recheck: Option<Moment>,
+    last_checked: Moment,
+    busy: bool,
+    verdicts: BTreeMap<RunbookName, LastRunbookReadiness>,
+    /// Runbooks that have failed exactly one readiness check. They count as not ready only if they also fail the next
+    /// one.
+    failed_once: BTreeSet<RunbookName>,
+}
+
+struct LastRunbookReadiness {
+    verdict: LatestRunbookReadiness,
+    skipped: Vec<String>,
+}
+
+/// The result of one readiness check of a runbook.
+struct RunbookCheckResult {
+    readiness: RunbookReadiness,
+    skipped: Vec<String>,
+}
+
+/// The group's next check time after `after`. Its offset within the interval is derived from its name.
+fn next_check_time(name: &GroupName, interval: TimeSpan, after: Moment) -> Moment {
+    let digest = Digest::of_bytes(name.as_str().as_bytes());
+    let offset = u64::from_str_radix(&digest.short()[..8], 16).unwrap_or_default() % interval.0;
+    let elapsed = (after.0 + interval.0 - offset) % interval.0;
+    after.plus(TimeSpan(interval.0 - elapsed))
+}
+
+impl RunbookReadinessSchedule {
+    fn new() -> Self {
+        Self {
+            version: GroupVersion::default(),
+            interval: None,
+            next: Moment(u64::MAX),
+            recheck: None,
+            last_checked: Moment::default(),
+            busy: false,
+            verdicts: BTreeMap::new(),
+            failed_once: BTreeSet::new(),
+        }
+    }
+
+    fn is_due(&self, now: Moment) -> bool {
+        let (_, _, is_open) = self.version;
+        self.interval.is_some()
+            && !self.busy
+            && !is_open
+            && (self.next <= now || self.recheck.is_some_and(|at| at <= now))
+    }
+
+    /// Schedules an extra check if a runbook is not ready. A run that just finished may have fixed the cause, and the
+    /// alert should clear promptly.
+    fn recheck_if_not_ready(&mut self, now: Moment) {
+        let is_not_ready =
+            |known: &LastRunbookReadiness| matches!(known.verdict.readiness, RunbookReadiness::NotReady { .. });
+        self.recheck = self.verdicts.values().any(is_not_ready).then(|| now.plus(RECHECK_DELAY));
+    }
+
+    /// Schedules a readiness check shortly after a change to the group, but not before the minimum interval has passed.
+    /// An overdue check is moved to that time too.
+    fn schedule_soon(&mut self, now: Moment) {
+        let soon = now.plus(DEBOUNCE_DELAY).max(self.last_checked.plus(MIN_CHECK_INTERVAL));
+        if self.next <= now || soon < self.next {
+            self.next = soon;
+        }
+    }
+
+    /// Stores the results of a check. `recorded` holds the verdicts from the Raft log.
+    fn apply_results(
+        &mut self,
+        results: BTreeMap<RunbookName, RunbookCheckResult>,
+        recorded: &BTreeMap<RunbookName, LatestRunbookReadiness>,
+        now: Moment,
+    ) {
+        self.last_checked = now;
+        self.verdicts.retain(|runbook, _| results.contains_key(runbook));
+        for (runbook, RunbookCheckResult { readiness, skipped }) in results {
+            let before = self.verdicts.get(&runbook).map(|known| &known.verdict).or_else(|| recorded.get(&runbook));
+            let is_broken = |readiness: &RunbookReadiness| matches!(readiness, RunbookReadiness::NotReady { .. });
+            let is_change = is_broken(&readiness) && before.is_none_or(|before| !is_broken(&before.readiness));
+            if is_change && self.failed_once.insert(runbook.clone()) {
+                self.next = self.next.min(now.plus(MIN_CHECK_INTERVAL));
+                continue;
+            }
+            self.failed_once.remove(&runbook);
+            let since =
+                before.filter(|before| before.readiness.has_same_state(&readiness)).map_or(now, |before| before.since);
+            self.verdicts.insert(
+                runbook,
+                LastRunbookReadiness { verdict: LatestRunbookReadiness { since, readiness }, skipped },
+            );
+        }
+    }
+
+    /// The results that are not yet recorded in the Raft log.
+    fn unrecorded_results(
+        &self,
+        recorded: &BTreeMap<RunbookName, LatestRunbookReadiness>,
+    ) -> BTreeMap<RunbookName, RunbookReadiness> {
+        let is_change = |runbook: &RunbookName, readiness: &RunbookReadiness| {
+            recorded.get(runbook).is_none_or(|recorded| !recorded.readiness.has_same_reason(readiness))
+        };
+        let known = self.verdicts.iter().map(|(runbook, known)| (runbook, &known.verdict.readiness));
+        let changes = known.filter(|(runbook, readiness)| is_change(runbook, readiness));
+        changes.map(|(runbook, readiness)| (runbook.clone(), readiness.clone())).collect()
+    }
+}
+
+impl LeaderTask for RunbookReadinessChecker {
+    const NAME: &'static str = "readiness check";
+    const INTERVAL: Duration = TICK_INTERVAL;
+    type LeaseHolderDisconnectTimes = ();
+
+    async fn tick(&mut self, _: LeaderTaskActivation, _: &mut ()) -> Duration {
+        let now = self.proposer.now();
+        self.refresh(now);
+        for name in self.take_due_groups(now) {
+            let check = self.clone();
+            spawn_child(async move { check.check_group(&name).await });
+        }
+        Self::INTERVAL
+    }
+
+    fn reset(&mut self, _: Option<u64>) {
+        *self.lock() = RunbookReadinessTermState::default();
+    }
+}
+
+impl RunbookReadinessChecker {
+    pub fn new(
+        log: RaftLog<StateReplica>,
+        proposer: RaftProposer,
+        sessions: AgentSessionRegistry,
+        sampler: HostSampleCollector,
+        drift_checker: ConfigDriftChecker,
+    ) -> Self {
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES));
+        Self { log, proposer, sessions, sampler, drift_checker, term_state: Arc::default(), permits }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, RunbookReadinessTermState> {
+        self.term_state.lock().expect("the term state lock is not poisoned")
+    }
+
+    /// Syncs the schedules with the current groups and agent sessions.
+    fn refresh(&self, now: Moment) {
+        let connected: BTreeMap<HostName, SessionId> = self.sessions.all().into_iter().collect();
+        let (is_first_tick, changed) = {
+            let mut term_state = self.lock();
+            let is_first_tick = !std::mem::replace(&mut term_state.initialized, true);
+            if is_first_tick {
+                term_state.connected.clone_from(&connected);
+            }
+            let before = std::mem::replace(&mut term_state.connected, connected);
+            let reconnected = term_state.connected.iter().filter(|(host, id)| before.get(*host) != Some(*id));
+            let reconnected: Vec<HostName> = reconnected.map(|(host, _)| host.clone()).collect();
+            let (schedule, mut changed) = (&mut term_state.groups, Vec::new());
+            self.log.with(|replica| {
+                let groups = &replica.state.groups;
+                schedule.retain(|name, _| groups.contains_key(name));
+                for (name, group) in groups {
+                    let version = (group.revision, group.last_run, group.open_run.is_some());
+                    let reconnected_host = reconnected.iter().any(|host| group.definition.hosts.contains(host));
+                    let known = schedule.entry(name.clone()).or_insert_with(RunbookReadinessSchedule::new);
+                    let is_same = std::mem::replace(&mut known.version, version) == version;
+                    if !is_same || reconnected_host {
+                        known.schedule_soon(now);
+                    }
+                    if !is_same {
+                        known.recheck_if_not_ready(now);
+                        changed.push((name.clone(), group.clone()));
+                    }
+                }
+            });
+            (is_first_tick, changed)
+        };
+        if changed.is_empty() {
+            return;
+        }
+        // Parse outside the locks: there may be a thousand group files. Parse errors are reported elsewhere.
+        let read = |(name, group): (GroupName, state::Group)| {
+            let interval = definitions::group_of(&group).ok().and_then(|definition| definition.readiness_interval());
+            (name, interval)
+        };
+        let read: Vec<(GroupName, Option<TimeSpan>)> = blocking::run_now(|| changed.into_iter().map(read).collect());
+        let mut term_state = self.lock();
+        for (name, interval) in read {
+            let Some(schedule) = term_state.groups.get_mut(&name) else { continue };
+            schedule.interval = interval;
+            // On a new leader's first tick, use the group's regular check time, so that the previous leader's schedule
+            // continues.
+            if let Some(interval) = interval.filter(|_| is_first_tick) {
+                schedule.next = next_check_time(&name, interval, now);
+            }
+        }
+    }
+
+    /// Returns the groups that are due and marks them as being checked.
+    fn take_due_groups(&self, now: Moment) -> Vec<GroupName> {
+        let mut term_state = self.lock();
+        let free =
+            MAX_CONCURRENT_GROUPS.saturating_sub(term_state.groups.values().filter(|schedule| schedule.busy).count());
+        let due = term_state.groups.iter_mut().filter(|(_, schedule)| schedule.is_due(now));
+        let mut due: Vec<(&GroupName, &mut RunbookReadinessSchedule)> = due.collect();
+        due.sort_by_key(|(_, schedule)| schedule.next);
+        due.truncate(free);
+        let begin = |(name, schedule): (&GroupName, &mut RunbookReadinessSchedule)| {
+            if schedule.next <= now {
+                schedule.next = next_check_time(name, schedule.interval?, now);
+            }
+            schedule.recheck = None;
+            schedule.busy = true;
+            Some(name.clone())
+        };
+        due.into_iter().filter_map(begin).collect()
+    }
+
+    async fn check_group(&self, name: &GroupName) {
+        let results = self.check_runbooks(name).await;
+        let now = self.proposer.now();
+        let recorded = self.log.with(|replica| {
+            let known = replica.state.level.has(GatedClusterFeature::RunbookReadiness);
+            replica.state.groups.get(name).map(|group| (known, group.readiness.clone()))
+        });
+        let changes = {
+            let mut term_state = self.lock();
+            // Leadership may have moved, or the group may have been removed.
+            let Some(schedule) = term_state.groups.get_mut(name) else { return };
+            schedule.busy = false;
+            let (Some(results), Some((is_persisted, recorded))) = (results, recorded) else { return };
+            schedule.apply_results(results, &recorded, now);
+            if is_persisted { schedule.unrecorded_results(&recorded) } else { BTreeMap::new() }
+        };
+        if changes.is_empty() {
+            return;
+        }
+        let command = LogCommand::RecordReadiness { group: name.clone(), found: changes };
+        // If this proposal fails, the next readiness check proposes the result again.
+        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+            tracing::debug!(%error, "failed to record runbook readiness");
+        }
+    }
+
+    /// Checks the readiness of the group's runbooks. Returns `None` if the group changed during the check, or if its
+    /// file does not parse.
+    async fn check_runbooks(&self, name: &GroupName) -> Option<BTreeMap<RunbookName, RunbookCheckResult>> {
+        let state = self.log.with(|replica| replica.group(name));
+        let group = state.groups.get(name)?;
+        let definition = definitions::group_of(group).ok()?;
+        let admission = RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions };
+        let refusal =
+            |plan: &ExecutionPlan| admission.check_cached(plan, RunTrigger::Operator).first_blocker_or_unready_target();
+        let mut dry_runs: BTreeMap<&RunbookName, Result<PlannedRunbook, String>> = BTreeMap::new();
+        for runbook in group.definition.runbooks.keys() {
+            let plan = || readiness::plan(&state, &definition, runbook, refusal, self.proposer.now());
+            dry_runs.insert(runbook, blocking::run_queued(plan).await);
+        }
+        let checks = dry_runs.values().flatten().flat_map(|dry_run| &dry_run.checks);
+        let queries: BTreeMap<HostCheckKey, Value> =
+            checks.map(|check| (check.key(), check.task.params.clone())).collect();
+        let query_count = queries.len();
+        let skipped_queries = (query_count > MAX_QUERIES_PER_CHECK).then(|| {
+            format!("{} of {query_count} host queries: too many for one check", query_count - MAX_QUERIES_PER_CHECK)
+        });
+        let responses = self.query_hosts(group, name, queries).await?;
+        let drift = self.drift_checker.differences(&definition, &group.primary);
+        let results = dry_runs.into_iter().map(|(runbook, dry_run)| {
+            let results = match dry_run {
+                Ok(dry_run) => RunbookCheckResult {
+                    readiness: dry_run.verdict(&responses, &drift),
+                    skipped: dry_run.skipped.into_iter().chain(skipped_queries.clone()).collect(),
+                },
+                Err(because) => {
+                    RunbookCheckResult { readiness: RunbookReadiness::NotTried { because }, skipped: Vec::new() }
+                }
+            };
+            (runbook.clone(), results)
+        });
+        Some(results.collect())
+    }
+
+    /// Runs each query once, even if several runbooks share it. Stops and returns `None` if a run has started or the
+    /// group has changed.
+    async fn query_hosts(
+        &self,
+        group: &state::Group,
+        name: &GroupName,
+        queries: BTreeMap<HostCheckKey, Value>,
+    ) -> Option<HostCheckResults> {
+        let unreachable: Mutex<BTreeMap<HostName, Fault>> = Mutex::default();
+        let known = || unreachable.lock().expect("the lock is not poisoned");
+        let is_unchanged = || {
+            self.log.with(|replica| {
+                let now = replica.state.groups.get(name);
+                now.is_some_and(|now| now.revision == group.revision && now.open_run.is_none())
+            })
+        };
+        let (known, is_unchanged) = (&known, &is_unchanged);
+        let responses =
+            stream::iter(queries.into_iter().take(MAX_QUERIES_PER_CHECK)).map(|(query, params)| async move {
+                let _permit = self.permits.acquire().await.ok()?;
+                if !is_unchanged() {
+                    return None;
+                }
+                let earlier_error = known().get(&query.0).cloned();
+                let response = match earlier_error {
+                    Some(fault) => Err(fault),
+                    None => self.sessions.observe(&query.0, &query.1, &params, QUERY_TIMEOUT).await,
+                };
+                // An unreachable host is not queried again in the same check.
+                if let Err(fault) = &response
+                    && fault.is_no_response()
+                {
+                    known().insert(query.0.clone(), fault.clone());
+                }
+                Some((query, response))
+            });
+        let responses: Vec<_> = responses.buffered(MAX_CONCURRENT_QUERIES).collect().await;
+        let responses: Option<HostCheckResults> = responses.into_iter().collect();
+        responses.filter(|_| is_unchanged())
+    }
+
+    /// Adds the readiness of each runbook to the group's runbook views.
+    pub fn add_readiness(&self, name: &GroupName, group: &state::Group, views: &mut [RunbookView]) {
+        let term_state = self.lock();
+        let known = term_state.groups.get(name).map(|schedule| &schedule.verdicts);
+        for view in views {
+            let latest = known.and_then(|known| known.get(&view.name));
+            let verdict = latest.map(|known| &known.verdict).or_else(|| group.readiness.get(&view.name));
+            let skipped = latest.map_or_else(Vec::new, |known| known.skipped.clone());
+            view.ready = verdict.cloned().map(|LatestRunbookReadiness { since, readiness }| RunbookReadinessView {
+                readiness,
+                since,
+                left_out: skipped,
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+impl RunbookReadinessChecker {
+    /// Checks the group immediately, regardless of its schedule.
+    pub async fn check_now(&self, name: &GroupName) {
+        self.refresh(self.proposer.now());
+        self.check_group(name).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,174 @@
+//! Handles a primary that was changed outside Baton (role drift): which runs are refused meanwhile, and the adoption
+//! plan that corrects the record.
+//!
+//! A plan based on the stale record would stop the wrong member. The engine does not check this: host samples exist
+//! only in the leader's memory, and an operator may know better.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use baton_engine::state::{self, MemberUnavailability, ReplicatedState};
+use baton_model::{
+    group::Group,
+    ids::{GroupName, MemberName},
+    outcome::Fault,
+    plan::{ExecutionPlan, RunbookKind},
+    runbook::{ADOPT, MOVED_GUARD, Runbook},
+};
+use baton_planner::{
+    PlanRequest, adoption,
+    drift::{RecordedPrimaryReport, RoleDrift},
+};
+
+use crate::state::definitions;
+
+/// Refuses a plan that relies on the recorded primary although the role was moved outside Baton. The plan is not
+/// refused if it is unclear which member is primary, because the record may be right.
+pub fn drift_refusal(state: &ReplicatedState, drift: &RoleDrift, plan: &ExecutionPlan) -> Option<Fault> {
+    let group = &plan.group;
+    let message = format!("the primary of {group} was changed outside Baton: {}.", drift.describe());
+    let remedy = format!(
+        "Record the new primary with \"baton adopt {group} --reason …\". To start this run anyway, pass \
+         --override {MOVED_GUARD}=REASON."
+    );
+    (!drift.is_ambiguous() && !completes_role_move(state, drift, plan)).then(|| Fault::new("BTN-0178", message, remedy))
+}
+
+/// Whether the plan completes a failover that the database performed by itself, by recording the actual primary and
+/// moving the applications. This is false while the recorded primary still responds, because an operator must then
+/// decide.
+fn completes_role_move(state: &ReplicatedState, drift: &RoleDrift, plan: &ExecutionPlan) -> bool {
+    let is_lost = drift.recorded_report == RecordedPrimaryReport::Unreachable;
+    plan.new.as_ref() == Some(&drift.member) && (is_lost || is_from_aborted_run(state, &plan.group, drift))
+}
+
+/// Whether the drift comes from an aborted run to that member, not from a change outside Baton.
+pub fn is_from_aborted_run(state: &ReplicatedState, group: &GroupName, drift: &RoleDrift) -> bool {
+    state.unresolved_aborted_run(group).is_some_and(|run| run.plan.new.as_ref() == Some(&drift.member))
+}
+
+/// Whether role drift blocks this plan. Forced runs are exempt, because they are for emergencies in which the record
+/// may be wrong.
+pub fn is_blocked_by_drift(plan: &ExecutionPlan) -> bool {
+    plan.kind == RunbookKind::Planned && plan.runbook.as_str() != ADOPT && !plan.overrides.contains_key(MOVED_GUARD)
+}
+
+/// Roles reported by hosts that differ from Baton's record.
+#[derive(Debug, Clone, Default)]
+pub struct ObservedRoles {
+    /// Another member is primary.
+    pub drift: Option<RoleDrift>,
+    /// Members that are recorded as detached, but follow the primary again.
+    pub rejoined: BTreeSet<MemberName>,
+}
+
+/// Returns the runbook and the planner request for an operator's request. For `baton adopt`, the target is the member
+/// that is already primary.
+pub fn resolve_request(
+    stored: &state::Group,
+    group: &Group,
+    request: PlanRequest,
+    observed: impl FnOnce() -> ObservedRoles,
+) -> Result<(Arc<Runbook>, PlanRequest), Fault> {
+    let is_adoption = request.runbook.as_str() == ADOPT;
+    if is_adoption && !stored.definition.runbooks.contains_key(&request.runbook) {
+        return resolve_builtin_adoption(stored, group, request, observed());
+    }
+    let runbook = definitions::runbook_of(stored, group.name.as_str(), &request.runbook)?;
+    let needs_target = is_adoption && request.to.is_none() && runbook.has_transfer();
+    let Some(drift) = needs_target.then(|| observed().drift).flatten() else { return Ok((runbook, request)) };
+    match uncertainty_error(group, &drift) {
+        Some(fault) => Err(fault),
+        None => Ok((runbook, PlanRequest { to: Some(drift.member), ..request })),
+    }
+}
+
+/// Resolves a `baton adopt` request to the built-in `adopt` runbook.
+fn resolve_builtin_adoption(
+    stored: &state::Group,
+    group: &Group,
+    mut request: PlanRequest,
+    observed: ObservedRoles,
+) -> Result<(Arc<Runbook>, PlanRequest), Fault> {
+    let Some(drift) = observed.drift else {
+        if !observed.rejoined.is_empty() {
+            return Ok((Arc::new(adoption::rejoin_runbook(&observed.rejoined)), request));
+        }
+        if !group.samples.values().any(|sample| sample.identifies_primary()) {
+            let remedy = "Add a sample that identifies the primary, or define an adopt runbook: see docs/runbooks.md.";
+            return Err(adoption_error(group, "no sample of the group identifies the primary", remedy));
+        }
+        let reason = format!("{} is recorded as primary, and no other member reports being primary", stored.primary);
+        let remedy = format!("To move the role, run \"baton switchover {}\".", group.name);
+        return Err(adoption_error(group, &reason, &remedy));
+    };
+    // An operator can resolve an uncertain adoption by naming the member with --to. That does not help if two members
+    // are primary: one must be stopped first.
+    let is_named = request.to.as_ref() == Some(&drift.member);
+    if let Some(fault) = uncertainty_error(group, &drift)
+        .filter(|_| !is_named || drift.recorded_report == RecordedPrimaryReport::SplitBrain)
+    {
+        return Err(fault);
+    }
+    if let Some(other) = request.to.as_ref().filter(|_| !is_named) {
+        let reason = format!("{1} reports that {0} is primary, not {other}", drift.member, drift.host);
+        return Err(adoption_error(group, &reason, "Omit --to."));
+    }
+    let is_detached = |condition: &MemberUnavailability| matches!(condition, MemberUnavailability::Detached { .. });
+    let runbook = adoption::runbook(&drift, stored.standings.get(&drift.member).is_some_and(is_detached));
+    // Override the safety check for detached members. The role has already moved without them, so waiting for them to
+    // rejoin would not help.
+    if stored.standings.iter().any(|(member, condition)| *member != drift.member && is_detached(condition)) {
+        let reason = "the role has moved already".to_owned();
+        request.overrides.entry("detached".to_owned()).or_insert(reason);
+    }
+    request.to = Some(drift.member);
+    Ok((Arc::new(runbook), request))
+}
+
+/// Returns the error for `baton adopt` if the new primary is uncertain and must be named with `--to`.
+fn uncertainty_error(group: &Group, drift: &RoleDrift) -> Option<Fault> {
+    let RoleDrift { member, host, recorded, .. } = drift;
+    if drift.recorded_report == RecordedPrimaryReport::SplitBrain {
+        let remedy = "Determine which member has the newer data, stop the other one, and retry.";
+        return Some(adoption_error(group, &drift.describe(), remedy));
+    }
+    if drift.is_ambiguous() {
+        let reason = format!("{}; it is unknown which member has the newer data", drift.describe());
+        let remedy = format!(
+            "Bring {recorded} back and retry. To continue with the data of {member} and discard the rest, \
+             add --to {member}."
+        );
+        return Some(adoption_error(group, &reason, &remedy));
+    }
+    let reason = format!("{member} was primary when {host} last responded, but that host is now unreachable");
+    let remedy =
+        format!("Bring that host back and retry. If it is lost, add --to {member}, then fail over from {member}.");
+    (!drift.is_reachable).then(|| adoption_error(group, &reason, &remedy))
+}
+
+fn adoption_error(group: &Group, reason: &str, remedy: &str) -> Fault {
+    Fault::new("BTN-0179", format!("cannot adopt a new primary in {}: {reason}.", group.name), remedy)
+}
+
+/// Suggests a runbook to run instead of `baton adopt` if applications must move with the primary role. `baton adopt`
+/// only corrects the record, and no run can target the new primary afterwards.
+pub fn suggest_alternative(stored: &state::Group, group: &GroupName, drift: &RoleDrift) -> Option<String> {
+    let names: Vec<&str> = stored.definition.runbooks.keys().map(|name| name.as_str()).collect();
+    let candidates = match drift.recorded_report {
+        RecordedPrimaryReport::NotPrimary => ["switchover", "failover"],
+        RecordedPrimaryReport::Unreachable
+        | RecordedPrimaryReport::UnreachableAfterSplitBrain
+        | RecordedPrimaryReport::SplitBrain => ["failover", "switchover"],
+    };
+    let runbook_name =
+        candidates.into_iter().find(|runbook_name| names.contains(runbook_name)).filter(|_| !names.contains(&ADOPT))?;
+    let member = &drift.member;
+    Some(format!(
+        "adoption does not move applications, and afterwards no run can target {member} because it is \
+         already primary. If applications must move, run \"baton run {group} {runbook_name} --to {member} --override \
+         {MOVED_GUARD}=REASON\" instead"
+    ))
+}
+
+#[cfg(test)]
+mod tests;

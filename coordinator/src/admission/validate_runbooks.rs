@@ -1,0 +1,179 @@
+//! Validates an applied group by planning its runbooks. A runbook that can never be planned is rejected, unless the
+//! stored group already has the same error.
+//!
+//! A script that applies the same files every night must not fail because of an existing error. It gets a warning
+//! instead.
+
+use std::collections::BTreeMap;
+
+use baton_engine::{
+    command::{DefinitionSource, GroupDefinition},
+    level::{FeatureLevel, GatedClusterFeature},
+    state,
+};
+use baton_model::{
+    diagnostic::ConfigDiagnostic,
+    expression::Expression,
+    group::Group,
+    ids::RunbookName,
+    lint::{check_values, to_diagnostic},
+    yaml::{self, YamlEntry, YamlNode},
+};
+use baton_planner::validate::{SourceFile, ValidationFinding, validate_group};
+use serde_json::Value;
+
+use crate::state::definitions;
+
+/// Returns the group's warnings, or the errors for which it is rejected. `stored` is the current version of the group.
+pub fn validate(
+    group: &Group,
+    definition: &GroupDefinition,
+    stored: Option<&state::Group>,
+) -> Result<Vec<String>, Vec<ConfigDiagnostic>> {
+    let none = BTreeMap::new();
+    let facts = stored.map_or(&none, |stored| &stored.facts);
+    let found = plan_findings(group, definition, facts);
+    let known = match stored {
+        Some(stored) if found.iter().any(|finding| finding.is_fatal) => definitions::group_of(stored)
+            .map_or_else(|_| Vec::new(), |group| plan_findings(&group, &stored.definition, facts)),
+        _ => Vec::new(),
+    };
+    let is_stored = |finding: &ValidationFinding| known.iter().any(|known| known.is_fatal && known.key == finding.key);
+    let refused = found.iter().filter(|finding| finding.is_fatal && !is_stored(finding));
+    let refused: Vec<ConfigDiagnostic> = refused.map(|finding| finding.diagnostic.clone()).collect();
+    if !refused.is_empty() {
+        return Err(refused);
+    }
+    let sources = definition.runbooks.values().chain([&definition.source]);
+    let files: Vec<(String, String)> = sources.map(|source| (source.path.clone(), source.text.clone())).collect();
+    let mut warnings = check_values(&files);
+    let source = &definition.source;
+    warnings.extend(group.unverifiable_stops().into_iter().map(|gap| to_diagnostic(&source.path, &source.text, gap)));
+    Ok(found.iter().map(|finding| &finding.diagnostic).chain(&warnings).map(ToString::to_string).collect())
+}
+
+fn plan_findings(
+    group: &Group,
+    definition: &GroupDefinition,
+    facts: &BTreeMap<String, Value>,
+) -> Vec<ValidationFinding> {
+    let runbooks: Vec<(&RunbookName, SourceFile<'_>)> =
+        definition.runbooks.iter().map(|(name, source)| (name, file(source))).collect();
+    validate_group(group, file(&definition.source), &runbooks, Some(facts))
+}
+
+fn file(source: &DefinitionSource) -> SourceFile<'_> {
+    SourceFile { path: &source.path, text: &source.text }
+}
+
+/// Actions that require feature level 4.
+const LEVEL_4_ACTIONS: [&str; 4] = ["exec.check", "file.digest", "host.room", "wait.pause"];
+/// Parameters of older actions that require feature level 4.
+const LEVEL_4_PARAMETERS: [(&str, &[&str]); 5] = [
+    ("file.line", &["encoding"]),
+    ("file.replace", &["encoding"]),
+    ("file.template", &["owner"]),
+    ("slony.start", &["arguments_contain", "watchdogs"]),
+    ("wait.until", &["environment", "user", "directory", "stdin", "expect"]),
+];
+
+/// Parameters that check a program's output. They require feature level 5.
+const LEVEL_5_OUTPUT_CHECKS: [(&str, &str); 2] = [("exec.run", "expect"), ("command", "stopped")];
+
+/// The prefix of the PostgreSQL replication actions, which all require feature level 5.
+const POSTGRESQL_ACTION_PREFIX: &str = "pg.";
+
+/// The feature level required to read these files. `None` if the first release can read them.
+pub fn required_level(definition: &GroupDefinition) -> Option<FeatureLevel> {
+    let sources = definition.runbooks.values().chain([&definition.source]);
+    let roots: Vec<YamlNode> = sources.filter_map(|source| yaml::parse(&source.path, &source.text).ok()).collect();
+    if roots.iter().any(requires_level_7) {
+        return Some(GatedClusterFeature::AutomaticRollback.level());
+    }
+    let is_of_level_5 = |root: &YamlNode| {
+        has_output_check(root)
+            || has_readiness_keys(root)
+            || ["objective", "drills"].iter().any(|key| root.entry(key).is_some())
+            || contains_entry(root, &|entry| entry.key.starts_with(POSTGRESQL_ACTION_PREFIX))
+    };
+    if roots.iter().any(is_of_level_5) {
+        return Some(GatedClusterFeature::PostgresActions.level());
+    }
+    roots.iter().any(requires_level_4).then_some(GatedClusterFeature::HostCheckActions.level())
+}
+
+fn requires_level_7(root: &YamlNode) -> bool {
+    let any_has = |section: &str, keys: &[&str]| {
+        let entries = root.get(section).map_or(&[][..], YamlNode::entries);
+        entries.iter().any(|entry| keys.iter().any(|key| entry.node.entry(key).is_some()))
+    };
+    let is_new = |entry: &YamlEntry| match entry.key.as_str() {
+        "overwrites_data" | "depends_on_earlier_steps" | "pg.logical.state" => true,
+        "on_failure" => entry.node.text() == Some("rollback"),
+        _ => false,
+    };
+    let reads_output_fields = |entry: &YamlEntry| {
+        let primary = entry.node.get("primary").and_then(YamlNode::text).and_then(|text| Expression::parse(text).ok());
+        primary.is_some_and(|primary| ["lines", "fields"].iter().any(|name| primary.references().contains(*name)))
+    };
+    root.entry("on_failure").is_some()
+        || any_has("samples", &["healthy", "max_lag"])
+        || root.get("samples").is_some_and(|samples| samples.entries().iter().any(reads_output_fields))
+        || any_has("components", &["alert_when"])
+        || contains_entry(root, &is_new)
+}
+
+fn requires_level_4(root: &YamlNode) -> bool {
+    let has_member_input = || {
+        let inputs = root.get("inputs").map_or(&[][..], YamlNode::entries);
+        inputs.iter().any(|input| input.node.get("type").and_then(YamlNode::text) == Some("member"))
+    };
+    let reports_role = || {
+        let samples = root.get("samples").map_or(&[][..], YamlNode::entries);
+        samples.iter().any(|sample| sample.node.entry("primary").is_some())
+    };
+    let has_newer_key = ["defaults", "alike"].iter().any(|key| root.entry(key).is_some());
+    has_newer_key || has_member_input() || reports_role() || has_newer_action(root)
+}
+
+/// Whether a file has readiness keys, which require feature level 5.
+fn has_readiness_keys(root: &YamlNode) -> bool {
+    let has = |step: &YamlNode| step.entry("holds").is_some();
+    let prechecks = root.get("prechecks").map_or(&[][..], YamlNode::items);
+    root.entry("ready").is_some()
+        || prechecks
+            .iter()
+            .any(|step| has(step) || step.get("together").map_or(&[][..], YamlNode::items).iter().any(has))
+}
+
+fn has_newer_action(node: &YamlNode) -> bool {
+    contains_entry(node, &|entry| {
+        let added =
+            LEVEL_4_PARAMETERS.iter().find(|(action, _)| *action == entry.key).map_or(&[][..], |(_, keys)| *keys);
+        LEVEL_4_ACTIONS.contains(&entry.key.as_str()) || added.iter().any(|key| entry.node.entry(key).is_some())
+    })
+}
+
+fn has_output_check(root: &YamlNode) -> bool {
+    let is_output_check = |entry: &YamlEntry| {
+        LEVEL_5_OUTPUT_CHECKS.iter().any(|(of, key)| *of == entry.key && entry.node.entry(key).is_some())
+    };
+    contains_entry(root, &|entry| is_output_check(entry) || reads_stderr(entry))
+}
+
+/// Whether an expression reads `stderr`. Older coordinators know the `expect` key, but not that variable.
+fn reads_stderr(entry: &YamlEntry) -> bool {
+    let expect = entry.node.get("expect").and_then(YamlNode::text);
+    let expect = expect.filter(|_| ["exec.check", "wait.until"].contains(&entry.key.as_str()));
+    let read = expect.and_then(|text| Expression::parse(text).ok());
+    read.is_some_and(|expression| expression.references().contains("stderr"))
+}
+
+/// Whether any entry at any depth matches the predicate.
+fn contains_entry(node: &YamlNode, predicate: &dyn Fn(&YamlEntry) -> bool) -> bool {
+    let below = |entry: &YamlEntry| predicate(entry) || contains_entry(&entry.node, predicate);
+    node.items().iter().any(|item| contains_entry(item, predicate)) || node.entries().iter().any(below)
+}
+
+#[cfg(test)]
+mod tests;

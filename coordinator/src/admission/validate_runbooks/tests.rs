@@ -1,0 +1,123 @@
+//! Tests for runbook validation: an unplannable runbook is rejected in a new group, but only warned about in a stored
+//! one.
+
+use super::*;
+use crate::state::definitions::tests::{UNFENCED, stored};
+
+const BROKEN: &str = "runbook: failover
+steps:
+  - { on: new.database, service.start: { name: \"${new.databse.name}\" } }
+  - role.transfer: {}
+";
+
+/// Validates the files against the stored version `before`. Returns the number of warnings, or the locations of the
+/// errors.
+fn validate_files(file: (&str, &str), before: Option<(&str, &str)>) -> Result<usize, Vec<String>> {
+    let (group, new) = stored(file.0, file.1);
+    let before = before.map(|(group, failover)| stored(group, failover).1);
+    let location = |fault: &ConfigDiagnostic| format!("{}:{}:{} {}", fault.file, fault.line, fault.column, fault.code);
+    validate(&group, &new.definition, before.as_ref())
+        .map(|warnings| warnings.len())
+        .map_err(|refused| refused.iter().map(location).collect())
+}
+
+#[test]
+fn unplannable_runbook_is_rejected_unless_already_stored_unchanged() {
+    let refused = || Err(vec!["failover.yaml:3:48 BTN-0014".to_owned()]);
+    let broken = (UNFENCED, BROKEN);
+    assert_eq!(validate_files(broken, None), refused());
+    assert_eq!(validate_files(broken, Some(broken)), Ok(1), "the same file every night");
+    let edited = UNFENCED.replace("10.0.0.2", "10.0.0.3");
+    assert_eq!(validate_files((&edited, BROKEN), Some(broken)), Ok(1), "the edit is unrelated");
+    let touched = BROKEN.replace("  - role.transfer: {}", "  - role.transfer: {} # at last");
+    assert_eq!(validate_files((UNFENCED, &touched), Some(broken)), refused(), "an edited runbook must be fixed");
+    let fixed = BROKEN.replace("databse", "database");
+    assert_eq!(validate_files((UNFENCED, &fixed), Some(broken)), Ok(0));
+    assert_eq!(validate_files(broken, Some((UNFENCED, &fixed))), refused(), "the defect is new");
+}
+
+#[test]
+fn invalid_address_produces_warning_on_apply() {
+    let (group, runbook) = (UNFENCED.replace("10.0.0.2", "10.0.0.2.1"), BROKEN.replace("databse", "database"));
+    let (group, new) = stored(&group, &runbook);
+    let warnings = validate(&group, &new.definition, None).expect("taken").join("\n");
+    assert!(warnings.contains("BTN-0021") && warnings.contains("\"10.0.0.2.1\""), "{warnings}");
+}
+
+#[test]
+fn ambiguous_stop_exit_code_produces_warning_on_apply() {
+    let writes = "  writes:
+    on: database
+    exclusive: true
+    probe: { command: { argv: [/bin/ask] } }
+    stop: { exec.run: { argv: [/bin/stop], exit_codes: [0, 1], repeatable: true } }
+lease: 10s
+windows:";
+    let group = UNFENCED.replace("windows:", writes);
+    let (group, new) = stored(&group, &BROKEN.replace("databse", "database"));
+    let warnings = validate(&group, &new.definition, None).expect("taken").join("\n");
+    assert!(
+        warnings.contains("shop.yaml:13:44: BTN-0558 writes could be mistaken for stopped while it is running"),
+        "{warnings}"
+    );
+}
+
+#[test]
+fn newer_runbook_syntax_requires_higher_feature_level() {
+    let level = |head: &str, step: &str| {
+        let runbook = format!("runbook: failover\n{head}steps:\n{step}  - role.transfer: {{}}\n");
+        required_level(&stored(UNFENCED, &runbook).1.definition)
+    };
+    let is_newer = |head: &str, step: &str| level(head, step) == Some(FeatureLevel(4));
+    let ask = |keys: &str| format!("  - {{ on: new.database, wait.until: {{ argv: [/bin/x]{keys} }} }}\n");
+    assert!(!is_newer("inputs: { why: { type: string } }\n", &ask("")));
+    let compares =
+        format!("{UNFENCED}alike: {{ files: {{ on: database, action: {{ file.digest: {{ paths: [/a] }} }} }} }}\n");
+    let of_group =
+        |text: &str| required_level(&stored(text, "runbook: failover\nsteps:\n  - role.transfer: {}\n").1.definition);
+    assert_eq!(of_group(&compares), Some(FeatureLevel(4)));
+    assert!(is_newer("inputs: { back: { type: member } }\n", ""));
+    assert!(is_newer("defaults: { exec.run: { argv: [/bin/x] } }\n", ""));
+    assert!(is_newer("", &ask(", expect: output == '1'")));
+    // Older coordinators would reject `stderr` as an unknown name, and could no longer read the group.
+    for step in [ask(", expect: stderr == ''"), ask(", expect: stderr == ''").replace("wait.until", "exec.check")] {
+        assert_eq!(level("", &step), Some(FeatureLevel(5)), "{step}");
+    }
+    assert!(is_newer("", &format!("  - together:\n    {}", ask("").replace("wait.until", "exec.check"))));
+    let slony = |keys: &str| {
+        let server = "{ name: a, address: 10.0.0.1, user: slony }";
+        format!("  - {{ on: new.database, slony.start: {{ databases: [fdb], server: {server}{keys} }} }}\n")
+    };
+    assert!(!is_newer("", &slony("")) && is_newer("", &slony(", watchdogs: { w: /bin/w }")));
+    let sampled = |keys: &str| {
+        let sample = format!("  db: {{ on: database, action: {{ service.running: {{ name: db }} }}{keys} }}\n");
+        of_group(&format!("{UNFENCED}samples:\n{sample}"))
+    };
+    assert_eq!((sampled(""), sampled(", primary: changed")), (None, Some(FeatureLevel(4))));
+    let run = |keys: &str| format!("  - {{ on: new.database, exec.run: {{ argv: [/bin/x]{keys} }} }}\n");
+    assert_eq!((level("", &run("")), level("", &run(", expect: output == '1'"))), (None, Some(FeatureLevel(5))));
+    assert_eq!(level("", "  - { on: new.database, pg.state: { server: 15/main } }\n"), Some(FeatureLevel(5)));
+    let probed = UNFENCED.replace("service: { name: db }", "command: { argv: [/bin/x], stopped: exit_code == 3 }");
+    assert_eq!(of_group(&probed), Some(FeatureLevel(5)));
+    for setting in
+        ["objective: { served_by: db }", "drills: { there: failover, back: failover, every: 90d, window: noon }"]
+    {
+        assert_eq!(of_group(&format!("{UNFENCED}{setting}\n")), Some(FeatureLevel(5)), "{setting}");
+    }
+}
+
+#[test]
+fn runbook_readiness_keys_require_feature_level_5() {
+    let requires_level_5 = |group: &str, head: &str| {
+        let runbook = format!("runbook: failover\n{head}steps:\n  - role.transfer: {{}}\n");
+        required_level(&stored(&format!("{UNFENCED}{group}"), &runbook).1.definition) == Some(FeatureLevel(5))
+    };
+    let precheck =
+        |keys: &str| format!("prechecks:\n  - {{ on: old.database, service.running: {{ name: db{keys} }} }}\n");
+    let ready = precheck(", ready: { probe: { tcp: { host: h, port: 1 } } }");
+    assert!(!requires_level_5("", "") && !requires_level_5("", &ready), "a service's own ready key does not count");
+    assert!(requires_level_5("ready: { every: 1h }\n", "") && requires_level_5("", "ready: { inputs: {} }\n"));
+    let later = precheck("").replace("} }", "}, holds: later }");
+    assert!(requires_level_5("", &later));
+    assert!(requires_level_5("", &later.replace("  - {", "  - together:\n    - {")));
+}

@@ -1,0 +1,4 @@
+//! Sessions with agents.
+
+pub mod role_confirmation;
+pub mod sessions;

@@ -1,0 +1,48 @@
+//! The role confirmation sent to an agent with each response: the groups for which the host knows the current primary.
+//!
+//! Every coordinator sends this, although only the leader renews leases, so a host that cannot reach the leader still
+//! gets it. It covers only quorum-confirmed state, because a partitioned coordinator may know only the old primary.
+
+use std::time::Duration;
+
+use baton_engine::state::Group;
+use baton_log::RaftLog;
+use baton_model::ids::HostName;
+use baton_proto::v1::Confirmation;
+
+use crate::{agents::sessions::AgentSessionRegistry, state::replica::StateReplica};
+
+/// Returns the groups for which the host's last lease report matches the current primary. Epochs are compared, because
+/// each change of primary increments a group's epoch.
+pub fn for_host(log: &RaftLog<StateReplica>, sessions: &AgentSessionRegistry, host: &HostName) -> Confirmation {
+    // Read the age of the quorum confirmation before reading the state, so that the state is at least that fresh.
+    let Some(ago) = log.quorum_confirmation_age() else { return Confirmation::default() };
+    let lease_reports = sessions.lease_reports(host);
+    let groups = log.with(|replica| {
+        let current = lease_reports.iter().filter(|lease_report| {
+            let group = replica.state.groups.get(&lease_report.group).filter(|group| group.unsettled.is_none());
+            // The report must also be newer than the last disaster recovery, because another member may have been
+            // primary in the same epoch before it.
+            let is_current =
+                |group: &Group| group.epoch == lease_report.epoch && lease_report.index >= replica.state.begun;
+            group.is_some_and(|group| is_current(group) && group.definition.hosts.contains(host))
+        });
+        current.map(|lease_report| lease_report.group.to_string()).collect()
+    });
+    Confirmation { groups, majority_ago_ms: u64::try_from(ago.as_millis()).unwrap_or(u64::MAX) }
+}
+
+/// Maximum time since the last quorum confirmation for which the coordinator list is still sent to agents. After a
+/// longer partition, the list may be stale.
+const MEMBERSHIP_AGE_MAX: Duration = Duration::from_secs(15);
+
+/// The addresses of all coordinators, for agents whose configuration is out of date. Empty if no quorum has confirmed
+/// the state recently, or if it is a restored backup that has not taken over.
+pub fn coordinators(log: &RaftLog<StateReplica>) -> Vec<String> {
+    if log.quorum_confirmation_age().is_none_or(|ago| ago > MEMBERSHIP_AGE_MAX)
+        || log.with(|replica| replica.state.is_provisional())
+    {
+        return Vec::new();
+    }
+    log.status().members.into_values().map(|member| member.node.address).collect()
+}

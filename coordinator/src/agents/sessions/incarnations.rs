@@ -1,0 +1,126 @@
+//! Tracks the incarnations (process starts) of a host's agent, to distinguish two agents under one name from one agent
+//! that restarts.
+//!
+//! A cloned machine has the same certificate and journal. The two agents take over each other's session, and a lease
+//! renewed for either would let both serve, so neither gets a lease. A single agent must never be mistaken for two,
+//! because that would stop its service.
+
+use std::{collections::VecDeque, time::Duration};
+
+use baton_model::{ids::HostName, outcome::Fault, time::Moment};
+use tokio::time::Instant;
+
+/// Limit on the incarnations that are remembered.
+const MAX_INCARNATIONS: usize = 8;
+/// How many times an earlier agent process must reappear after a newer one before the two count as duplicates. A single
+/// reappearance could be a machine restored from a snapshot.
+const DUPLICATE_THRESHOLD: u32 = 2;
+
+/// The recently seen process starts of one host's agent, identified by boot id.
+#[derive(Default)]
+pub(super) struct AgentBootHistory {
+    /// Boot ids, ordered by their last heartbeat, newest last.
+    boots: VecDeque<String>,
+    reappearances: u32,
+    opened: Option<Instant>,
+    /// When the host's last session closed.
+    pub closed: Option<Instant>,
+    /// The expiry time of the agent's certificate, as last reported.
+    pub certificate_expiry: Option<Moment>,
+}
+
+impl AgentBootHistory {
+    /// Records a new session. If the previous session was opened at least `settled` ago, no duplicate agent took it
+    /// over, so duplicate detection is reset.
+    pub fn open(&mut self, settled: Duration, now: Instant) {
+        if self.opened.is_some_and(|opened| now.duration_since(opened) >= settled) {
+            self.reappearances = 0;
+        }
+        self.opened = Some(now);
+    }
+
+    /// Records a heartbeat, and returns whether it has just revealed a duplicate agent.
+    ///
+    /// Only a heartbeat proves that an agent is running. A hello message may come from a delayed connection of a dead
+    /// agent.
+    pub fn record_heartbeat(&mut self, boot: &str) -> bool {
+        if self.boots.back().is_some_and(|current| current == boot) {
+            return false;
+        }
+        let known = self.boots.iter().position(|known| known == boot);
+        let before = self.reappearances;
+        if known.and_then(|at| self.boots.remove(at)).is_some() {
+            self.reappearances += 1;
+        } else if self.boots.len() >= MAX_INCARNATIONS {
+            self.boots.pop_front();
+        }
+        self.boots.push_back(boot.to_owned());
+        before < DUPLICATE_THRESHOLD && self.reappearances >= DUPLICATE_THRESHOLD
+    }
+
+    pub fn has_duplicate(&self, settled: Duration, now: Instant) -> bool {
+        self.reappearances >= DUPLICATE_THRESHOLD
+            && self.opened.is_some_and(|opened| now.duration_since(opened) < settled)
+    }
+}
+
+/// The error for two agents that use the same host name.
+pub(super) fn duplicate_agent_error(host: &HostName) -> Fault {
+    Fault::new(
+        "BTN-0155",
+        format!("two agents are connected as {host} and keep taking over each other's session: neither gets a lease."),
+        "Stop the agent on the cloned machine, and give it its own name and certificate.",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SETTLED: Duration = Duration::from_secs(10);
+
+    #[test]
+    fn alternating_boot_ids_are_detected_as_duplicate_agents() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut incarnations = AgentBootHistory::default();
+        let found = ["x", "y", "x", "y", "x"].map(|boot| {
+            incarnations.open(SETTLED, at(1));
+            incarnations.record_heartbeat(boot)
+        });
+        assert_eq!(found, [false, false, false, true, false]);
+        assert!(incarnations.has_duplicate(SETTLED, at(2)));
+        assert!(!incarnations.has_duplicate(SETTLED, at(11)), "the duplicate is gone");
+        // The next session opens much later, and the previous one was never taken over.
+        incarnations.open(SETTLED, at(20));
+        assert!(!incarnations.record_heartbeat("y") && !incarnations.has_duplicate(SETTLED, at(20)));
+    }
+
+    #[test]
+    fn delayed_connections_of_restarted_agent_are_not_duplicates() {
+        let now = Instant::now();
+        let mut incarnations = AgentBootHistory::default();
+        incarnations.open(SETTLED, now);
+        incarnations.record_heartbeat("x");
+        for _ in 0..100 {
+            incarnations.open(SETTLED, now);
+            incarnations.record_heartbeat("y");
+            // This delayed connection sends a hello for the agent process `x`, which is already dead.
+            incarnations.open(SETTLED, now);
+        }
+        assert!(!incarnations.has_duplicate(SETTLED, now));
+    }
+
+    #[test]
+    fn repeatedly_restarted_agent_is_not_detected_as_duplicate() {
+        let now = Instant::now();
+        let mut incarnations = AgentBootHistory::default();
+        for start in 0..100 {
+            for _ in 0..2 {
+                incarnations.open(SETTLED, now);
+                assert!(!incarnations.record_heartbeat(&format!("{start}")), "reconnects do not count either");
+            }
+        }
+        assert!(!incarnations.has_duplicate(SETTLED, now) && incarnations.boots.len() <= MAX_INCARNATIONS);
+    }
+}

@@ -1,0 +1,366 @@
+//! Group commands that need more than the engine knows: which agents are connected, and what automatic failover would
+//! do.
+//!
+//! The service passes all other commands to the engine unchanged.
+
+use baton_engine::{
+    command::AutomaticFailoverAction,
+    state::{self, ReplicatedState},
+};
+use baton_model::{
+    assignment::ComponentHealth,
+    group::Group,
+    ids::{GroupName, HostName, MemberName},
+    plan::ExecutionPlan,
+    time::TimeSpan,
+    view::ComponentView,
+};
+use baton_proto::v1::ActRequest;
+use serde_json::{Value, json};
+use tonic::Status;
+
+use super::{errors::error_status, operator::OperatorApi};
+use crate::{
+    admission::{RunTrigger, automatic_plan},
+    state::definitions,
+    views::health,
+};
+
+/// The request value for `--anyway`. It lets an operator declare a connected member lost, or confirm a primary while
+/// another member is serving.
+pub(super) const ANYWAY_GUARD: &str = "anyway";
+
+impl OperatorApi {
+    /// Refuses to declare a connected standby lost: a mistyped name would leave the next failover
+    /// without a target.
+    pub(super) fn check_declare_lost(&self, group: &GroupName, member: &MemberName) -> Result<(), Status> {
+        let stored = self.log.with(|replica| replica.state.groups.get(group).cloned());
+        let hosts = stored.and_then(|stored| {
+            // The engine reports all other errors.
+            let is_standby = *member != stored.primary && !stored.standings.contains_key(member);
+            if stored.open_run.is_some() || !is_standby {
+                return None;
+            }
+            let definition = definitions::group_of(&stored).ok()?;
+            let member = definition.members.get(member)?;
+            let hosts: Vec<HostName> = member.hosts.values().flat_map(|hosts| hosts.0.clone()).collect();
+            Some(hosts)
+        });
+        let are_connected = |hosts: &Vec<HostName>| hosts.iter().all(|host| self.sessions.session_of(host).is_some());
+        let Some(hosts) = hosts.filter(are_connected) else { return Ok(()) };
+        let hosts: Vec<&str> = hosts.iter().map(HostName::as_str).collect();
+        Err(error_status(
+            "BTN-0176",
+            format!(
+                "cannot declare {member} of {group} lost: it is a standby whose agents are connected ({}).",
+                hosts.join(", ")
+            ),
+            "Check the member's name. To exclude it from failover regardless, pass --anyway.",
+        ))
+    }
+
+    /// Refuses to confirm a primary while another member is serving: a mistake would stop the real primary. An
+    /// unreachable host may also be serving until its last lease has certainly expired.
+    pub(super) fn check_confirm_primary(&self, group: &GroupName, member: &MemberName) -> Result<(), Status> {
+        let stored = self.log.with(|replica| replica.state.groups.get(group).cloned());
+        // The engine reports all other errors.
+        let Some(stored) = stored.filter(|stored| stored.unsettled.is_some()) else { return Ok(()) };
+        let Ok(definition) = definitions::group_of(&stored) else { return Ok(()) };
+        let components = health::components(group, &definition, &self.sessions);
+        if let Some(view) = running_on_other_member(&components, member) {
+            return Err(error_status(
+                "BTN-0294",
+                format!(
+                    "cannot confirm the primary: component {} of {group} is running on {}, and is not \
+                     reported as running on {member}.",
+                    view.component, view.host
+                ),
+                "Confirming would stop the running component. Check the member's name. To confirm \
+                 regardless, pass --anyway.",
+            ));
+        }
+        // If the member is already serving, confirming it starts nothing new.
+        if components.iter().any(|view| is_up(view) && view.member.as_ref() == Some(member)) {
+            return Ok(());
+        }
+        if let Some(evidence) = self.recovery().evidence_against_primary(&definition, member) {
+            return Err(error_status(
+                "BTN-0294",
+                format!("cannot confirm {member} as the primary of {group}: {evidence}."),
+                &format!(
+                    "{member} may lack the latest writes. Check all members. If {member} is correct, pass --anyway."
+                ),
+            ));
+        }
+        let term = self.log.leadership().borrow().term;
+        let remaining = |host: &HostName| match self.sessions.lease_report(host, group) {
+            Some(_) => None,
+            None => self.lease_renewal.expired_for(term, group, host).err(),
+        };
+        let Some((host, remaining)) = longest_remaining_lease(&stored, member, remaining) else { return Ok(()) };
+        Err(error_status(
+            "BTN-0294",
+            format!(
+                "cannot confirm the primary yet: {host} has not reported on {group} and may hold its lease for \
+             another {remaining}."
+            ),
+            "Retry when the lease has expired. If you are sure that no exclusive component runs on that \
+             host, pass --anyway.",
+        ))
+    }
+
+    /// Warnings for overrides that have no effect. They are not errors, because a script may pass them for every group.
+    pub(super) fn ineffective_overrides(&self, plan: &ExecutionPlan) -> Vec<String> {
+        let group = self.log.with(|replica| replica.state.groups.get(&plan.group).cloned());
+        group.map(|group| find_ineffective_overrides(&group, plan)).unwrap_or_default()
+    }
+
+    /// Warnings for the group's hosts whose operating system is older than their agent supports.
+    pub(super) fn outdated_host_warnings(&self, plan: &ExecutionPlan) -> Vec<String> {
+        let group = self.log.with(|replica| replica.state.groups.get(&plan.group).cloned());
+        group.map_or_else(Vec::new, |group| {
+            health::outdated_system_warnings(&plan.group, &group.definition.hosts, &self.sessions)
+        })
+    }
+
+    /// Builds the response to a group command. After automatic failover is enabled, the response also says why the
+    /// group still cannot fail over, and which aborted run no longer blocks it.
+    pub(super) fn group_command_response(&self, request: &ActRequest) -> Value {
+        let enables = request.verb == "auto" && request.guard != AutomaticFailoverAction::Pause.as_str();
+        let mut response = json!({ "done": true });
+        let Some(group) = GroupName::new(&*request.group).ok().filter(|_| enables) else { return response };
+        let reason = || {
+            let stored = self.log.with(|replica| replica.state.groups.get(&group).cloned())?;
+            let definition = definitions::group_of(&stored).ok()?;
+            let unproven = health::fencing_warnings(&group, &stored, &self.sessions).into_iter().next();
+            let refusal =
+                |plan: &ExecutionPlan| self.admission().check_cached(plan, RunTrigger::Automatic).first_blocker();
+            automatic_plan::inactive_reason(&stored, &definition, unproven, refusal, self.proposer.now())
+        };
+        if let Some(reason) = reason() {
+            response["cannot_act"] = reason.into();
+        }
+        if request.guard == AutomaticFailoverAction::Rearm.as_str() {
+            let last = |state: &ReplicatedState| {
+                Some(state.last_significant_run(&group).filter(|run| run.settled)?.id.to_string())
+            };
+            if let Some(run) = self.log.with(|replica| last(&replica.state)) {
+                response["settled"] = run.into();
+            }
+        }
+        response
+    }
+}
+
+/// Whether this is an exclusive component that is running on a member's host.
+fn is_up(view: &ComponentView) -> bool {
+    view.exclusive
+        && view.member.is_some()
+        && matches!(view.health, Some(ComponentHealth::Healthy | ComponentHealth::Intruding))
+}
+
+/// Among the hosts of the other members, returns the one whose lease may last longest, with the lease's remaining time.
+fn longest_remaining_lease(
+    stored: &state::Group,
+    member: &MemberName,
+    remaining: impl Fn(&HostName) -> Option<TimeSpan>,
+) -> Option<(HostName, TimeSpan)> {
+    let rules = stored.definition.lease.iter().chain(&stored.lease_before);
+    let others = rules.flat_map(|rule| &rule.holders).filter(|(other, _)| *other != member);
+    let hosts = others.flat_map(|(_, hosts)| hosts).filter(|host| stored.definition.hosts.contains(*host));
+    hosts.filter_map(|host| Some((host.clone(), remaining(host)?))).max_by_key(|(_, remaining)| *remaining)
+}
+
+/// An exclusive component running on another member, if none is reported as running on this one.
+fn running_on_other_member<'c>(components: &'c [ComponentView], member: &MemberName) -> Option<&'c ComponentView> {
+    let up: Vec<&ComponentView> = components.iter().filter(|view| is_up(view)).collect();
+    let is_here = up.iter().any(|view| view.member.as_ref() == Some(member));
+    up.first().copied().filter(|_| !is_here)
+}
+
+/// Parses the subcommand of `baton auto`.
+pub(super) fn parse_auto_command(command: &str) -> Result<AutomaticFailoverAction, Status> {
+    let commands = [AutomaticFailoverAction::Pause, AutomaticFailoverAction::Resume, AutomaticFailoverAction::Rearm];
+    let known = commands.into_iter().find(|known| known.as_str() == command);
+    known.ok_or_else(|| {
+        error_status("BTN-0149", format!("unknown auto command {command:?}."), "Use pause, resume or rearm.")
+    })
+}
+
+/// A warning for a new group whose name resembles an existing one. Usually the existing group was meant, and its hosts
+/// would belong to both.
+pub(super) fn similar_name_warning(new: &GroupName, state: &ReplicatedState) -> Option<String> {
+    let known = find_similar_name(new, state.groups.keys())?;
+    Some(format!("a group with the similar name {known} already exists: check that {new} is not a misspelling of it"))
+}
+
+/// Returns a warning if a group is created after disaster recovery, because its hosts may already know the group from
+/// before the recovery.
+pub(super) fn predates_recovery_warning(name: &GroupName, state: &ReplicatedState) -> Option<String> {
+    state.groups.get(name)?.unsettled?;
+    Some(format!(
+        "{name} may have existed before the recent disaster recovery: its hosts get no assignments for it \
+         until you confirm the primary with \"baton cluster confirm-primary {name} MEMBER --reason …\""
+    ))
+}
+
+/// A warning for an operator who may expect that editing `primary` in the file moves the role. `file` is the new
+/// version.
+pub(super) fn primary_mismatch_warning(file: &Group, stored: Option<&state::Group>) -> Option<String> {
+    let primary = &stored.filter(|stored| stored.unsettled.is_none())?.primary;
+    let (name, named) = (&file.name, &file.primary);
+    (named != primary).then(|| {
+        format!(
+            "the file names {named} as primary, but the current primary is {primary}: applying a file never \
+         moves the role; use \"baton switchover {name}\""
+        )
+    })
+}
+
+fn find_ineffective_overrides(group: &state::Group, plan: &ExecutionPlan) -> Vec<String> {
+    let runbook = definitions::runbook_of(group, plan.group.as_str(), &plan.runbook);
+    let has_window =
+        runbook.is_ok_and(|runbook| runbook.window.is_some()) || plan.steps().any(|step| step.window.is_some());
+    let has_lease = group.definition.lease.is_some() && plan.transfer_stage().is_some();
+    let overrides = [
+        ("window", has_window, "neither the runbook nor any of its steps has a window"),
+        ("lease", has_lease, "the run does not wait for a lease"),
+    ];
+    let ineffective =
+        overrides.into_iter().filter(|(guard, has_effect, _)| plan.overrides.contains_key(*guard) && !has_effect);
+    ineffective.map(|(guard, _, reason)| format!("the {guard} override has no effect: {reason}")).collect()
+}
+
+/// Finds a group whose name differs only in case, dots, dashes and underscores.
+fn find_similar_name<'a>(name: &GroupName, mut known: impl Iterator<Item = &'a GroupName>) -> Option<&'a GroupName> {
+    let normalize = |name: &GroupName| name.as_str().to_lowercase().replace(['.', '-', '_'], "");
+    known.find(|known| *known != name && normalize(known) == normalize(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use baton_model::time::Moment;
+    use baton_planner::PlanRequest;
+
+    use super::*;
+    use crate::state::definitions::tests::{UNFENCED, stored};
+
+    #[test]
+    fn only_ineffective_overrides_produce_warnings() {
+        let warning = |file: &str, failover: &str| {
+            let (definition, group) = stored(file, failover);
+            let request = PlanRequest {
+                runbook: "failover".parse().expect("a name"),
+                to: None,
+                inputs: BTreeMap::new(),
+                reason: String::new(),
+                overrides: ["window", "lease"].map(|guard| (guard.to_owned(), "the boss".to_owned())).into(),
+                accepted_data_loss: false,
+                now: Moment(1),
+            };
+            let runbook = definitions::runbook_of(&group, "shop", &request.runbook).expect("it was applied");
+            let plan = baton_planner::plan(&definition, &runbook, &definitions::situation_of(&group), &request);
+            find_ineffective_overrides(&group, &plan.unwrap_or_else(|fault| panic!("{fault}")))
+        };
+        let bare = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
+        let neither = [
+            "the window override has no effect: neither the runbook nor any of its steps has a window",
+            "the lease override has no effect: the run does not wait for a lease",
+        ];
+        assert_eq!(warning(UNFENCED, bare), neither);
+        let windowed = bare.replace("steps:", "window: noon\nsteps:");
+        assert_eq!(warning(UNFENCED, &windowed), neither[1..]);
+        let leased = UNFENCED.replace("name: db } } }", "name: db } }, exclusive: true }") + "lease: 10s\n";
+        assert_eq!(warning(&leased, &windowed), [""; 0]);
+    }
+
+    #[test]
+    fn group_file_naming_different_primary_produces_warning() {
+        let (mut file, mut stored) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+        assert_eq!(
+            [primary_mismatch_warning(&file, None), primary_mismatch_warning(&file, Some(&stored))],
+            [None, None]
+        );
+        stored.primary = "b".parse().expect("a name");
+        let warning = primary_mismatch_warning(&file, Some(&stored)).expect("a warning");
+        assert!(
+            warning.starts_with(
+                "the file names a as primary, but the current primary is b: applying a file never moves the role; \
+         use \"baton switchover shop\""
+            ),
+            "{warning}"
+        );
+        file.primary = stored.primary.clone();
+        assert_eq!(primary_mismatch_warning(&file, Some(&stored)), None);
+    }
+
+    #[test]
+    fn confirm_primary_detects_service_running_on_another_member() {
+        let view = |host: &str, member: &str, health: ComponentHealth| ComponentView {
+            expected_down: None,
+            component: "db".parse().expect("a name"),
+            host: host.parse().expect("a name"),
+            member: Some(member.parse().expect("a name")),
+            exclusive: true,
+            health: Some(health),
+            since: None,
+            at: None,
+            what: String::new(),
+        };
+        let found = |a: ComponentHealth, b: ComponentHealth| {
+            let views = [view("db1", "a", a), view("db2", "b", b)];
+            running_on_other_member(&views, &"a".parse().expect("a name")).map(|view| view.host.to_string())
+        };
+        assert_eq!(found(ComponentHealth::Stopped, ComponentHealth::Healthy).as_deref(), Some("db2"));
+        assert_eq!(
+            [
+                found(ComponentHealth::Healthy, ComponentHealth::Healthy),
+                found(ComponentHealth::Failed, ComponentHealth::Stopped)
+            ],
+            [None, None]
+        );
+    }
+
+    /// The lost coordinators may have renewed the lease just before they failed.
+    #[test]
+    fn unreachable_host_counts_as_serving_until_lease_expires() {
+        let runbook = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
+        let leased = UNFENCED.replace("name: db } } }", "name: db } }, exclusive: true }") + "lease: 10s\n";
+        let waits = |file: &str, member: &str, remaining: Option<TimeSpan>| {
+            let (_, group) = stored(file, runbook);
+            let member: MemberName = member.parse().expect("a name");
+            longest_remaining_lease(&group, &member, |_| remaining)
+                .map(|(host, remaining)| format!("{host} {remaining}"))
+        };
+        let remaining = Some(TimeSpan::from_secs(12));
+        assert_eq!(waits(&leased, "b", remaining).as_deref(), Some("db1 12s"));
+        assert_eq!(waits(&leased, "a", remaining).as_deref(), Some("db2 12s"), "the record may be wrong");
+        assert_eq!([waits(&leased, "b", None), waits(UNFENCED, "b", remaining)], [None, None]);
+    }
+
+    #[test]
+    fn creating_group_after_recovery_warns_that_primary_needs_confirmation() {
+        let (group, mut stored) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+        let warning = |stored: &state::Group| {
+            let groups = [(group.name.clone(), stored.clone())].into();
+            predates_recovery_warning(&group.name, &ReplicatedState { groups, ..ReplicatedState::default() })
+        };
+        assert_eq!(warning(&stored), None);
+        stored.unsettled = Some(Moment(1));
+        assert!(
+            warning(&stored).is_some_and(|warning| warning.contains("\"baton cluster confirm-primary shop MEMBER"))
+        );
+    }
+
+    #[test]
+    fn similar_group_name_is_detected() {
+        let name = |text: &str| GroupName::new(text).expect("a name");
+        let known = [name("kasse"), name("shop-1"), name("shop-2")];
+        let found = |text: &str| find_similar_name(&name(text), known.iter()).map(GroupName::as_str);
+        let expected = [("KASSE", Some("kasse")), ("kasse.", Some("kasse")), ("shop1", Some("shop-1"))];
+        assert_eq!(expected.map(|(text, _)| found(text)), expected.map(|(_, known)| known));
+        assert_eq!(["kasse", "kasse2", "shop"].map(found), [None; 3]);
+    }
+}

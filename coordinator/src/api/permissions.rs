@@ -1,0 +1,231 @@
+//! Applies the permission table and the access file to operator API calls.
+
+use std::sync::Arc;
+
+use baton_engine::{
+    apply::{skips_approval, skips_confirmation},
+    command::TaskSelector,
+};
+use baton_log::RaftLog;
+use baton_model::{
+    access::AccessRules,
+    author::ChangeActor,
+    ids::{GroupName, RunId, RunbookName, StepId},
+    outcome::Fault,
+    view::RunView,
+};
+use baton_proto::v1::{ActRequest, PlanRequest};
+use baton_wire::fault::{from_status, to_status};
+use tonic::Status;
+
+use super::operator::OperatorApi;
+use crate::{
+    authorization::{AuthorizationTarget, OperatorApiCall, VisibleGroups, access_denial, host_access},
+    state::replica::StateReplica,
+};
+
+#[cfg(test)]
+mod tests;
+
+fn name_of(actor: &ChangeActor) -> &str {
+    match actor {
+        ChangeActor::Operator(name) | ChangeActor::Coordinator(name) => name,
+        ChangeActor::Agent(host) => host.as_str(),
+    }
+}
+
+/// Whether the command can cause work on hosts. This is false for commands that only stop, pause or postpone something.
+fn reaches_hosts(request: &ActRequest) -> bool {
+    let command = (request.verb.as_str(), request.guard.as_str());
+    !matches!(command, ("remove" | "unbook", _) | ("auto", "pause") | ("drill", "put-off"))
+}
+
+fn access_of(log: &RaftLog<StateReplica>) -> Option<Arc<AccessRules>> {
+    log.with(|replica| replica.state.access.clone())
+}
+
+/// Checks the access file for a call that the certificate already allows.
+pub(super) fn authorize(
+    log: &RaftLog<StateReplica>,
+    actor: &ChangeActor,
+    call: OperatorApiCall,
+    target: AuthorizationTarget<'_>,
+) -> Result<(), Status> {
+    let refused = access_of(log).and_then(|access| access_denial(&access, name_of(actor), call, target));
+    refused.map_or(Ok(()), |fault| Err(to_status(&fault)))
+}
+
+impl OperatorApi {
+    pub(super) fn access(&self) -> Option<Arc<AccessRules>> {
+        access_of(&self.log)
+    }
+
+    /// Calls [`authorize`] with this coordinator's state.
+    pub(super) fn authorize(
+        &self,
+        actor: &ChangeActor,
+        call: OperatorApiCall,
+        target: AuthorizationTarget<'_>,
+    ) -> Result<(), Status> {
+        authorize(&self.log, actor, call, target)
+    }
+
+    /// Refuses a command that would reach a host which the access file does not grant to the caller.
+    fn authorize_hosts(&self, actor: &ChangeActor, group: &GroupName) -> Result<(), Status> {
+        let refused = self.log.with(|replica| host_access::check_run(&replica.state, name_of(actor), group));
+        refused.map_or(Ok(()), |fault| Err(to_status(&fault)))
+    }
+
+    /// Marks the commands of a run that the access file would refuse, so that `baton web` disables their buttons.
+    pub(super) fn mark_refused_commands(&self, actor: &ChangeActor, view: &mut RunView) {
+        if self.access().is_none() {
+            return;
+        }
+        for offered in &mut view.words {
+            let request = ActRequest {
+                run: view.summary.id.to_string(),
+                verb: offered.verb.clone(),
+                step: offered.step.as_ref().map(ToString::to_string).unwrap_or_default(),
+                ..ActRequest::default()
+            };
+            let refused = self.authorize_act(actor, self.call_of(&request), &request).err();
+            offered.refused = refused.as_ref().and_then(from_status).map(|fault| fault.message);
+        }
+    }
+
+    pub(super) fn visible_groups(&self, actor: &ChangeActor) -> VisibleGroups {
+        VisibleGroups(self.access().and_then(|access| access.permissions_of(name_of(actor))?.groups))
+    }
+
+    /// Like [`Self::authorize`], for a run, which may no longer exist.
+    pub(super) fn authorize_run(&self, actor: &ChangeActor, call: OperatorApiCall, run: &RunId) -> Result<(), Status> {
+        let runbook = self.log.with(|replica| replica.state.runs.get(run).map(|run| run.plan.runbook.clone()));
+        self.authorize(actor, call, AuthorizationTarget { group: Some(&run.group), runbook: runbook.as_ref() })
+    }
+
+    /// Whether hosts may be queried for the plan. Fails if the operator may not even view the plan.
+    pub(super) fn authorize_plan(&self, actor: &ChangeActor, plan_request: &PlanRequest) -> Result<bool, Status> {
+        // An invalid name is reported later, when the group is looked up.
+        let Ok(group) = GroupName::new(&*plan_request.group) else { return Ok(true) };
+        let runbook = RunbookName::new(&*plan_request.runbook).ok();
+        self.authorize(actor, OperatorApiCall::Plan, AuthorizationTarget::group(&group))?;
+        let target = AuthorizationTarget { group: Some(&group), runbook: runbook.as_ref() };
+        Ok(self.authorize(actor, OperatorApiCall::QueryHosts, target).is_ok()
+            && self.authorize_hosts(actor, &group).is_ok())
+    }
+
+    pub(super) fn authorize_start(
+        &self,
+        actor: &ChangeActor,
+        plan_request: &PlanRequest,
+        accepts_loss: bool,
+    ) -> Result<(), Status> {
+        let Ok(group) = GroupName::new(&*plan_request.group) else { return Ok(()) };
+        let runbook = RunbookName::new(&*plan_request.runbook).ok();
+        let target = AuthorizationTarget { group: Some(&group), runbook: runbook.as_ref() };
+        self.authorize(actor, OperatorApiCall::Start, target)?;
+        self.authorize_hosts(actor, &group)?;
+        if accepts_loss { self.authorize(actor, OperatorApiCall::AcceptLoss, target) } else { Ok(()) }
+    }
+
+    /// Classifies a request for authorization.
+    pub(super) fn call_of(&self, request: &ActRequest) -> OperatorApiCall {
+        match request.verb.as_str() {
+            "confirm" => OperatorApiCall::Confirm,
+            "approve" => OperatorApiCall::Approve,
+            "lost" => OperatorApiCall::Lost,
+            "primary" => OperatorApiCall::Primary,
+            "remove" => OperatorApiCall::Remove,
+            "revoke" => OperatorApiCall::Revoke,
+            "notify" => OperatorApiCall::Notify,
+            "auto" => OperatorApiCall::Automatic,
+            "book" | "unbook" | "drill" => OperatorApiCall::Schedule,
+            "skip" => self.call_for_skip(request),
+            _ => OperatorApiCall::ControlRun,
+        }
+    }
+
+    /// Skipping a confirmation or approval requires the same permission as giving it.
+    fn call_for_skip(&self, request: &ActRequest) -> OperatorApiCall {
+        let Ok(run) = request.run.parse::<RunId>() else { return OperatorApiCall::ControlRun };
+        let target =
+            TaskSelector { step: (!request.step.is_empty()).then(|| StepId(request.step.clone())), host: None };
+        self.log.with(|replica| {
+            if skips_approval(&replica.state, &run, &target) {
+                OperatorApiCall::Approve
+            } else if skips_confirmation(&replica.state, &run, &target) {
+                OperatorApiCall::Confirm
+            } else {
+                OperatorApiCall::ControlRun
+            }
+        })
+    }
+
+    pub(super) fn authorize_act(
+        &self,
+        actor: &ChangeActor,
+        call: OperatorApiCall,
+        request: &ActRequest,
+    ) -> Result<(), Status> {
+        let of_group = [
+            OperatorApiCall::Lost,
+            OperatorApiCall::Primary,
+            OperatorApiCall::Remove,
+            OperatorApiCall::Revoke,
+            OperatorApiCall::Notify,
+            OperatorApiCall::Automatic,
+        ];
+        if of_group.contains(&call) {
+            let group = GroupName::new(&*request.group).ok();
+            self.authorize(actor, call, AuthorizationTarget { group: group.as_ref(), runbook: None })?;
+            if let Some(group) = group.filter(|_| reaches_hosts(request)) {
+                self.authorize_hosts(actor, &group)?;
+            }
+        }
+        if call == OperatorApiCall::Schedule {
+            let plan_request = request.start.as_ref().and_then(|start| start.plan.as_ref());
+            let plan_request = plan_request.filter(|_| request.verb == "book");
+            let group =
+                GroupName::new(plan_request.map_or(request.group.as_str(), |plan_request| plan_request.group.as_str()))
+                    .ok();
+            let drills = group.as_ref().filter(|_| request.verb == "drill").and_then(|group| self.drills(group).ok());
+            let runbooks: Vec<RunbookName> = match (plan_request, drills) {
+                (Some(plan_request), _) => RunbookName::new(&*plan_request.runbook).into_iter().collect(),
+                // A drill needs permission for both runbooks: an operator who may not fail back must not move the
+                // primary role away.
+                (None, Some(drills)) => vec![drills.there, drills.back],
+                (None, None) => {
+                    self.with_scheduled_run(&request.group, |booking| booking.runbook.clone()).into_iter().collect()
+                }
+            };
+            self.authorize(actor, call, AuthorizationTarget { group: group.as_ref(), runbook: runbooks.first() })?;
+            for runbook in runbooks.iter().skip(1) {
+                self.authorize(actor, call, AuthorizationTarget { group: group.as_ref(), runbook: Some(runbook) })?;
+            }
+            if let Some(group) = group.filter(|_| reaches_hosts(request)) {
+                self.authorize_hosts(actor, &group)?;
+            }
+        }
+        // If the request also names a run, the caller needs access to that run, because the response shows it.
+        let Ok(run) = request.run.parse::<RunId>() else { return Ok(()) };
+        self.authorize_run(actor, call, &run)?;
+        self.authorize_hosts(actor, &run.group)?;
+        if call == OperatorApiCall::Approve { self.check_second_person(actor, &run) } else { Ok(()) }
+    }
+
+    /// Refuses an approval by the person who started the run. The access file may give one person several operator
+    /// names, which the engine cannot detect.
+    fn check_second_person(&self, actor: &ChangeActor, run: &RunId) -> Result<(), Status> {
+        let started = self.log.with(|replica| replica.state.runs.get(run).map(|run| run.started.who.clone()));
+        let (Some(access), Some(ChangeActor::Operator(started))) = (self.access(), started) else { return Ok(()) };
+        let actor = name_of(actor);
+        if actor == started || access.person(actor) != access.person(&started) {
+            return Ok(());
+        }
+        let message = format!(
+            "{run} needs approval by a second person: {started} started it, and is the same person as {actor}."
+        );
+        let remedy = "Ask someone else with the role approver or admin to approve it.";
+        Err(to_status(&Fault::new("BTN-0117", message, remedy)))
+    }
+}

@@ -1,0 +1,64 @@
+//! Limits how many agent reports are committed concurrently, so that an agent that floods reports only delays itself.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+};
+
+use baton_model::ids::HostName;
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+
+/// Maximum number of task reports being committed at once, across all agents. Further reports wait in their sessions.
+const TOTAL_MAX: usize = 512;
+const PER_HOST_MAX: usize = 32;
+
+pub struct AgentReportConcurrencyLimiter {
+    all: Arc<Semaphore>,
+    /// Keyed by host, not by session, so that reconnecting gains an agent no extra permits.
+    per_host: Mutex<HashMap<HostName, Arc<Semaphore>>>,
+}
+
+/// Allows one in-flight report until dropped.
+pub struct AgentReportPermit {
+    _own: OwnedSemaphorePermit,
+    _common: OwnedSemaphorePermit,
+}
+
+impl Default for AgentReportConcurrencyLimiter {
+    fn default() -> Self {
+        Self { all: Arc::new(Semaphore::new(TOTAL_MAX)), per_host: Mutex::default() }
+    }
+}
+
+impl AgentReportConcurrencyLimiter {
+    pub async fn acquire(&self, host: &HostName) -> Result<AgentReportPermit, AcquireError> {
+        // Acquire the host's permit first, so that a waiting host holds no global permit.
+        let own = self.host_semaphore(host).acquire_owned().await?;
+        let common = self.all.clone().acquire_owned().await?;
+        Ok(AgentReportPermit { _own: own, _common: common })
+    }
+
+    fn host_semaphore(&self, host: &HostName) -> Arc<Semaphore> {
+        let mut hosts = self.per_host.lock().expect("nothing panics while it holds the permits");
+        hosts.entry(host.clone()).or_insert_with(|| Arc::new(Semaphore::new(PER_HOST_MAX))).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn report_flood_from_single_host_does_not_block_others() {
+        let permits = AgentReportConcurrencyLimiter::default();
+        let [flooder, other] = ["db1", "db2"].map(|name| HostName::new(name).expect("a name"));
+        let now = |host: &HostName| permits.acquire(host).now_or_never().and_then(Result::ok);
+        let mut held: Vec<AgentReportPermit> = (0..PER_HOST_MAX).map_while(|_| now(&flooder)).collect();
+        assert_eq!(held.len(), PER_HOST_MAX);
+        assert!(now(&flooder).is_none() && now(&other).is_some());
+        held.pop();
+        assert!(now(&flooder).is_some());
+    }
+}

@@ -1,0 +1,154 @@
+//! Transfers Raft leadership when a primary with a lease is unreachable only from this leader.
+//!
+//! Only the leader renews leases. Such a primary would stop although it is healthy, and no failover would start,
+//! because a majority of coordinators still reach it. If a majority cannot reach the host, a failover is the right
+//! response instead. The new leader must reach every lease holder that this one reaches, so that leadership does not
+//! bounce back and forth.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use baton_engine::assign;
+use baton_log::RaftLog;
+use baton_model::ids::HostName;
+
+use crate::{
+    agents::sessions::AgentSessionRegistry,
+    leader_task::{LeaderTask, LeaderTaskActivation},
+    peers::reachability::{ReachabilityPoller, ReachabilitySnapshot},
+    state::replica::StateReplica,
+};
+
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// Extra wait on top of the heartbeat interval, so that the other coordinators also have time to notice a dead host.
+const DETECTION_MARGIN: Duration = Duration::from_millis(150);
+/// Minimum interval between leadership transfer attempts.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The leader task that transfers leadership to a coordinator that reaches more lease holders.
+pub struct LeaderTransferTask {
+    pub log: RaftLog<StateReplica>,
+    pub sessions: AgentSessionRegistry,
+    pub reachability: ReachabilityPoller,
+    /// This coordinator's name.
+    pub local_name: String,
+    /// The agents' heartbeat interval.
+    pub heartbeat: Duration,
+    /// The time of the last transfer attempt. It is kept across terms, in case this coordinator becomes leader again.
+    pub last_attempt: Option<Instant>,
+}
+
+impl LeaderTask for LeaderTransferTask {
+    const NAME: &'static str = "leadership handover";
+    const INTERVAL: Duration = TICK_INTERVAL;
+    /// For each disconnected lease holder: when it was first found to have no session.
+    type LeaseHolderDisconnectTimes = BTreeMap<HostName, Instant>;
+
+    async fn tick(&mut self, _: LeaderTaskActivation, missing: &mut Self::LeaseHolderDisconnectTimes) -> Duration {
+        let holders = self.holders();
+        let reached: BTreeSet<HostName> = self.sessions.hosts().into_iter().collect();
+        missing.retain(|host, _| holders.contains(host) && !reached.contains(host));
+        for host in holders.difference(&reached) {
+            missing.entry(host.clone()).or_insert_with(Instant::now);
+        }
+        let timed_out = missing.values().any(|since| since.elapsed() >= self.disconnect_timeout() + DETECTION_MARGIN);
+        if timed_out && self.last_attempt.is_none_or(|at| at.elapsed() >= RETRY_DELAY) {
+            let survey = self.reachability.snapshot().await;
+            if let Some(successor) = better_connected_peer(&self.local_name, &holders, &survey) {
+                self.last_attempt = Some(Instant::now());
+                self.transfer_to(&successor).await;
+            }
+        }
+        Self::INTERVAL
+    }
+}
+
+impl LeaderTransferTask {
+    /// Returns how long a lease holder must be disconnected before leadership is transferred. The wait lets the other
+    /// coordinators notice a dead host too. It is shorter for a short lease.
+    fn disconnect_timeout(&self) -> Duration {
+        let shortest = self.log.with(|replica| {
+            let groups = replica.state.groups.values();
+            groups.filter_map(|group| Some(group.definition.lease.as_ref()?.lease.lasts)).min()
+        });
+        shortest.map_or(self.heartbeat, |lasts| self.heartbeat.min(lasts.to_std() / 10))
+    }
+
+    /// The hosts of primaries that hold a lease.
+    fn holders(&self) -> BTreeSet<HostName> {
+        self.log.with(|replica| replica.state.groups.values().flat_map(assign::lease_holders).cloned().collect())
+    }
+
+    async fn transfer_to(&self, to: &str) {
+        let members = self.log.status().members;
+        let Some(id) = members.iter().find(|(_, member)| member.node.name == to).map(|(id, _)| *id) else { return };
+        tracing::warn!(
+            to,
+            "transferring leadership: a primary with a lease is unreachable from this coordinator but \
+             reachable from the target"
+        );
+        if let Err(error) = self.log.transfer_leadership(Some(id)).await {
+            tracing::warn!(%error, to, "leadership transfer failed");
+        }
+    }
+}
+
+/// Finds a coordinator that would be a better leader. It must reach every lease holder that this coordinator reaches,
+/// plus another one that a majority of coordinators reaches.
+fn better_connected_peer(
+    local_name: &str,
+    holders: &BTreeSet<HostName>,
+    survey: &ReachabilitySnapshot,
+) -> Option<String> {
+    let holders_in =
+        |hosts: &BTreeSet<HostName>| -> BTreeSet<HostName> { hosts.intersection(holders).cloned().collect() };
+    let own = holders_in(survey.connected_hosts.get(local_name)?);
+    let majority_reaches = |host: &HostName| survey.reached_by(host).len() > survey.coordinators / 2;
+    let better = survey.connected_hosts.iter().filter_map(|(name, hosts)| {
+        let theirs = holders_in(hosts);
+        let more = theirs.difference(&own).filter(|host| majority_reaches(host)).count();
+        (theirs.is_superset(&own) && more > 0).then_some((more, name))
+    });
+    better.max_by(|left, right| left.0.cmp(&right.0).then(right.1.cmp(left.1))).map(|(_, name)| name.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hosts(names: &[&str]) -> BTreeSet<HostName> {
+        names.iter().map(|name| HostName::new(*name).expect("a host's name")).collect()
+    }
+
+    fn successor(holders: &[&str], answers: &[(&str, &[&str])]) -> Option<String> {
+        let answers = answers.iter().map(|(name, reached)| ((*name).to_owned(), hosts(reached))).collect();
+        better_connected_peer(
+            "c1",
+            &hosts(holders),
+            &ReachabilitySnapshot { connected_hosts: answers, coordinators: 3, ..ReachabilitySnapshot::default() },
+        )
+    }
+
+    #[test]
+    fn leadership_is_transferred_only_if_majority_still_reaches_primary() {
+        let db = ["db1"];
+        assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])]).as_deref(), Some("c2"));
+        assert_eq!(successor(&db, &[("c1", &["db1"]), ("c2", &["db1"]), ("c3", &["db1"])]), None);
+        // A majority cannot reach the host, so a failover is needed instead.
+        assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["db1"]), ("c3", &[])]), None);
+        assert_eq!(successor(&db, &[("c1", &[]), ("c2", &["db1"])]), None, "one of three is no majority");
+        // No lease depends on the host.
+        assert_eq!(successor(&[], &[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])]), None);
+    }
+
+    #[test]
+    fn new_leader_must_reach_all_currently_reachable_primaries() {
+        let both = ["db1", "db2"];
+        let crossed: &[(&str, &[&str])] = &[("c1", &["db1"]), ("c2", &["db2"]), ("c3", &["db2"])];
+        assert_eq!(successor(&both, crossed), None, "otherwise leadership would bounce back and forth");
+        let wide: &[(&str, &[&str])] = &[("c1", &["db1"]), ("c2", &["db2"]), ("c3", &["db1", "db2"])];
+        assert_eq!(successor(&both, wide).as_deref(), Some("c3"));
+    }
+}

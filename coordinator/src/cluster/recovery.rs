@@ -1,0 +1,267 @@
+//! Detects that the replicated state is older than what agents have seen, and recovers above their numbers.
+//!
+//! This happens when the coordinators are rolled back, restored from a backup, or bootstrapped again. A restored backup
+//! stays provisional until the agents confirm that no other cluster is running.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use baton_engine::{command::LogCommand, level::GatedClusterFeature};
+use baton_log::{RaftLog, node_id};
+use baton_model::{
+    author::ChangeActor,
+    fence::LeaderTerm,
+    group::Group,
+    ids::{GroupName, HostName, MemberName},
+    outcome::Fault,
+    view::ClusterView,
+};
+
+use crate::{
+    agents::sessions::AgentSessionRegistry,
+    leader_task::{LeaderTask, LeaderTaskActivation},
+    peers::discovery::PeerAnnouncements,
+    proposer::{ProposalError, RaftProposer},
+    state::replica::StateReplica,
+};
+
+mod conflict;
+mod target;
+mod agent_reports;
+
+pub use agent_reports::AgentSessionSurvey;
+use conflict::LeaderIdentity;
+pub use target::RecoveredClusterCounters;
+
+/// How long to watch for coordinators of the former cluster. A running coordinator contacts its peers several times
+/// within this interval.
+const FORMER_MEMBER_WINDOW: Duration = Duration::from_secs(5);
+const OTHER_CLUSTER_SEEN: &str = "another cluster was running after the restore; unless it is permanently gone, empty this coordinator's \
+ data directory and replace it in that cluster";
+
+/// The leader task that detects outdated state and performs disaster recovery. Cheap to clone.
+#[derive(Clone)]
+pub struct ClusterRecovery {
+    pub log: RaftLog<StateReplica>,
+    pub proposer: RaftProposer,
+    pub sessions: AgentSessionRegistry,
+    pub announcements: PeerAnnouncements,
+}
+
+/// The part of the cluster's status that concerns recovery.
+pub struct RecoveryStatus {
+    hosts_ahead: BTreeMap<HostName, String>,
+    restore_pending: Option<String>,
+}
+
+impl RecoveryStatus {
+    pub fn add_to(self, view: ClusterView) -> ClusterView {
+        ClusterView { hosts_ahead: self.hosts_ahead, restore_pending: self.restore_pending, ..view }
+    }
+}
+
+impl LeaderTask for ClusterRecovery {
+    const NAME: &'static str = "recovery";
+    const INTERVAL: Duration = Duration::from_millis(500);
+    // Run immediately after an election. The Raft log soon grows past the index that a host reports, which would hide
+    // that the state is outdated.
+    const WAKES_ON_ELECTION: bool = true;
+    type LeaseHolderDisconnectTimes = ();
+
+    async fn tick(&mut self, _: LeaderTaskActivation, (): &mut ()) -> Duration {
+        if self.is_provisional() {
+            self.take_over_if_safe().await;
+        } else {
+            self.check_hosts().await;
+        }
+        Self::INTERVAL
+    }
+}
+
+impl ClusterRecovery {
+    async fn take_over_if_safe(&self) {
+        // A missing session means nothing until agents and coordinators have had time to connect.
+        let is_settled = self.sessions.is_warmed_up();
+        if self.log.former_member_called_within(FORMER_MEMBER_WINDOW)
+            || is_settled && self.session_survey().await.other_coordinator().is_some()
+        {
+            // Another cluster was seen, so only an operator may complete the takeover from now on. If that cluster
+            // becomes unreachable later, it may only be restarting.
+            let undisputed: Vec<GroupName> = self.log.with(|replica| {
+                let groups = replica.state.groups.iter().filter(|(_, group)| group.disputed.is_none());
+                groups.map(|(name, _)| name.clone()).collect()
+            });
+            self.dispute(undisputed.into_iter().map(|group| (group, OTHER_CLUSTER_SEEN.to_owned()))).await;
+        } else if is_settled
+            && let Err(error) = self.take_over(self.proposer.local_actor(), "no other cluster is running", 0).await
+        {
+            tracing::debug!(%error, "the restored backup does not take over yet");
+        }
+    }
+
+    /// Fails if another cluster was seen since the restore. In that case only `baton cluster recover` can complete the
+    /// takeover.
+    fn check_no_other_cluster_was_seen(&self) -> Result<(), Fault> {
+        let is_disputed = self.log.with(|replica| replica.state.groups.values().any(|group| group.disputed.is_some()));
+        if is_disputed { Err(Fault::new("BTN-0295", format!("{OTHER_CLUSTER_SEEN}."), "")) } else { Ok(()) }
+    }
+
+    pub fn is_provisional(&self) -> bool {
+        self.log.with(|replica| replica.state.is_provisional())
+    }
+
+    pub async fn status(&self) -> RecoveryStatus {
+        let restore_pending = match self.is_provisional() {
+            true => Some(match self.check_no_other_cluster_was_seen().and(self.check_no_other_cluster(0).await) {
+                Ok(()) => "it is waiting for agents to connect".to_owned(),
+                Err(fault) => fault.message.trim_end_matches('.').to_owned(),
+            }),
+            false => None,
+        };
+        RecoveryStatus { hosts_ahead: self.check_hosts().await, restore_pending }
+    }
+
+    /// Returns the connected hosts that have seen newer state than this leader, each with the evidence. Their groups
+    /// are marked as disputed before this returns.
+    pub async fn check_hosts(&self) -> BTreeMap<HostName, String> {
+        let mut reports = self.sessions.high_water_marks();
+        let leader = self.identity();
+        self.log.with(|replica| reports.retain(|(_, marks)| conflict::find(&replica.state, &leader, marks).is_some()));
+        // Confirm leadership after collecting the reports. Agents only see committed state, so a confirmed leader that
+        // is behind a report must have lost log entries.
+        if reports.is_empty() || self.log.read_index().await.is_err() {
+            return BTreeMap::new();
+        }
+        let leader = self.identity();
+        let (mut hosts, mut disputes) = (BTreeMap::new(), BTreeMap::<GroupName, String>::new());
+        self.log.with(|replica| {
+            let state = &replica.state;
+            for (host, marks) in reports {
+                let Some(evidence) = conflict::find(state, &leader, &marks) else { continue };
+                let groups = conflict::affected_groups(state, &host, &marks);
+                for group in groups.filter(|group| {
+                    state.level.has(GatedClusterFeature::RecoveryChecks) && state.groups[group].disputed.is_none()
+                }) {
+                    disputes.entry(group).or_insert_with(|| format!("{host} {evidence}"));
+                }
+                hosts.insert(host, evidence);
+            }
+        });
+        self.dispute(disputes).await;
+        hosts
+    }
+
+    async fn dispute(&self, disputes: impl IntoIterator<Item = (GroupName, String)>) {
+        for (group, evidence) in disputes {
+            tracing::error!(%group, "the recorded state is outdated: {evidence}");
+            let command = LogCommand::DisputeGroup { group: group.clone(), evidence };
+            if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+                tracing::warn!(%group, %error, "cannot mark the group as disputed; the next check tries again");
+            }
+        }
+    }
+
+    /// Evidence from a connected host that this member was not the primary in the newest epoch that the hosts have seen.
+    pub fn evidence_against_primary(&self, group: &Group, member: &MemberName) -> Option<String> {
+        let reports = self.sessions.high_water_marks();
+        let of_hosts = reports.iter().filter(|(host, _)| group.hosts.contains_key(host));
+        let of_group = of_hosts
+            .filter_map(|(host, marks)| Some((host, marks.groups.iter().find(|of| of.group == group.name.as_str())?)));
+        let epoch = of_group.clone().map(|(_, marks)| marks.epoch).max().filter(|epoch| *epoch > 0)?;
+        let mut newest = of_group.filter(|(_, marks)| marks.epoch == epoch);
+        if let Some((host, marks)) = newest.clone().find(|(_, marks)| !marks.primary.is_empty()) {
+            let last = MemberName::new(marks.primary.as_str()).ok().filter(|last| last != member)?;
+            return Some(format!("the agent of {host} reports that {last} was the last primary"));
+        }
+        let own_hosts = &group.members.get(member)?.hosts;
+        let (host, _) = newest.find(|(host, _)| own_hosts.values().any(|hosts| hosts.0.contains(host)))?;
+        Some(format!("the agent of {host} reports that {member} was not the primary in epoch {epoch}"))
+    }
+
+    /// Returns the groups for which connected hosts have role assignments but which are missing from the replicated
+    /// state.
+    pub fn unknown_groups(&self) -> BTreeSet<GroupName> {
+        let reports = self.sessions.high_water_marks();
+        let assigned = reports.iter().flat_map(|(_, marks)| &marks.groups).filter(|marks| marks.epoch > 0);
+        self.log.with(|replica| {
+            let unknown = assigned.filter(|marks| conflict::recorded_numbers(&replica.state, marks).is_none());
+            unknown.filter_map(|marks| GroupName::new(marks.group.as_str()).ok()).collect()
+        })
+    }
+
+    fn identity(&self) -> LeaderIdentity {
+        let leadership = self.log.leadership().borrow().clone();
+        let generation = self.log.with(|replica| replica.state.generation);
+        LeaderIdentity {
+            cluster_id: self.log.lineage(),
+            term: LeaderTerm { generation, term: leadership.term },
+            name: leadership.leader.map(|node| node.name).unwrap_or_default(),
+        }
+    }
+
+    pub async fn session_survey(&self) -> AgentSessionSurvey {
+        AgentSessionSurvey::gather(
+            &self.log,
+            &self.sessions,
+            &self.announcements,
+            self.log.peer_log_positions().await.into_keys(),
+        )
+    }
+
+    /// Fails if another cluster may still be running. `unheard` is the accepted number of disconnected hosts.
+    pub async fn check_no_other_cluster(&self, unheard: u32) -> Result<(), Fault> {
+        if self.is_provisional() && self.log.former_member_called_within(FORMER_MEMBER_WINDOW) {
+            return Err(Fault::new(
+                "BTN-0295",
+                "a coordinator of the former cluster is still running, and has newer state than the backup.",
+                "If a majority of that cluster is running, empty this coordinator's data directory and add \
+                 it back with \"baton cluster replace\". Otherwise force a quorum on the running \
+                 coordinator, or stop it.",
+            ));
+        }
+        self.session_survey().await.check(unheard)
+    }
+
+    /// Returns the cluster generation, and the increase of epochs and run numbers, that a recovery on this coordinator
+    /// would use.
+    pub fn target(&self) -> RecoveredClusterCounters {
+        let (reports, now) = (self.sessions.high_water_marks(), self.proposer.now());
+        let number = node_id::member_number(self.log.id());
+        self.log.with(|replica| RecoveredClusterCounters::above(&replica.state, &reports, number, now))
+    }
+
+    /// Makes a restored backup the cluster that hosts follow, unless another cluster may still be running.
+    pub async fn take_over(&self, actor: ChangeActor, reason: &str, unheard: u32) -> Result<(), ProposalError> {
+        self.check_no_other_cluster_was_seen().map_err(ProposalError::Refused)?;
+        self.check_no_other_cluster(unheard).await.map_err(ProposalError::Refused)?;
+        // Choose the new generation before the checks. If another caller takes over meanwhile, the engine then refuses
+        // this attempt.
+        let target = self.target();
+        if !self.is_provisional() {
+            return Ok(());
+        }
+        match self.recover(actor, reason, None, target).await {
+            Err(_) if !self.is_provisional() => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Recovers the cluster with the generation and counters in `target`. An operator must then confirm the primary of
+    /// every group.
+    pub async fn recover(
+        &self,
+        actor: ChangeActor,
+        reason: &str,
+        request: Option<String>,
+        target: RecoveredClusterCounters,
+    ) -> Result<(), ProposalError> {
+        let RecoveredClusterCounters { generation, leap } = target;
+        let description = "above the numbers that the agents report".to_owned();
+        let command = LogCommand::BeginAnew { generation, leap, what: description, provisional: false };
+        self.proposer.propose(actor, reason, request, command).await?;
+        tracing::warn!(generation, "the cluster is recovered; the primary of each group must be confirmed");
+        Ok(())
+    }
+}

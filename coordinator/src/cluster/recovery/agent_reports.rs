@@ -1,0 +1,123 @@
+//! Uses the agents to find out whether other coordinators are still running. Every kind of recovery passes this check,
+//! because hosts follow the recovered cluster and refuse all others from then on.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use baton_log::RaftLog;
+use baton_model::{ids::HostName, outcome::Fault};
+
+use crate::{
+    agents::sessions::AgentSessionRegistry, peers::discovery::PeerAnnouncements, state::replica::StateReplica,
+};
+
+/// Maximum age of an announcement from a coordinator without a Raft log. Such a coordinator announces itself several
+/// times within this interval.
+const MAX_ANNOUNCEMENT_AGE: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Clone, Default)]
+pub struct AgentSessionSurvey {
+    /// Every host that is in a group or connected, with the coordinators that it has sessions with. `None` if the
+    /// host is disconnected, or its agent is too old to report them.
+    pub hosts: BTreeMap<HostName, Option<Vec<String>>>,
+    /// The coordinators that cannot belong to another cluster: this one, members that respond to it, and those without
+    /// a log.
+    pub known_safe: BTreeSet<String>,
+}
+
+impl AgentSessionSurvey {
+    /// Collects which coordinators each agent is connected to. `answering` lists the node ids of the members that have
+    /// just responded to this coordinator.
+    pub fn gather(
+        log: &RaftLog<StateReplica>,
+        sessions: &AgentSessionRegistry,
+        announcements: &PeerAnnouncements,
+        answering: impl Iterator<Item = u64>,
+    ) -> Self {
+        let in_groups: BTreeSet<HostName> = log.with(|replica| {
+            replica.state.groups.values().flat_map(|group| group.definition.hosts.iter().cloned()).collect()
+        });
+        let with_sessions = |host: HostName| {
+            let coordinators = sessions.agent_info(&host).connected_coordinators;
+            (host, Some(coordinators).filter(|names| !names.is_empty()))
+        };
+        // Include connected hosts that are in no known group, because the recovered state may lack the newest groups.
+        let connected = sessions.hosts().into_iter().map(with_sessions).filter(|(_, names)| names.is_some());
+        let mut members = log.status().members;
+        let answering = answering.chain([log.id()]).filter_map(|id| members.remove(&id)).map(|member| member.node.name);
+        let announced = announcements.recent().into_iter();
+        let empty =
+            announced.filter(|announced| announced.message.empty && announced.at.elapsed() < MAX_ANNOUNCEMENT_AGE);
+        Self {
+            hosts: connected.chain(in_groups.into_iter().map(with_sessions)).collect(),
+            known_safe: answering.chain(empty.map(|announced| announced.name)).collect(),
+        }
+    }
+
+    /// A host that has a session with a coordinator of another cluster, and that coordinator's name.
+    pub fn other_coordinator(&self) -> Option<(&HostName, &String)> {
+        let is_other = |name: &&String| !self.known_safe.contains(*name);
+        self.hosts.iter().find_map(|(host, names)| Some((host, names.as_ref()?.iter().find(is_other)?)))
+    }
+
+    /// The hosts that cannot report which coordinators they reach.
+    pub fn unreporting_hosts(&self) -> Vec<&str> {
+        self.hosts.iter().filter(|(_, names)| names.is_none()).map(|(host, _)| host.as_str()).collect()
+    }
+
+    /// Fails if the agents' sessions suggest that another cluster may be running. `unheard` is the number of
+    /// disconnected or outdated agents that the operator accepts.
+    pub fn check(&self, unheard: u32) -> Result<(), Fault> {
+        if let Some((host, name)) = self.other_coordinator() {
+            return Err(Fault::new(
+                "BTN-0296",
+                format!(
+                    "cannot recover: the agent of {host} is connected to coordinator {name}, which may belong \
+                 to a working cluster."
+                ),
+                format!(
+                    "If {name} has its disk, repair the network and keep using that cluster. Otherwise stop {name}."
+                ),
+            ));
+        }
+        let unreporting = self.unreporting_hosts();
+        if unreporting.len() > usize::try_from(unheard).unwrap_or(usize::MAX) {
+            return Err(Fault::new(
+                "BTN-0297",
+                format!(
+                    "these hosts cannot confirm that no other coordinator is running, because their agents are disconnected or too old: {}.",
+                    unreporting.join(", ")
+                ),
+                format!(
+                    "Check that they reach no other coordinator, then pass --unreachable-agents {}.",
+                    unreporting.len()
+                ),
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(sessions: Option<&[&str]>, unheard: u32) -> Result<(), String> {
+        let names = sessions.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+        let hosts = [("db1".parse().expect("a name"), names)].into();
+        AgentSessionSurvey { hosts, known_safe: ["c3".to_owned()].into() }.check(unheard).map_err(|fault| fault.code)
+    }
+
+    #[test]
+    fn session_with_another_coordinator_blocks_recovery() {
+        assert_eq!(check(Some(&["c3"]), 0), Ok(()));
+        assert_eq!(check(Some(&["c3", "c4"]), 9), Err("BTN-0296".to_owned()));
+    }
+
+    #[test]
+    fn host_without_agent_report_blocks_recovery_unless_operator_accepts() {
+        assert_eq!([check(None, 0), check(None, 1)], [Err("BTN-0297".to_owned()), Ok(())]);
+    }
+}

@@ -1,0 +1,129 @@
+//! Compares an agent's high-water marks with the leader's state.
+
+use baton_engine::state::ReplicatedState;
+use baton_model::{
+    fence::LeaderTerm,
+    ids::{GroupName, HostName},
+};
+use baton_proto::v1::{GroupMarks, HighWaterMarks};
+
+pub(super) struct LeaderIdentity {
+    pub cluster_id: Option<String>,
+    pub term: LeaderTerm,
+    pub name: String,
+}
+
+/// The evidence that the host has seen newer state, as a phrase that follows the host's name.
+pub(super) fn find(state: &ReplicatedState, leader: &LeaderIdentity, marks: &HighWaterMarks) -> Option<String> {
+    // A restored backup is expected to be outdated, so newer state on a host is not a conflict.
+    if state.is_provisional() {
+        return None;
+    }
+    marks.groups.iter().find_map(|group| in_group(state, group)).or_else(|| in_cluster(state, leader, marks))
+}
+
+fn in_group(state: &ReplicatedState, marks: &GroupMarks) -> Option<String> {
+    let (epoch, last_run) = recorded_numbers(state, marks)?;
+    let GroupMarks { group, epoch: seen_epoch, last_run: seen_run, .. } = marks;
+    if *seen_epoch > epoch {
+        return Some(format!("has seen epoch {seen_epoch} of {group}, and the coordinators are at epoch {epoch}"));
+    }
+    (*seen_run > last_run).then(|| format!("has seen run {group}-{seen_run}, which the coordinators do not know"))
+}
+
+fn in_cluster(state: &ReplicatedState, leader: &LeaderIdentity, marks: &HighWaterMarks) -> Option<String> {
+    let HighWaterMarks { cluster_id, generation, term, index, .. } = marks;
+    let own = leader.term;
+    if *generation != own.generation {
+        return (*generation > own.generation)
+            .then(|| format!("has seen generation {generation}, and the coordinators are at {}", own.generation));
+    }
+    if !cluster_id.is_empty() && leader.cluster_id.as_ref().is_some_and(|id| id != cluster_id) {
+        return Some("belongs to another cluster, or to an earlier one with this name".to_owned());
+    }
+    if *term > own.term || *term == own.term && marks.leader != leader.name {
+        return Some(format!(
+            "followed {} in term {term}, and {} leads in term {}",
+            marks.leader, leader.name, own.term
+        ));
+    }
+    (*index > state.index).then(|| format!("has seen log index {index}, and the coordinators are at {}", state.index))
+}
+
+/// The group's epoch and last run number. `None` if the state does not know the group.
+pub(super) fn recorded_numbers(state: &ReplicatedState, marks: &GroupMarks) -> Option<(u64, u64)> {
+    let name = GroupName::new(marks.group.as_str()).ok()?;
+    let present = state.groups.get(&name).map(|group| (group.epoch.0, group.last_run));
+    present.or_else(|| state.removed.get(&name).map(|removed| (removed.epoch.0, removed.last_run)))
+}
+
+/// Returns the groups to stop because this host has seen newer state. Only groups that list the host and that the host
+/// has been part of are affected, so an agent cannot stop unrelated groups.
+pub(super) fn affected_groups<'a>(
+    state: &'a ReplicatedState,
+    host: &'a HostName,
+    marks: &'a HighWaterMarks,
+) -> impl Iterator<Item = GroupName> + 'a {
+    let known = marks.groups.iter().filter_map(|marks| GroupName::new(marks.group.as_str()).ok());
+    known.filter(|name| state.groups.get(name).is_some_and(|group| group.definition.hosts.contains(host)))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::state::definitions::tests::{UNFENCED, stored};
+
+    /// Returns a state with the group `shop` at epoch 1 after 4 runs, and an agent's high-water marks that match it.
+    pub fn in_agreement() -> (ReplicatedState, HighWaterMarks) {
+        let (group, mut shop) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+        shop.last_run = 4;
+        let groups =
+            vec![GroupMarks { group: "shop".to_owned(), epoch: shop.epoch.0, last_run: 4, primary: String::new() }];
+        let state = ReplicatedState {
+            index: 50,
+            generation: 2,
+            groups: [(group.name, shop)].into(),
+            ..ReplicatedState::default()
+        };
+        let (cluster_id, leader) = ("aa".to_owned(), "c1".to_owned());
+        (state, HighWaterMarks { cluster_id, generation: 2, term: 7, leader, index: 50, groups })
+    }
+
+    #[test]
+    fn only_newer_high_water_marks_conflict_with_leader_state() {
+        type Case = (fn(&mut HighWaterMarks), Option<&'static str>);
+        let cases: [Case; 12] = [
+            (|_| {}, None),
+            (|marks| *marks = HighWaterMarks::default(), None),
+            (|marks| (marks.generation, marks.term, marks.index) = (1, 99, 999), None),
+            (|marks| marks.cluster_id.clear(), None),
+            (
+                |marks| marks.groups[0] = GroupMarks { group: "other".to_owned(), epoch: 9, ..GroupMarks::default() },
+                None,
+            ),
+            (|marks| marks.generation = 3, Some("generation 3")),
+            (|marks| marks.cluster_id = "bb".to_owned(), Some("another cluster")),
+            (|marks| marks.term = 8, Some("in term 8")),
+            (|marks| marks.leader = "c2".to_owned(), Some("followed c2 in term 7")),
+            (|marks| marks.index = 51, Some("index 51")),
+            (|marks| marks.groups[0].epoch = 2, Some("epoch 2 of shop")),
+            (|marks| (marks.generation, marks.groups[0].last_run) = (1, 5), Some("run shop-5")),
+        ];
+        let term = LeaderTerm { generation: 2, term: 7 };
+        let leader = LeaderIdentity { cluster_id: Some("aa".to_owned()), term, name: "c1".to_owned() };
+        for (change, expected) in cases {
+            let (state, mut marks) = in_agreement();
+            change(&mut marks);
+            let found = find(&state, &leader, &marks);
+            assert_eq!(found.is_some(), expected.is_some(), "{marks:?}: {found:?}");
+            assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()), "{marks:?}");
+        }
+    }
+
+    #[test]
+    fn host_cannot_dispute_group_it_does_not_belong_to() {
+        let (state, marks) = in_agreement();
+        let count = |host: &str| affected_groups(&state, &host.parse().expect("a name"), &marks).count();
+        assert_eq!([count("db1"), count("stranger")], [1, 0]);
+    }
+}

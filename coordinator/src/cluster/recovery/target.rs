@@ -1,0 +1,95 @@
+//! Chooses the generation and the numbers with which a recovered cluster continues: above all that hosts have seen.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use baton_engine::state::ReplicatedState;
+use baton_model::{ids::HostName, time::Moment};
+use baton_proto::v1::HighWaterMarks;
+
+use super::conflict::recorded_numbers;
+
+/// A margin for runs that had started but had not reached any host.
+const RUN_MARGIN: u64 = 100;
+/// Generations are chosen modulo this value from the member id. Two coordinators whose member ids differ by less than
+/// this never choose the same generation.
+const GENERATION_SPREAD: u64 = 8;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RecoveredClusterCounters {
+    pub generation: u64,
+    /// The minimum increase of the epochs and run numbers of all groups.
+    pub leap: u64,
+}
+
+impl RecoveredClusterCounters {
+    /// Chooses a generation and counters above everything that the hosts have seen. `number` is the recovering
+    /// coordinator's member id.
+    pub fn above(
+        state: &ReplicatedState,
+        reports: &[(HostName, Arc<HighWaterMarks>)],
+        number: u64,
+        now: Moment,
+    ) -> Self {
+        let seen = reports.iter().map(|(_, marks)| marks.generation);
+        let mut generation = seen.fold(state.generation, u64::max) + 1;
+        let gaps = reports.iter().flat_map(|(_, marks)| &marks.groups).map(|marks| {
+            let (epoch, last_run) = recorded_numbers(state, marks).unwrap_or_default();
+            marks.epoch.saturating_sub(epoch).max(marks.last_run.saturating_sub(last_run))
+        });
+        let mut leap = gaps.max().unwrap_or(0) + RUN_MARGIN;
+
+        // A disconnected host or an older agent reports nothing. For those hosts the counters are estimated from the
+        // clock, assuming at most one run per second.
+        //
+        // If the estimate is too low, the host's first report raises an alert.
+        let reporting: BTreeSet<&HostName> = reports.iter().map(|(host, _)| host).collect();
+        if state.groups.values().flat_map(|group| &group.definition.hosts).any(|host| !reporting.contains(host)) {
+            generation = generation.max(now.0 / 1000);
+            let before_restore =
+                state.last_recovery.filter(|recovery| recovery.provisional).map_or(0, |recovery| recovery.leap);
+            leap = leap.max(before_restore + Self::estimate_runs(state, now));
+        }
+        // Make the generation depend on the member id. If two coordinators recover independently, their generations
+        // differ, and all hosts follow the same one.
+        Self { generation: generation + number.wrapping_sub(generation) % GENERATION_SPREAD, leap }
+    }
+
+    /// The most runs that can have started since the state's last entry.
+    pub fn estimate_runs(state: &ReplicatedState, now: Moment) -> u64 {
+        now.since(state.latest).0 / 1000 + RUN_MARGIN
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::recovery::conflict::tests::in_agreement;
+
+    const NOW: Moment = Moment(1_795_309_259_000);
+
+    #[test]
+    fn recovered_counters_come_from_agent_reports_instead_of_clock() {
+        let (state, mut marks) = in_agreement();
+        (marks.generation, marks.groups[0].last_run) = (40, 5_004);
+        let hosts = state.groups.values().flat_map(|group| group.definition.hosts.clone());
+        let reports: Vec<_> = hosts.map(|host| (host, Arc::new(marks.clone()))).collect();
+        for now in [Moment(0), NOW] {
+            assert_eq!(
+                RecoveredClusterCounters::above(&state, &reports, 1, now),
+                RecoveredClusterCounters { generation: 41, leap: 5_100 }
+            );
+        }
+        assert!(
+            RecoveredClusterCounters::above(&state, &reports[1..], 1, NOW).generation >= NOW.0 / 1000,
+            "a host has not reported"
+        );
+    }
+
+    #[test]
+    fn concurrent_recoveries_choose_different_generations() {
+        let (state, _) = in_agreement();
+        let generations: BTreeSet<u64> =
+            (1..=5).map(|number| RecoveredClusterCounters::above(&state, &[], number, NOW).generation).collect();
+        assert_eq!(generations.len(), 5);
+    }
+}

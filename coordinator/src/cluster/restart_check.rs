@@ -1,0 +1,138 @@
+//! Implements `baton-coordinator --may-restart`: this coordinator can be restarted unattended if its peers are healthy
+//! and its restart slot has come.
+//!
+//! Machines are often upgraded together. Each coordinator would then see its peers running, and all would stop at once.
+//! So each has its own time slot, derived from its position among the members and the wall clock. With a wrong clock
+//! the slots may overlap, but the peers are still checked.
+
+use std::time::Duration;
+
+use baton_model::outcome::Fault;
+use baton_platform::{
+    address::HostPort,
+    clock::Clock,
+    identity::IdentityName,
+    tls::{ConnectOptions, MtlsConnector},
+};
+use futures::future::join_all;
+use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus, health_client::HealthClient};
+
+use crate::config::{CoordinatorConfig, CoordinatorMemberConfig};
+
+/// Length of a restart slot: the time for one coordinator to stop, start and catch up.
+const SLOT_MS: u64 = 20_000;
+/// The initial part of a slot in which a restart may begin. Later requests wait for the next slot.
+const START_WINDOW_MS: u64 = 5_000;
+/// Number of slots to wait for the peers, which may be restarting for an upgrade too.
+const MAX_ATTEMPTS: u32 = 2;
+/// Timeout for one health check.
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Waits for this coordinator's restart slot, and checks that the cluster stays available without it. `name` is its own
+/// name.
+pub async fn may_restart(
+    config: &CoordinatorConfig,
+    name: &str,
+    connector: &MtlsConnector,
+    clock: &dyn Clock,
+) -> Result<(), Fault> {
+    let position = config.members.values().position(|member| member.name == name).unwrap_or_default() as u64;
+    let peers: Vec<&CoordinatorMemberConfig> = config.members.values().filter(|member| member.name != name).collect();
+    if peers.is_empty() {
+        return Ok(());
+    }
+    let mut unhealthy = Vec::new();
+    for _ in 0..MAX_ATTEMPTS {
+        let wait_ms = until_slot_ms(clock.now_unix_ms(), position, peers.len() as u64 + 1);
+        if wait_ms > 0 {
+            eprintln!("{name} is waiting {} s for its restart slot", wait_ms.div_ceil(1_000));
+            tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+        }
+        unhealthy = unhealthy_members(&peers, connector).await;
+        if unhealthy.is_empty() {
+            return Ok(());
+        }
+        // Let this slot's start window pass.
+        tokio::time::sleep(Duration::from_millis(START_WINDOW_MS)).await;
+    }
+    let message = format!(
+        "cannot restart this coordinator safely: {} may be down, so the cluster could lose its quorum",
+        unhealthy.join(", ")
+    );
+    Err(Fault::new("BTN-0487", message, "Start the other coordinators, then restart this one."))
+}
+
+/// The time until this member's restart slot, or zero if it may restart now.
+fn until_slot_ms(now_ms: u64, position: u64, members: u64) -> u64 {
+    let round_ms = SLOT_MS * members;
+    let since_ms = (now_ms + round_ms - SLOT_MS * position) % round_ms;
+    if since_ms < START_WINDOW_MS { 0 } else { round_ms - since_ms }
+}
+
+/// The names of the members that do not report a quorum.
+async fn unhealthy_members(members: &[&CoordinatorMemberConfig], connector: &MtlsConnector) -> Vec<String> {
+    let checks =
+        members.iter().map(|member| async move { (!is_healthy(member, connector).await).then(|| member.name.clone()) });
+    join_all(checks).await.into_iter().flatten().collect()
+}
+
+async fn is_healthy(member: &CoordinatorMemberConfig, connector: &MtlsConnector) -> bool {
+    let (Ok(address), Ok(name)) = (member.address.parse::<HostPort>(), member.name.parse::<IdentityName>()) else {
+        return false;
+    };
+    // Require the expected coordinator name, so that a different coordinator at this address is not counted as healthy.
+    let options = ConnectOptions { coordinator: Some(name), ..connector.options().clone() };
+    let mut client = HealthClient::new(connector.with_options(options).channel(&address));
+    let response = tokio::time::timeout(HEALTH_CHECK_TIMEOUT, client.check(HealthCheckRequest::default())).await;
+    response
+        .is_ok_and(|response| response.is_ok_and(|response| response.into_inner().status() == ServingStatus::Serving))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{net::TcpListener, sync::Arc};
+
+    use baton_platform::{
+        ca::{CaOptions, CertificateAuthority, CertificateOptions},
+        clock::SystemClock,
+        dial::TcpDialer,
+        tls::{ReloadableTlsIdentity, install_crypto_provider},
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn unreachable_peer_counts_as_unhealthy_for_restart() {
+        install_crypto_provider();
+        let directory = tempfile::tempdir().expect("a folder");
+        let (path, clock) = (directory.path().join("c1"), SystemClock::new());
+        let options = CaOptions::named("test".parse().expect("a name"));
+        let ca = CertificateAuthority::create(&directory.path().join("ca"), &options, &clock);
+        let (name, here) = ("c1".parse().expect("a name"), ["127.0.0.1".to_owned()]);
+        let issued = ca.expect("one").issue_coordinator(&name, &here, &CertificateOptions::default(), &clock);
+        issued.expect("issued").write(&path).expect("written");
+        let tls = ReloadableTlsIdentity::load(path).expect("an identity");
+        let connector = MtlsConnector::new(Arc::new(TcpDialer), tls, ConnectOptions::default());
+        // Bind a port and close it at once, to get an address where nothing listens.
+        let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address");
+        let member = CoordinatorMemberConfig { name: "c2".to_owned(), address: port.to_string() };
+        assert_eq!(unhealthy_members(&[&member], &connector).await, ["c2"]);
+    }
+
+    #[test]
+    fn restart_slots_of_coordinators_do_not_overlap() {
+        for members in [2, 3, 5] {
+            for now_ms in (0..SLOT_MS * members * 2).step_by(500) {
+                let begins = |position| now_ms + until_slot_ms(now_ms, position, members);
+                let mut all: Vec<u64> = (0..members).map(begins).collect();
+                all.sort_unstable();
+                let min_gap = all.windows(2).map(|two| two[1] - two[0]).min().expect("there are two");
+                assert!(min_gap >= SLOT_MS - START_WINDOW_MS, "{members} members at {now_ms}: {all:?}");
+                assert!(
+                    all.iter().all(|begins| begins - now_ms < SLOT_MS * members),
+                    "every member gets a slot within one round"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,492 @@
+//! Sends due orders to the agents. The dispatcher has no authoritative state: after a leader or session change it asks
+//! the engine again what is due, and sends whatever the session has not received.
+//!
+//! An agent receives orders only after it has acknowledged this leader's term.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use baton_engine::{
+    command::LogCommand,
+    due::{self, LeaderPendingWork, PendingFenceRequest, PendingLeaseExpiryWait, PendingTaskOrder},
+};
+use baton_log::RaftLog;
+use baton_model::{
+    fence::{FencingToken, LeaderTerm},
+    ids::{HostName, TaskId},
+    order::TaskOrder,
+    plan::UnreachableHostPolicy,
+    time::TimeSpan,
+};
+use baton_platform::supervisor::spawn_child;
+use baton_proto::v1::{self, to_agent};
+use futures::future::join_all;
+use tokio::{
+    sync::{Semaphore, mpsc, watch},
+    task::JoinHandle,
+    time::Instant,
+};
+
+use super::{peer_checks::PeerCoordinatorChecks, pending_fences::PendingFences, sent_orders::SentTaskOrders};
+use crate::{
+    agents::sessions::{AgentSessionEvent, AgentSessionRegistry, SessionId},
+    leader_task::{LeaderTask, LeaderTaskActivation, LeaderTaskActivationReason},
+    leases::{
+        assignments::RoleAssignmentSender,
+        fencing::{FencingContext, FencingTracker, is_holder_record},
+        renewal::LeaseRenewalManager,
+    },
+    peers::reachability::ReachabilityPoller,
+    proposer::RaftProposer,
+    state::replica::StateReplica,
+    triggers::automatic_failover::AutomaticFailoverMonitor,
+};
+
+mod proposals;
+mod unreachable;
+
+use proposals::{CompletedDispatcherProposal, ProposalFollowUp, propose};
+
+/// Maximum interval between dispatch passes. It covers changes that trigger no event.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Poll interval while a role transfer waits for leases to expire.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum number of tasks in one `RecordDispatch` log entry. A step may have thousands of tasks, but a log entry
+/// should stay small.
+const MAX_TASKS_PER_RECORD: usize = 256;
+/// Limit on the dispatcher's own proposals in flight.
+const MAX_PROPOSALS_IN_FLIGHT: usize = 64;
+
+/// The leader task that sends task orders, role assignments and fence requests to agents.
+pub struct TaskOrderDispatcher {
+    log: RaftLog<StateReplica>,
+    proposer: RaftProposer,
+    sessions: AgentSessionRegistry,
+    events: mpsc::UnboundedReceiver<AgentSessionEvent>,
+    applied: watch::Receiver<u64>,
+    /// Proposal tasks report their completion on this channel.
+    done_tx: mpsc::UnboundedSender<CompletedDispatcherProposal>,
+    done_rx: mpsc::UnboundedReceiver<CompletedDispatcherProposal>,
+    reachability: ReachabilityPoller,
+    peer_checks: PeerCoordinatorChecks,
+    lease_renewal: LeaseRenewalManager,
+    automatic_failover: AutomaticFailoverMonitor,
+    unreachable_after: TimeSpan,
+    /// State of the current leader term. Dropped when the term ends.
+    term_state: Option<DispatcherTermState>,
+    proposals: Arc<Semaphore>,
+    /// The in-flight proposals that record whether lease holders can be fenced by lease expiry.
+    holder_records: Option<JoinHandle<()>>,
+}
+
+/// The dispatcher's dependencies.
+pub struct DispatcherDeps {
+    pub log: RaftLog<StateReplica>,
+    pub proposer: RaftProposer,
+    pub sessions: AgentSessionRegistry,
+    pub reachability: ReachabilityPoller,
+    pub lease_renewal: LeaseRenewalManager,
+    pub automatic_failover: AutomaticFailoverMonitor,
+}
+
+/// The dispatcher's state for one leader term.
+struct DispatcherTermState {
+    term: LeaderTerm,
+    announced: HashMap<HostName, LeaderTermAnnouncement>,
+    /// The task orders that each host has received.
+    sent_orders: SentTaskOrders,
+    /// The leader term may not have been announced to every session yet.
+    unannounced: bool,
+    fences: PendingFences,
+    /// Tasks that were skipped because they cannot be running, each with the evidence.
+    ///
+    /// They are never dispatched again in this leader term, because a proposal to skip them may be committed even if it
+    /// appeared to fail.
+    skipped: HashMap<TaskId, String>,
+    /// Tasks with a proposal in flight, to avoid duplicate proposals.
+    proposed: HashSet<TaskId>,
+    /// When each disconnected host was first found to have no session. Only hosts with a task that may be skipped are
+    /// tracked.
+    disconnected_since: HashMap<HostName, Instant>,
+    assigner: RoleAssignmentSender,
+    fencing: FencingTracker,
+}
+
+/// Task orders that could not be sent to their agents.
+#[derive(Default)]
+struct UnsentTaskOrders {
+    /// Task orders whose host is disconnected and may be skipped.
+    disconnected: Vec<PendingTaskOrder>,
+    /// Tasks whose dispatch must first be recorded in the Raft log.
+    unrecorded: Vec<TaskId>,
+    /// Tasks that were already skipped but are not yet recorded as such, with the evidence.
+    skipped: Vec<(TaskId, String)>,
+}
+
+struct LeaderTermAnnouncement {
+    session: SessionId,
+    request: u64,
+    acknowledged: bool,
+}
+
+impl LeaderTask for TaskOrderDispatcher {
+    const NAME: &'static str = "dispatcher";
+    const INTERVAL: Duration = POLL_INTERVAL;
+    const WAKES_ON_ELECTION: bool = true;
+    type LeaseHolderDisconnectTimes = ();
+
+    async fn tick(&mut self, activation: LeaderTaskActivation, _: &mut ()) -> Duration {
+        if let Some(term_state) = &mut self.term_state {
+            term_state.unannounced |= activation.reason == LeaderTaskActivationReason::Timer;
+        }
+        while let Ok(event) = self.events.try_recv() {
+            self.handle_event(event);
+        }
+        // Drain all completed proposals, so that one dispatch pass handles the responses of thousands of hosts.
+        while let Ok(settled) = self.done_rx.try_recv() {
+            self.on_proposal_done(settled);
+        }
+        self.applied.mark_unchanged();
+        self.dispatch_due(activation.term).await
+    }
+
+    async fn next_event(&mut self) {
+        tokio::select! {
+            Ok(()) = self.applied.changed() => {}
+            Some(event) = self.events.recv() => self.handle_event(event),
+            Some(settled) = self.done_rx.recv() => self.on_proposal_done(settled),
+        }
+    }
+
+    fn reset(&mut self, _: Option<u64>) {
+        self.term_state = None;
+    }
+}
+
+impl TaskOrderDispatcher {
+    /// Creates the dispatcher. `events` must be the event stream of the session registry that the dispatcher uses.
+    pub fn new(
+        deps: DispatcherDeps,
+        events: mpsc::UnboundedReceiver<AgentSessionEvent>,
+        unreachable_after: TimeSpan,
+    ) -> Self {
+        let DispatcherDeps { log, proposer, sessions, reachability, lease_renewal, automatic_failover } = deps;
+        let proposals = Arc::new(Semaphore::new(MAX_PROPOSALS_IN_FLIGHT));
+        let peer_checks = PeerCoordinatorChecks::new(log.clone(), proposer.clone(), reachability.clone());
+        let (done_tx, settled) = mpsc::unbounded_channel();
+        Self {
+            applied: log.applied(),
+            done_tx,
+            done_rx: settled,
+            log,
+            proposer,
+            sessions,
+            events,
+            reachability,
+            peer_checks,
+            lease_renewal,
+            automatic_failover,
+            unreachable_after,
+            term_state: None,
+            proposals,
+            holder_records: None,
+        }
+    }
+
+    fn on_proposal_done(&mut self, settled: CompletedDispatcherProposal) {
+        let Some(term_state) = &mut self.term_state else { return };
+        match settled {
+            CompletedDispatcherProposal::Task(task) => drop(term_state.proposed.remove(&task)),
+            CompletedDispatcherProposal::Fence(request) => term_state.fences.complete(request),
+        }
+    }
+
+    fn handle_event(&mut self, event: AgentSessionEvent) {
+        let Some(term_state) = &mut self.term_state else { return };
+        match event {
+            // The next dispatch pass announces the leader term to the new session.
+            AgentSessionEvent::Opened { host, session } => {
+                term_state.unannounced = true;
+                term_state.sent_orders.open(&host, session);
+                term_state.disconnected_since.remove(&host);
+            }
+            // Nothing to do here: the next dispatch pass reads the lease report if a role transfer is waiting for it.
+            AgentSessionEvent::LeaseReportChanged { .. } => {}
+            AgentSessionEvent::Closed { host, session } => {
+                term_state.sent_orders.close(&host, session);
+                if term_state.announced.get(&host).is_some_and(|announced| announced.session == session) {
+                    term_state.announced.remove(&host);
+                }
+            }
+            AgentSessionEvent::Acknowledged { host, session, message } => {
+                if let Some(announced) = term_state.announced.get_mut(&host)
+                    && announced.session == session
+                    && announced.request == message.request
+                {
+                    let open = message.open_tasks.into_iter();
+                    let open =
+                        open.filter_map(|task| baton_wire::agent::parse_task_id("Acknowledged", Some(task)).ok());
+                    let open: Vec<TaskId> = open.filter(|task| task.host == host).collect();
+                    open.iter().for_each(|task| self.sessions.mark_accepted(&host, task.clone()));
+                    let agent_term = LeaderTerm { generation: message.generation, term: message.term };
+                    if agent_term == term_state.term {
+                        announced.acknowledged = true;
+                        term_state.assigner.mark_for_resend(&host);
+                        term_state.sent_orders.record_open_tasks(host, session, open);
+                    } else {
+                        tracing::warn!(%host, "agent follows leader term {agent_term}, but the current term is {}", term_state.term);
+                    }
+                } else if (LeaderTerm { generation: message.generation, term: message.term }) != term_state.term {
+                    term_state.fences.complete(message.request);
+                } else if let Some(fence) =
+                    term_state.fences.acknowledge(message.request, &host, session, message.index)
+                {
+                    let PendingFenceRequest { run, host, index } = fence;
+                    tracing::info!(%host, %run, index, "fence acknowledged");
+                    let follow_up = (vec![CompletedDispatcherProposal::Fence(message.request)], self.done_tx.clone());
+                    self.propose_detached(LogCommand::AcknowledgeFence { run, host, index }, Some(follow_up));
+                }
+            }
+        }
+    }
+
+    /// Runs one dispatch pass. Returns the maximum delay until the next pass.
+    async fn dispatch_due(&mut self, term: u64) -> Duration {
+        let now = self.proposer.now();
+        let generation = self.log.with(|replica| replica.state.generation);
+        let leader_term = LeaderTerm { generation, term };
+        if self.term_state.as_ref().is_none_or(|current| current.term != leader_term) {
+            tracing::info!(reign = %leader_term, "this coordinator is now the leader");
+            self.term_state = Some(DispatcherTermState {
+                term: leader_term,
+                announced: HashMap::new(),
+                sent_orders: SentTaskOrders::default(),
+                unannounced: true,
+                fences: PendingFences::default(),
+                skipped: HashMap::new(),
+                proposed: HashSet::new(),
+                disconnected_since: HashMap::new(),
+                assigner: RoleAssignmentSender::default(),
+                fencing: FencingTracker::default(),
+            });
+        }
+        self.announce_term();
+        let Some(state) = &self.term_state else { return POLL_INTERVAL };
+        let mut duties = self
+            .log
+            .with(|replica| due::pending_work_except(&replica.state, now, |task| state.sent_orders.fence_index(task)));
+        // Send role assignments first, so that no host gets a task order from a newer state than its role assignment.
+        self.send_assignments(leader_term);
+        let wake = duties.wake;
+        let raises = std::mem::take(&mut duties.fences);
+        self.expire_tasks(&duties);
+        for opening in std::mem::take(&mut duties.openings) {
+            self.peer_checks.open_window(opening);
+        }
+        for probe in std::mem::take(&mut duties.probes) {
+            self.peer_checks.probe(probe);
+        }
+        for run in std::mem::take(&mut duties.rechecks) {
+            self.automatic_failover.recheck(&run);
+        }
+        let leases = std::mem::take(&mut duties.leases);
+        self.evaluate_lease_holders(&leases);
+        // Send task orders before fence requests. A fence cancels older orders, so a host must first receive the new
+        // version of each order that is still wanted.
+        let UnsentTaskOrders { disconnected, unrecorded, skipped } = self.send_orders(duties.orders);
+        self.record_dispatch(unrecorded);
+        self.retry_skips(skipped);
+        self.send_fences(&raises);
+        let skip_due_in = self.skip_unreachable(disconnected).await;
+        let until = wake.map_or(POLL_INTERVAL, |wake| Duration::from_millis(wake.since(now).as_millis().max(1)));
+        // Poll while waiting for lease holders, because no event signals that a lease has expired or that the next
+        // proposal can be made.
+        let max_wait =
+            if leases.is_empty() && self.holder_records_done() { POLL_INTERVAL } else { LEASE_POLL_INTERVAL };
+        until.min(max_wait).min(skip_due_in.unwrap_or(max_wait))
+    }
+
+    /// Sends new and changed role assignments to the hosts.
+    fn send_assignments(&mut self, leader_term: LeaderTerm) {
+        let Some(state) = &mut self.term_state else { return };
+        let index = state.assigner.refresh(&self.log);
+        let fence = FencingToken { generation: leader_term.generation, term: leader_term.term, index };
+        let DispatcherTermState { assigner, announced, .. } = state;
+        let known = |host: &HostName| {
+            announced.get(host).filter(|announced| announced.acknowledged).map(|announced| announced.session)
+        };
+        assigner.send(fence, known, &self.sessions, &self.lease_renewal);
+    }
+
+    /// Proposes the commands that follow from the lease holders' state: leases that have ended for a transfer, and
+    /// hosts that can be fenced by lease expiry.
+    fn evaluate_lease_holders(&mut self, leases: &[PendingLeaseExpiryWait]) {
+        let settled = self.holder_records_done();
+        let Some(state) = &mut self.term_state else { return };
+        let context = FencingContext {
+            log: &self.log,
+            sessions: &self.sessions,
+            lease_renewal: &self.lease_renewal,
+            term: state.term.term,
+        };
+        let commands = state.fencing.evaluate(&context, leases, settled);
+        let (records, others): (Vec<LogCommand>, Vec<LogCommand>) = commands.into_iter().partition(is_holder_record);
+        for command in others {
+            self.propose_detached(command, None);
+        }
+        if records.is_empty() {
+            return;
+        }
+        let propose = |command| propose(self.proposer.clone(), self.proposals.clone(), command, None);
+        let proposed = join_all(records.into_iter().map(propose));
+        self.holder_records = Some(spawn_child(async move {
+            proposed.await;
+        }));
+    }
+
+    /// Whether all proposals that record the state of lease holders have finished.
+    fn holder_records_done(&self) -> bool {
+        self.holder_records.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Announces the leader term to every session that has not received it yet.
+    fn announce_term(&mut self) {
+        let Some(state) = &mut self.term_state else { return };
+        // Agents must not abandon a working cluster for one that was restored from a backup.
+        if !std::mem::take(&mut state.unannounced) || self.log.with(|replica| replica.state.is_provisional()) {
+            return;
+        }
+        let cluster_id = self.log.lineage().unwrap_or_default();
+        for (host, session) in self.sessions.all() {
+            if state.announced.get(&host).is_some_and(|announced| announced.session == session) {
+                continue;
+            }
+            let (high_water_marks, floors) = self.log.with(|replica| {
+                let groups = replica.state.groups.iter().filter(|(_, group)| group.definition.hosts.contains(&host));
+                let mut high_water_marks = Vec::new();
+                let mut floors = Vec::new();
+                for (name, _) in groups {
+                    floors.push(v1::RunFloor { group: name.to_string(), number: replica.state.run_number_floor(name) });
+                    if let Some(run) = replica.state.open_run(name) {
+                        let mark = |index| v1::RunMark { run: run.id.to_string(), index };
+                        high_water_marks.extend(due::fence_on_host(run, &host).map(mark));
+                    }
+                }
+                (high_water_marks, floors)
+            });
+            let request = self.sessions.next_request();
+            let LeaderTerm { generation, term } = state.term;
+            let message = v1::Reign {
+                request,
+                generation,
+                term,
+                marks: high_water_marks,
+                floors,
+                cluster_id: cluster_id.clone(),
+            };
+            if self.sessions.send(&host, session, to_agent::Message::Reign(message)) {
+                state.announced.insert(host, LeaderTermAnnouncement { session, request, acknowledged: false });
+            }
+        }
+    }
+
+    fn send_fences(&mut self, raises: &[PendingFenceRequest]) {
+        let Some(state) = &mut self.term_state else { return };
+        for (session, raise) in state.fences.unsent(raises, |host| acknowledged(&state.announced, host)) {
+            let request = self.sessions.next_request();
+            let fence = FencingToken { generation: state.term.generation, term: state.term.term, index: raise.index };
+            let message =
+                v1::Raise { request, fence: Some(baton_wire::agent::fence(fence)), run: raise.run.to_string() };
+            if self.sessions.send(&raise.host, session, to_agent::Message::Raise(message)) {
+                state.fences.record_sent(request, session, raise.clone());
+            }
+        }
+    }
+
+    fn expire_tasks(&mut self, duties: &LeaderPendingWork) {
+        for task in &duties.expired {
+            let Some(state) = &mut self.term_state else { return };
+            if state.proposed.insert(task.clone()) {
+                let command = LogCommand::ExpireTask { task: task.clone() };
+                self.propose_detached(
+                    command,
+                    Some((vec![CompletedDispatcherProposal::Task(task.clone())], self.done_tx.clone())),
+                );
+            }
+        }
+    }
+
+    /// Sends the task orders that can be sent now, and returns the rest.
+    fn send_orders(&mut self, orders: Vec<PendingTaskOrder>) -> UnsentTaskOrders {
+        let mut unsent = UnsentTaskOrders::default();
+        let Some(state) = &mut self.term_state else { return unsent };
+        for order in orders {
+            let host = order.task.host.clone();
+            if self.sessions.session_of(&host).is_none() {
+                if order.unreachable == UnreachableHostPolicy::Skip {
+                    state.disconnected_since.entry(host).or_insert_with(Instant::now);
+                    unsent.disconnected.push(order);
+                }
+                continue;
+            }
+            state.disconnected_since.remove(&host);
+            let Some(session) = acknowledged(&state.announced, &host) else { continue };
+            if let Some(evidence) = state.skipped.get(&order.task) {
+                unsent.skipped.push((order.task, evidence.clone()));
+                continue;
+            }
+            if order.awaits_record() {
+                unsent.unrecorded.push(order.task);
+                continue;
+            }
+            let fence = FencingToken { generation: state.term.generation, term: state.term.term, index: order.index };
+            // Do not send a fence if the host already has this task order, because the fence would cancel the order.
+            if order.fences_older_orders() && state.sent_orders.fence_index(&order.task).is_none() {
+                let request = self.sessions.next_request();
+                let run = order.task.run.to_string();
+                let message = v1::Raise { request, fence: Some(baton_wire::agent::fence(fence)), run };
+                if !self.sessions.send(&host, session, to_agent::Message::Raise(message)) {
+                    continue;
+                }
+            }
+            let message = baton_wire::agent::execute(&TaskOrder {
+                task: order.task.clone(),
+                fence,
+                action: order.action,
+                params: order.params,
+                timeout: order.timeout,
+            });
+            tracing::info!(task = %order.task, %fence, "order dispatched");
+            if self.sessions.send(&host, session, to_agent::Message::Execute(message)) {
+                state.sent_orders.record_sent(order.task, session, order.index);
+            }
+        }
+        unsent
+    }
+
+    /// Records the dispatch in the Raft log. This costs one extra commit, shared by all hosts. Without it, a new leader
+    /// could not determine which hosts may be running the task.
+    fn record_dispatch(&mut self, tasks: Vec<TaskId>) {
+        let Some(state) = &mut self.term_state else { return };
+        let tasks: Vec<TaskId> = tasks.into_iter().filter(|task| state.proposed.insert(task.clone())).collect();
+        for tasks in tasks.chunks(MAX_TASKS_PER_RECORD) {
+            let command = LogCommand::RecordDispatch { tasks: tasks.to_vec() };
+            let settled = tasks.iter().cloned().map(CompletedDispatcherProposal::Task).collect();
+            self.propose_detached(command, Some((settled, self.done_tx.clone())));
+        }
+    }
+
+    /// Proposes in a separate task, so that a slow commit does not block other orders. A failure is harmless, because
+    /// the next pass finds the same work due.
+    fn propose_detached(&self, command: LogCommand, follow_up: Option<ProposalFollowUp>) {
+        spawn_child(propose(self.proposer.clone(), self.proposals.clone(), command, follow_up));
+    }
+}
+
+/// The host's session, if it has acknowledged this leader's term.
+fn acknowledged(announced: &HashMap<HostName, LeaderTermAnnouncement>, host: &HostName) -> Option<SessionId> {
+    announced.get(host).filter(|announced| announced.acknowledged).map(|announced| announced.session)
+}

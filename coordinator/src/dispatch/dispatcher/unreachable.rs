@@ -1,0 +1,116 @@
+//! Skips tasks on hosts that a majority of coordinators cannot reach.
+//!
+//! Nothing is sent to agents here. The leader decides whether an unreachable host can be skipped, and records the
+//! result in the Raft log.
+
+use std::time::Duration;
+
+use baton_engine::{command::LogCommand, due::PendingTaskOrder};
+use baton_model::{ids::TaskId, time::TimeSpan};
+use tokio::time::Instant;
+
+use super::{CompletedDispatcherProposal, TaskOrderDispatcher};
+use crate::leases::fencing::FencingContext;
+
+impl TaskOrderDispatcher {
+    /// Skips the tasks of hosts that a majority of coordinators has not reached for long enough, if their step allows
+    /// it.
+    ///
+    /// Returns the delay until the next check, or `None` if waiting alone would change nothing.
+    pub(super) async fn skip_unreachable(&mut self, absent: Vec<PendingTaskOrder>) -> Option<Duration> {
+        let state = self.term_state.as_ref()?;
+        let context = FencingContext {
+            log: &self.log,
+            sessions: &self.sessions,
+            lease_renewal: &self.lease_renewal,
+            term: state.term.term,
+        };
+        let (mut skippable, mut next): (Vec<PendingTaskOrder>, Option<Duration>) = (Vec::new(), None);
+        for order in absent.into_iter().filter(|order| !state.proposed.contains(&order.task)) {
+            let host = &order.task.host;
+            // The time is counted per host, not per step or run. A host that has already been unreachable for long
+            // enough causes no wait.
+            let disconnected_for =
+                disconnected_duration(self.sessions.disconnected_for(host), state.disconnected_since.get(host));
+            let remaining = self.unreachable_after.to_std().saturating_sub(disconnected_for);
+            match state.fencing.skip_delay(&context, &order, remaining) {
+                Some(delay) if delay.is_zero() => skippable.push(order),
+                Some(delay) => next = Some(next.map_or(delay, |next| next.min(delay))),
+                None => {}
+            }
+        }
+        if skippable.is_empty() {
+            return next;
+        }
+        let survey = self.reachability.quick_snapshot().await;
+        for order in skippable {
+            let Some(disconnected_coordinators) = survey.unreachable(&order.task.host) else { continue };
+            let state = self.term_state.as_mut()?;
+            state.proposed.insert(order.task.clone());
+            let disconnected_for = disconnected_duration(
+                self.sessions.disconnected_for(&order.task.host),
+                state.disconnected_since.get(&order.task.host),
+            );
+            let absent = TimeSpan(disconnected_for.as_millis() as u64);
+            let evidence = format!(
+                "the leader has had no session with the host for {absent}, and {} of {} coordinators ({}) \
+                 cannot reach it now",
+                disconnected_coordinators.len(),
+                survey.coordinators,
+                disconnected_coordinators.join(", "),
+            );
+            let at_rest = order.dispatched;
+            if at_rest {
+                state.skipped.insert(order.task.clone(), evidence.clone());
+            }
+            let command = LogCommand::SkipUnreachable { task: order.task.clone(), evidence, at_rest };
+            self.propose_detached(
+                command,
+                Some((vec![CompletedDispatcherProposal::Task(order.task)], self.done_tx.clone())),
+            );
+        }
+        next
+    }
+
+    /// Proposes again to skip tasks whose skip was not committed. This is safe even though their hosts have
+    /// reconnected: the task orders are not resent, so the tasks are still not running.
+    pub(super) fn retry_skips(&mut self, skipped: Vec<(TaskId, String)>) {
+        for (task, evidence) in skipped {
+            let Some(state) = &mut self.term_state else { return };
+            if state.proposed.insert(task.clone()) {
+                let command = LogCommand::SkipUnreachable { task: task.clone(), evidence, at_rest: true };
+                self.propose_detached(
+                    command,
+                    Some((vec![CompletedDispatcherProposal::Task(task)], self.done_tx.clone())),
+                );
+            }
+        }
+    }
+}
+
+/// How long a host has had no session with this coordinator. If it never had one, the time counts from when it was
+/// first needed.
+fn disconnected_duration(disconnected_for: Option<Duration>, needed_since: Option<&Instant>) -> Duration {
+    disconnected_for.or_else(|| needed_since.map(Instant::elapsed)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Regression test: a site that had been down for minutes used to delay a failover as much as one that had just
+    /// failed.
+    #[test]
+    fn unreachable_duration_is_measured_from_host_disconnect() {
+        let seconds = Duration::from_secs;
+        let missed = Instant::now().checked_sub(seconds(2)).expect("this machine has been up for longer");
+        assert_eq!(disconnected_duration(Some(seconds(60)), Some(&missed)), seconds(60));
+        assert_eq!(
+            disconnected_duration(Some(seconds(1)), Some(&missed)),
+            seconds(1),
+            "the host reconnected in the meantime"
+        );
+        assert!(disconnected_duration(None, Some(&missed)) >= seconds(2), "the host never connected");
+        assert_eq!(disconnected_duration(None, None), Duration::ZERO);
+    }
+}

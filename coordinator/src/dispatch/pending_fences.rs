@@ -1,0 +1,116 @@
+//! Tracks fence requests sent to hosts until their acknowledgements are committed.
+//!
+//! A fence stays due in the state until its acknowledgement is applied, which takes a while. Without this tracking,
+//! every dispatch pass would resend it to thousands of hosts, and each response would add another log entry.
+
+use std::collections::{HashMap, HashSet};
+
+use baton_engine::due::PendingFenceRequest;
+use baton_model::ids::HostName;
+
+use crate::agents::sessions::SessionId;
+
+/// The fence requests in flight during one leader term.
+#[derive(Default)]
+pub struct PendingFences {
+    /// Keyed by the request id of the fence message.
+    pending: HashMap<u64, PendingFence>,
+}
+
+struct PendingFence {
+    session: SessionId,
+    fence: PendingFenceRequest,
+    /// The host has persisted the fence, and the log entry is in flight.
+    acknowledged: bool,
+}
+
+impl PendingFences {
+    /// The fences in `due` that have not been sent in the host's current session.
+    pub fn unsent<'d>(
+        &self,
+        due: &'d [PendingFenceRequest],
+        session_of: impl Fn(&HostName) -> Option<SessionId>,
+    ) -> Vec<(SessionId, &'d PendingFenceRequest)> {
+        let pending: HashSet<(SessionId, &PendingFenceRequest)> =
+            self.pending.values().map(|pending| (pending.session, &pending.fence)).collect();
+        let connected = due.iter().filter_map(|fence| Some((session_of(&fence.host)?, fence)));
+        connected.filter(|fence| !pending.contains(fence)).collect()
+    }
+
+    pub fn record_sent(&mut self, request: u64, session: SessionId, fence: PendingFenceRequest) {
+        self.pending.insert(request, PendingFence { session, fence, acknowledged: false });
+    }
+
+    /// Returns the fence request that this response acknowledges, at most once. The response must come from the same
+    /// session and refer to the same run's fence.
+    pub fn acknowledge(
+        &mut self,
+        request: u64,
+        host: &HostName,
+        session: SessionId,
+        index: u64,
+    ) -> Option<PendingFenceRequest> {
+        let pending = self.pending.get_mut(&request).filter(|pending| !pending.acknowledged)?;
+        if pending.session != session || pending.fence.host != *host || index < pending.fence.index {
+            self.pending.remove(&request);
+            return None;
+        }
+        pending.acknowledged = true;
+        Some(pending.fence.clone())
+    }
+
+    /// Forgets a request whose acknowledgement was committed or failed to commit. A fence that is still due is sent
+    /// again.
+    pub fn complete(&mut self, request: u64) {
+        self.pending.remove(&request);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fence(host: &str, index: u64) -> PendingFenceRequest {
+        PendingFenceRequest { run: "pom-1".parse().expect("a run"), host: host.parse().expect("a host"), index }
+    }
+
+    #[test]
+    fn fence_is_sent_once_per_host_until_committed() {
+        let due = ["h1", "h2", "h3"].map(|host| fence(host, 7));
+        let mut fences = PendingFences::default();
+        let mut entries = 0;
+        // Several dispatch passes run before anything is applied.
+        for pass in 0..3_u64 {
+            let missing: Vec<PendingFenceRequest> =
+                fences.unsent(&due, |_| Some(1)).into_iter().map(|(_, fence)| fence.clone()).collect();
+            for (at, fence) in missing.into_iter().enumerate() {
+                let request = pass * 10 + at as u64;
+                fences.record_sent(request, 1, fence.clone());
+                entries += usize::from(fences.acknowledge(request, &fence.host, 1, 7).is_some());
+                assert_eq!(fences.acknowledge(request, &fence.host, 1, 7), None, "a fence is acknowledged only once");
+            }
+        }
+        assert_eq!(entries, 3);
+        // The log entry for one host failed to commit.
+        fences.complete(0);
+        assert_eq!(fences.unsent(&due, |_| Some(1)), [(1, &due[0])]);
+    }
+
+    #[test]
+    fn fence_is_resent_after_mismatched_acknowledgement_or_new_session() {
+        let due = [fence("h1", 7)];
+        let host = &due[0].host;
+        let other: HostName = "h2".parse().expect("a host");
+        for (from, session, index) in [(host, 1, 6), (host, 2, 7), (&other, 1, 7)] {
+            let mut fences = PendingFences::default();
+            fences.record_sent(1, 1, due[0].clone());
+            assert_eq!(fences.acknowledge(1, from, session, index), None);
+            assert_eq!(fences.unsent(&due, |_| Some(1)).len(), 1, "the fence is sent again");
+        }
+        let mut fences = PendingFences::default();
+        fences.record_sent(1, 1, due[0].clone());
+        assert!(fences.unsent(&due, |_| Some(1)).is_empty());
+        assert_eq!(fences.unsent(&due, |_| Some(2)), [(2, &due[0])]);
+        assert!(fences.unsent(&due, |_| None).is_empty());
+    }
+}

@@ -1,0 +1,108 @@
+//! Tracks the orders that each host has received in its current session.
+//!
+//! An order that a host has not received is due again. A host may also hold an order from an earlier session. In a
+//! group with a lease, an agent does not start an order that it received before it lost the leader or restarted, so
+//! such an order must be resent. This also applies if the run has halted in the meantime: no new orders are sent then,
+//! but the run waits for the tasks that hosts hold.
+
+use std::collections::HashMap;
+
+use baton_model::ids::{HostName, TaskId};
+
+use crate::agents::sessions::SessionId;
+
+/// A placeholder fence index for a task order that the host received in an earlier session. 0 is never a real log
+/// index.
+const INDEX_FROM_EARLIER_SESSION: u64 = 0;
+
+/// The task orders sent to each host during one leader term.
+#[derive(Default)]
+pub struct SentTaskOrders {
+    hosts: HashMap<HostName, SessionTaskOrders>,
+}
+
+struct SessionTaskOrders {
+    session: SessionId,
+    /// The tasks, each with the fence index of its order.
+    tasks: HashMap<TaskId, u64>,
+}
+
+impl SentTaskOrders {
+    /// Records the tasks that the host listed when it acknowledged the leader term in this session.
+    pub fn record_open_tasks(&mut self, host: HostName, session: SessionId, open: Vec<TaskId>) {
+        let tasks = open.into_iter().map(|task| (task, INDEX_FROM_EARLIER_SESSION)).collect();
+        self.hosts.insert(host, SessionTaskOrders { session, tasks });
+    }
+
+    /// Forgets the task orders sent to the host in earlier sessions, because its new session has received nothing yet.
+    pub fn open(&mut self, host: &HostName, session: SessionId) {
+        if self.hosts.get(host).is_some_and(|orders| orders.session != session) {
+            self.hosts.remove(host);
+        }
+    }
+
+    /// Forgets the task orders of a closed session, because the last ones may not have arrived.
+    pub fn close(&mut self, host: &HostName, session: SessionId) {
+        if self.hosts.get(host).is_some_and(|orders| orders.session == session) {
+            self.hosts.remove(host);
+        }
+    }
+
+    /// Records a sent task order, with the index of the Raft log entry that made it due.
+    pub fn record_sent(&mut self, task: TaskId, session: SessionId, index: u64) {
+        let new = || SessionTaskOrders { session, tasks: HashMap::new() };
+        let orders = self.hosts.entry(task.host.clone()).or_insert_with(new);
+        if orders.session != session {
+            *orders = new();
+        }
+        // Drop the group's earlier runs: only one run is open at a time, and a session may last for months.
+        orders.tasks.retain(|known, _| known.run.group != task.run.group || known.run.number >= task.run.number);
+        orders.tasks.insert(task, index);
+    }
+
+    /// The fence index with which the host received the task. `None` if it is not known to have the task.
+    pub fn fence_index(&self, task: &TaskId) -> Option<u64> {
+        self.hosts.get(&task.host)?.tasks.get(task).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn task_order_from_earlier_session_is_marked_for_resend() {
+        let task: TaskId =
+            serde_json::from_value(serde_json::json!({ "run": "g-1", "step": "1", "host": "h", "attempt": 1 }))
+                .expect("a task");
+        let mut sent_orders = SentTaskOrders::default();
+        assert_eq!(sent_orders.fence_index(&task), None);
+        sent_orders.record_sent(task.clone(), 1, 7);
+        sent_orders.open(&task.host, 1);
+        assert_eq!(sent_orders.fence_index(&task), Some(7));
+        sent_orders.open(&task.host, 2);
+        assert_eq!(sent_orders.fence_index(&task), None, "the order may not have arrived");
+        sent_orders.record_open_tasks(task.host.clone(), 2, vec![task.clone()]);
+        assert_eq!(sent_orders.fence_index(&task), Some(INDEX_FROM_EARLIER_SESSION));
+        sent_orders.record_sent(task.clone(), 2, 7);
+        sent_orders.close(&task.host, 1);
+        assert_eq!(sent_orders.fence_index(&task), Some(7), "a different session was closed");
+        sent_orders.close(&task.host, 2);
+        assert_eq!(sent_orders.fence_index(&task), None);
+    }
+
+    #[test]
+    fn new_run_discards_sent_task_orders_of_earlier_runs() {
+        let task = |run: &str| -> TaskId {
+            let task = serde_json::json!({ "run": run, "step": "1", "host": "h", "attempt": 1 });
+            serde_json::from_value(task).expect("a task")
+        };
+        let mut sent_orders = SentTaskOrders::default();
+        ["g-1", "other-1", "g-2"]
+            .into_iter()
+            .zip(1..)
+            .for_each(|(run, index)| sent_orders.record_sent(task(run), 1, index));
+        let known = ["g-1", "other-1", "g-2"].map(|run| sent_orders.fence_index(&task(run)));
+        assert_eq!(known, [None, Some(2), Some(3)]);
+    }
+}

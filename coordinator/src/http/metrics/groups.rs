@@ -1,0 +1,214 @@
+//! Exports the group status as metrics. Serious problems are taken from the alert list, so that Prometheus alerts and
+//! `baton status` agree.
+
+use std::collections::BTreeMap;
+
+use baton_model::{
+    alert::{Alert, AlertSeverity, is_serving},
+    assignment::ComponentHealth,
+    ids::GroupName,
+    readiness::RunbookReadiness,
+    replication::StandbyPromotionReadiness,
+    view::{GroupView, SystemStatusView},
+};
+use baton_web::metrics::{MetricDefinition, MetricsWriter};
+
+const ALERTS: MetricDefinition<2> =
+    MetricDefinition::gauge("baton_matters", ["group", "grade"], "Open alerts, as listed by baton status.");
+const PRIMARY: MetricDefinition<2> =
+    MetricDefinition::gauge("baton_group_primary", ["group", "member"], "1 for the primary member, 0 for the others.");
+const STANDBY_READY: MetricDefinition<2> = MetricDefinition::gauge(
+    "baton_standby_ready",
+    ["group", "member"],
+    "1 if the standby is ready to take over, 0 if it is lagging or not ready; absent if unknown.",
+);
+const LAG: MetricDefinition<2> = MetricDefinition::gauge(
+    "baton_replication_lag_seconds",
+    ["group", "member"],
+    "The replication lag of the standby.",
+);
+const EPOCH: MetricDefinition<1> =
+    MetricDefinition::gauge("baton_group_epoch", ["group"], "Increases with every change of primary.");
+const SERVING: MetricDefinition<1> = MetricDefinition::gauge(
+    "baton_group_serving",
+    ["group"],
+    "1 if the probes show every exclusive component up, 0 if one is down, also during a run; absent if unknown.",
+);
+const DUAL_ACTIVE: MetricDefinition<1> = MetricDefinition::gauge(
+    "baton_group_dual_active",
+    ["group"],
+    "1 if two members are active at the same time (split brain).",
+);
+const DRIFTED: MetricDefinition<1> =
+    MetricDefinition::gauge("baton_group_drifted", ["group"], "1 if the primary role was moved outside of Baton.");
+const READY: MetricDefinition<2> = MetricDefinition::gauge(
+    "baton_group_ready",
+    ["group", "runbook"],
+    "1 if the runbook is ready to run, 0 if not; absent if it was not checked.",
+);
+const WAITING: MetricDefinition<1> = MetricDefinition::gauge(
+    "baton_run_waiting",
+    ["group"],
+    "1 if the group's open run is waiting and will not continue automatically.",
+);
+const OUTAGE: MetricDefinition<1> = MetricDefinition::gauge(
+    "baton_group_outage_seconds",
+    ["group"],
+    "Upper bound of the downtime during the last measured change of primary.",
+);
+const DRILL_DUE: MetricDefinition<1> = MetricDefinition::gauge(
+    "baton_group_drill_due_timestamp_seconds",
+    ["group"],
+    "Deadline for the next change of primary, according to the drill objective.",
+);
+const RUNS: MetricDefinition<3> =
+    MetricDefinition::counter("baton_runs_total", ["group", "runbook", "end"], "Finished runs, by outcome.");
+const LEASE_LEFT: MetricDefinition<2> = MetricDefinition::gauge(
+    "baton_lease_left_seconds",
+    ["group", "host"],
+    "Time remaining on the primary's lease, as last reported by the host.",
+);
+const HEALTHY: MetricDefinition<3> = MetricDefinition::gauge(
+    "baton_component_healthy",
+    ["group", "component", "host"],
+    "1 if the component is healthy, 0 if it has failed or runs where it must not; absent if it is stopped \
+     or unknown.",
+);
+const COORDINATORS: MetricDefinition<1> =
+    MetricDefinition::gauge("baton_host_coordinators", ["host"], "Coordinators that reach the agent of the host.");
+
+pub(super) fn write_metrics(page: &mut MetricsWriter, status: &SystemStatusView) {
+    write_alert_counts(page, status);
+    let entry = alerts_by_group(status);
+    let mut put = |metric: &MetricDefinition<1>, number: fn(&GroupAlerts<'_>) -> Option<f64>| {
+        page.write_series(metric, entry.iter().filter_map(|entry| Some(([entry.group.name.as_str()], number(entry)?))));
+    };
+    put(&EPOCH, |entry| Some(entry.group.epoch.0 as f64));
+    put(&SERVING, |entry| entry.serving());
+    put(&DUAL_ACTIVE, |entry| Some(f64::from(entry.has_alert(Alert::is_split_brain))));
+    put(&DRIFTED, |entry| Some(f64::from(entry.group.drift.as_ref().is_some_and(|drift| !drift.both))));
+    put(&OUTAGE, |entry| Some(entry.group.outage?.max_duration(entry.group.now).0 as f64 / 1_000.0));
+    put(&DRILL_DUE, |entry| Some(entry.group.drill_due?.0 as f64 / 1_000.0));
+    put(&WAITING, |entry| Some(f64::from(entry.group.open_run.as_ref().is_some_and(|run| run.waiting))));
+    let groups = || status.groups.iter().map(|group| (group.name.as_str(), group));
+    let members = groups().flat_map(|(name, group)| group.members.iter().map(move |member| (name, member)));
+    page.write_series(
+        &PRIMARY,
+        members.map(|(name, member)| ([name, member.name.as_str()], f64::from(member.primary))),
+    );
+    let sampled = || {
+        let members = groups().flat_map(|(name, group)| group.members.iter().map(move |member| (name, member)));
+        members.filter_map(|(name, member)| Some(([name, member.name.as_str()], member.replication.as_ref()?)))
+    };
+    let assessed = sampled().filter_map(|(labels, member)| Some((labels, member.assessment?)));
+    let known = assessed.filter(|(_, assessment)| *assessment != StandbyPromotionReadiness::Unknown);
+    page.write_series(
+        &STANDBY_READY,
+        known.map(|(labels, assessment)| (labels, f64::from(assessment == StandbyPromotionReadiness::Ready))),
+    );
+    let standbys = sampled().filter(|(_, member)| member.assessment.is_some());
+    page.write_series(
+        &LAG,
+        standbys.filter_map(|(labels, member)| Some((labels, member.status.lag?.0 as f64 / 1_000.0))),
+    );
+    let runbooks = groups().flat_map(|(name, group)| group.runbooks.iter().map(move |runbook| (name, runbook)));
+    page.write_series(
+        &READY,
+        runbooks.filter_map(|(name, runbook)| {
+            let ready = match runbook.ready.as_ref()?.readiness {
+                RunbookReadiness::Ready => 1.0,
+                RunbookReadiness::NotReady { .. } => 0.0,
+                RunbookReadiness::NotTried { .. } => return None,
+            };
+            Some(([name, runbook.name.as_str()], ready))
+        }),
+    );
+    let ends = groups().flat_map(|(name, group)| group.ends.iter().map(move |(runbook, ends)| (name, runbook, ends)));
+    page.write_series(
+        &RUNS,
+        ends.flat_map(|(name, runbook, ends)| {
+            let counts = [("succeeded", ends.succeeded), ("aborted", ends.aborted), ("rolled_back", ends.rolled_back)];
+            counts.map(|(end, count)| ([name, runbook.as_str(), end], count as f64))
+        }),
+    );
+    let leases = groups().filter_map(|(name, group)| Some((name, group.lease.as_ref()?)));
+    let holders = leases.flat_map(|(name, lease)| lease.holders.iter().map(move |(host, left)| (name, host, left)));
+    page.write_series(
+        &LEASE_LEFT,
+        holders.filter_map(|(name, host, left)| Some(([name, host.as_str()], (*left)?.0 as f64 / 1_000.0))),
+    );
+    let components = groups().flat_map(|(name, group)| group.components.iter().map(move |view| (name, view)));
+    page.write_series(
+        &HEALTHY,
+        components.filter_map(|(name, view)| {
+            let healthy = match view.health? {
+                ComponentHealth::Healthy => 1.0,
+                ComponentHealth::Failed | ComponentHealth::Intruding => 0.0,
+                ComponentHealth::Stopped | ComponentHealth::Unknown => return None,
+            };
+            Some(([name, view.component.as_str(), view.host.as_str()], healthy))
+        }),
+    );
+    // Hosts that belong only to lost members are omitted, because they are not expected to connect.
+    let members = status.groups.iter().flat_map(|group| &group.members).filter(|member| member.standing != "lost");
+    let shared = status.groups.iter().flat_map(|group| group.roles.values().flatten());
+    let hosts = members.flat_map(|member| &member.hosts).chain(shared);
+    let hosts: BTreeMap<&str, usize> = hosts.map(|host| (host.name.as_str(), host.reached_by.len())).collect();
+    page.write_series(&COORDINATORS, hosts.into_iter().map(|(host, coordinators)| ([host], coordinators as f64)));
+}
+
+/// Every group gets a value, even without alerts, so that a Prometheus alert can resolve. Alerts about coordinators
+/// have an empty group label.
+fn write_alert_counts(page: &mut MetricsWriter, status: &SystemStatusView) {
+    let groups = status.groups.iter().map(|group| group.name.as_str()).chain([""]);
+    let mut counts: BTreeMap<[&str; 2], u32> = groups
+        .flat_map(|group| {
+            [AlertSeverity::Critical, AlertSeverity::Warning].map(|severity| ([group, severity_label(severity)], 0))
+        })
+        .collect();
+    for alert in &status.matters {
+        let group = alert.group.as_ref().map_or("", |group| group.as_str());
+        *counts.entry([group, severity_label(alert.grade)]).or_default() += 1;
+    }
+    page.write_series(&ALERTS, counts.into_iter().map(|(labels, count)| (labels, f64::from(count))));
+}
+
+fn severity_label(severity: AlertSeverity) -> &'static str {
+    match severity {
+        AlertSeverity::Critical => "critical",
+        AlertSeverity::Warning => "warning",
+    }
+}
+
+/// The kind of an alert, such as `run` in `orders/run`, or `serving` in `orders/serving/db`.
+fn alert_kind(alert: &Alert) -> &str {
+    alert.key.split('/').nth(1).unwrap_or_default()
+}
+
+/// A group and its alerts.
+struct GroupAlerts<'a> {
+    group: &'a GroupView,
+    alerts: Vec<&'a Alert>,
+}
+
+fn alerts_by_group(status: &SystemStatusView) -> Vec<GroupAlerts<'_>> {
+    let mut alerts: BTreeMap<Option<&GroupName>, Vec<&Alert>> = BTreeMap::new();
+    for alert in &status.matters {
+        alerts.entry(alert.group.as_ref()).or_default().push(alert);
+    }
+    let groups = status.groups.iter();
+    groups.map(|group| GroupAlerts { group, alerts: alerts.remove(&Some(&group.name)).unwrap_or_default() }).collect()
+}
+
+impl GroupAlerts<'_> {
+    fn has_alert(&self, predicate: impl Fn(&Alert) -> bool) -> bool {
+        self.alerts.iter().copied().any(predicate)
+    }
+
+    fn serving(&self) -> Option<f64> {
+        let is_unreachable =
+            self.has_alert(|alert| alert.grade == AlertSeverity::Critical && alert_kind(alert) == "hosts");
+        // If no coordinator reaches the primary, an earlier healthy probe does not count.
+        is_serving(self.group).filter(|serving| !(*serving && is_unreachable)).map(f64::from)
+    }
+}

@@ -1,0 +1,6 @@
+//! Leases, host assignments, and fencing of the old primary.
+
+pub mod assignments;
+pub mod fencing;
+pub mod renewal;
+pub mod requirements;

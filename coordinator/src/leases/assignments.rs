@@ -1,0 +1,411 @@
+//! Sends each agent its host's assignment in every group, on every change and in every new session.
+//!
+//! Assignments are derived from the state, whether or not a run is open. The dispatcher sends them before the orders
+//! derived from the same state, so that nothing is started on a host that still considers itself a standby.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use baton_engine::{assign, state};
+use baton_log::RaftLog;
+use baton_model::{
+    assignment::{GROUPS_MAX, HostRole, RoleAssignment, RoleAssignmentList},
+    fence::FencingToken,
+    ids::{Epoch, GroupName, HostName},
+    plan::RunbookKind,
+};
+use baton_wire::assignment::assign as message;
+
+use super::renewal::LeaseRenewalManager;
+use crate::{
+    agents::sessions::{AgentSessionRegistry, SessionId},
+    blocking,
+    state::{definitions, replica::StateReplica},
+};
+
+/// Computes each host's role assignments and sends them to the agents during one leader term.
+#[derive(Default)]
+pub struct RoleAssignmentSender {
+    /// The role assignments of each group's hosts, with the inputs they were computed from.
+    cache: BTreeMap<GroupName, CachedRoleAssignments>,
+    /// For each host, the groups in which it has a role assignment.
+    groups: BTreeMap<HostName, BTreeSet<GroupName>>,
+    /// The role assignments last sent to each host. A new session receives them all again.
+    sent: HashMap<HostName, SentRoleAssignments>,
+    /// Hosts whose role assignments have changed and must be sent.
+    changed: BTreeSet<HostName>,
+}
+
+struct CachedRoleAssignments {
+    revision: u64,
+    /// The Raft log index of the group's definition.
+    definition_index: u64,
+    epoch: Epoch,
+    yielding: bool,
+    hosts: BTreeMap<HostName, RoleAssignment>,
+    /// Hosts of a group whose primary is unconfirmed. They receive no new role assignments for any group, and keep
+    /// their last ones.
+    withheld_hosts: BTreeSet<HostName>,
+    /// Hosts of a group whose stored YAML no longer parses. They keep their last role assignment for this group, but
+    /// still get updates for other groups.
+    unparsable_group_hosts: BTreeSet<HostName>,
+    /// Whether the group was removed. Its role assignments then only tell the agents to stop managing it.
+    removed: bool,
+}
+
+impl CachedRoleAssignments {
+    /// Builds role assignments that tell agents to stop managing a removed group. If the group were simply omitted, the
+    /// agents would assume that the role has moved and stop running components.
+    fn released(group: &GroupName, removed: &state::RemovedGroup, hosts: &BTreeSet<HostName>) -> Self {
+        let release = RoleAssignment {
+            group: group.clone(),
+            epoch: removed.epoch,
+            index: 0,
+            member: None,
+            part: HostRole::Shared,
+            lease: None,
+            components: Vec::new(),
+            forced: false,
+        };
+        Self {
+            revision: removed.revision,
+            definition_index: 0,
+            epoch: removed.epoch,
+            yielding: false,
+            hosts: hosts.iter().map(|host| (host.clone(), release.clone())).collect(),
+            withheld_hosts: BTreeSet::new(),
+            unparsable_group_hosts: BTreeSet::new(),
+            removed: true,
+        }
+    }
+}
+
+struct SentRoleAssignments {
+    session: SessionId,
+    index: u64,
+    list: HostRoleAssignments,
+}
+
+/// The role assignments of one host. The list may be incomplete.
+#[derive(Debug, Clone, PartialEq)]
+struct HostRoleAssignments {
+    assignments: Vec<RoleAssignment>,
+    /// Whether the list covers all of the host's groups. If false, the host keeps its last role assignment for every
+    /// unlisted group.
+    is_complete: bool,
+}
+
+impl RoleAssignmentSender {
+    /// Recomputes the assignments of changed groups. Group files are parsed outside the state lock, so that log entries
+    /// are not delayed. Returns the log index of the state that was read.
+    pub fn refresh(&mut self, log: &RaftLog<StateReplica>) -> u64 {
+        let (changed, removed, index, recovery) = log.with(|replica| {
+            let removed = newly_removed_groups(&replica.state, &self.cache);
+            let changed: Vec<(GroupName, state::Group, bool, bool)> = replica
+                .state
+                .groups
+                .iter()
+                .filter_map(|(name, group)| {
+                    let yielding = assign::is_demoting(&replica.state, name);
+                    let now = (group.revision, group.epoch, yielding);
+                    let known = self.cache.get(name).map(|known| (known.revision, known.epoch, known.yielding));
+                    let forced = yielding
+                        && replica.state.open_run(name).is_some_and(|run| run.plan.kind == RunbookKind::Forced);
+                    (known != Some(now)).then(|| (name.clone(), group.clone(), yielding, forced))
+                })
+                .collect();
+            (changed, removed, replica.state.index, replica.state.last_recovery)
+        });
+        for (name, released) in removed {
+            self.replace(&name, Some(released));
+        }
+        for (name, group, yielding, forced) in changed {
+            let (mut withheld_hosts, mut unparsable) = (BTreeSet::new(), BTreeSet::new());
+            let hosts = match definitions::group_of(&group) {
+                // The group's primary is unconfirmed, so the roles of its hosts are unknown.
+                _ if group.unsettled.is_some() => {
+                    if group.blocks_assignments(recovery) {
+                        withheld_hosts = group.definition.hosts.clone();
+                    }
+                    BTreeMap::new()
+                }
+                Ok(parsed) => {
+                    let situation = definitions::situation_of(&group);
+                    let part = |member: Option<&_>| assign::host_role_with(&group, yielding, member);
+                    let mut hosts = blocking::run_now(|| baton_planner::assign::assignments(&parsed, &situation, part));
+                    hosts.values_mut().for_each(|host| host.forced = forced && host.part == HostRole::Yielding);
+                    hosts
+                }
+                Err(fault) => {
+                    tracing::error!(group = %name, %fault, "cannot parse the group file; its hosts keep their last assignments for this group");
+                    unparsable = hosts_keeping_assignment(&group);
+                    BTreeMap::new()
+                }
+            };
+            let (revision, defined, epoch) = (group.revision, group.defined, group.epoch);
+            self.replace(
+                &name,
+                Some(CachedRoleAssignments {
+                    revision,
+                    definition_index: defined,
+                    epoch,
+                    yielding,
+                    hosts,
+                    withheld_hosts,
+                    unparsable_group_hosts: unparsable,
+                    removed: false,
+                }),
+            );
+        }
+        index
+    }
+
+    fn replace(&mut self, name: &GroupName, cached: Option<CachedRoleAssignments>) {
+        let before = self.cache.remove(name);
+        let old: BTreeSet<HostName> = before.iter().flat_map(|cached| cached.hosts.keys().cloned()).collect();
+        let new: BTreeSet<HostName> = cached.iter().flat_map(|cached| cached.hosts.keys().cloned()).collect();
+        for host in old.difference(&new) {
+            if let Some(groups) = self.groups.get_mut(host) {
+                groups.remove(name);
+            }
+        }
+        for host in &new {
+            self.groups.entry(host.clone()).or_default().insert(name.clone());
+        }
+        self.changed.extend(old.union(&new).cloned());
+        if let Some(cached) = cached {
+            self.cache.insert(name.clone(), cached);
+        }
+    }
+
+    /// Marks a host for a full resend after its new session has acknowledged the leader term.
+    pub fn mark_for_resend(&mut self, host: &HostName) {
+        self.changed.insert(host.clone());
+    }
+
+    /// Sends changed role assignments to hosts whose session has acknowledged the leader term.
+    pub fn send(
+        &mut self,
+        fence: FencingToken,
+        acknowledged: impl Fn(&HostName) -> Option<SessionId>,
+        sessions: &AgentSessionRegistry,
+        lease_renewal: &LeaseRenewalManager,
+    ) {
+        for host in std::mem::take(&mut self.changed) {
+            // Skip a disconnected host. It receives its role assignments when it connects.
+            let Some(session) = acknowledged(&host) else { continue };
+            let Some((list, defined)) = self.assignments_for(&host) else { continue };
+            let sent = self.sent.get(&host).filter(|sent| sent.session == session && sent.index >= defined);
+            if sent.is_some_and(|sent| sent.list == list) {
+                continue;
+            }
+            // Record a primary's lease as granted before sending its role assignment, because it may serve briefly
+            // before its first lease renewal.
+            for assignment in list.assignments.iter().filter(|assignment| assignment.part == HostRole::Primary) {
+                if let Some(lease) = &assignment.lease {
+                    lease_renewal.record_grant(&assignment.group, &host, lease);
+                }
+            }
+            let indexed = list.assignments.iter().map(|one| RoleAssignment { index: fence.index, ..one.clone() });
+            let (request, assignments) = (sessions.next_request(), indexed.collect());
+            let assigning = RoleAssignmentList { request, fence, assignments, is_complete: list.is_complete };
+            if sessions.send(&host, session, message(&assigning)) {
+                self.sent.insert(host, SentRoleAssignments { session, index: fence.index, list });
+            }
+        }
+    }
+
+    /// Returns the host's role assignments and the log index of the newest group definition they depend on, or `None`
+    /// if nothing may be sent.
+    ///
+    /// They are resent after each new definition even if unchanged, so that the host's reported index shows that it has
+    /// the new file.
+    fn assignments_for(&self, host: &HostName) -> Option<(HostRoleAssignments, u64)> {
+        // Send nothing if one of the host's groups is withheld. A list without that group would make the agent stop the
+        // group's running components.
+        if self.cache.values().any(|cached| cached.withheld_hosts.contains(host)) {
+            return None;
+        }
+        let groups = self.groups.get(host).into_iter().flatten();
+        let cached: Vec<&CachedRoleAssignments> = groups.filter_map(|group| self.cache.get(group)).collect();
+        let assignments = cached.iter().filter_map(|cached| cached.hosts.get(host).cloned()).collect();
+        let assignments = truncate_to_group_limit(host, assignments);
+        let is_whole = !self.cache.values().any(|cached| cached.unparsable_group_hosts.contains(host));
+        if !is_whole && assignments.is_empty() {
+            return None;
+        }
+        let defined = cached.iter().map(|cached| cached.definition_index).max().unwrap_or(0);
+        Some((HostRoleAssignments { assignments, is_complete: is_whole }, defined))
+    }
+}
+
+/// Removed groups whose hosts have not been released yet.
+fn newly_removed_groups(
+    state: &state::ReplicatedState,
+    cached: &BTreeMap<GroupName, CachedRoleAssignments>,
+) -> Vec<(GroupName, CachedRoleAssignments)> {
+    let is_new = |name: &GroupName| cached.get(name).is_none_or(|cached| !cached.removed);
+    let new = state.removed.iter().filter(|(name, _)| is_new(name));
+    let released = new.map(|(name, removed)| {
+        // Below feature level 4 the log does not record a removed group's hosts, but the leader at that time has them
+        // cached.
+        let known = cached.get(name).into_iter().flat_map(|cached| cached.hosts.keys());
+        let hosts: BTreeSet<HostName> = removed.hosts.iter().chain(known).cloned().collect();
+        (name.clone(), CachedRoleAssignments::released(name, removed, &hosts))
+    });
+    released.collect()
+}
+
+/// Returns the hosts that must keep their last role assignment when the group file no longer parses.
+///
+/// In a group with a lease, these are the lease holders, which would otherwise stop running components. Without a
+/// lease, all hosts are returned, because it is unknown where exclusive components run.
+fn hosts_keeping_assignment(group: &state::Group) -> BTreeSet<HostName> {
+    match group.definition.lease {
+        Some(_) => assign::lease_holders(group).cloned().collect(),
+        None => group.definition.hosts.clone(),
+    }
+}
+
+/// Truncates the role assignments to the number of groups that an agent accepts, because it would otherwise close its
+/// session. Groups in which the host may serve are always kept, and removed groups are dropped first.
+fn truncate_to_group_limit(host: &HostName, mut assignments: Vec<RoleAssignment>) -> Vec<RoleAssignment> {
+    if assignments.len() > GROUPS_MAX {
+        tracing::error!(%host, groups = assignments.len(), "host belongs to too many groups; sending only {GROUPS_MAX} assignments, including all groups in \
+         which it may serve");
+        assignments.sort_by_key(|assignment| match assignment.part {
+            HostRole::Primary | HostRole::Yielding => 0,
+            HostRole::Shared if assignment.components.is_empty() => 2,
+            HostRole::Standby | HostRole::Shared => 1,
+        });
+        assignments.truncate(GROUPS_MAX);
+    }
+    assignments
+}
+
+#[cfg(test)]
+mod tests {
+    use baton_engine::{
+        apply::{LogPosition, apply},
+        command::{LogCommand, Proposal, ProposalResult},
+        level::FeatureLevel,
+    };
+    use baton_model::{
+        author::{ChangeActor, ChangeAuthor},
+        time::Moment,
+    };
+
+    use super::*;
+    use crate::state::definitions::tests::{UNFENCED, stored};
+
+    #[test]
+    fn only_possible_primaries_keep_role_assignment_of_unparsable_group() {
+        let runbook = "runbook: failover\nsteps:\n  - role.transfer: {}\n";
+        let names = |file: &str| -> Vec<String> {
+            hosts_keeping_assignment(&stored(file, runbook).1).iter().map(ToString::to_string).collect()
+        };
+        assert_eq!(names(UNFENCED), ["db1", "db2"]);
+        let leased = UNFENCED.replace("name: db } } }", "name: db } }, exclusive: true }\nlease: 10s");
+        assert_eq!(names(&leased), ["db1"], "the standby receives a list without the group");
+    }
+
+    /// The host belongs to two groups. One file no longer parses, and the other group's primary role is moving off the
+    /// host: the host must still learn that it has to demote.
+    #[test]
+    fn host_of_unparsable_group_receives_other_groups_role_assignments() {
+        let host: HostName = "db1".parse().expect("a name");
+        let (known, unparsable): (GroupName, GroupName) =
+            ("known".parse().expect("a name"), "unread".parse().expect("a name"));
+        let yields = RoleAssignment {
+            group: known.clone(),
+            epoch: Epoch(1),
+            index: 0,
+            member: None,
+            part: HostRole::Yielding,
+            lease: None,
+            components: Vec::new(),
+            forced: false,
+        };
+        let cached = |hosts: BTreeMap<HostName, RoleAssignment>| CachedRoleAssignments {
+            revision: 1,
+            definition_index: 7,
+            epoch: Epoch(1),
+            yielding: true,
+            hosts,
+            withheld_hosts: BTreeSet::new(),
+            unparsable_group_hosts: BTreeSet::new(),
+            removed: false,
+        };
+        let mut assigner = RoleAssignmentSender::default();
+        let none = || cached(BTreeMap::new());
+        assigner.replace(
+            &unparsable,
+            Some(CachedRoleAssignments { unparsable_group_hosts: BTreeSet::from([host.clone()]), ..none() }),
+        );
+        assert_eq!(assigner.assignments_for(&host), None, "there is nothing to send");
+        assigner.replace(&known, Some(cached(BTreeMap::from([(host.clone(), yields.clone())]))));
+        let amended = HostRoleAssignments { assignments: vec![yields.clone()], is_complete: false };
+        assert_eq!(assigner.assignments_for(&host), Some((amended, 7)));
+        // The file was corrected, and no longer names the host.
+        assigner.replace(&unparsable, Some(none()));
+        assert_eq!(
+            assigner.assignments_for(&host),
+            Some((HostRoleAssignments { assignments: vec![yields], is_complete: true }, 7))
+        );
+        // If a group's primary is not confirmed, the host gets no assignments at all.
+        assigner.replace(
+            &unparsable,
+            Some(CachedRoleAssignments { withheld_hosts: BTreeSet::from([host.clone()]), ..none() }),
+        );
+        assert_eq!(assigner.assignments_for(&host), None);
+    }
+
+    #[test]
+    fn truncating_role_assignments_keeps_groups_where_host_is_primary() {
+        let host: HostName = "h1".parse().expect("a name");
+        let sent = |number: usize, part: HostRole| RoleAssignment {
+            group: format!("g{number}").parse().expect("a name"),
+            epoch: Epoch(1),
+            index: 0,
+            member: None,
+            part,
+            lease: None,
+            components: Vec::new(),
+            forced: false,
+        };
+        let all: Vec<RoleAssignment> = (0..GROUPS_MAX).map(|number| sent(number, HostRole::Standby)).collect();
+        assert_eq!(truncate_to_group_limit(&host, all.clone()), all);
+        let more: Vec<RoleAssignment> = all.into_iter().chain([sent(999, HostRole::Primary)]).collect();
+        let retained = truncate_to_group_limit(&host, more);
+        assert_eq!((retained.len(), retained[0].group.as_str()), (GROUPS_MAX, "g999"));
+    }
+
+    /// A new leader has no cached role assignments for the removed group, so it must get the hosts from the Raft log.
+    #[test]
+    fn new_leader_still_releases_hosts_of_removed_group() {
+        let (group, stored) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+        let groups = BTreeMap::from([(group.name.clone(), stored)]);
+        let mut state = state::ReplicatedState {
+            level: FeatureLevel::SUPPORTED,
+            index: 1,
+            groups,
+            ..state::ReplicatedState::default()
+        };
+        let author = ChangeAuthor { who: ChangeActor::Operator("ana".to_owned()), when: Moment(1), why: String::new() };
+        let command = LogCommand::RemoveGroup { group: group.name.clone() };
+        let answer = apply(&mut state, LogPosition { index: 2, term: 1 }, &Proposal { author, request: None, command });
+        assert_eq!(answer, ProposalResult::Done);
+        let mut cached: BTreeMap<GroupName, CachedRoleAssignments> =
+            newly_removed_groups(&state, &BTreeMap::new()).into_iter().collect();
+        let sent: Vec<(&str, HostRole, usize)> = cached[&group.name]
+            .hosts
+            .iter()
+            .map(|(host, sent)| (host.as_str(), sent.part, sent.components.len()))
+            .collect();
+        assert_eq!(sent, [("db1", HostRole::Shared, 0), ("db2", HostRole::Shared, 0)]);
+        assert!(newly_removed_groups(&state, &cached).is_empty(), "the release is computed only once");
+        // Below feature level 4 only the former leader knows the group's hosts.
+        state.removed.get_mut(&group.name).expect("it was removed").hosts.clear();
+        cached.get_mut(&group.name).expect("it was made").removed = false;
+        assert_eq!(newly_removed_groups(&state, &cached)[0].1.hosts.len(), 2);
+    }
+}

@@ -1,0 +1,383 @@
+//! Decides whether the old primary's hosts are guaranteed to have stopped serving. A role transfer waits for this, and
+//! a step may skip a host because of it.
+//!
+//! The leader compares the agents' reports with the leases that it granted. An unreachable host counts as fenced by
+//! lease expiry only if its agent had acknowledged the lease, and its last report showed no component that must be
+//! stopped. The Raft log records which hosts qualify ([`LogCommand::RecordHolding`], [`LogCommand::DoubtHolding`]), so that
+//! this survives a retry, another run or a leader change.
+
+use std::{collections::HashMap, time::Duration};
+
+use baton_engine::{
+    assign,
+    command::LogCommand,
+    due::PendingLeaseExpiryWait,
+    level::{FeatureLevel, GatedClusterFeature},
+    state::Group,
+};
+use baton_log::RaftLog;
+use baton_model::ids::{Epoch, GroupName, HostName, RunId};
+use tokio::time::Instant;
+
+use super::renewal::LeaseRenewalManager;
+use crate::{
+    agents::sessions::{AgentSessionRegistry, LastGroupReport},
+    state::replica::StateReplica,
+};
+
+mod pre_transfer_check;
+mod unreachable_host;
+
+use pre_transfer_check::PreRoleTransferDecision;
+pub use unreachable_host::{UnreachableHostRisk, format_stop_failure, has_task_stopped, recorded_fencing_risk};
+
+/// Retry delay for a proposal that has not been committed.
+const PROPOSAL_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// A host that holds or held the lease in one epoch.
+type LeaseHolderKey = (GroupName, Epoch, HostName);
+
+/// Tracks the fencing of old primaries during one leader term.
+pub struct FencingTracker {
+    term_started: Instant,
+    /// When the end of each lease was proposed.
+    end_proposed: HashMap<(RunId, u64, HostName), Instant>,
+    /// When the leader last proposed to make a role transfer wait again for each lease that had already ended.
+    reopen_proposed: HashMap<(RunId, u64, HostName), Instant>,
+    /// When each lease holder was proposed as confirmed (`true`) or unconfirmed (`false`).
+    record_proposed: HashMap<(LeaseHolderKey, bool), Instant>,
+    forget_proposed: HashMap<GroupName, Instant>,
+    /// Lease holders that reported running a component which they must not run, each with the time it began. An entry
+    /// is removed when the host reports that the component has stopped or that it holds a lease.
+    still_running: HashMap<LeaseHolderKey, Instant>,
+    /// Runs that were halted just before the role transfer, each with the log index at which the transfer began
+    /// waiting.
+    halted: HashMap<RunId, u64>,
+}
+
+impl Default for FencingTracker {
+    fn default() -> Self {
+        Self {
+            term_started: Instant::now(),
+            end_proposed: HashMap::new(),
+            reopen_proposed: HashMap::new(),
+            record_proposed: HashMap::new(),
+            forget_proposed: HashMap::new(),
+            still_running: HashMap::new(),
+            halted: HashMap::new(),
+        }
+    }
+}
+
+/// The inputs for the fencing decisions of this term's leader.
+pub struct FencingContext<'a> {
+    pub log: &'a RaftLog<StateReplica>,
+    pub sessions: &'a AgentSessionRegistry,
+    pub lease_renewal: &'a LeaseRenewalManager,
+    pub term: u64,
+}
+
+/// Why a transfer must wait again for a host whose lease had ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LeaseReopenReason {
+    /// The host has reconnected, and has not yet reported that everything is stopped.
+    AwaitingReport,
+    Running,
+}
+
+impl LeaseReopenReason {
+    fn as_str(self) -> &'static str {
+        match self {
+            LeaseReopenReason::AwaitingReport => {
+                "the host has reconnected and has not yet confirmed that all exclusive components are stopped"
+            }
+            LeaseReopenReason::Running => "a stopped component is running on the host again",
+        }
+    }
+}
+
+impl FencingTracker {
+    /// Returns the fencing commands to propose now, for waiting and future role transfers.
+    ///
+    /// `settled` means that no earlier record about a lease holder is still in flight. New records wait for that, so
+    /// that they are committed in order.
+    pub fn evaluate(
+        &mut self,
+        context: &FencingContext<'_>,
+        leases: &[PendingLeaseExpiryWait],
+        settled: bool,
+    ) -> Vec<LogCommand> {
+        // Process new reports first, because the other decisions depend on them.
+        let mut commands = self.holder_records(context, leases, settled);
+        commands.extend(self.forget_removed_leases(context));
+        commands.extend(self.transfer_commands(context, leases));
+        commands
+    }
+
+    /// Returns the commands that record which lease holders can be fenced by lease expiry.
+    fn holder_records(
+        &mut self,
+        context: &FencingContext<'_>,
+        leases: &[PendingLeaseExpiryWait],
+        settled: bool,
+    ) -> Vec<LogCommand> {
+        context.log.with(|replica| {
+            let mut commands = Vec::new();
+            for (name, group) in replica.state.groups.iter().filter(|(_, group)| group.definition.lease.is_some()) {
+                let awaited = leases.iter().find(|due| due.run.group == *name);
+                for host in assign::lease_holders(group) {
+                    let report = context
+                        .sessions
+                        .last_report(host, name)
+                        .filter(|report| report.lease_report.epoch == group.epoch);
+                    let Some(report) = report else { continue };
+                    self.track_running_components(group, host, &report, awaited);
+                    if settled {
+                        commands.extend(self.holder_record(context, replica.state.level, group, host, &report));
+                    }
+                }
+            }
+            commands
+        })
+    }
+
+    /// Tracks whether the host has reported running a component that it must not run.
+    fn track_running_components(
+        &mut self,
+        group: &Group,
+        host: &HostName,
+        report: &LastGroupReport,
+        awaited: Option<&PendingLeaseExpiryWait>,
+    ) {
+        let within = stop_within(group);
+        // If no role transfer is waiting, a misplaced component only counts after the host's normal stop timeout has
+        // passed.
+        let too_long = report.misplaced_since.filter(|since| report.received_at.duration_since(*since) >= within);
+        let since = match awaited {
+            Some(due) if self.is_still_running(due, host, report) => Some(report.received_at),
+            _ => too_long,
+        };
+        let holder = (report.lease_report.group.clone(), group.epoch, host.clone());
+        if let Some(since) = since {
+            self.still_running.entry(holder).or_insert(since);
+        } else if report.is_safe() || has_no_exclusive_components(group, host, report) {
+            self.still_running.remove(&holder);
+        }
+    }
+
+    /// Whether the host has acknowledged its demotion but is still running an exclusive component.
+    fn is_still_running(&self, due: &PendingLeaseExpiryWait, host: &HostName, report: &LastGroupReport) -> bool {
+        // A host that had already stopped counts as running again only if a report from this leader term shows a
+        // running component. An agent with a new role assignment may not have checked yet.
+        let again =
+            !due.ended.contains(host) || report.misplaced_since.is_some() && report.received_at >= self.term_started;
+        report.lease_report.index >= due.index && !report.lease_report.quiet && again
+    }
+
+    /// Returns the command, if one is needed, that records in the Raft log whether this lease holder can be fenced by
+    /// lease expiry.
+    fn holder_record(
+        &mut self,
+        context: &FencingContext<'_>,
+        level: FeatureLevel,
+        group: &Group,
+        host: &HostName,
+        report: &LastGroupReport,
+    ) -> Option<LogCommand> {
+        let level_supported = level.has(GatedClusterFeature::LeaseAcknowledgement);
+        let (name, epoch) = (report.lease_report.group.clone(), group.epoch);
+        let holder = (name.clone(), epoch, host.clone());
+        let holds = group.holding.contains(host);
+        let Some(reason) = self.reported_fencing_risk(&holder, report) else {
+            // Use only a report from the host's current session, because an earlier report may predate the current
+            // group file.
+            let reported =
+                context.sessions.lease_report(host, &name).is_some() && !context.sessions.has_duplicate_agent(host);
+            let is_safe = report.is_safe() || has_no_exclusive_components(group, host, report);
+            let honors_lease =
+                reported && is_safe && !report.lease_report.untried && report.lease_report.index >= group.defined;
+            let due = honors_lease && !holds && should_propose(&mut self.record_proposed, (holder, true));
+            let index = level_supported.then_some(report.lease_report.index);
+            return due.then(|| LogCommand::RecordHolding { group: name, host: host.clone(), epoch, index });
+        };
+        let within = stop_within(group);
+        // A connected host that is still stopping its components will report when it is done.
+        let is_stopping = report.lease_report.unable.is_none()
+            && context.sessions.session_of(host).is_some()
+            && self.still_running.get(&holder).is_some_and(|since| since.elapsed() < within);
+        let reported = !holds && group.doubted.contains_key(host);
+        let due =
+            level_supported && !is_stopping && !reported && should_propose(&mut self.record_proposed, (holder, false));
+        due.then(|| LogCommand::DoubtHolding { group: name, host: host.clone(), epoch, why: reason })
+    }
+
+    /// Returns the commands that forget leases removed from their group files, once none of them can still be valid.
+    fn forget_removed_leases(&mut self, context: &FencingContext<'_>) -> Vec<LogCommand> {
+        let dropped: Vec<(GroupName, u64, Vec<HostName>)> = context.log.with(|replica| {
+            let state = &replica.state;
+            let dropped = state.groups.iter().filter(|(_, group)| {
+                let idle = state.level.has(GatedClusterFeature::LeaseAcknowledgement) && group.open_run.is_none();
+                idle && group.definition.lease.is_none() && group.lease_before.is_some()
+            });
+            dropped
+                .map(|(name, group)| (name.clone(), group.defined, assign::lease_holders(group).cloned().collect()))
+                .collect()
+        });
+        let mut commands = Vec::new();
+        for (group, defined, hosts) in dropped {
+            let expired =
+                hosts.iter().all(|host| context.lease_renewal.expired_for(context.term, &group, host).is_ok());
+            if expired && should_propose(&mut self.forget_proposed, group.clone()) {
+                commands.push(LogCommand::ForgetLease { group, defined });
+            }
+        }
+        commands
+    }
+
+    /// Returns the commands for waiting transfers: end a lease, reopen a lease, or give up the wait.
+    fn transfer_commands(
+        &mut self,
+        context: &FencingContext<'_>,
+        leases: &[PendingLeaseExpiryWait],
+    ) -> Vec<LogCommand> {
+        let supports_reopening = !leases.is_empty()
+            && context.log.with(|replica| replica.state.level).has(GatedClusterFeature::LeaseAcknowledgement);
+        let mut commands = Vec::new();
+        for due in leases {
+            let (run, step, index) = (&due.run, &due.step, due.index);
+            let key = |host: &HostName| (run.clone(), index, host.clone());
+            let mut blockers = Vec::new();
+            for host in &due.ended {
+                let Some(reopen_reason) = self.reopen_reason(context, due, host) else { continue };
+                blockers.push(format!("{host}: {}", reopen_reason.as_str()));
+                if reopen_reason == LeaseReopenReason::Running
+                    && supports_reopening
+                    && should_propose(&mut self.reopen_proposed, key(host))
+                {
+                    commands.push(LogCommand::ReopenLease {
+                        run: run.clone(),
+                        step: step.clone(),
+                        index,
+                        host: host.clone(),
+                        why: reopen_reason.as_str().to_owned(),
+                    });
+                }
+            }
+            let outcomes: Vec<(&HostName, Result<String, String>)> =
+                due.hosts.iter().map(|host| (host, self.lease_end_evidence(context, due, host))).collect();
+            // Ending the last lease moves the primary role, so check first that no other host has restarted a
+            // component. This includes hosts whose lease end was just proposed.
+            let end_invalidated =
+                outcomes.iter().any(|(host, outcome)| outcome.is_err() && self.end_proposed.contains_key(&key(host)));
+            let mut blocked = end_invalidated || !blockers.is_empty();
+            if !blocked && outcomes.iter().all(|(_, outcome)| outcome.is_ok()) {
+                let check = self.check_before_transfer(context, due);
+                blocked = check != PreRoleTransferDecision::Clear;
+                if let PreRoleTransferDecision::Halt(reason) = check {
+                    commands.push(LogCommand::GiveUpLease { run: run.clone(), step: step.clone(), index, why: reason });
+                }
+            }
+            for (host, outcome) in outcomes {
+                match outcome {
+                    Ok(outcome) if !blocked && should_propose(&mut self.end_proposed, key(host)) => {
+                        commands.push(LogCommand::EndLease {
+                            run: run.clone(),
+                            step: step.clone(),
+                            index,
+                            host: host.clone(),
+                            how: outcome,
+                        });
+                    }
+                    Ok(_) => {}
+                    Err(blocker) => blockers.push(format!("{host}: {blocker}")),
+                }
+            }
+            if due.give_up && !blockers.is_empty() {
+                let reason = format!("the old primary may still be serving: {}", blockers.join("; "));
+                commands.push(LogCommand::GiveUpLease { run: run.clone(), step: step.clone(), index, why: reason });
+            }
+        }
+        commands
+    }
+
+    /// Why the transfer must wait again for a host whose lease had ended.
+    fn reopen_reason(
+        &self,
+        context: &FencingContext<'_>,
+        due: &PendingLeaseExpiryWait,
+        host: &HostName,
+    ) -> Option<LeaseReopenReason> {
+        let connected = context.sessions.session_of(host).is_some();
+        // An operator's lease override applies only to unreachable hosts.
+        if !connected && due.overridden.is_some() {
+            return None;
+        }
+        match context.sessions.last_report(host, &due.run.group) {
+            Some(report) if self.is_still_running(due, host, &report) => Some(LeaseReopenReason::Running),
+            Some(report) if report.lease_report.index >= due.index && report.lease_report.quiet => None,
+            _ => connected.then_some(LeaseReopenReason::AwaitingReport),
+        }
+    }
+
+    /// Returns the evidence that a host's lease has ended, or why that is not proven.
+    fn lease_end_evidence(
+        &self,
+        context: &FencingContext<'_>,
+        due: &PendingLeaseExpiryWait,
+        host: &HostName,
+    ) -> Result<String, String> {
+        let group = &due.run.group;
+        if context.sessions.session_of(host).is_none() {
+            if let Some(reason) = due.overridden.as_ref().filter(|_| context.sessions.is_unreachable(host)) {
+                return Ok(format!("the host is unreachable, and the lease check is overridden: {reason}"));
+            }
+            let ago = self.fenced_for(context, group, host)?;
+            return Ok(format!("the host is unreachable from the leader, and its last lease expired {ago} ago"));
+        }
+        if context.sessions.has_duplicate_agent(host) {
+            return Err("two agents are connected under this host name: stop the one on the cloned machine".to_owned());
+        }
+        match context.sessions.lease_report(host, group) {
+            Some((lease_report, _)) if lease_report.index < due.index => {
+                Err("the host has not acknowledged its demotion".to_owned())
+            }
+            Some((lease_report, _)) if lease_report.quiet => {
+                Ok("the agent released the lease and confirmed that all exclusive components are stopped".to_owned())
+            }
+            Some((lease_report, _)) => Err(match lease_report.unable {
+                Some(reason) => format_stop_failure(&reason),
+                None => "the agent has not confirmed that all exclusive components are stopped".to_owned(),
+            }),
+            None => Err("the agent has not reported on this group".to_owned()),
+        }
+    }
+}
+
+/// Whether the command records if a lease holder can be fenced by lease expiry.
+pub fn is_holder_record(command: &LogCommand) -> bool {
+    matches!(command, LogCommand::RecordHolding { .. } | LogCommand::DoubtHolding { .. })
+}
+
+/// Whether the current group file puts no exclusive components on this lease holder, and the host has received that
+/// file. The host then has nothing to stop, and only its earlier leases count.
+fn has_no_exclusive_components(group: &Group, host: &HostName, report: &LastGroupReport) -> bool {
+    let mut held = group.definition.lease.iter().filter_map(|rule| rule.holders.get(&group.primary));
+    group.defined > 0 && report.lease_report.index >= group.defined && !held.any(|hosts| hosts.contains(host))
+}
+
+/// The time that a lease holder has to stop its components.
+fn stop_within(group: &Group) -> Duration {
+    group.definition.lease.as_ref().map_or(Duration::ZERO, |rule| rule.lease.stop_within.to_std())
+}
+
+/// Rate-limits proposals: returns `true` and records the time unless `key` was proposed recently.
+fn should_propose<K: std::hash::Hash + Eq>(proposed: &mut HashMap<K, Instant>, key: K) -> bool {
+    if proposed.get(&key).is_some_and(|at| at.elapsed() < PROPOSAL_RETRY_DELAY) {
+        return false;
+    }
+    proposed.insert(key, Instant::now());
+    true
+}
+
+#[cfg(test)]
+mod tests;

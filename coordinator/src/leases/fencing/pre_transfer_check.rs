@@ -1,0 +1,112 @@
+//! A final check before the role transfer: whether the run would halt right afterwards, because a host was lost since
+//! the run started.
+//!
+//! The transfer cannot be rolled back. If the host was already unreachable at the start, the operator was warned and
+//! started the run anyway.
+
+use std::time::Duration;
+
+use baton_engine::{due::PendingLeaseExpiryWait, state::Run};
+use baton_model::{
+    ids::HostName,
+    plan::{RunbookKind, StepOperation, UnreachableHostPolicy},
+};
+
+use super::{FencingContext, FencingTracker};
+
+/// An agent that was only restarted reconnects within this time.
+const RECONNECT_GRACE: Duration = Duration::from_secs(10);
+
+/// The predicted outcome of a transfer for which all leases have ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum PreRoleTransferDecision {
+    Clear,
+    /// A host that a later step needs may reconnect shortly.
+    Wait,
+    /// A host that a later step needs has not reconnected, and the run can still be rolled back.
+    Halt(String),
+}
+
+impl FencingTracker {
+    pub(super) fn check_before_transfer(
+        &mut self,
+        context: &FencingContext<'_>,
+        due: &PendingLeaseExpiryWait,
+    ) -> PreRoleTransferDecision {
+        // Do not halt the run a second time: it already halted for a lost host, and an operator has retried it.
+        if self.halted.get(&due.run).is_some_and(|index| *index != due.index) {
+            return PreRoleTransferDecision::Clear;
+        }
+        // Do not halt if a host of the old primary is disconnected, because the run could not be rolled back anyway.
+        if due.hosts.iter().chain(&due.ended).any(|host| context.sessions.session_of(host).is_none()) {
+            return PreRoleTransferDecision::Clear;
+        }
+        let lost_for =
+            |host: &HostName| context.sessions.disconnected_for(host).filter(|gone| *gone <= due.run_for.to_std());
+        let check =
+            context.log.with(|replica| replica.state.runs.get(&due.run).map(|run| check_required_hosts(run, lost_for)));
+        if let Some(PreRoleTransferDecision::Halt(_)) = &check {
+            self.halted.insert(due.run.clone(), due.index);
+        }
+        check.unwrap_or(PreRoleTransferDecision::Clear)
+    }
+}
+
+/// Checks whether a host that the run needs after the role transfer has been lost. `lost_for` returns how long ago a
+/// host was lost, if that happened after the run started.
+fn check_required_hosts(run: &Run, lost_for: impl Fn(&HostName) -> Option<Duration>) -> PreRoleTransferDecision {
+    // In a forced run, a partial failover is better than none.
+    if run.plan.kind == RunbookKind::Forced {
+        return PreRoleTransferDecision::Clear;
+    }
+    let steps = run.plan.halting_after_transfer().filter(|step| step.unreachable == UnreachableHostPolicy::Fail);
+    let mut needed = steps.flat_map(|step| {
+        let tasks = match &step.work {
+            StepOperation::Act { tasks } => tasks.as_slice(),
+            _ => &[],
+        };
+        tasks.iter().map(move |task| (step, &task.host))
+    });
+    let lost = needed.find_map(|(step, host)| Some((step, host, lost_for(host)?)));
+    match lost {
+        None => PreRoleTransferDecision::Clear,
+        Some((_, _, lost_for)) if lost_for < RECONNECT_GRACE => PreRoleTransferDecision::Wait,
+        Some((step, host, _)) => PreRoleTransferDecision::Halt(format!(
+            "the role was not transferred: the later step {} \"{}\" needs {host}, whose agent disconnected \
+             after the run started. Retry when it has reconnected; a retry transfers the role even without \
+             it",
+            step.id,
+            run.name_of(step)
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::views::tests::{RunFixture, group_file};
+
+    const STEPS: &str = "steps:
+  - role.transfer: {}
+  - { name: Sweep, on: old.database, service.start: { name: broom }, on_failure: continue }
+  - { name: Start, on: new.database, service.start: { name: db } }
+";
+
+    #[test]
+    fn planned_run_halts_before_role_transfer_if_required_host_is_lost() {
+        let leased = group_file().replace("name: db } } }", "name: db } }, exclusive: true }\nlease: 10s");
+        let lost = |kind: &str, host: &str, seconds: u64| {
+            let world = RunFixture::start(&leased, &format!("{kind}{STEPS}"));
+            check_required_hosts(world.run(), |queried| {
+                (queried.as_str() == host).then_some(Duration::from_secs(seconds))
+            })
+        };
+        assert_eq!(lost("", "db2", 1), PreRoleTransferDecision::Wait);
+        let PreRoleTransferDecision::Halt(reason) = lost("", "db2", 11) else {
+            panic!("the run should halt before the transfer")
+        };
+        assert!(reason.contains("step 3 \"Start\"") && reason.contains("db2"), "{reason}");
+        assert_eq!(lost("", "db1", 11), PreRoleTransferDecision::Clear, "that step continues on failure");
+        assert_eq!(lost("kind: forced\n", "db2", 11), PreRoleTransferDecision::Clear);
+    }
+}

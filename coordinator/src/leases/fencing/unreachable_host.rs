@@ -1,0 +1,154 @@
+//! Decides whether an unreachable host counts as fenced. Role transfers and skippable steps use the same decision.
+
+use std::time::Duration;
+
+use baton_engine::{
+    assign,
+    due::PendingTaskOrder,
+    level::{FeatureLevel, GatedClusterFeature},
+    state::Group,
+};
+use baton_model::{
+    group::{Lease, with_clock_drift},
+    ids::{GroupName, HostName},
+    time::TimeSpan,
+};
+
+use super::{FencingContext, FencingTracker, LeaseHolderKey};
+use crate::agents::sessions::LastGroupReport;
+
+/// Whether an unreachable host could still be serving as primary of the group that a task belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum UnreachableHostRisk {
+    /// The host holds no lease that the run has to wait for.
+    NoLease,
+    /// The host's lease may still be valid, or a component may still be running there.
+    MayServe,
+    /// All leases granted to the host expired this long ago.
+    Expired(TimeSpan),
+}
+
+impl FencingTracker {
+    /// Assesses whether the unreachable host of a task order could still be serving.
+    pub fn unreachable_risk(&self, context: &FencingContext<'_>, order: &PendingTaskOrder) -> UnreachableHostRisk {
+        let (group, host) = (&order.task.run.group, &order.task.host);
+        let awaited = context.log.with(|replica| {
+            let state = &replica.state;
+            let holds =
+                state.groups.get(group).is_some_and(|group| assign::lease_holders(group).any(|holder| holder == host));
+            // An operator has overridden the lease for this run.
+            let overridden = state.runs.get(&order.task.run).is_some_and(|run| run.overridden("lease").is_some());
+            holds && !overridden
+        });
+        if !awaited {
+            return UnreachableHostRisk::NoLease;
+        }
+        self.fenced_for(context, group, host).map_or(UnreachableHostRisk::MayServe, UnreachableHostRisk::Expired)
+    }
+
+    /// Returns the delay until a task's unreachable host may be skipped, or `None` if waiting alone is not enough.
+    /// `missing` is how much longer the host must stay unreachable.
+    pub fn skip_delay(
+        &self,
+        context: &FencingContext<'_>,
+        order: &PendingTaskOrder,
+        missing: Duration,
+    ) -> Option<Duration> {
+        // A task that was already dispatched may still be running. It can only be skipped if it is guaranteed to have
+        // stopped.
+        if order.dispatched && !has_task_stopped(context, order) {
+            return None;
+        }
+        match self.unreachable_risk(context, order) {
+            // A task on the old primary's host is skipped only once that host is guaranteed to have stopped serving for
+            // long enough.
+            UnreachableHostRisk::MayServe => {
+                let (group, host) = (&order.task.run.group, &order.task.host);
+                context.lease_renewal.expired_for(context.term, group, host).err().map(TimeSpan::to_std)
+            }
+            UnreachableHostRisk::Expired(_) => Some(Duration::ZERO),
+            UnreachableHostRisk::NoLease => Some(missing),
+        }
+    }
+
+    /// Returns how long ago the last lease of an unreachable holder expired, or why the host does not count as fenced
+    /// yet.
+    pub(super) fn fenced_for(
+        &self,
+        context: &FencingContext<'_>,
+        name: &GroupName,
+        host: &HostName,
+    ) -> Result<TimeSpan, String> {
+        let doubt = context.log.with(|replica| {
+            let group = replica.state.groups.get(name)?;
+            // If the group file no longer has a lease, only previously granted leases count.
+            group.definition.lease.as_ref()?;
+            let report =
+                context.sessions.last_report(host, name).filter(|report| report.lease_report.epoch == group.epoch);
+            let reported = report
+                .and_then(|report| self.reported_fencing_risk(&(name.clone(), group.epoch, host.clone()), &report));
+            reported.or_else(|| recorded_fencing_risk(group, host))
+        });
+        if let Some(reason) = doubt {
+            return Err(format!("the host is unreachable, and {reason}"));
+        }
+        let remaining =
+            |remaining: TimeSpan| format!("the host is unreachable and may keep serving for another {remaining}");
+        context.lease_renewal.expired_for(context.term, name, host).map_err(remaining)
+    }
+
+    /// Returns the reason why the lease holder cannot be fenced by lease expiry, according to its last report.
+    pub(super) fn reported_fencing_risk(&self, holder: &LeaseHolderKey, report: &LastGroupReport) -> Option<String> {
+        let still_running = || {
+            self.still_running
+                .contains_key(holder)
+                .then(|| "its last report showed an exclusive component still running".to_owned())
+        };
+        report.lease_report.unable.as_deref().map(format_stop_failure).or_else(still_running)
+    }
+}
+
+/// Why a holder cannot be fenced by lease expiry, according to the Raft log.
+pub fn recorded_fencing_risk(group: &Group, host: &HostName) -> Option<String> {
+    let never = || "its agent has never acknowledged the lease".to_owned();
+    group.doubted.get(host).cloned().or_else(|| (!group.holding.contains(host)).then(never))
+}
+
+/// Formats the reason why an agent cannot stop its exclusive components.
+pub fn format_stop_failure(reason: &str) -> String {
+    format!("its agent cannot stop all exclusive components: {reason}")
+}
+
+/// Whether the task is guaranteed to have stopped. An agent starts nothing after its lease has expired, and a task that
+/// it has started ends by the task's own timeout.
+pub fn has_task_stopped(context: &FencingContext<'_>, order: &PendingTaskOrder) -> bool {
+    let (group, host) = (&order.task.run.group, &order.task.host);
+    let remaining = context.log.with(|replica| {
+        let group = replica.state.groups.get(group)?;
+        let holds = assign::lease_holders(group).any(|holder| holder == host);
+        let rule = group.definition.lease.as_ref().filter(|_| holds)?;
+        // If the group file has changed, the duration of the last granted lease is unknown.
+        let granted = group.lease_before.is_none().then_some(rule.lease);
+        Some(task_time_after_expiry(order.timeout, granted, replica.state.level))
+    });
+    let (Some(remaining), Ok(ago)) = (remaining, context.lease_renewal.expired_for(context.term, group, host)) else {
+        return false;
+    };
+    ago >= remaining
+}
+
+/// Returns how long a task may keep running after its host's lease counts as expired.
+///
+/// The task may have started at the very end of the lease. The stop timeout is subtracted, because expiry already
+/// includes it.
+pub(super) fn task_time_after_expiry(timeout: TimeSpan, granted: Option<Lease>, level: FeatureLevel) -> TimeSpan {
+    let (needed, elapsed) = if level.has(GatedClusterFeature::ClockDriftAllowance) {
+        // Add a clock drift margin to the task timeout and the stop timeout, because the host measures both on its own
+        // clock, which may run slow.
+        (with_clock_drift(timeout), granted.map_or(TimeSpan(0), |lease| with_clock_drift(lease.stop_within)))
+    } else {
+        // Coordinators below feature level 3 allow no margin for slow clocks, and declare the outcome unknown sooner.
+        (timeout, granted.map_or(TimeSpan(0), |lease| TimeSpan(lease.guaranteed_expiry().0 - lease.lasts.0)))
+    };
+    TimeSpan(needed.0.saturating_sub(elapsed.0))
+}

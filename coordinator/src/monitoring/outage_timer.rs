@@ -1,0 +1,354 @@
+//! Measures the downtime of a role transfer: from the last healthy probe on the old primary to the first one on the new
+//! primary.
+//!
+//! Every coordinator measures, and the leader records the result, so the next leader also knows when the old primary
+//! was last healthy. The result is an upper bound. It includes the unprobed time before a healthy probe, and an
+//! unreachable host counts as serving only until its last heartbeat.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use baton_engine::{
+    command::LogCommand,
+    level::GatedClusterFeature,
+    state::{self, ReplicatedState, Run},
+};
+use baton_log::RaftLog;
+use baton_model::{
+    assignment::ComponentHealth,
+    group::Group,
+    ids::{ComponentName, Epoch, GroupName, HostName, MemberName},
+    outage::Outage,
+    time::{Moment, TimeSpan},
+};
+use baton_planner::assign::hosts_of_components;
+
+use crate::{
+    agents::sessions::AgentSessionRegistry,
+    blocking,
+    leader_task::{LeaderTask, LeaderTaskActivation},
+    proposer::RaftProposer,
+    state::{definitions, replica::StateReplica},
+};
+
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
+
+pub struct OutageTimer {
+    log: RaftLog<StateReplica>,
+    proposer: RaftProposer,
+    sessions: AgentSessionRegistry,
+    groups: BTreeMap<GroupName, GroupOutageState>,
+}
+
+struct GroupOutageState {
+    revision: u64,
+    /// `None` if no component indicates whether the group is serving.
+    component: Option<ServingComponent>,
+    healthy: HealthyIntervalsByEpoch,
+}
+
+/// The component whose health determines the downtime, and its hosts.
+struct ServingComponent {
+    served_by: ComponentName,
+    hosts: BTreeMap<MemberName, Vec<HostName>>,
+    /// The maximum time between two healthy probes.
+    max_probe_gap: TimeSpan,
+}
+
+/// The current state of a group.
+struct GroupRoleSnapshot {
+    name: GroupName,
+    primary: MemberName,
+    epoch: Epoch,
+    /// The group itself, if it has changed.
+    changed: Option<state::Group>,
+}
+
+/// When the primaries of the current and the previous epoch were healthy.
+#[derive(Debug, Default)]
+struct HealthyIntervalsByEpoch(BTreeMap<Epoch, HealthyInterval>);
+
+#[derive(Debug)]
+struct HealthyInterval {
+    first: Moment,
+    last: Moment,
+}
+
+impl LeaderTask for OutageTimer {
+    const NAME: &'static str = "downtime measurement";
+    const INTERVAL: Duration = TICK_INTERVAL;
+    type LeaseHolderDisconnectTimes = ();
+
+    async fn tick(&mut self, _: LeaderTaskActivation, _: &mut ()) -> Duration {
+        self.update();
+        for command in self.unrecorded_outages(&self.groups) {
+            // If this proposal fails, the next tick retries it.
+            if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+                tracing::debug!(%error, "failed to record the downtime");
+            }
+        }
+        Self::INTERVAL
+    }
+
+    fn tick_as_follower(&mut self) {
+        self.update();
+    }
+}
+
+impl OutageTimer {
+    pub fn new(log: RaftLog<StateReplica>, proposer: RaftProposer, sessions: AgentSessionRegistry) -> Self {
+        Self { log, proposer, sessions, groups: BTreeMap::new() }
+    }
+
+    fn update(&mut self) {
+        let tracked = &mut self.groups;
+        let snapshots: Vec<GroupRoleSnapshot> = self.log.with(|replica| {
+            let groups = &replica.state.groups;
+            tracked.retain(|name, _| groups.contains_key(name));
+            let is_known =
+                |name: &GroupName, revision: u64| tracked.get(name).is_some_and(|tracked| tracked.revision == revision);
+            let snapshot = |(name, group): (&GroupName, &state::Group)| GroupRoleSnapshot {
+                name: name.clone(),
+                primary: group.primary.clone(),
+                epoch: group.epoch,
+                changed: (!is_known(name, group.revision)).then(|| group.clone()),
+            };
+            groups.iter().map(snapshot).collect()
+        });
+        let now = self.proposer.now();
+        for GroupRoleSnapshot { name, primary, epoch, changed } in snapshots {
+            if let Some(group) = changed {
+                // Parse the group file outside the Raft log lock.
+                let serving = blocking::run_now(|| {
+                    definitions::group_of(&group).ok().and_then(|group| ServingComponent::for_group(&group))
+                });
+                let intervals = tracked.remove(&name).map(|tracked| tracked.healthy).unwrap_or_default();
+                tracked.insert(
+                    name.clone(),
+                    GroupOutageState { revision: group.revision, component: serving, healthy: intervals },
+                );
+            }
+            let Some(GroupOutageState { component: Some(serving), healthy: intervals, .. }) = tracked.get_mut(&name)
+            else {
+                continue;
+            };
+            intervals.record(epoch, serving.last_healthy_time(&name, &primary, &self.sessions, now), now);
+        }
+    }
+
+    /// The commands that record outages which are not yet in the Raft log.
+    fn unrecorded_outages(&self, tracked: &BTreeMap<GroupName, GroupOutageState>) -> Vec<LogCommand> {
+        self.log.with(|replica| {
+            let state = &replica.state;
+            let updates = |(name, tracked): (&GroupName, &GroupOutageState)| {
+                let within = tracked.component.as_ref().map(|serving| serving.max_probe_gap);
+                within.map_or_else(Vec::new, |within| tracked.healthy.unrecorded_outages(state, name, within))
+            };
+            if !state.level.has(GatedClusterFeature::OutageMeasurement) {
+                Vec::new()
+            } else {
+                tracked.iter().flat_map(updates).collect()
+            }
+        })
+    }
+}
+
+impl ServingComponent {
+    fn for_group(group: &Group) -> Option<Self> {
+        let served_by = group.served_by()?.clone();
+        let component = group.components.get(&served_by)?;
+        let within = TimeSpan(component.max_probe_interval().0 + component.timeout.0);
+        let hosts = |member: &MemberName| hosts_of_components(group, member).remove(&served_by).unwrap_or_default();
+        let hosts = group.members.keys().map(|member| (member.clone(), hosts(member))).collect();
+        Some(Self { served_by, hosts, max_probe_gap: within })
+    }
+
+    /// The latest time at which this member is known to have been serving. `None` if it is not serving now.
+    fn last_healthy_time(
+        &self,
+        group: &GroupName,
+        member: &MemberName,
+        sessions: &AgentSessionRegistry,
+        now: Moment,
+    ) -> Option<Moment> {
+        let observations = sessions.observations();
+        let is_healthy = |host: &&HostName| {
+            let mut components = observations.get(*host).into_iter().flatten();
+            components.any(|observation| {
+                observation.group == *group
+                    && observation.component == self.served_by
+                    && observation.health == ComponentHealth::Healthy
+            })
+        };
+        let healthy = self.hosts.get(member)?.iter().filter(is_healthy);
+        // An agent reports only health changes, so its last heartbeat is the latest time at which the health was
+        // confirmed.
+        let report_age =
+            healthy.filter_map(|host| Some(sessions.last_report(host, group)?.received_at.elapsed())).min()?;
+        let ago = u64::try_from(report_age.as_millis()).unwrap_or(u64::MAX).saturating_add(self.max_probe_gap.0);
+        Some(Moment(now.0.saturating_sub(ago)))
+    }
+}
+
+impl HealthyIntervalsByEpoch {
+    /// Records one observation: when this epoch's primary was last known to be healthy, or `None` if it is not healthy
+    /// now.
+    fn record(&mut self, epoch: Epoch, healthy: Option<Moment>, now: Moment) {
+        self.0.retain(|known, _| known.0 + 1 >= epoch.0);
+        if let Some(healthy) = healthy {
+            let interval = self.0.entry(epoch).or_insert(HealthyInterval { first: now, last: healthy });
+            interval.last = interval.last.max(healthy);
+        }
+    }
+
+    /// The outages of the group's runs that are not yet in the Raft log. If the role moved again before service
+    /// resumed, the downtime counts for each of those runs.
+    fn unrecorded_outages(&self, state: &ReplicatedState, group: &GroupName, within: TimeSpan) -> Vec<LogCommand> {
+        let unserved: Vec<&Run> = state.runs_with_open_outage(group).collect();
+        let since = unserved.first().and_then(|run| run.outage).map(|outage| outage.from);
+        let latest = state.promoting_run(group).filter(|run| run.outage.is_none());
+        let updates = unserved.into_iter().chain(latest).filter_map(|run| {
+            let outage = self.outage(run.plan.epoch, run.outage.as_ref(), since, within)?;
+            Some(LogCommand::RecordServing { run: run.id.clone(), outage })
+        });
+        updates.collect()
+    }
+
+    /// Returns the outage at the end of `epoch`, unless the Raft log already has the same information. `since` is the
+    /// start of an earlier outage that is still ongoing.
+    fn outage(
+        &self,
+        epoch: Epoch,
+        recorded: Option<&Outage>,
+        since: Option<Moment>,
+        within: TimeSpan,
+    ) -> Option<Outage> {
+        let from = match recorded {
+            Some(recorded) => recorded.from,
+            None => self.0.get(&epoch).map(|interval| interval.last).or(since)?,
+        };
+        let to = self.0.range(Epoch(epoch.0 + 1)..).next().map(|(_, interval)| interval.first.max(from));
+        let is_update = recorded.is_none_or(|recorded| recorded.to.is_none() && to.is_some());
+        is_update.then_some(Outage { from, to, within })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use baton_engine::command::ProposalResult;
+    use baton_model::{
+        assignment::{ComponentProbeResult, LeaseReport},
+        plan::ExecutionPlan,
+    };
+    use baton_proto::v1::Hello;
+
+    use super::*;
+    use crate::{
+        state::definitions::tests::{UNFENCED, stored},
+        views::tests::RunFixture,
+    };
+
+    const WITHIN: TimeSpan = TimeSpan(10);
+
+    #[test]
+    fn outage_start_and_end_are_both_recorded() {
+        let mut intervals = HealthyIntervalsByEpoch::default();
+        intervals.record(Epoch(4), Some(Moment(10)), Moment(20));
+        intervals.record(Epoch(4), None, Moment(30));
+        intervals.record(Epoch(5), None, Moment(40));
+        let ongoing = Outage { from: Moment(10), to: None, within: WITHIN };
+        assert_eq!(intervals.outage(Epoch(4), None, None, WITHIN), Some(ongoing));
+        assert_eq!(intervals.outage(Epoch(4), Some(&ongoing), None, WITHIN), None, "it is already recorded");
+        intervals.record(Epoch(5), Some(Moment(55)), Moment(60));
+        intervals.record(Epoch(5), Some(Moment(65)), Moment(70));
+        let ended = Outage { to: Some(Moment(60)), ..ongoing };
+        assert_eq!(intervals.outage(Epoch(4), Some(&ongoing), None, WITHIN), Some(ended));
+        assert_eq!(intervals.outage(Epoch(4), Some(&ended), None, WITHIN), None);
+        // A coordinator that never observed the old primary knows only when the outage ended.
+        let mut late_starter = HealthyIntervalsByEpoch::default();
+        late_starter.record(Epoch(5), Some(Moment(65)), Moment(70));
+        assert_eq!(late_starter.outage(Epoch(4), None, None, WITHIN), None);
+        assert_eq!(
+            late_starter.outage(Epoch(4), Some(&ongoing), None, WITHIN).and_then(|outage| outage.to),
+            Some(Moment(70))
+        );
+    }
+
+    #[test]
+    fn outage_spanning_two_transfers_counts_for_both_runs() {
+        let mut world = RunFixture::start(UNFENCED, "steps:\n  - role.transfer: {}\n");
+        let (shop, plan) = (world.run.group.clone(), world.run().plan.clone());
+        let record = |world: &mut RunFixture, intervals: &HealthyIntervalsByEpoch| -> Vec<(u64, Outage)> {
+            let mut recorded = Vec::new();
+            for command in intervals.unrecorded_outages(&world.state, &shop, WITHIN) {
+                let LogCommand::RecordServing { run, outage } = &command else { panic!("{command:?}") };
+                recorded.push((run.number, *outage));
+                assert_eq!(world.apply_command("c1", command), ProposalResult::Done);
+            }
+            recorded
+        };
+        let mut intervals = HealthyIntervalsByEpoch::default();
+        intervals.record(Epoch(1), Some(Moment(10)), Moment(20));
+        let ongoing = Outage { from: Moment(10), to: None, within: WITHIN };
+        assert_eq!(record(&mut world, &intervals), [(1, ongoing)]);
+        // The new primary never becomes healthy, and the role moves back.
+        let group = &world.state.groups[&shop];
+        let back = ExecutionPlan {
+            old: group.primary.clone(),
+            new: Some(plan.old.clone()),
+            epoch: group.epoch,
+            group_revision: group.revision,
+            ..(*plan).clone()
+        };
+        let start = LogCommand::StartRun { digest: back.digest(), plan: Box::new(back), acceptance: None, cause: None };
+        assert!(matches!(world.apply_command("ana", start), ProposalResult::Started { .. }));
+        intervals.record(Epoch(3), None, Moment(50));
+        assert_eq!(record(&mut world, &intervals), [(2, ongoing)]);
+        intervals.record(Epoch(3), Some(Moment(80)), Moment(90));
+        let ended = Outage { to: Some(Moment(90)), ..ongoing };
+        assert_eq!(record(&mut world, &intervals), [(2, ended), (1, ended)]);
+        assert!(record(&mut world, &intervals).is_empty());
+    }
+
+    #[test]
+    fn last_healthy_time_ignores_standbys() {
+        let file = format!("{UNFENCED}objective: {{ served_by: db }}\n");
+        let (group, _) = stored(&file, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+        let serving = ServingComponent::for_group(&group).expect("it has an objective");
+        assert_eq!(
+            serving.max_probe_gap,
+            TimeSpan(10_500),
+            "probed every 5 s plus up to 10% jitter, with a 5 s timeout"
+        );
+        let (sessions, _events) = AgentSessionRegistry::new();
+        let [a, b]: [MemberName; 2] = ["a", "b"].map(|name| name.parse().expect("a name"));
+        let host: HostName = "db1".parse().expect("a name");
+        let id = sessions.open(&host, Hello::default()).id;
+        let lease_report = LeaseReport {
+            group: group.name.clone(),
+            epoch: Epoch(1),
+            index: 1,
+            lease_left: TimeSpan(0),
+            quiet: false,
+            unable: None,
+            starts_at_boot: None,
+            untried: false,
+            outdated: None,
+            policy_error: None,
+        };
+        sessions.record_lease_reports(&host, id, vec![lease_report]);
+        let now = Moment(1_000_000);
+        let interval = |health: ComponentHealth, member: &MemberName| {
+            let (component, what) = (serving.served_by.clone(), String::new());
+            let (group_name, since, at) = (group.name.clone(), Moment(1), Moment(1));
+            sessions.record_observations(
+                &host,
+                id,
+                vec![ComponentProbeResult { group: group_name, component, health, since, at, what }],
+            );
+            serving.last_healthy_time(&group.name, member, &sessions, now)
+        };
+        let last = interval(ComponentHealth::Healthy, &a).expect("it serves");
+        assert!(last <= Moment(now.0 - 10_500), "{last:?}");
+        assert_eq!((interval(ComponentHealth::Healthy, &b), interval(ComponentHealth::Unknown, &a)), (None, None));
+    }
+}

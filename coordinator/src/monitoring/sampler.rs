@@ -1,0 +1,500 @@
+//! Polls healthy hosts for their groups' samples, and stores the responses in the Raft log.
+//!
+//! A response is committed if it has changed, if the last committed one is a minute old, or if the host then stops
+//! responding: the data-loss estimate is based on its last response. In between, the leader remembers when a response
+//! was last confirmed, so that its age is accurate without a log entry per query. A new leader continues from the log.
+//!
+//! Samples must not invalidate a plan or delay an order. A host has at most one query per sample in flight.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use baton_engine::{
+    command::LogCommand,
+    level::GatedClusterFeature,
+    state::{self, MemberUnavailability},
+};
+use baton_log::RaftLog;
+use baton_model::{
+    data_loss::{GroupSamples, HostSamples, TimestampedHostSample, format_duration, limit_sample_size},
+    ids::{GroupName, HostName, MemberName, SampleName},
+    outcome::Fault,
+    replication::MemberReplicationStatus,
+    time::{Moment, TimeSpan},
+};
+use baton_planner::{
+    drift::{HostRoleHistory, RoleDrift, detect_drift, rejoined_members},
+    sample::{HostQuery, sample_queries},
+};
+use baton_platform::supervisor::spawn_child;
+use futures::future::join_all;
+use tokio::{sync::Semaphore, time::Instant};
+
+use super::query_cache::HostQueryCache;
+use crate::{
+    agents::sessions::AgentSessionRegistry,
+    leader_task::{LeaderTask, LeaderTaskActivation},
+    proposer::RaftProposer,
+    state::{definitions, replica::StateReplica},
+};
+
+mod replication;
+
+use replication::SampleCutoffTimes;
+
+/// Interval between checks for samples that are due.
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
+/// Upper bound on the query timeout, regardless of the sampling interval.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Query timeout while a caller waits for the responses.
+const REFRESH_QUERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for refreshing a group's samples. Every query of the refresh is answered or fails within this time.
+pub const REFRESH_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long a status request waits for the first samples after a run.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval for committing an unchanged response, so that a new leader knows its age.
+const RECOMMIT_INTERVAL: TimeSpan = TimeSpan::from_secs(60);
+/// Limit on concurrent sample queries, across all groups.
+const MAX_CONCURRENT_QUERIES: usize = 64;
+
+type SampleKey = (GroupName, SampleName, HostName);
+
+/// Polls hosts for samples and records them. Clones share state.
+#[derive(Clone)]
+pub struct HostSampleCollector {
+    log: RaftLog<StateReplica>,
+    proposer: RaftProposer,
+    sessions: AgentSessionRegistry,
+    query_cache: HostQueryCache,
+    term_state: Arc<Mutex<HostSamplingTermState>>,
+    permits: Arc<Semaphore>,
+}
+
+/// The polling state of all samples for one leader term.
+#[derive(Default)]
+struct HostSamplingTermState {
+    /// Keyed by group first, because a status request reads one group at a time.
+    polls: BTreeMap<GroupName, BTreeMap<(SampleName, HostName), HostSamplePollState>>,
+}
+
+impl HostSamplingTermState {
+    fn get(&self, group: &GroupName, query: &HostQuery) -> Option<&HostSamplePollState> {
+        self.polls.get(group)?.get(&(query.sample.clone(), query.host.clone()))
+    }
+
+    fn entry(&mut self, (group, sample, host): &SampleKey) -> &mut HostSamplePollState {
+        self.polls.entry(group.clone()).or_default().entry((sample.clone(), host.clone())).or_default()
+    }
+}
+
+#[derive(Default)]
+struct HostSamplePollState {
+    next: Option<Instant>,
+    busy: bool,
+    latest: Option<TimestampedHostSample>,
+    /// When the latest completed request was sent.
+    last_request: Moment,
+    /// When the newest request was sent.
+    last_sent: Moment,
+    /// The error of the last request, if it failed.
+    fault: Option<Fault>,
+    /// Whether the host reports itself as primary, if the sample includes its role.
+    role: HostRoleHistory,
+    /// Whether the host replicates from the primary.
+    follows: HostRoleHistory,
+    /// Why the role could not be read from the last response.
+    role_error: Option<String>,
+}
+
+impl HostSamplePollState {
+    /// Records a response. `committed` is this host's sample in the Raft log, from which a new leader continues.
+    fn record_response(
+        &mut self,
+        query: &HostQuery,
+        response: &TimestampedHostSample,
+        committed: Option<&TimestampedHostSample>,
+    ) {
+        let before = committed.filter(|_| self.role.is_empty());
+        for TimestampedHostSample { seen: requested_at, data, .. } in before.into_iter().chain([response]) {
+            if let Some(is_following) = query.is_following(data) {
+                self.follows.record(*requested_at, is_following);
+            }
+            match query.is_primary(data) {
+                Some(Ok(is_primary)) => {
+                    self.role.record(*requested_at, is_primary);
+                    self.role_error = None;
+                }
+                Some(Err(error)) => {
+                    self.role.record_unreachable();
+                    self.role_error = Some(error.to_string());
+                }
+                None => {}
+            }
+        }
+    }
+}
+
+/// Whether a response must be committed to the Raft log.
+fn should_commit(response: &TimestampedHostSample, committed: Option<&TimestampedHostSample>) -> bool {
+    committed.is_none_or(|committed| {
+        !response.has_same_content(committed) || response.seen.since(committed.seen) >= RECOMMIT_INTERVAL
+    })
+}
+
+impl LeaderTask for HostSampleCollector {
+    const NAME: &'static str = "sampling";
+    const INTERVAL: Duration = TICK_INTERVAL;
+    type LeaseHolderDisconnectTimes = ();
+
+    async fn tick(&mut self, _: LeaderTaskActivation, _: &mut ()) -> Duration {
+        for (key, query) in self.take_due_queries() {
+            let sampler = self.clone();
+            spawn_child(async move { sampler.poll_host(key, &query, QUERY_TIMEOUT).await });
+        }
+        Self::INTERVAL
+    }
+
+    fn reset(&mut self, _: Option<u64>) {
+        *self.lock() = HostSamplingTermState::default();
+        self.query_cache.clear();
+    }
+}
+
+impl HostSampleCollector {
+    pub fn new(log: RaftLog<StateReplica>, proposer: RaftProposer, sessions: AgentSessionRegistry) -> Self {
+        let (query_cache, permits) =
+            (HostQueryCache::new(log.clone(), sample_queries), Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES)));
+        Self { log, proposer, sessions, query_cache, term_state: Arc::default(), permits }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HostSamplingTermState> {
+        self.term_state.lock().expect("the term state lock is not poisoned")
+    }
+
+    /// Returns the queries that are due and marks them as in flight.
+    fn take_due_queries(&self) -> Vec<(SampleKey, HostQuery)> {
+        let groups = self.query_cache.get(None);
+        let sampled = groups.iter().filter(|(_, queries)| !queries.is_empty());
+        let touched: BTreeMap<&GroupName, Moment> =
+            self.log.with(|replica| sampled.map(|(name, _)| (name, replica.state.last_change(name))).collect());
+        let now = Instant::now();
+        let mut term_state = self.lock();
+        let existing: BTreeSet<&GroupName> = groups.iter().map(|(name, _)| name).collect();
+        term_state.polls.retain(|name, _| existing.contains(name));
+        let mut due = Vec::new();
+        for (group, queries) in &groups {
+            for query in queries.iter() {
+                let key = (group.clone(), query.sample.clone(), query.host.clone());
+                let poll = term_state.entry(&key);
+                // A run may have changed replication, so it is sampled again as soon as the run has ended.
+                let is_outdated = query.replication.is_some() && touched.get(group) > Some(&poll.last_sent);
+                if poll.busy || (!is_outdated && poll.next.is_some_and(|next| now < next)) {
+                    continue;
+                }
+                poll.busy = true;
+                poll.next = Some(now + query.every.to_std());
+                due.push((key, query.clone()));
+            }
+        }
+        due
+    }
+
+    /// Sends one query and handles its response.
+    async fn poll_host(&self, key: SampleKey, query: &HostQuery, query_timeout: Duration) {
+        // Give replication samples a longer minimum timeout, because a timeout makes the standby count as not ready.
+        let min_timeout = if query.replication.is_some() { REFRESH_QUERY_TIMEOUT } else { Duration::from_secs(1) };
+        let query_timeout = query_timeout.min(query.every.to_std().max(min_timeout));
+        let requested_at = self.proposer.now();
+        self.lock().entry(&key).last_sent = requested_at;
+        let response = match (&query.action, self.permits.acquire().await) {
+            (Ok(poll), Ok(_permit)) => self.sessions.sample(&key.2, &poll.action, &poll.params, query_timeout).await,
+            (Err(fault), _) => Err(fault.clone()),
+            (Ok(_), Err(_)) => return,
+        };
+        let response = response.and_then(|data| {
+            limit_sample_size(data)
+                .map(|data| self.annotate(&key.0, query, TimestampedHostSample::new(requested_at, data)))
+                .map_err(|bytes| {
+                    let message =
+                        format!("sample {} from {} was discarded: {bytes} bytes exceeds the size limit.", key.1, key.2);
+                    Fault::new("BTN-0173", message, "Split it into several samples with fewer databases each.")
+                })
+        });
+        let committed = self.committed(&key);
+        let to_commit: Vec<TimestampedHostSample> = {
+            let mut term_state = self.lock();
+            let poll = term_state.entry(&key);
+            poll.busy = false;
+            if requested_at < poll.last_request {
+                return;
+            }
+            poll.last_request = requested_at;
+            // Check whether the host's last response still has to be committed, even if its content had not changed.
+            let is_uncommitted =
+                |latest: &TimestampedHostSample| committed.as_ref().is_none_or(|stored| stored.seen < latest.seen);
+            let uncommitted = poll.latest.clone().filter(is_uncommitted);
+            match response {
+                Ok(response) => {
+                    poll.fault = None;
+                    poll.record_response(query, &response, committed.as_ref());
+                    poll.latest = Some(response.clone());
+                    // Keep the host's last response as primary, because it determines when the outage began.
+                    let last_as_primary = uncommitted.filter(|last| last.is_primary() && !response.is_primary());
+                    last_as_primary
+                        .into_iter()
+                        .chain(should_commit(&response, committed.as_ref()).then_some(response))
+                        .collect()
+                }
+                Err(fault) => {
+                    if poll.fault.is_none() {
+                        tracing::info!(group = %key.0, sample = %key.1, host = %key.2, %fault, "sample query failed");
+                    }
+                    poll.fault = Some(fault);
+                    poll.role.record_unreachable();
+                    poll.follows.record_unreachable();
+                    poll.role_error = None;
+                    uncommitted.into_iter().collect()
+                }
+            }
+        };
+        for sampled in to_commit {
+            self.commit(key.clone(), sampled).await;
+        }
+    }
+
+    /// Adds replication progress to a sample, computed from earlier samples. Below feature level 7 the progress cannot
+    /// be stored.
+    fn annotate(
+        &self,
+        group: &GroupName,
+        query: &HostQuery,
+        mut response: TimestampedHostSample,
+    ) -> TimestampedHostSample {
+        if query.replication.is_some()
+            && self.log.with(|replica| replica.state.level).has(GatedClusterFeature::ReplicationProgress)
+            && let Some((_, times)) = self.primary_and_times(group)
+        {
+            let (queries, samples) = (self.group_queries(group), self.samples(group));
+            let progress = replication::progress(query, &response, &queries, &samples, times, self.proposer.now());
+            response.progress = progress.unwrap_or_default();
+        }
+        response
+    }
+
+    fn group_queries(&self, group: &GroupName) -> Arc<Vec<HostQuery>> {
+        self.query_cache.get(Some(group)).pop().map(|(_, questions)| questions).unwrap_or_default()
+    }
+
+    fn primary_and_times(&self, name: &GroupName) -> Option<(MemberName, SampleCutoffTimes)> {
+        self.log.with(|replica| {
+            let (state, group) = (&replica.state, replica.state.groups.get(name)?);
+            let (last_run_end, last_success) = (state.last_change(name), state.last_success(name));
+            Some((
+                group.primary.clone(),
+                SampleCutoffTimes { primary_since: group.primary_since, last_run_end, last_success },
+            ))
+        })
+    }
+
+    /// The replication status and assessment of each member that a replication sample covers.
+    pub fn replication(&self, group: &GroupName) -> BTreeMap<MemberName, MemberReplicationStatus> {
+        let queries = self.group_queries(group);
+        let is_sampled = queries.iter().any(|query| query.replication.is_some());
+        let Some((primary, times)) = is_sampled.then(|| self.primary_and_times(group)).flatten() else {
+            return BTreeMap::new();
+        };
+        let (samples, now, term_state) = (self.samples(group), self.proposer.now(), self.lock());
+        let failure = |query: &HostQuery| {
+            term_state.get(group, query).filter(|poll| poll.last_request >= times.last_run_end)?.fault.as_ref()
+        };
+        replication::assess_group(&queries, &samples, failure, &primary, times, now)
+    }
+
+    fn committed(&self, (group, sample, host): &SampleKey) -> Option<TimestampedHostSample> {
+        self.log.with(|replica| {
+            let stored = replica.state.groups.get(group)?.samples.get(sample)?.get(host)?;
+            Some(stored.latest.clone())
+        })
+    }
+
+    /// Commits a sample. If this fails, the next response retries.
+    async fn commit(&self, (group, sample, host): SampleKey, sampled: TimestampedHostSample) {
+        let command = LogCommand::RecordSample { group, sample, host, sampled };
+        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+            tracing::debug!(%error, "failed to record the sample");
+        }
+    }
+
+    /// Polls every host of the group now, and waits for the responses up to a timeout.
+    pub async fn refresh(&self, group: &GroupName) {
+        // Refresh recent samples too: they may predate the failure that prompted this request.
+        self.refresh_where(group, |_| true, REFRESH_TIMEOUT).await;
+    }
+
+    /// Takes the replication samples of the chosen members now.
+    pub async fn refresh_members(&self, group: &GroupName, is_chosen: impl Fn(&MemberName) -> bool, timeout: Duration) {
+        let is_chosen =
+            |query: &HostQuery| query.replication.as_ref().is_some_and(|replication| is_chosen(&replication.member));
+        self.refresh_where(group, is_chosen, timeout).await;
+    }
+
+    /// Takes the replication samples that were not taken since the last run ended.
+    pub async fn refresh_outdated(&self, group: &GroupName) {
+        let Some((_, times)) = self.primary_and_times(group) else { return };
+        let is_outdated = |query: &HostQuery| {
+            let is_current = self.lock().get(group, query).is_some_and(|poll| poll.last_request >= times.last_run_end);
+            query.replication.is_some() && !is_current
+        };
+        self.refresh_where(group, is_outdated, STATUS_TIMEOUT).await;
+    }
+
+    async fn refresh_where(&self, group: &GroupName, is_chosen: impl Fn(&HostQuery) -> bool, timeout: Duration) {
+        let ask = |query: &HostQuery| {
+            let (sampler, query) = (self.clone(), query.clone());
+            let key = (group.clone(), query.sample.clone(), query.host.clone());
+            // The request continues after the timeout, so that its result is still recorded.
+            spawn_child(async move { sampler.poll_host(key, &query, REFRESH_QUERY_TIMEOUT).await })
+        };
+        let requests: Vec<_> = self.group_queries(group).iter().filter(|query| is_chosen(query)).map(ask).collect();
+        if tokio::time::timeout(timeout, join_all(requests)).await.is_err() {
+            tracing::debug!(%group, "continuing without the samples that are still outstanding");
+        }
+    }
+
+    /// All samples of the group: those in the log, and newer ones that this leader has received.
+    pub fn samples(&self, group: &GroupName) -> GroupSamples {
+        let mut samples = self
+            .log
+            .with(|replica| replica.state.groups.get(group).map(|group| group.samples.clone()).unwrap_or_default());
+        let term_state = self.lock();
+        for ((sample, host), poll) in term_state.polls.get(group).into_iter().flatten() {
+            let Some(latest) = &poll.latest else { continue };
+            let hosts = samples.entry(sample.clone()).or_default();
+            match hosts.get_mut(host) {
+                Some(stored) if stored.latest.seen <= latest.seen => stored.update(latest.clone()),
+                Some(_) => {}
+                None => {
+                    hosts.insert(host.clone(), HostSamples::new(latest.clone()));
+                }
+            }
+        }
+        samples
+    }
+
+    /// Returns the role reports of the group's hosts, or `None` if no sample provides one.
+    fn host_reports(
+        &self,
+        name: &GroupName,
+        select: impl Fn(&HostQuery, &HostSamplePollState) -> Option<HostRoleHistory>,
+    ) -> Option<Vec<(HostName, HostRoleHistory)>> {
+        let queries = self.query_cache.get(Some(name));
+        let term_state = self.lock();
+        let reports = queries.iter().flat_map(|(_, queries)| queries.iter()).filter_map(|query| {
+            let poll = term_state.get(name, query)?;
+            Some((query.host.clone(), select(query, poll)?))
+        });
+        let reports: Vec<(HostName, HostRoleHistory)> = reports.collect();
+        (!reports.is_empty()).then_some(reports)
+    }
+
+    /// Returns the group and the time of its last change, for role drift detection.
+    ///
+    /// Returns `None` while a run is open, because the run records its own role changes. Also returns `None` below
+    /// feature level 4, where the recorded primary cannot be corrected.
+    fn idle_group(&self, name: &GroupName) -> Option<(state::Group, Moment)> {
+        self.log.with(|replica| {
+            let can_adopt = replica.state.level.has(GatedClusterFeature::Adopt);
+            let group = replica.state.groups.get(name).filter(|group| can_adopt && group.open_run.is_none())?;
+            Some((group.clone(), replica.state.last_change(name)))
+        })
+    }
+
+    /// The primary according to the hosts, if it differs from the recorded one.
+    pub fn drift(&self, name: &GroupName) -> Option<RoleDrift> {
+        let reports = self.host_reports(name, |query, poll| query.identifies_primary().then_some(poll.role))?;
+        let (group, touched) = self.idle_group(name)?;
+        let definition = definitions::group_of(&group).ok()?;
+        detect_drift(&definition, &group.primary, touched, |member| group.standings.contains_key(member), &reports)
+    }
+
+    /// The members that are recorded as detached but, according to their hosts, replicate from the primary again.
+    pub fn reattached_members(&self, name: &GroupName) -> BTreeSet<MemberName> {
+        let found = || {
+            let reports = self.host_reports(name, |query, poll| query.follows.as_ref().map(|_| poll.follows))?;
+            let (group, _) = self.idle_group(name)?;
+            let definition = definitions::group_of(&group).ok()?;
+            let detached = group.standings.iter().filter_map(|(member, condition)| match condition {
+                MemberUnavailability::Detached { since, .. } => Some((member, *since)),
+                MemberUnavailability::Lost { .. } => None,
+            });
+            Some(rejoined_members(&definition, detached, &reports))
+        };
+        found().unwrap_or_default()
+    }
+
+    /// Warnings about samples that are stale or lack the expected data.
+    pub fn warnings(&self, group: &GroupName, now: Moment) -> Vec<String> {
+        let samples = self.samples(group);
+        let queries = self.query_cache.get(Some(group));
+        let term_state = self.lock();
+        let stale = queries.iter().flat_map(|(_, queries)| queries.iter()).filter_map(|query| {
+            let HostQuery { sample, host, every, .. } = query;
+            let poll = term_state.get(group, query);
+            let role_error = poll.and_then(|poll| poll.role_error.as_ref());
+            if let Some(reason) = role_error {
+                return Some(format!("cannot determine from sample {sample} whether {host} is primary: {reason}"));
+            }
+            let reason = poll.and_then(|poll| poll.fault.as_ref()).map(|fault| format!(": {}", fault.message));
+            let reason = reason.unwrap_or_default();
+            match samples.get(sample).and_then(|hosts| hosts.get(host)) {
+                // There is nothing to report before the first query.
+                None if reason.is_empty() => None,
+                None => Some(format!("sample {sample} of {host} has never been collected{reason}")),
+                Some(stored) => {
+                    let age = now.since(stored.latest.seen);
+                    let old = age > TimeSpan(every.0.saturating_mul(3));
+                    old.then(|| {
+                        format!(
+                            "sample {sample} of {host} is {} old (polled every {every}){reason}",
+                            format_duration(age)
+                        )
+                    })
+                }
+            }
+        });
+        stale.collect()
+    }
+}
+
+#[cfg(test)]
+impl HostSampleCollector {
+    /// Records a response as if the host had sent it.
+    pub fn inject_response(&self, group: &GroupName, host: &str, response: &TimestampedHostSample) {
+        let queries = self.query_cache.get(Some(group));
+        let mut queries = queries.iter().flat_map(|(_, queries)| queries.iter());
+        let query = queries.find(|query| query.host.as_str() == host).expect("the host has a sample query");
+        let key = (group.clone(), query.sample.clone(), query.host.clone());
+        self.lock().entry(&key).record_response(query, response, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn host_sample_is_committed_on_change_or_once_per_minute() {
+        let sample = |requested_at: u64, lsn: u64| {
+            TimestampedHostSample::new(Moment(requested_at), json!({ "taken_ms": requested_at, "lsn": lsn }))
+        };
+        let committed = sample(1_000_000, 7);
+        assert!(should_commit(&sample(1_000_001, 7), None));
+        assert!(should_commit(&sample(1_010_000, 8), Some(&committed)));
+        assert!(!should_commit(&sample(1_059_999, 7), Some(&committed)), "a new timestamp alone is not a change");
+        assert!(should_commit(&sample(1_060_000, 7), Some(&committed)));
+    }
+}

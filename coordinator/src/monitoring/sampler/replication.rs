@@ -1,0 +1,83 @@
+//! Applies the replication model to sample responses: the progress of each new sample, and the assessment of a group.
+
+use std::collections::BTreeMap;
+
+use baton_model::{
+    data_loss::{GroupSamples, TimestampedHostSample},
+    ids::{MemberName, SampleName},
+    outcome::Fault,
+    replication::{
+        GroupReplicationSamples, HostReplicationSample, MemberReplicationStatus, ReplicationProgress, assess,
+    },
+    time::{Moment, TimeSpan},
+};
+use baton_planner::sample::HostQuery;
+
+/// Timestamps of a group that determine which samples are still valid.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct SampleCutoffTimes {
+    pub primary_since: Moment,
+    /// When the last run ended. Earlier samples may be outdated.
+    pub last_run_end: Moment,
+    /// When a run last succeeded. That run may have repaired an earlier interruption of replication.
+    pub last_success: Moment,
+}
+
+/// Computes the replication progress for a response that arrived at `now`. `samples` are the earlier samples.
+pub(super) fn progress(
+    query: &HostQuery,
+    response: &TimestampedHostSample,
+    queries: &[HostQuery],
+    samples: &GroupSamples,
+    times: SampleCutoffTimes,
+    now: Moment,
+) -> Option<ReplicationProgress> {
+    let source = &query.replication.as_ref()?.source;
+    if query.reports_primary_role(&response.data)? {
+        return Some(ReplicationProgress::of_primary());
+    }
+    let stored = |query: &HostQuery| samples.get(&query.sample)?.get(&query.host);
+    let of_primary = |other: &&HostQuery| {
+        other.sample == query.sample && other.replication.as_ref().is_some_and(|replication| replication.of_primary)
+    };
+    let primary = queries.iter().filter(of_primary).filter_map(|other| Some((&other.host, stored(other)?.primary()?)));
+    let primary = primary.filter(|(_, last)| last.seen >= times.primary_since).max_by_key(|(_, last)| last.seen);
+    let primary_status = primary.and_then(|(host, last)| Some((source.read(host, &last.data, None)?, last.seen)));
+    let status = source.read(&query.host, &response.data, primary.map(|(_, last)| &last.data))?;
+    let before = stored(query).map(|stored| &stored.latest).filter(|latest| latest.seen >= times.last_success);
+    let before_seen = before.map_or(times.last_success.max(times.primary_since), |latest| latest.seen);
+    let before = before.map(|latest| latest.progress.clone()).unwrap_or_default();
+    Some(before.advance(before_seen, &status, primary_status.as_ref().map(|(status, seen)| (status, *seen)), now))
+}
+
+/// Assesses the replication of each member. `failure` returns the error of a host's latest request.
+pub(super) fn assess_group<'a>(
+    queries: &'a [HostQuery],
+    samples: &'a GroupSamples,
+    failure: impl Fn(&HostQuery) -> Option<&'a Fault>,
+    primary: &MemberName,
+    times: SampleCutoffTimes,
+    now: Moment,
+) -> BTreeMap<MemberName, MemberReplicationStatus> {
+    let mut evidence: BTreeMap<&SampleName, GroupReplicationSamples<'a>> = BTreeMap::new();
+    for query in queries {
+        let Some(replication) = &query.replication else { continue };
+        // A sample is stale after three intervals, but no sooner than 15 seconds, so that a slow host has time to
+        // answer.
+        let stale_after = TimeSpan(query.every.0.saturating_mul(3)).max(TimeSpan::from_secs(15));
+        let sample = evidence.entry(&query.sample).or_insert_with(|| GroupReplicationSamples {
+            name: &query.sample,
+            source: &replication.source,
+            max_lag: replication.max_lag,
+            stale_after: stale_after.min(now.since(times.last_run_end)),
+            hosts: Vec::new(),
+        });
+        sample.hosts.push(HostReplicationSample {
+            member: &replication.member,
+            host: &query.host,
+            results: samples.get(&query.sample).and_then(|hosts| hosts.get(&query.host)),
+            failure: failure(query),
+        });
+    }
+    assess(&evidence.into_values().collect::<Vec<_>>(), primary, times.primary_since, now)
+}

@@ -1,0 +1,4 @@
+//! Sends notifications of alerts and events.
+
+pub mod delivery;
+pub mod notifier;

@@ -1,0 +1,292 @@
+//! Tests notification delivery as the receivers see it. All receivers listen on loopback.
+
+use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
+
+use baton_model::{
+    notifications::{NotificationSeverity, NotificationState},
+    time::Moment,
+};
+use baton_platform::{
+    ca::{CaOptions, CertificateAuthority, CertificateOptions},
+    clock::{ManualClock, SystemClock},
+    dial::{BoxedByteStream, TcpDialer},
+};
+use rustls::{
+    ServerConfig,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpListener,
+    task::JoinHandle,
+};
+use tokio_rustls::TlsAcceptor;
+
+use super::*;
+
+fn notification() -> Notification {
+    Notification {
+        watch: "shop".parse().expect("a name"),
+        key: "orders/serving/db".to_owned(),
+        number: 7,
+        turn: 1,
+        state: NotificationState::Open,
+        severity: NotificationSeverity::Critical,
+        group: Some("orders".parse().expect("a name")),
+        since: Moment(1_795_309_259_999),
+        until: None,
+        message: "service is down: db has failed on db1".to_owned(),
+        command: Some("baton plan orders failover".to_owned()),
+    }
+}
+
+/// Creates the sender of a coordinator whose configuration ends with these TOML tables.
+pub fn test_sender(tables: &str) -> NotificationSender {
+    let text = format!("id = 1\nlisten = \"127.0.0.1:1\"\nidentity = \"i\"\ndata = \"d\"\nmembers = {{}}\n{tables}");
+    let config = baton_platform::config::parse(&text, Path::new("c")).unwrap_or_else(|error| panic!("{error}"));
+    NotificationSender::new(&config, Arc::new(TcpDialer), Arc::new(ManualClock::at_unix_ms(1_795_309_260_000)))
+}
+
+fn channel(fields: Value) -> NotificationChannel {
+    serde_json::from_value(fields).expect("a channel")
+}
+
+/// Reads one complete HTTP request.
+async fn read_request(io: &mut BoxedByteStream) -> String {
+    let mut read = Vec::new();
+    loop {
+        let text = String::from_utf8_lossy(&read).into_owned();
+        if let Some((head, body)) = text.split_once("\r\n\r\n") {
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+            if body.len() >= length.map_or(0, |length| length.parse().expect("a number")) {
+                return text;
+            }
+        }
+        let mut part = [0; 4096];
+        let bytes = io.read(&mut part).await.expect("it is read");
+        assert!(bytes > 0, "the request ends too early: {text}");
+        read.extend(&part[..bytes]);
+    }
+}
+
+/// Accepts one request and responds to it. Returns the port and a handle for the request.
+async fn receiver(response: &'static str, tls: Option<TlsAcceptor>) -> (u16, JoinHandle<String>) {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let received = tokio::spawn(async move {
+        let (stream, _) = listener.accept().await.expect("a client connects");
+        let mut io: BoxedByteStream = match tls {
+            Some(tls) => Box::new(tls.accept(stream).await.expect("TLS")),
+            None => Box::new(stream),
+        };
+        let received = read_request(&mut io).await;
+        io.write_all(format!("HTTP/1.1 {response}").as_bytes()).await.expect("answered");
+        io.flush().await.expect("answered");
+        received
+    });
+    (port, received)
+}
+
+#[tokio::test]
+async fn signed_webhook_errors_do_not_reveal_secrets() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (name, value) in [("path", "hunter2"), ("key", "hunter3")] {
+        let path = directory.path().join(name);
+        fs::write(&path, value).expect("written");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("mode set");
+    }
+    let sender = test_sender(&format!("[secrets]\ndirectory = {:?}\n", directory.path()));
+    let (port, received) = receiver("204 No Content\r\n\r\n", None).await;
+    let to = |port: u16, secret: &str| {
+        let url = json!({ "pieces": [{ "text": format!("http://127.0.0.1:{port}/") }, { "secret": "path" }] });
+        channel(json!({ "webhook": url, "secret": { "pieces": [{ "secret": secret }] } }))
+    };
+    sender.send(&to(port, "key"), &[notification()]).await.expect("it is delivered");
+    let received = received.await.expect("a request");
+    let (head, body) = received.split_once("\r\n\r\n").expect("a request");
+    assert!(head.starts_with("POST /hunter2 HTTP/1.1\r\n"), "{head}");
+    for line in [
+        &format!("webhook-id: {}", notification().id()),
+        "webhook-timestamp: 1795309260",
+        "webhook-signature: v1,",
+        "content-type: application/json",
+    ] {
+        assert!(head.contains(line), "no {line} in {head}");
+    }
+    let body: Value = serde_json::from_str(body).expect("a document");
+    assert_eq!((&body["state"], &body["since"]), (&json!("open"), &json!("2026-11-22T01:00:59.999Z")));
+
+    let (port, _taken) = receiver("404 Not Found\r\ncontent-length: 22\r\n\r\nno /hunter2 of hunter3", None).await;
+    let refused = sender.send(&to(port, "key"), &[notification()]).await.expect_err("refused").to_string();
+    assert!(refused.starts_with("BTN-0243") && refused.contains("404 Not Found: no … of [secret]"), "{refused}");
+    // A Teams workflow URL has its secret in the query string. Other URLs have a user and password before the host.
+    let (port, received) = receiver("403 Forbidden\r\ncontent-length: 17\r\n\r\nwrong sig=hunter4", None).await;
+    let workflow = channel(json!({ "webhook": format!("http://ana:s%40fe@127.0.0.1:{port}/run?v=1&sig=hunter4") }));
+    let refused = sender.send(&workflow, &[notification()]).await.expect_err("refused").to_string();
+    assert!(refused.contains("403 Forbidden: wrong sig=…"), "{refused}");
+    let proxied = received.await.expect("a request");
+    assert!(proxied.contains("authorization: Basic YW5hOnNAZmU=\r\n"), "{proxied}");
+    let (port, received) = receiver("200 OK\r\ncontent-length: 0\r\n\r\n", None).await;
+    let url = to(port, "key").webhook.expect("an address");
+    sender.send_ping(&url).await.expect("it is delivered");
+    assert!(received.await.expect("a request").starts_with("GET /hunter2 HTTP/1.1\r\n"));
+    let missing = sender.send(&to(port, "none"), &[notification()]).await.expect_err("no such secret");
+    assert_eq!(missing.code, "BTN-0420");
+}
+
+#[tokio::test]
+async fn notification_program_runs_only_if_allowlisted() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("taken");
+    let script_channel = |script: &str| channel(json!({ "program": ["/bin/sh", "-c", script, &file] }));
+    let sender_with = |programs: &str| test_sender(&format!("[notices]\nprograms = {programs}\n"));
+    let refused = sender_with("[]").send(&script_channel("cat > $0"), &[notification()]).await.expect_err("not listed");
+    assert!(refused.code == "BTN-0244" && !file.exists(), "{refused}");
+    let sender = sender_with("[\"/bin/sh\"]");
+    sender.send(&script_channel("cat > $0"), &[notification()]).await.expect("it is delivered");
+    let received: Value = serde_json::from_slice(&fs::read(&file).expect("it has written")).expect("a document");
+    assert_eq!(received, notification().json_payload());
+    // A background process left by the program must not matter. Such notifications used to be resent forever, as if
+    // delivery had failed.
+    sender.send(&script_channel("sleep 12 &"), &[notification()]).await.expect("it is delivered");
+    let failed =
+        sender.send(&script_channel("echo no modem >&2; exit 3"), &[notification()]).await.expect_err("it failed");
+    assert!(failed.code == "BTN-0245" && failed.message.contains("exit status: 3: no modem"), "{failed}");
+}
+
+/// Creates a TLS acceptor whose certificate is signed by a private CA. The CA certificate is `pager/ca.pem` in
+/// `directory`.
+fn private_ca_tls(directory: &Path) -> TlsAcceptor {
+    let path = |name: &str| directory.join(name);
+    let clock = SystemClock::new();
+    let options = CaOptions::named("test".parse().expect("a name"));
+    let ca = CertificateAuthority::create(&path("ca"), &options, &clock).expect("an authority");
+    let (name, here) = ("pager".parse().expect("a name"), ["127.0.0.1".to_owned()]);
+    let issued = ca.issue_coordinator(&name, &here, &CertificateOptions::default(), &clock).expect("issued");
+    issued.write(&path("pager")).expect("written");
+    let chain = CertificateDer::pem_file_iter(path("pager/cert.pem")).expect("a file");
+    let key = PrivateKeyDer::from_pem_file(path("pager/key.pem")).expect("a key");
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let tls = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("versions");
+    let tls = tls.with_no_client_auth().with_single_cert(chain.flatten().collect(), key).expect("its own");
+    TlsAcceptor::from(Arc::new(tls))
+}
+
+#[tokio::test]
+async fn webhook_with_private_ca_is_delivered_through_proxy() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (port, received) =
+        receiver("200 OK\r\ncontent-length: 0\r\n\r\n", Some(private_ca_tls(directory.path()))).await;
+
+    let proxy = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
+    let tables = format!(
+        "[notices]\nproxy = \"127.0.0.1:{}\"\nca_file = {:?}\n",
+        proxy.local_addr().expect("an address").port(),
+        directory.path().join("pager/ca.pem")
+    );
+    let proxied = tokio::spawn(async move {
+        let mut io: BoxedByteStream = Box::new(proxy.accept().await.expect("a client connects").0);
+        let proxied = read_request(&mut io).await;
+        io.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.expect("answered");
+        let mut server = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("it listens");
+        // Forward data in both directions until the client or the server closes the connection.
+        let _ = tokio::io::copy_bidirectional(&mut io, &mut server).await;
+        proxied
+    });
+    let to = channel(json!({ "webhook": format!("https://127.0.0.1:{port}/alerts") }));
+    test_sender(&tables).send(&to, &[notification()]).await.expect("it is delivered");
+    assert!(received.await.expect("a request").starts_with("POST /alerts HTTP/1.1\r\n"));
+    assert!(proxied.await.expect("a request").starts_with(&format!("CONNECT 127.0.0.1:{port} HTTP/1.1\r\n")));
+}
+
+/// A minimal SMTP relay that accepts one mail, and offers STARTTLS if `tls` is set. Returns the port and a handle for
+/// everything it received.
+async fn mail_server(tls: Option<TlsAcceptor>) -> (u16, JoinHandle<String>) {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let received = tokio::spawn(async move {
+        let mut transcript = String::new();
+        while !transcript.contains("\n.\n") {
+            let mut io: BoxedByteStream = Box::new(listener.accept().await.expect("a client connects").0);
+            io.write_all(b"220 here\r\n").await.expect("answered");
+            if let Some(tls) = &tls {
+                serve_smtp(&mut io, "250-here\r\n250 STARTTLS", "STARTTLS", &mut transcript).await;
+                io = Box::new(tls.accept(io).await.expect("TLS"));
+            }
+            serve_smtp(&mut io, "250 here", "QUIT", &mut transcript).await;
+        }
+        transcript
+    });
+    (port, received)
+}
+
+/// Responds to SMTP commands until `last` is received.
+async fn serve_smtp(io: &mut BoxedByteStream, greeting: &str, last: &str, transcript: &mut String) {
+    let (reader, mut writer) = tokio::io::split(io);
+    let mut lines = tokio::io::BufReader::new(reader).lines();
+    let mut in_body = false;
+    while let Some(line) = lines.next_line().await.expect("it is read") {
+        transcript.push_str(&format!("{line}\n"));
+        let response = match line.as_str() {
+            "." => "250 taken",
+            _ if in_body => continue,
+            "DATA" => "354 go on",
+            "STARTTLS" => "220 go on",
+            "QUIT" => "221 bye",
+            "RCPT TO:<gone@example.org>" => "550 she has left",
+            _ if line.starts_with("EHLO") => greeting,
+            _ => "250 well",
+        };
+        in_body = line == "DATA";
+        writer.write_all(format!("{response}\r\n").as_bytes()).await.expect("answered");
+        writer.flush().await.expect("answered");
+        if line == last {
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn notifications_are_batched_into_one_mail_for_all_recipients() {
+    let (port, received) = mail_server(None).await;
+    let to = channel(json!({ "mail": ["ops@example.org", "dba@example.org"], "via": format!("127.0.0.1:{port}") }));
+    let resolved = Notification { state: NotificationState::Ended, turn: 2, ..notification() };
+    test_sender("").send(&to, &[notification(), resolved]).await.expect("it is taken");
+    let received = received.await.expect("a mail");
+    for line in [
+        "MAIL FROM:<baton@example.org>",
+        "RCPT TO:<ops@example.org>",
+        "RCPT TO:<dba@example.org>",
+        "Subject: CRITICAL orders: service is down:",
+        "    baton plan orders failover",
+        "RESOLVED orders: service is down: db has failed on db1",
+    ] {
+        assert!(received.contains(line), "no {line} in {received}");
+    }
+    // A server with a self-signed certificate still gets the mail, because the alternative is clear text.
+    let directory = tempfile::tempdir().expect("a directory");
+    let (port, received) = mail_server(Some(private_ca_tls(directory.path()))).await;
+    let to = channel(json!({ "mail": ["ops@example.org"], "via": format!("127.0.0.1:{port}") }));
+    test_sender("").send(&to, &[notification()]).await.expect("it is taken");
+    assert!(received.await.expect("a mail").contains("STARTTLS\nEHLO "));
+    // A password is not sent to a server without TLS.
+    let (port, _taken) = mail_server(None).await;
+    let login = json!({ "mail": ["a@b"], "via": format!("127.0.0.1:{port}"), "user": "u", "password": "hunter2" });
+    let refused = test_sender("").send(&channel(login), &[notification()]).await.expect_err("refused");
+    assert!(refused.code == "BTN-0251" && !refused.to_string().contains("hunter2"), "{refused}");
+}
+
+#[tokio::test]
+async fn rejected_mail_recipient_is_an_error_only_for_test_notifications() {
+    let (port, received) = mail_server(None).await;
+    let (both, via) = (["gone@example.org", "ops@example.org"], format!("127.0.0.1:{port}"));
+    test_sender("").send(&channel(json!({ "mail": both, "via": via })), &[notification()]).await.expect("it is taken");
+    assert!(received.await.expect("a mail").contains("RCPT TO:<ops@example.org>\nDATA\n"));
+
+    let (port, _taken) = mail_server(None).await;
+    let file =
+        format!("notices: shop\nchannels: {{ mail: {{ mail: [{}], via: \"127.0.0.1:{port}\" }} }}\n", both.join(", "));
+    let refused = test_sender("").test_channel(&file, "mail", "c1").await.expect_err("one is refused").to_string();
+    assert!(refused.starts_with("BTN-0251") && refused.contains("she has left"), "{refused}");
+}

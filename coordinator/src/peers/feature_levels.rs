@@ -1,0 +1,82 @@
+//! The feature levels ([`baton_engine::level`]) that the coordinators have reported.
+
+use std::{collections::BTreeMap, fmt};
+
+use baton_engine::level::FeatureLevel;
+use baton_model::{outcome::Fault, view::FeatureLevelUpgradeBlocker};
+
+/// The feature level of every cluster member, including non-voters, because they read the same log. `None` if the
+/// member did not respond.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MemberFeatureLevels(BTreeMap<String, Option<FeatureLevel>>);
+
+impl fmt::Display for MemberFeatureLevels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reported = self.0.iter().map(|(name, level)| match level {
+            Some(level) => format!("{name} {level}"),
+            None => format!("{name} unknown"),
+        });
+        f.write_str(&reported.collect::<Vec<_>>().join(", "))
+    }
+}
+
+impl MemberFeatureLevels {
+    pub fn of<'a>(members: impl Iterator<Item = &'a str>, reported: &BTreeMap<String, FeatureLevel>) -> Self {
+        Self(members.map(|name| (name.to_owned(), reported.get(name).copied())).collect())
+    }
+
+    /// The highest feature level that all members support. `None` if a member did not respond, because it may run an
+    /// older version.
+    pub fn common(&self) -> Option<FeatureLevel> {
+        self.0.values().copied().min().flatten()
+    }
+
+    /// Returns why the named coordinator keeps the cluster below the feature level `level`, or `None` if it does not.
+    pub fn behind(&self, name: &str, level: FeatureLevel) -> Option<FeatureLevelUpgradeBlocker> {
+        match self.0.get(name)? {
+            Some(known) if *known >= level => None,
+            Some(_) => Some(FeatureLevelUpgradeBlocker::Older),
+            None => Some(FeatureLevelUpgradeBlocker::Silent),
+        }
+    }
+
+    /// Returns the error for a command that requires a higher feature level than the cluster has.
+    pub fn unsupported_level_error(&self, level: FeatureLevel) -> Fault {
+        let behind = self.0.keys().filter_map(|name| Some(format!("{name} {}", self.behind(name, level)?.as_str())));
+        let behind = behind.collect::<Vec<_>>().join(", ");
+        Fault::new(
+            "BTN-0188",
+            format!("some coordinators may not support this change yet: {behind}."),
+            "Nothing was changed. Upgrade those coordinators as described in docs/upgrade.md, then retry.",
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn levels(reported: &[(&str, u32)]) -> MemberFeatureLevels {
+        let reported = reported.iter().map(|(name, level)| ((*name).to_owned(), FeatureLevel(*level))).collect();
+        MemberFeatureLevels::of(["c1", "c2", "c3"].into_iter(), &reported)
+    }
+
+    #[test]
+    fn common_feature_level_is_minimum_of_all_members() {
+        assert_eq!(levels(&[("c1", 3), ("c2", 2), ("c3", 3)]).common(), Some(FeatureLevel(2)));
+        assert_eq!(levels(&[("c1", 3), ("c2", 3)]).common(), None);
+        // A coordinator that is not a member is ignored.
+        assert_eq!(levels(&[("c1", 2), ("c2", 2), ("c3", 2), ("c4", 1)]).common(), Some(FeatureLevel(2)));
+        assert_eq!(MemberFeatureLevels::default().common(), None);
+    }
+
+    #[test]
+    fn feature_level_error_names_only_outdated_or_unreachable_members() {
+        let message = levels(&[("c1", 2), ("c2", 1)]).unsupported_level_error(FeatureLevel(2)).to_string();
+        assert!(
+            message.contains("BTN-0188") && message.contains("c2 runs an older version, c3 is unreachable"),
+            "{message}"
+        );
+        assert!(!message.contains("c1"), "{message}");
+    }
+}

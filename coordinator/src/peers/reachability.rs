@@ -1,0 +1,414 @@
+//! Determines which hosts the coordinators can reach. Every verdict needs a majority, so one coordinator's broken
+//! uplink decides nothing.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use baton_engine::{
+    connection_check::CoordinatorConnectivityReport, failure_detection::CoordinatorHealthReport, level::FeatureLevel,
+};
+use baton_log::RaftLog;
+use baton_model::{
+    assignment::ComponentProbeResult,
+    ids::HostName,
+    time::{Moment, TimeSpan},
+};
+use baton_platform::{clock::Clock, tls::ReloadableTlsIdentity};
+use baton_proto::v1::{ReachedReply, ReachedRequest, TryConnectionsRequest, coordinators_client::CoordinatorsClient};
+use baton_wire::{assignment, length::COMPONENT_REPORTS_BYTES_MAX};
+use futures::future::join_all;
+use tokio_util::sync::CancellationToken;
+
+use super::clients::{PeerClient, PeerClients};
+use crate::{
+    agents::sessions::AgentSessionRegistry,
+    peers::{
+        clocks::{ClockReading, PeerClocks},
+        feature_levels::MemberFeatureLevels,
+        tcp_probe::{self, MAX_PROBE_TIMEOUT, TcpProber},
+    },
+    state::replica::StateReplica,
+};
+
+/// Timeout for a peer's response.
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout during a failover for a peer that did not respond to the last request.
+const UNRESPONSIVE_PEER_TIMEOUT: Duration = Duration::from_millis(100);
+/// How often the peers' clocks are read.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The clock poll interval until a majority has responded.
+const CLOCK_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Polls every coordinator for the hosts connected to it. Clones share state.
+#[derive(Clone)]
+pub struct ReachabilityPoller {
+    log: RaftLog<StateReplica>,
+    sessions: AgentSessionRegistry,
+    local_name: String,
+    clock: Arc<dyn Clock>,
+    probes: TcpProber,
+    /// `None` in a test without other coordinators.
+    peers: Option<PeerClients>,
+    /// This coordinator's own certificate.
+    tls: Option<Arc<ReloadableTlsIdentity>>,
+    peer_clocks: Arc<Mutex<PeerClocks>>,
+}
+
+/// The responses of all coordinators to one reachability poll.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReachabilitySnapshot {
+    /// Coordinator → the hosts that it has a session with. Coordinators that did not respond are omitted.
+    pub connected_hosts: BTreeMap<String, BTreeSet<HostName>>,
+    /// The connected hosts of non-voting coordinators, which may become voters next.
+    pub learner_hosts: BTreeMap<String, BTreeSet<HostName>>,
+    /// Coordinator → its wall clock time. Coordinators that did not respond are omitted.
+    pub clocks: BTreeMap<String, Moment>,
+    /// Coordinator → the component health that agents have reported to it.
+    pub observations: BTreeMap<String, BTreeMap<HostName, Vec<ComponentProbeResult>>>,
+    /// Coordinators that have been running long enough for all agents to connect. Only these can report a host as
+    /// unreachable.
+    pub warmed_up: BTreeSet<String>,
+    /// Coordinator → its certificate's expiry time, if reported.
+    pub certificates: BTreeMap<String, Moment>,
+    /// Coordinators whose state differs from this one's at the same log index.
+    pub diverged: BTreeSet<String>,
+    /// Coordinator → the CAs that it trusts, if reported. The first one signed its certificate.
+    pub trusted_cas: BTreeMap<String, Vec<String>>,
+    /// Coordinator → how many milliseconds its clock is ahead of the majority's time, if the skew is large.
+    pub clock_skews: BTreeMap<String, i64>,
+    /// The feature level of each cluster member.
+    pub levels: MemberFeatureLevels,
+    /// The number of voting coordinators.
+    pub coordinators: usize,
+}
+
+impl ReachabilitySnapshot {
+    pub fn reached_by(&self, host: &HostName) -> Vec<String> {
+        self.connected_hosts.iter().filter(|(_, hosts)| hosts.contains(host)).map(|(name, _)| name.clone()).collect()
+    }
+
+    pub fn not_reached_by(&self, host: &HostName) -> Vec<String> {
+        self.connected_hosts.iter().filter(|(_, hosts)| !hosts.contains(host)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the coordinators that would reject a new connection from `coordinator`, because they do not trust its
+    /// CA.
+    pub fn untrusted_by(&self, coordinator: &str) -> Vec<String> {
+        let Some(signer) = self.trusted_cas.get(coordinator).and_then(|trusted| trusted.first()) else {
+            return Vec::new();
+        };
+        self.trusted_cas.iter().filter(|(_, trusted)| !trusted.contains(signer)).map(|(name, _)| name.clone()).collect()
+    }
+
+    /// The report of each coordinator that responded.
+    pub fn reports(&self) -> Vec<CoordinatorHealthReport> {
+        let report = |(name, reached): (&String, &BTreeSet<HostName>)| CoordinatorHealthReport {
+            coordinator: name.clone(),
+            is_warmed_up: self.warmed_up.contains(name),
+            connected: reached.clone(),
+            observations: self.observations.get(name).cloned().unwrap_or_default(),
+        };
+        self.connected_hosts.iter().map(report).collect()
+    }
+
+    /// The latest time that a majority of the coordinators' clocks has reached, so that one wrong clock decides
+    /// nothing. `None` if too few have responded.
+    pub fn time(&self) -> Option<Moment> {
+        let mut clocks: Vec<Moment> = self.clocks.values().copied().collect();
+        clocks.sort_unstable();
+        clocks.into_iter().rev().nth(self.coordinators / 2)
+    }
+
+    /// Whether a majority of the coordinators' clocks has reached this time.
+    pub fn is_past(&self, moment: Moment) -> bool {
+        self.time().is_some_and(|time| time >= moment)
+    }
+
+    /// The coordinators that have no session with the host, if they form a majority.
+    pub fn unreachable(&self, host: &HostName) -> Option<Vec<String>> {
+        let without = self.not_reached_by(host);
+        (without.len() > self.coordinators / 2).then_some(without)
+    }
+}
+
+impl ReachabilityPoller {
+    pub fn new(
+        log: RaftLog<StateReplica>,
+        sessions: AgentSessionRegistry,
+        local_name: String,
+        clock: Arc<dyn Clock>,
+        probes: TcpProber,
+    ) -> Self {
+        Self { log, sessions, local_name, clock, probes, peers: None, tls: None, peer_clocks: Arc::default() }
+    }
+
+    /// Sets the peers to poll.
+    pub fn with_peers(self, peers: PeerClients) -> Self {
+        Self { peers: Some(peers), ..self }
+    }
+
+    fn peer_clients(&self) -> Vec<PeerClient> {
+        self.peers.as_ref().map(PeerClients::all).unwrap_or_default()
+    }
+
+    /// Includes this coordinator's own certificate in the snapshots.
+    pub fn with_tls(self, tls: Arc<ReloadableTlsIdentity>) -> Self {
+        Self { tls: Some(tls), ..self }
+    }
+
+    /// This coordinator's identity. `None` in a test without one.
+    pub fn tls(&self) -> Option<&ReloadableTlsIdentity> {
+        self.tls.as_deref()
+    }
+
+    fn peer_clocks(&self) -> MutexGuard<'_, PeerClocks> {
+        self.peer_clocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn own_clock(&self) -> ClockReading {
+        ClockReading { wall: Moment(self.clock.now_unix_ms()), monotonic_ms: self.clock.monotonic_ms() }
+    }
+
+    /// The time that a majority of the coordinators' clocks has reached. `None` until enough of them have been read.
+    pub fn majority_time(&self) -> Option<Moment> {
+        self.peer_clocks().majority_time(self.own_clock())
+    }
+
+    /// Reads the peers' clocks once.
+    pub async fn read_clocks(&self) {
+        self.poll_peers(UNRESPONSIVE_PEER_TIMEOUT, ReachedRequest { clock_only: true }).await;
+    }
+
+    /// Reads the peers' clocks until `stop`. Followers do this too, so that a new leader knows the time at once.
+    pub async fn poll_clocks(self, stop: CancellationToken) {
+        let polling = async {
+            loop {
+                self.read_clocks().await;
+                let has_majority = self.majority_time().is_some();
+                tokio::time::sleep(if has_majority { CLOCK_POLL_INTERVAL } else { CLOCK_RETRY_INTERVAL }).await;
+            }
+        };
+        stop.run_until_cancelled(polling).await;
+    }
+
+    /// Returns the responses of the reachable peers, and records their clocks.
+    async fn poll_peers(&self, short_timeout: Duration, request: ReachedRequest) -> Vec<(PeerClient, ReachedReply)> {
+        let (others, voters) = (self.peer_clients(), self.voters());
+        let voting = others.iter().filter(|peer| peer.is_voter).map(|peer| peer.name.clone()).collect();
+        self.peer_clocks().set_voters(voting, voters);
+        let requests = others.into_iter().map(|peer| async move {
+            let sent_ms = self.clock.monotonic_ms();
+            let reply = peer.call(short_timeout, query_reached_hosts(peer.clone(), request)).await?;
+            self.peer_clocks().record(&peer.name, Moment(reply.now_unix_ms), sent_ms, self.clock.monotonic_ms());
+            Some((peer, reply))
+        });
+        join_all(requests).await.into_iter().flatten().collect()
+    }
+
+    /// Makes every coordinator, including this one, try to connect to the endpoints. Coordinators that do not respond
+    /// are omitted from the result.
+    pub async fn check_connections(
+        &self,
+        endpoints: &[String],
+        timeout: TimeSpan,
+    ) -> (Vec<CoordinatorConnectivityReport>, usize) {
+        let endpoint_count = u32::try_from(endpoints.len()).unwrap_or(u32::MAX);
+        // Compute the worst-case duration. Endpoints are tried in batches, and each may use the full timeout for its
+        // DNS lookup and again for connecting.
+        let request_timeout =
+            PEER_TIMEOUT + timeout.to_std().min(MAX_PROBE_TIMEOUT) * (endpoint_count.div_ceil(8).max(1) + 1);
+        let others = self.peer_clients();
+        let requests = others.iter().filter(|peer| peer.is_voter).map(|peer| async move {
+            let mut client = CoordinatorsClient::new(peer.channel());
+            let message = TryConnectionsRequest { endpoints: endpoints.to_vec(), timeout_ms: timeout.as_millis() };
+            let mut request = tonic::Request::new(message);
+            request.set_timeout(request_timeout);
+            match tokio::time::timeout(request_timeout, client.try_connections(request)).await {
+                Ok(Ok(reply)) if peer.has_expected_identity() => {
+                    let observations =
+                        reply.into_inner().tried.into_iter().take(endpoints.len()).map(tcp_probe::from_wire);
+                    Some(CoordinatorConnectivityReport {
+                        coordinator: peer.name.clone(),
+                        endpoints: observations.collect(),
+                    })
+                }
+                Ok(Err(status)) => {
+                    tracing::debug!(coordinator = peer.name, %status, "peer connection check failed");
+                    None
+                }
+                Ok(Ok(_)) | Err(_) => None,
+            }
+        });
+        let own = self.probes.probe_all(endpoints.to_vec(), timeout);
+        let (own, others) = futures::join!(own, join_all(requests));
+        let own = CoordinatorConnectivityReport { coordinator: self.local_name.clone(), endpoints: own };
+        let mut checks: Vec<CoordinatorConnectivityReport> = others.into_iter().flatten().chain([own]).collect();
+        checks.sort_by(|a, b| a.coordinator.cmp(&b.coordinator));
+        (checks, self.voters())
+    }
+
+    /// The number of voting coordinators.
+    pub fn voters(&self) -> usize {
+        self.log.status().members.values().filter(|member| member.voter).count()
+    }
+
+    /// Polls every coordinator for its current view.
+    pub async fn snapshot(&self) -> ReachabilitySnapshot {
+        self.snapshot_with_timeout(PEER_TIMEOUT).await
+    }
+
+    /// Polls every coordinator, but waits only briefly for one that did not answer last time. During a failover, a lost
+    /// coordinator would otherwise delay every poll by two seconds.
+    pub async fn quick_snapshot(&self) -> ReachabilitySnapshot {
+        self.snapshot_with_timeout(UNRESPONSIVE_PEER_TIMEOUT).await
+    }
+
+    /// Whether the other coordinator has applied entries that differ from this leader's, or that this leader lacks.
+    async fn has_diverged(&self, reply: &ReachedReply) -> bool {
+        let is_ahead = || reply.state_index > self.log.last_log_position().1;
+        if is_ahead() {
+            // The peer may be ahead because it follows a newer leader. It has diverged only if this coordinator is
+            // still the leader.
+            return self.log.read_index().await.is_ok() && is_ahead();
+        }
+        // An older version sends no digest.
+        !reply.state_digest.is_empty()
+            && self.log.with(|replica| replica.digests.differs(reply.state_index, &reply.state_digest))
+    }
+
+    /// Polls every coordinator. `short_timeout` applies to peers that did not respond to the last request.
+    async fn snapshot_with_timeout(&self, short_timeout: Duration) -> ReachabilitySnapshot {
+        let replies = self.poll_peers(short_timeout, ReachedRequest::default()).await;
+        let trusted = replies.iter().map(|(peer, reply)| (peer.name.clone(), reply.authorities.clone()));
+        let own_trusted = self.tls().map(|tls| (self.local_name.clone(), tls.material().authorities().to_vec()));
+        let trusted_cas = trusted.chain(own_trusted).filter(|(_, trusted)| !trusted.is_empty()).collect();
+        let mut clock_skews = self.peer_clocks().skews(&self.local_name, self.own_clock());
+        clock_skews.retain(|name, _| *name == self.local_name || replies.iter().any(|(peer, _)| peer.name == *name));
+        let mut diverged = BTreeSet::new();
+        for (peer, reply) in &replies {
+            if self.has_diverged(reply).await {
+                diverged.insert(peer.name.clone());
+            }
+        }
+        let parsed = replies.into_iter().map(|(peer, reply)| {
+            let hosts = reply.hosts.into_iter().filter_map(|host| HostName::new(host).ok()).collect();
+            let observations = reply.seen.into_iter().filter_map(|(host, observations)| {
+                Some((
+                    HostName::new(host).ok()?,
+                    assignment::parse_component_reports("ReachedReply", &observations).ok()?,
+                ))
+            });
+            // The first version does not report its feature level.
+            let level = FeatureLevel(reply.level).max(FeatureLevel::FIRST);
+            let expiry = certificate_expiry(reply.certificate_ends_unix_s);
+            (peer, hosts, Moment(reply.now_unix_ms), observations.collect(), reply.settled, level, expiry)
+        });
+        let mut connected_hosts: BTreeMap<String, BTreeSet<HostName>> = BTreeMap::new();
+        let mut learner_hosts = BTreeMap::new();
+        let mut clocks = BTreeMap::new();
+        let mut observations: BTreeMap<String, BTreeMap<HostName, Vec<ComponentProbeResult>>> = BTreeMap::new();
+        let mut warmed_up: BTreeSet<String> = BTreeSet::new();
+        let mut levels = BTreeMap::from([(self.local_name.clone(), FeatureLevel::SUPPORTED)]);
+        let own = self.tls.as_ref().and_then(|tls| certificate_expiry(tls.certificate_ends_unix_s()));
+        let mut certificates: BTreeMap<String, Moment> =
+            own.map(|expiry| (self.local_name.clone(), expiry)).into_iter().collect();
+        for (peer, hosts, now, reported, is_warmed_up, level, expiry) in parsed {
+            let name = peer.name.clone();
+            certificates.extend(expiry.map(|expiry| (name.clone(), expiry)));
+            levels.insert(name.clone(), level);
+            // A non-voter also replicates the log, but does not count towards a majority.
+            if !peer.is_voter {
+                learner_hosts.insert(name, hosts);
+                continue;
+            }
+            clocks.insert(name.clone(), now);
+            observations.insert(name.clone(), reported);
+            if is_warmed_up {
+                warmed_up.insert(name.clone());
+            }
+            connected_hosts.insert(name, hosts);
+        }
+        clocks.insert(self.local_name.clone(), Moment(self.clock.now_unix_ms()));
+        connected_hosts.insert(self.local_name.clone(), self.sessions.hosts().into_iter().collect());
+        observations.insert(self.local_name.clone(), (*self.sessions.observations()).clone());
+        if self.sessions.is_warmed_up() {
+            warmed_up.insert(self.local_name.clone());
+        }
+        let members = self.log.status().members;
+        let levels = MemberFeatureLevels::of(members.values().map(|member| member.node.name.as_str()), &levels);
+        ReachabilitySnapshot {
+            connected_hosts,
+            learner_hosts,
+            clocks,
+            observations,
+            warmed_up,
+            certificates,
+            diverged,
+            trusted_cas,
+            clock_skews,
+            levels,
+            coordinators: self.voters(),
+        }
+    }
+}
+
+/// Asks a peer which hosts it reaches. `None` if it does not respond.
+async fn query_reached_hosts(peer: PeerClient, request: ReachedRequest) -> Option<ReachedReply> {
+    // Raise the gRPC message size limit, because reports about thousands of components exceed the default.
+    let mut client = CoordinatorsClient::new(peer.channel()).max_decoding_message_size(COMPONENT_REPORTS_BYTES_MAX);
+    let mut request = tonic::Request::new(request);
+    request.set_timeout(PEER_TIMEOUT);
+    match tokio::time::timeout(PEER_TIMEOUT, client.reached(request)).await {
+        Ok(Ok(reply)) if peer.has_expected_identity() => Some(reply.into_inner()),
+        Ok(Err(status)) => {
+            tracing::debug!(coordinator = peer.name, %status, "peer reachability request failed");
+            None
+        }
+        Ok(Ok(_)) | Err(_) => None,
+    }
+}
+
+/// Converts a certificate expiry time reported by an agent or coordinator. `None` if it reported none.
+pub fn certificate_expiry(unix_s: u64) -> Option<Moment> {
+    (unix_s > 0).then(|| Moment(unix_s.saturating_mul(1000)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn survey(connected_hosts: &[(&str, &[&str])], coordinators: usize) -> ReachabilitySnapshot {
+        let host = |name: &&str| HostName::new(*name).expect("a host's name");
+        let connected_hosts = connected_hosts
+            .iter()
+            .map(|(name, hosts)| ((*name).to_owned(), hosts.iter().map(host).collect()))
+            .collect();
+        ReachabilitySnapshot { connected_hosts, coordinators, ..ReachabilitySnapshot::default() }
+    }
+
+    /// If one clock could advance the cluster time, a leader with a fast clock would start scheduled runs early, or
+    /// drop them as late.
+    #[test]
+    fn single_fast_clock_does_not_advance_cluster_time() {
+        let is_past = |clocks: &[u64]| {
+            let clocks = clocks.iter().enumerate().map(|(at, clock)| (format!("c{at}"), Moment(*clock))).collect();
+            ReachabilitySnapshot { clocks, coordinators: 3, ..ReachabilitySnapshot::default() }.is_past(Moment(100))
+        };
+        assert!(!is_past(&[7_200, 99, 99]));
+        assert!(!is_past(&[7_200]), "no other coordinator responds");
+        assert!(is_past(&[7_200, 100, 99]));
+    }
+
+    #[test]
+    fn host_is_unreachable_only_if_majority_agrees() {
+        let host = HostName::new("db1").expect("a host's name");
+        assert_eq!(survey(&[("c1", &[]), ("c2", &["db1"]), ("c3", &["db1"])], 3).unreachable(&host), None);
+        // The peers do not respond, and one coordinator of three is not a majority.
+        assert_eq!(survey(&[("c1", &[])], 3).unreachable(&host), None);
+        let agreed = survey(&[("c1", &[]), ("c2", &[]), ("c3", &["db1"])], 3).unreachable(&host);
+        assert_eq!(agreed, Some(vec!["c1".to_owned(), "c2".to_owned()]));
+    }
+}

@@ -1,0 +1,8 @@
+//! The replicated state on this coordinator, and the data derived from it.
+
+pub mod audit_files;
+pub mod definitions;
+pub mod entry_clock;
+pub(crate) mod log_errors;
+pub mod replica;
+pub mod revocation;

@@ -1,0 +1,262 @@
+//! Converts the files that operators write into the engine's definitions, and back.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use baton_engine::{
+    command::{AutomaticFailoverRule, DefinitionSource, GroupDefinition, GroupLeaseSettings},
+    state::{self, MemberUnavailability, ReplicatedState},
+};
+use baton_model::{
+    assignment::GROUPS_MAX,
+    diagnostic::ConfigDiagnostic,
+    group::{AutomaticFailoverSetting, FailoverPolicyMode, Group, GroupConfigIssue},
+    ids::{Epoch, GroupName, HostName, RunbookName},
+    lint::{self, ConfigFileKind, detect_file_kind, normalize_path},
+    outcome::Fault,
+    parse::parse_group,
+    runbook::Runbook,
+};
+use baton_planner::GroupPlanningState;
+use serde_json::{Map, Value, json};
+
+pub(crate) mod parsed;
+
+/// Parses the files that `baton apply` sends: groups, and the runbooks that they reference by path. `stored` returns
+/// the current version of a group.
+pub fn read(
+    files: &[DefinitionSource],
+    stored: impl Fn(&GroupName) -> Option<Arc<Group>>,
+) -> Result<Vec<(Group, GroupDefinition)>, Vec<ConfigDiagnostic>> {
+    let by_path: BTreeMap<String, &DefinitionSource> =
+        files.iter().map(|file| (normalize_path(&file.path), file)).collect();
+    let pairs: Vec<(String, String)> = files.iter().map(|file| (file.path.clone(), file.text.clone())).collect();
+    let diagnostics = lint::check_files(&pairs);
+    if !diagnostics.is_empty() {
+        return Err(diagnostics);
+    }
+    let mut groups = Vec::new();
+    for file in
+        files.iter().filter(|file| matches!(detect_file_kind(&file.path, &file.text), Ok(ConfigFileKind::Group)))
+    {
+        let group = parse_group(&file.path, &file.text)?;
+        let mut runbooks = BTreeMap::new();
+        let mut missing = check_stoppable(&file.path, &group, stored(&group.name).as_deref());
+        for (name, path) in &group.runbooks {
+            let runbook_path = normalize_path(&resolve_relative(&file.path, path));
+            match by_path.get(&runbook_path) {
+                Some(source) => {
+                    runbooks.insert(name.clone(), (*source).clone());
+                }
+                None => missing.push(ConfigDiagnostic {
+                    file: file.path.clone(),
+                    line: 1,
+                    column: 1,
+                    code: "BTN-0098",
+                    message: format!("the file {path:?} of runbook {name} was not sent"),
+                    remedy: format!("send {runbook_path} together with the group"),
+                }),
+            }
+        }
+        if !missing.is_empty() {
+            return Err(missing);
+        }
+        let definition = GroupDefinition {
+            members: group.members.keys().cloned().collect(),
+            first_primary: group.primary.clone(),
+            hosts: group.hosts.keys().cloned().collect(),
+            source: file.clone(),
+            runbooks,
+            automatic: automatic_of(&group),
+            lease: group
+                .lease
+                .map(|lease| GroupLeaseSettings { lease, holders: baton_planner::assign::lease_holders(&group) }),
+        };
+        groups.push((group, definition));
+    }
+    Ok(groups)
+}
+
+/// Checks a group file for missing fencing that could allow split brain. This is an error, but only a warning if the
+/// stored group has the same problem, so that reapplying an unchanged file keeps working.
+pub fn check_fencing_gaps(
+    group: &Group,
+    source: &DefinitionSource,
+    stored: Option<&state::Group>,
+) -> Result<Vec<GroupConfigIssue>, Vec<ConfigDiagnostic>> {
+    let stored = stored.and_then(|stored| group_of(stored).ok());
+    let known = stored.map_or_else(Vec::new, |stored| stored.fencing_gaps());
+    let (existing, new): (Vec<GroupConfigIssue>, Vec<GroupConfigIssue>) =
+        group.fencing_gaps().into_iter().partition(|gap| known.iter().any(|known| known.is_same(gap)));
+    match new.is_empty() {
+        true => Ok(existing),
+        false => Err(new.into_iter().map(|gap| lint::to_diagnostic(&source.path, &source.text, gap)).collect()),
+    }
+}
+
+/// Keeps the stored paths if no text has changed, so that applying the same files from another directory is a no-op.
+pub fn reuse_stored_paths(new: GroupDefinition, stored: Option<&state::Group>) -> GroupDefinition {
+    match stored.map(|stored| &stored.definition) {
+        Some(stored) if texts(&new) == texts(stored) => {
+            GroupDefinition { source: stored.source.clone(), runbooks: stored.runbooks.clone(), ..new }
+        }
+        _ => new,
+    }
+}
+
+/// The text of the group's file, and that of each runbook under its name.
+fn texts(definition: &GroupDefinition) -> (&str, Vec<(&RunbookName, &str)>) {
+    let runbooks = definition.runbooks.iter().map(|(name, source)| (name, source.text.as_str()));
+    (&definition.source.text, runbooks.collect())
+}
+
+/// Refuses definitions that would put a host in more groups than its agent accepts, because the agent could then serve
+/// none of them.
+pub fn check_groups_per_host(new: &[(Group, GroupDefinition)], state: &ReplicatedState) -> Option<Fault> {
+    let mut hosts_of: BTreeMap<&GroupName, &BTreeSet<HostName>> =
+        state.groups.iter().map(|(name, group)| (name, &group.definition.hosts)).collect();
+    hosts_of.extend(new.iter().map(|(group, definition)| (&group.name, &definition.hosts)));
+    let mut groups_of: BTreeMap<&HostName, usize> = BTreeMap::new();
+    for host in hosts_of.into_values().flatten() {
+        *groups_of.entry(host).or_default() += 1;
+    }
+    new.iter().find_map(|(Group { name, .. }, definition)| {
+        let stored = state.groups.get(name).map(|group| &group.definition.hosts);
+        let mut added = definition.hosts.iter().filter(|host| stored.is_none_or(|stored| !stored.contains(*host)));
+        let host = added.find(|host| groups_of[*host] > GROUPS_MAX)?;
+        Some(Fault::new(
+            "BTN-0156",
+            format!(
+                "group {name}: {host} would be in {} groups, but an agent supports at most {GROUPS_MAX}.",
+                groups_of[host]
+            ),
+            "Use another host for this group, or merge groups that always fail over together.",
+        ))
+    })
+}
+
+/// Whether the file uses `two_primaries`, which coordinators below feature level 3 cannot parse.
+pub fn accepts_two_primaries(group: &Group) -> bool {
+    matches!(&group.automatic, Some(AutomaticFailoverSetting::Policy(policy)) if policy.two_primaries.is_some())
+}
+
+/// Diagnostics for exclusive components that an agent could not reliably stop.
+fn check_stoppable(path: &str, group: &Group, stored: Option<&Group>) -> Vec<ConfigDiagnostic> {
+    let situation = GroupPlanningState {
+        primary: group.primary.clone(),
+        epoch: Epoch(1),
+        revision: 1,
+        facts: BTreeMap::new(),
+        member_statuses: BTreeMap::new(),
+    };
+    // Building role assignments is only necessary if the group has an exclusive component.
+    let is_exclusive = group.components.values().any(|component| component.exclusive);
+    let unstoppable = is_exclusive.then(|| baton_planner::assign::unstoppable_components(group, &situation));
+    let problems = unstoppable.into_iter().flatten().chain(baton_planner::assign::unverifiable_stops(group, stored));
+    problems
+        .map(|(message, remedy)| ConfigDiagnostic {
+            file: path.to_owned(),
+            line: 1,
+            column: 1,
+            code: "BTN-0097",
+            message,
+            remedy: remedy.to_owned(),
+        })
+        .collect()
+}
+
+/// Extracts the rule that the engine needs from the group's automatic failover policy, if that policy may start runs.
+fn automatic_of(group: &Group) -> Option<AutomaticFailoverRule> {
+    match &group.automatic {
+        Some(AutomaticFailoverSetting::Policy(policy)) if policy.mode == FailoverPolicyMode::On => {
+            Some(AutomaticFailoverRule { runbook: policy.runbook.clone(), cooldown: policy.cooldown })
+        }
+        _ => None,
+    }
+}
+
+/// Resolves `path` against the directory of `file`.
+fn resolve_relative(file: &str, path: &str) -> String {
+    match file.rsplit_once('/') {
+        Some((directory, _)) if !path.starts_with('/') => format!("{directory}/{path}"),
+        _ => path.to_owned(),
+    }
+}
+
+/// The parsed group file. Cached, so that it is parsed only once.
+pub fn group_of(group: &state::Group) -> Result<Arc<Group>, Fault> {
+    parsed::of(&group.definition).group()
+}
+
+/// The group for display, and the errors of any files that this version cannot parse. Everything else still works,
+/// including other groups.
+pub fn group_for_display(name: &GroupName, group: &state::Group) -> (Arc<Group>, Vec<Fault>) {
+    let read = group_of(group);
+    let mut faults: Vec<Fault> = read.as_ref().err().cloned().into_iter().collect();
+    let runbooks = group.definition.runbooks.keys();
+    faults.extend(runbooks.filter_map(|runbook| runbook_of(group, name.as_str(), runbook).err()));
+    (read.unwrap_or_else(|_| Arc::new(skeleton_group(name, group))), faults)
+}
+
+/// Builds a minimal group without parsing its file, from the members and lease holders that the engine stores.
+fn skeleton_group(name: &GroupName, group: &state::Group) -> Group {
+    let definition = &group.definition;
+    let members = definition.members.iter().map(|member| {
+        let holders = definition.lease.as_ref().and_then(|rule| rule.holders.get(member));
+        let hosts = holders.map_or_else(|| json!({}), |hosts| json!({ "leased": hosts }));
+        (member.to_string(), json!({ "hosts": hosts }))
+    });
+    let members = Value::Object(members.collect::<Map<_, _>>());
+    let outline = json!({ "group": name, "primary": group.primary, "members": members, "hosts": {} });
+    serde_json::from_value(outline).expect("names, and nothing else is needed")
+}
+
+/// The group's replicated state, as far as plans and samples depend on it.
+pub fn situation_of(group: &state::Group) -> GroupPlanningState {
+    let standings = group.standings.iter();
+    GroupPlanningState {
+        primary: group.primary.clone(),
+        epoch: group.epoch,
+        revision: group.revision,
+        facts: group.facts.clone(),
+        member_statuses: standings.map(|(member, condition)| (member.clone(), describe_condition(condition))).collect(),
+    }
+}
+
+/// A short description of a member's condition, for the list of candidates in a plan.
+fn describe_condition(condition: &MemberUnavailability) -> baton_planner::MemberUnavailability {
+    use baton_planner::MemberUnavailability::{Detached, Lost};
+    match condition {
+        MemberUnavailability::Detached { by, because, .. } if because.is_empty() => {
+            Detached(format!("detached since {by}"))
+        }
+        MemberUnavailability::Detached { by, because, .. } => Detached(format!("detached since {by} ({because})")),
+        MemberUnavailability::Lost { why, .. } => Lost(format!("declared lost ({why})")),
+    }
+}
+
+pub fn runbook_of(group: &state::Group, group_name: &str, name: &RunbookName) -> Result<Arc<Runbook>, Fault> {
+    parsed::of(&group.definition).runbook(name).unwrap_or_else(|| {
+        let known: Vec<&str> = group.definition.runbooks.keys().map(RunbookName::as_str).collect();
+        Err(Fault::new(
+            "BTN-0109",
+            format!("group {group_name} has no runbook {name} (known: {}).", known.join(", ")),
+            "Check the spelling, or add the runbook under \"runbooks\" in the group file.",
+        ))
+    })
+}
+
+/// Returns the error for stored files that were valid when they were applied, but that this version cannot parse.
+fn no_longer_valid(diagnostics: &[ConfigDiagnostic]) -> Fault {
+    let lines: Vec<String> = diagnostics.iter().map(ToString::to_string).collect();
+    Fault::new(
+        "BTN-0108",
+        format!("this version of Baton cannot parse the stored files: {}", lines.join("; ")),
+        "Fix the file and apply it again.",
+    )
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,116 @@
+//! A process-wide cache of the parsed files of stored groups. Each file is parsed once.
+//!
+//! Plans need them, and so do unauthenticated HTTP endpoints. The key is the definition itself, which the cache holds,
+//! so a replaced file is never used.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, OnceLock},
+};
+
+use baton_engine::command::GroupDefinition;
+use baton_model::{
+    group::Group,
+    ids::RunbookName,
+    outcome::Fault,
+    parse::{parse_group, parse_runbook},
+    runbook::Runbook,
+};
+
+use super::no_longer_valid;
+
+static DEFINITIONS: ParsedDefinitionCache = ParsedDefinitionCache(Mutex::new(BTreeMap::new()));
+
+/// A cache of parsed group files, keyed by the memory address of each definition. The address cannot be reused while
+/// the cache holds the definition.
+struct ParsedDefinitionCache(Mutex<BTreeMap<usize, Arc<ParsedDefinition>>>);
+
+/// One group's files, parsed lazily.
+pub(super) struct ParsedDefinition {
+    definition: Arc<GroupDefinition>,
+    group: OnceLock<Result<Arc<Group>, Fault>>,
+    runbooks: BTreeMap<RunbookName, OnceLock<Result<Arc<Runbook>, Fault>>>,
+}
+
+pub(super) fn of(definition: &Arc<GroupDefinition>) -> Arc<ParsedDefinition> {
+    DEFINITIONS.of(definition)
+}
+
+impl ParsedDefinitionCache {
+    fn of(&self, definition: &Arc<GroupDefinition>) -> Arc<ParsedDefinition> {
+        let mut cache = self.0.lock().expect("nothing panics while it holds them");
+        let address = Arc::as_ptr(definition).addr();
+        if let Some(parsed) = cache.get(&address) {
+            return parsed.clone();
+        }
+        // Evict definitions that only the cache still references.
+        cache.retain(|_, parsed| Arc::strong_count(&parsed.definition) > 1);
+        let runbooks = definition.runbooks.keys().map(|name| (name.clone(), OnceLock::new())).collect();
+        let parsed = Arc::new(ParsedDefinition { definition: definition.clone(), group: OnceLock::new(), runbooks });
+        cache.insert(address, parsed.clone());
+        parsed
+    }
+}
+
+impl ParsedDefinition {
+    pub fn group(&self) -> Result<Arc<Group>, Fault> {
+        let read = || {
+            #[cfg(test)]
+            tests::count();
+            let source = &self.definition.source;
+            parse_group(&source.path, &source.text).map(Arc::new).map_err(|found| no_longer_valid(&found))
+        };
+        self.group.get_or_init(read).clone()
+    }
+
+    /// Returns the parsed runbook, or `None` if the group has no such runbook.
+    pub fn runbook(&self, name: &RunbookName) -> Option<Result<Arc<Runbook>, Fault>> {
+        let source = self.definition.runbooks.get(name)?;
+        let read = || {
+            #[cfg(test)]
+            tests::count();
+            parse_runbook(&source.path, &source.text).map(Arc::new).map_err(|found| no_longer_valid(&found))
+        };
+        Some(self.runbooks.get(name)?.get_or_init(read).clone())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::state::definitions::{
+        group_of,
+        tests::{UNFENCED, stored},
+    };
+
+    thread_local! {
+        static READ: Cell<usize> = const { Cell::new(0) };
+    }
+
+    pub(super) fn count() {
+        READ.set(READ.get() + 1);
+    }
+
+    /// The number of files that this thread has parsed so far.
+    pub fn files_read() -> usize {
+        READ.get()
+    }
+
+    #[test]
+    fn group_file_is_parsed_once_until_replaced() {
+        let (group, mut stored) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+        let before = files_read();
+        for _ in 0..3 {
+            assert_eq!(*group_of(&stored).expect("it is sound"), group);
+        }
+        assert_eq!(files_read() - before, 1);
+        let mut newer = (*stored.definition).clone();
+        newer.source.text = UNFENCED.replace("10.0.0.2", "10.0.0.3");
+        let old = Arc::downgrade(&std::mem::replace(&mut stored.definition, Arc::new(newer)));
+        let read = group_of(&stored).expect("it is sound");
+        assert_eq!(read.hosts.values().last().map(|host| host.address.as_str()), Some("10.0.0.3"));
+        assert!(old.upgrade().is_none(), "the replaced definition is evicted");
+    }
+}

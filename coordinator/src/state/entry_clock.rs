@@ -1,0 +1,71 @@
+//! The clock for log entry timestamps. It never goes backwards and never stands still.
+//!
+//! All deadlines, delays and cooldowns in the replicated state depend on it. If a clock is an hour ahead for one entry
+//! and is then corrected, they must not stall for an hour. So the time keeps advancing from the latest entry, and never
+//! exceeds both the wall clock and that entry by more than the elapsed time.
+
+use baton_model::time::Moment;
+
+/// While the wall clock is behind the latest entry, log time runs slower by this factor. Timers then fire late but
+/// never early, and the wall clock catches up.
+const SLOWDOWN_FACTOR: u64 = 2;
+
+/// Computes timestamps for Raft log entries. If the latest entry is ahead of the wall clock, it remembers that entry's
+/// time and when this was noticed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LogEntryClock {
+    latest: Moment,
+    noticed_ms: u64,
+}
+
+impl LogEntryClock {
+    /// The current log time. `monotonic_ms` comes from a monotonic clock.
+    pub fn now(&mut self, wall: Moment, latest: Moment, monotonic_ms: u64) -> Moment {
+        let elapsed = monotonic_ms.saturating_sub(self.noticed_ms) / SLOWDOWN_FACTOR;
+        let mut computed = Moment(self.latest.0.saturating_add(elapsed));
+        if latest > computed {
+            *self = Self { latest, noticed_ms: monotonic_ms };
+            computed = latest;
+        }
+        wall.max(computed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000;
+
+    #[test]
+    fn log_time_slows_down_after_wall_clock_jumps_back() {
+        let mut log_time = LogEntryClock::default();
+        let mut latest = Moment(0);
+        let mut at = |wall: u64, monotonic_ms: u64| {
+            latest = log_time.now(Moment(wall), latest, monotonic_ms);
+            latest.0
+        };
+        assert_eq!(at(10 * HOUR, 5), 10 * HOUR);
+        assert_eq!(at(11 * HOUR, 1_005), 11 * HOUR, "an hour ahead");
+        assert_eq!(at(10 * HOUR + 2_000, 2_005), 11 * HOUR, "noticed when it is back");
+        assert_eq!(at(10 * HOUR + 4_000, 4_005), 11 * HOUR + 1_000);
+        // Frequent calls lose no time by rounding.
+        for ms in 4_005..6_005 {
+            at(10 * HOUR + ms, ms);
+        }
+        assert_eq!(at(10 * HOUR + 6_000, 6_005), 11 * HOUR + 2_000);
+        assert_eq!(at(13 * HOUR, 3 * HOUR), 13 * HOUR, "it has caught up");
+    }
+
+    #[test]
+    fn log_time_is_never_earlier_than_previous_leaders_entries() {
+        let mut log_time = LogEntryClock::default();
+        assert_eq!(log_time.now(Moment(100), Moment(5_000), 1), Moment(5_000));
+        assert_eq!(log_time.now(Moment(200), Moment(5_000), 101), Moment(5_050));
+        assert_eq!(
+            log_time.now(Moment(300), Moment(9_000), 201),
+            Moment(9_000),
+            "another leader's clock was further ahead"
+        );
+    }
+}

@@ -1,0 +1,63 @@
+//! Propagates certificate revocations from the Raft log to the TLS layer. A revoked certificate is rejected as soon as
+//! its entry is applied.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+use baton_engine::state::ReplicatedState;
+use baton_log::RaftLog;
+use baton_model::time::Moment;
+use baton_platform::{
+    identity::{CertificateSubject, RevocationList},
+    tls::ReloadableTlsIdentity,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::state::replica::StateReplica;
+
+/// Passes certificate revocations from the Raft log to the TLS layer until `stop` is cancelled.
+pub async fn propagate(log: RaftLog<StateReplica>, tls: Arc<ReloadableTlsIdentity>, stop: CancellationToken) {
+    let mut applied = log.applied();
+    let (mut times, mut ids) = (BTreeMap::new(), BTreeMap::new());
+    loop {
+        applied.mark_unchanged();
+        let new = log.with(|replica| {
+            let ReplicatedState { revoked, revocation_ids, .. } = &replica.state;
+            (*revoked != times || *revocation_ids != ids).then(|| (revoked.clone(), revocation_ids.clone()))
+        });
+        if let Some(new) = new {
+            (times, ids) = new;
+            tls.revoke(to_tls_revocations(&times).with_ids(&ids));
+        }
+        tokio::select! {
+            () = stop.cancelled() => return,
+            changed = applied.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+fn to_tls_revocations(revoked: &BTreeMap<String, Moment>) -> RevocationList {
+    // Round up, because the stolen certificate may have been issued in that same second.
+    let seconds = |since: &Moment| i64::try_from(since.0.div_ceil(1_000)).unwrap_or(i64::MAX);
+    let convert =
+        |(subject, since): (&String, &Moment)| Some((subject.parse::<CertificateSubject>().ok()?, seconds(since)));
+    revoked.iter().filter_map(convert).collect()
+}
+
+/// The revoked coordinators by name, each with its revocation time in Unix seconds. Agents need only this list, because
+/// they connect only to coordinators.
+pub fn coordinators(revoked: &BTreeMap<String, Moment>) -> HashMap<String, u64> {
+    let convert = |(subject, since): (&String, &Moment)| {
+        Some((subject.strip_prefix("coordinator/")?.to_owned(), since.0.div_ceil(1_000)))
+    };
+    revoked.iter().filter_map(convert).collect()
+}
+
+/// Returns the revocation ID of each revoked coordinator, by name.
+pub fn coordinator_ids(ids: &BTreeMap<String, String>) -> HashMap<String, String> {
+    ids.iter()
+        .filter_map(|(subject, id)| Some((subject.strip_prefix("coordinator/")?.to_owned(), id.clone())))
+        .collect()
+}

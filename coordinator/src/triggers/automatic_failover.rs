@@ -1,0 +1,479 @@
+//! Monitors groups with automatic failover: polls all coordinators for their view, and starts the runbook when the
+//! failure condition has held long enough.
+//!
+//! No single coordinator's view is decisive. [`baton_engine::failure_detection`] decides whether the condition holds,
+//! and the engine decides whether a run may start when it applies the log entry. Only that run sends orders.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use baton_engine::{
+    command::{LogCommand, ProposalResult},
+    failure_detection::{
+        FailureDetectionInput, FailureDetectionPollTimer, FailureDetectionResult, FailureDetector, detect_failure,
+        is_suspected, required_duration,
+    },
+    state::{self, RunPhase},
+};
+use baton_log::RaftLog;
+use baton_model::{
+    group::{AutomaticFailoverSetting, FailoverPolicy, FailoverPolicyMode, Group},
+    ids::{ComponentName, GroupName, HostName, MemberName, RunId},
+    outcome::Fault,
+    plan::ExecutionPlan,
+    time::{Moment, TimeSpan},
+    view::FailoverDecisionView,
+};
+use baton_platform::{clock::Clock, supervisor::spawn_child};
+use tokio::time::Instant;
+
+use crate::{
+    admission::{RunAdmissionChecker, RunTrigger, automatic_plan},
+    agents::sessions::AgentSessionRegistry,
+    blocking,
+    leader_task::{LeaderTask, LeaderTaskActivation, LeaderTaskActivationReason},
+    monitoring::sampler::HostSampleCollector,
+    peers::reachability::{ReachabilityPoller, ReachabilitySnapshot},
+    proposer::{ProposalError, RaftProposer},
+    state::{definitions, replica::StateReplica},
+};
+
+/// Interval for polling the coordinators while a group is monitored and no failure is suspected.
+const POLL_INTERVAL: TimeSpan = TimeSpan(250);
+/// Maximum pause after a poll. Each poll is followed by a pause of the same length, so that a flapping component does
+/// not keep all coordinators busy.
+const MAX_POLL_PAUSE: Duration = Duration::from_millis(50);
+/// Retry delay after a rejected start. It grows linearly with each rejection, up to six times this value.
+const RETRY_BACKOFF_STEP: TimeSpan = TimeSpan::from_secs(10);
+/// Retry delay while the failover target is not ready.
+const TARGET_RETRY: TimeSpan = TimeSpan::from_secs(2);
+
+/// Detects failures and starts automatic failovers. Clones share state.
+#[derive(Clone)]
+pub struct AutomaticFailoverMonitor {
+    log: RaftLog<StateReplica>,
+    proposer: RaftProposer,
+    reachability: ReachabilityPoller,
+    sampler: HostSampleCollector,
+    sessions: AgentSessionRegistry,
+    clock: Arc<dyn Clock>,
+    /// How long a host may be unreachable while its agent restarts.
+    agent_restart_grace: TimeSpan,
+    term_state: Arc<Mutex<FailoverTermState>>,
+}
+
+/// Failure detection state for one leader term.
+#[derive(Default)]
+struct FailoverTermState {
+    watched: BTreeMap<GroupName, GroupFailureDetector>,
+    /// Groups for which a run is being started.
+    starting: BTreeSet<GroupName>,
+    /// Runs whose failure condition is being rechecked.
+    rechecking: BTreeSet<RunId>,
+}
+
+struct GroupFailureDetector {
+    revision: u64,
+    /// `None` if the group is not monitored.
+    policy: Option<Arc<MonitoredFailoverPolicy>>,
+    detector: FailureDetector,
+    /// The decision already recorded for this failure: what a policy in observe mode would do, or why the failover is
+    /// blocked.
+    recorded_decision: Option<String>,
+    /// After a rejected start, the earliest time of the next attempt.
+    retry_at: Moment,
+    rejections: u32,
+}
+
+/// The data needed to monitor a group, built once per group revision.
+struct MonitoredFailoverPolicy {
+    group: Arc<Group>,
+    policy: FailoverPolicy,
+    hosts: BTreeMap<ComponentName, Vec<HostName>>,
+}
+
+impl LeaderTask for AutomaticFailoverMonitor {
+    const NAME: &'static str = "automatic failover";
+    const INTERVAL: Duration = Duration::from_millis(POLL_INTERVAL.0);
+    type LeaseHolderDisconnectTimes = Option<FailureDetectionPollTimer>;
+
+    async fn tick(
+        &mut self,
+        activation: LeaderTaskActivation,
+        pace: &mut Option<FailureDetectionPollTimer>,
+    ) -> Duration {
+        if activation.reason == LeaderTaskActivationReason::Event {
+            *pace = None;
+        }
+        if !self.refresh() {
+            return Self::INTERVAL;
+        }
+        let started = Instant::now();
+        let wait = self.check_groups(pace.get_or_insert_with(|| FailureDetectionPollTimer::new(POLL_INTERVAL))).await;
+        let next = Instant::now() + wait.to_std();
+        tokio::time::sleep(started.elapsed().min(MAX_POLL_PAUSE)).await;
+        next.saturating_duration_since(Instant::now())
+    }
+
+    async fn next_event(&mut self) {
+        // Wake up when an agent reports a failed component. The other coordinators receive the same report at about the
+        // same time.
+        self.sessions.wait_for_component_failure().await;
+    }
+
+    fn reset(&mut self, _: Option<u64>) {
+        *self.lock() = FailoverTermState::default();
+    }
+}
+
+impl AutomaticFailoverMonitor {
+    pub fn new(
+        log: RaftLog<StateReplica>,
+        proposer: RaftProposer,
+        reachability: ReachabilityPoller,
+        sampler: HostSampleCollector,
+        sessions: AgentSessionRegistry,
+        clock: Arc<dyn Clock>,
+        agent_restart_grace: TimeSpan,
+    ) -> Self {
+        Self { log, proposer, reachability, sampler, sessions, clock, agent_restart_grace, term_state: Arc::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, FailoverTermState> {
+        self.term_state.lock().expect("the term state lock is not poisoned")
+    }
+
+    /// The current time from the monotonic clock.
+    fn now(&self) -> Moment {
+        Moment(self.clock.monotonic_ms())
+    }
+
+    /// Syncs the detectors with the current groups. Returns whether any group is monitored.
+    fn refresh(&self) -> bool {
+        let now = self.now();
+        let changed: Vec<(GroupName, state::Group)> = {
+            let mut term_state = self.lock();
+            self.log.with(|replica| {
+                let groups = &replica.state.groups;
+                term_state.watched.retain(|name, _| groups.contains_key(name));
+                let known = |name: &GroupName| term_state.watched.get(name).map(|known| known.revision);
+                let changed = groups.iter().filter(|(name, group)| known(name) != Some(group.revision));
+                changed.map(|(name, group)| (name.clone(), group.clone())).collect()
+            })
+        };
+        // Parse outside the locks: there may be a thousand group files.
+        let read = |(name, group): (GroupName, state::Group)| {
+            let monitored = monitored_policy(&group).map(Arc::new);
+            (name, group, monitored)
+        };
+        let read: Vec<_> =
+            if changed.is_empty() { Vec::new() } else { blocking::run_now(|| changed.into_iter().map(read).collect()) };
+        let mut term_state = self.lock();
+        for (name, group, policy) in read {
+            let grace = policy.as_ref().map_or(TimeSpan(0), |monitored| monitored.policy.grace);
+            let detector = match term_state.watched.remove(&name) {
+                // Keep the existing failure detector. Only a stored fact or a member's status changed, so its
+                // observations remain valid.
+                Some(known) if known.policy.is_some() && policy.is_some() => known.detector,
+                _ => FailureDetector::start(group.epoch.0, now, grace),
+            };
+            let fresh = GroupFailureDetector {
+                revision: group.revision,
+                policy,
+                detector,
+                recorded_decision: None,
+                retry_at: Moment(0),
+                rejections: 0,
+            };
+            term_state.watched.insert(name, fresh);
+        }
+        term_state.watched.values().any(|watched| watched.policy.is_some())
+    }
+
+    /// Checks every monitored group, with one request to each coordinator. Returns the delay until the next check.
+    async fn check_groups(&self, pace: &mut FailureDetectionPollTimer) -> TimeSpan {
+        let watched: Vec<(GroupName, Arc<MonitoredFailoverPolicy>)> = {
+            let term_state = self.lock();
+            let with = term_state.watched.iter();
+            with.filter_map(|(name, watched)| Some((name.clone(), watched.policy.clone()?))).collect()
+        };
+        // Skip polling if automatic failover is suspended for every group: a role transfer in progress needs the CPU.
+        let needs_poll = watched.iter().any(|(name, _)| self.suspension_and_epoch(name).is_some_and(|(busy, _)| !busy));
+        let survey =
+            if needs_poll { self.reachability.quick_snapshot().await } else { ReachabilitySnapshot::default() };
+        let reports = survey.reports();
+        let (mut due_in, mut suspected): (Option<TimeSpan>, bool) = (None, false);
+        for (name, monitored) in watched {
+            let query = FailureDetectionInput {
+                group: &name,
+                condition: &monitored.policy.condition,
+                hosts: &monitored.hosts,
+                coordinators: survey.coordinators,
+            };
+            let verdict = detect_failure(&query, &reports);
+            let policy = &monitored.policy;
+            let holds_for = if verdict.is_some() {
+                required_duration(&query, &reports, policy.holds_for, self.agent_restart_grace)
+            } else {
+                policy.holds_for
+            };
+            let Some((busy, epoch)) = self.suspension_and_epoch(&name) else { continue };
+            suspected |= !busy && verdict.is_none() && is_suspected(&query, &reports);
+            let now = self.now();
+            let finding = {
+                let mut term_state = self.lock();
+                let Some(watched) = term_state.watched.get_mut(&name) else { continue };
+                let healthy = verdict.is_none();
+                let finding = watched.detector.check(epoch, now, verdict, busy, holds_for, policy.grace);
+                if healthy || busy {
+                    (watched.recorded_decision, watched.retry_at, watched.rejections) = (None, Moment(0), 0);
+                }
+                if now < watched.retry_at { FailureDetectionResult::NoFailure } else { finding }
+            };
+            if let FailureDetectionResult::Pending { since, .. } = &finding {
+                let left = TimeSpan(holds_for.0.saturating_sub(now.since(*since).0));
+                due_in = Some(due_in.map_or(left, |due_in| due_in.min(left)));
+            }
+            if let FailureDetectionResult::Confirmed { since, description } = finding
+                && self.lock().starting.insert(name.clone())
+            {
+                // Spawn a task, so that a slow host in one group does not block the other groups.
+                let automatic_failover = self.clone();
+                let held_for = now.since(since);
+                spawn_child(async move {
+                    automatic_failover.handle_failure(&name, &monitored, &description, held_for).await;
+                    automatic_failover.lock().starting.remove(&name);
+                });
+            }
+        }
+        pace.next(due_in, suspected)
+    }
+
+    /// Returns whether automatic failover is suspended for the group (for example by an open run), and the group's
+    /// epoch.
+    fn suspension_and_epoch(&self, name: &GroupName) -> Option<(bool, u64)> {
+        self.log.with(|replica| {
+            let group = replica.state.groups.get(name)?;
+            Some((is_failover_suspended(group), group.epoch.0))
+        })
+    }
+
+    /// Handles a failure condition that has held long enough: starts the runbook, or records what would have been done.
+    async fn handle_failure(
+        &self,
+        name: &GroupName,
+        monitored: &MonitoredFailoverPolicy,
+        description: &str,
+        held_for: TimeSpan,
+    ) {
+        let evidence = format!("{description}, for {held_for}");
+        if monitored.policy.mode != FailoverPolicyMode::On {
+            let now = self.proposer.now();
+            let group = self.log.with(|replica| replica.state.groups.get(name).cloned());
+            let refusal =
+                |plan: &ExecutionPlan| self.admission().check_cached(plan, RunTrigger::Automatic).first_blocker();
+            let blocker = blocking::run_now(|| {
+                automatic_plan::find_blocker(&group?, &monitored.group, &monitored.policy, refusal, now)
+            });
+            self.back_off(name);
+            let description = automatic_plan::describe_observed(&monitored.policy, &evidence, blocker.as_deref());
+            return self.record_decision_once(name, blocker.as_deref().unwrap_or("observed"), description).await;
+        }
+        let mut waits_for_target = false;
+        let started = match self.plan(name, monitored, &evidence) {
+            Ok(plan) => match self.admission().check_start(&plan, RunTrigger::Automatic).await {
+                decision if decision.blockers.is_empty() => self.start(plan, &evidence).await,
+                decision => {
+                    waits_for_target = decision.unready_target.is_some();
+                    Err(decision.first_blocker())
+                }
+            },
+            Err(fault) => Err(Some(fault)),
+        };
+        match started {
+            Ok(run) => tracing::warn!(%run, group = %name, "automatic failover started: {evidence}"),
+            // The proposal timed out, or this node lost leadership. The next check detects the same failure.
+            Err(None) => {}
+            Err(Some(fault)) => {
+                match waits_for_target {
+                    true => self.retry_soon(name),
+                    false => self.back_off(name),
+                }
+                let description = format!("{}: {fault} ({evidence})", FailoverDecisionView::BLOCKED_PREFIX);
+                self.record_decision_once(name, &fault.code, description).await
+            }
+        }
+    }
+
+    fn plan(
+        &self,
+        name: &GroupName,
+        monitored: &MonitoredFailoverPolicy,
+        evidence: &str,
+    ) -> Result<ExecutionPlan, Fault> {
+        let now = self.proposer.now();
+        let group =
+            self.log.with(|replica| replica.state.groups.get(name).cloned()).ok_or_else(|| group_not_found(name))?;
+        blocking::run_now(|| automatic_plan::plan(&group, &monitored.group, &monitored.policy, evidence, now))
+    }
+
+    fn admission(&self) -> RunAdmissionChecker<'_> {
+        RunAdmissionChecker { log: &self.log, sampler: &self.sampler, sessions: &self.sessions }
+    }
+
+    /// Schedules an early retry, so that the failover starts as soon as its target is ready.
+    fn retry_soon(&self, name: &GroupName) {
+        let retry_at = self.now().plus(TARGET_RETRY);
+        if let Some(watched) = self.lock().watched.get_mut(name) {
+            watched.retry_at = retry_at;
+        }
+    }
+
+    async fn start(&self, plan: ExecutionPlan, evidence: &str) -> Result<RunId, Option<Fault>> {
+        let command = LogCommand::StartRun {
+            digest: plan.digest(),
+            plan: Box::new(plan),
+            acceptance: None,
+            cause: Some(evidence.to_owned()),
+        };
+        match self.proposer.propose(self.proposer.local_actor(), evidence, None, command).await {
+            Ok(ProposalResult::Started { run }) => Ok(run),
+            Ok(_) => Err(None),
+            Err(ProposalError::Refused(fault)) => Err(Some(fault)),
+            Err(error) => {
+                tracing::debug!(%error, "failed to start the automatic failover run");
+                Err(None)
+            }
+        }
+    }
+
+    /// Delays the next failover attempt after a rejection, because each attempt writes a large plan to the Raft log.
+    /// The delay ends no later than the cooldown.
+    fn back_off(&self, name: &GroupName) {
+        let now = self.now();
+        let wall_clock = self.proposer.now();
+        let cooldown_left = self.log.with(|replica| {
+            let group = replica.state.groups.get(name)?;
+            group.automatic.remaining_cooldown(group.definition.automatic.as_ref()?.cooldown, wall_clock)
+        });
+        if let Some(watched) = self.lock().watched.get_mut(name) {
+            watched.rejections = (watched.rejections + u32::from(cooldown_left.is_none())).min(6);
+            let wait = cooldown_left.unwrap_or(TimeSpan(RETRY_BACKOFF_STEP.0 * u64::from(watched.rejections)));
+            watched.retry_at = now.plus(wait);
+        }
+    }
+
+    /// Records the decision in the Raft log once per failure, so that a policy in observe mode does not fill the log.
+    async fn record_decision_once(&self, name: &GroupName, kind: &str, description: String) {
+        {
+            let mut term_state = self.lock();
+            let Some(watched) = term_state.watched.get_mut(name) else { return };
+            if watched.recorded_decision.as_deref() == Some(kind) {
+                return;
+            }
+            watched.recorded_decision = Some(kind.to_owned());
+        }
+        tracing::warn!(group = %name, "{description}");
+        let command = LogCommand::RecordJudgement { group: name.clone(), what: description };
+        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+            tracing::debug!(%error, "failed to record the automatic failover decision");
+            if let Some(watched) = self.lock().watched.get_mut(name) {
+                watched.recorded_decision = None;
+            }
+        }
+    }
+
+    /// Rechecks the failure condition of a committed automatic run before the run may act.
+    pub fn recheck(&self, run: &RunId) {
+        if !self.lock().rechecking.insert(run.clone()) {
+            return;
+        }
+        let (automatic_failover, run) = (self.clone(), run.clone());
+        spawn_child(async move {
+            automatic_failover.confirm_or_cancel(&run).await;
+            automatic_failover.lock().rechecking.remove(&run);
+        });
+    }
+
+    async fn confirm_or_cancel(&self, run: &RunId) {
+        let survey = self.reachability.quick_snapshot().await;
+        let Some((cause, checking, group)) = self.log.with(|replica| {
+            let open = replica.state.runs.get(run)?;
+            let group = replica.state.groups.get(&run.group)?.clone();
+            Some((open.cause.clone(), open.phase == RunPhase::Checking, group))
+        }) else {
+            return;
+        };
+        let monitored = monitored_policy(&group);
+        // Without responses from a majority it is too early to decide: a missing response does not mean that the
+        // primary is healthy.
+        if !checking || survey.connected_hosts.len() <= survey.coordinators / 2 {
+            return;
+        }
+        let verdict = monitored.as_ref().and_then(|monitored| {
+            let query = FailureDetectionInput {
+                group: &run.group,
+                condition: &monitored.policy.condition,
+                hosts: &monitored.hosts,
+                coordinators: survey.coordinators,
+            };
+            detect_failure(&query, &survey.reports())
+        });
+        let command = match verdict {
+            Some(evidence) => LogCommand::ConfirmCause { run: run.clone(), evidence },
+            None => {
+                let reason = format!("the failure condition no longer holds: {}", cause.unwrap_or_default());
+                LogCommand::CallOffRun { run: run.clone(), why: reason }
+            }
+        };
+        if let Err(error) = self.proposer.propose(self.proposer.local_actor(), "", None, command).await {
+            tracing::debug!(%run, %error, "failed to record the result of the failure recheck; will retry");
+        }
+    }
+}
+
+/// Whether automatic failover is suspended for the group. This includes an unconfirmed primary after disaster recovery,
+/// because a failover would otherwise start right after the confirmation.
+fn is_failover_suspended(group: &state::Group) -> bool {
+    let automatic = &group.automatic;
+    let is_stopped = automatic.paused.is_some() || automatic.limited.is_some();
+    is_stopped || group.open_run.is_some() || group.unsettled.is_some()
+}
+
+/// The group's active automatic failover policy, if any.
+fn monitored_policy(group: &state::Group) -> Option<MonitoredFailoverPolicy> {
+    let definition = definitions::group_of(group).ok()?;
+    let Some(AutomaticFailoverSetting::Policy(policy)) = definition.automatic.clone() else { return None };
+    if policy.mode == FailoverPolicyMode::Off {
+        return None;
+    }
+    // The policy moves the role to `to`. If that member is already primary, there is nothing to monitor, and "baton
+    // status" reports that.
+    let to: Option<&MemberName> = policy.to.as_ref();
+    if to.is_some_and(|to| *to == group.primary) {
+        return None;
+    }
+    let hosts = baton_planner::assign::hosts_of_components(&definition, &group.primary);
+    Some(MonitoredFailoverPolicy { group: definition, policy, hosts })
+}
+
+fn group_not_found(name: &GroupName) -> Fault {
+    Fault::new("BTN-0110", format!("group {name} does not exist."), "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::definitions::tests::{UNFENCED, stored};
+
+    #[test]
+    fn unconfirmed_primary_suspends_automatic_failover() {
+        let (_, mut group) = stored(UNFENCED, "runbook: failover\nsteps:\n  - role.transfer: {}\n");
+        assert!(!is_failover_suspended(&group));
+        group.unsettled = Some(Moment(1));
+        assert!(is_failover_suspended(&group));
+    }
+}

@@ -1,0 +1,309 @@
+//! Detects action parameters that are well-typed but invalid on every host.
+//!
+//! These checks apply to new files but not to stored runbooks, so that an already applied runbook remains usable.
+//! Agents reject the same parameters.
+
+use serde_json::json;
+
+use super::{
+    Action,
+    pg::PgServer,
+    process::ProcessSelector,
+    service::{ServiceManagerSpec, ServiceReadiness},
+    sql::{Connection, DatabaseKind, SqlTlsMode},
+    wait::{HttpProbe, ReadinessProbe},
+};
+use crate::{
+    expression::{Expression, ExpressionScope},
+    group::ComponentProbe,
+};
+
+/// An error message and its remedy.
+pub type InvalidActionParams = (String, &'static str);
+
+const USE_ABSOLUTE_PATH: &str = "use an absolute path";
+
+impl Action {
+    /// Finds a parameter that is invalid on every host.
+    pub fn find_invalid_params(&self) -> Option<InvalidActionParams> {
+        self.invalid_parameter().or_else(|| invalid_expression("expect", self.expectation()?))
+    }
+
+    fn expectation(&self) -> Option<&str> {
+        match self {
+            Action::ExecRun(run) => run.expect.as_deref(),
+            Action::ExecCheck(check) => check.expect.as_deref(),
+            Action::ExecPowershell(shell) => shell.expect.as_deref(),
+            Action::WaitUntil(until) => until.expect.as_deref(),
+            Action::FileDigest(digest) => digest.expect.as_deref(),
+            Action::SqlQuery(query) => query.expect.as_deref(),
+            Action::PgState(state) => state.expect.as_deref(),
+            Action::MssqlAgRole(role) => role.expect.as_deref(),
+            _ => None,
+        }
+    }
+
+    fn invalid_parameter(&self) -> Option<InvalidActionParams> {
+        let name = self.name();
+        match self {
+            Action::FileProperties(edits) => {
+                let has_no_edits = edits.set.is_empty()
+                    && edits.unset.is_empty()
+                    && edits.remove_from_list.is_empty()
+                    && edits.add_to_list.is_empty();
+                let no_edits = has_no_edits
+                    .then(|| (format!("{name} specifies no edit"), "add set, unset, add_to_list or remove_from_list"));
+                no_edits.or_else(|| check_path(name, &edits.path))
+            }
+            Action::FileLine(line) => check_path(name, &line.path).or_else(|| check_regex(line.matching.as_deref()?)),
+            Action::FileReplace(replace) => check_path(name, &replace.path),
+            Action::FileTemplate(template) => {
+                check_path(name, &template.path).or_else(|| check_mode(template.mode.as_deref()?))
+            }
+            Action::FileCopy(copy) => check_path(name, &copy.from).or_else(|| check_path(name, &copy.to)),
+            Action::FileBackup(backup) => check_path(name, &backup.path),
+            Action::FileRestore(restore) => check_path(name, &restore.path),
+            Action::FileDigest(digest) => match digest.paths.as_slice() {
+                [] => Some((format!("{name} specifies no files"), "add paths")),
+                paths => paths.iter().find_map(|one| check_path(name, one)),
+            },
+            Action::ExecRun(run) => check_program(name, &run.argv)
+                .or_else(|| check_program("\"unless\" of exec.run", &run.unless.as_ref()?.argv)),
+            Action::ExecCheck(check) => check_program(name, &check.argv),
+            Action::ExecPowershell(shell) => check_program(name, std::slice::from_ref(&shell.shell)),
+            Action::WaitUntil(until) => check_program(name, &until.argv),
+            Action::WaitHttp(params) => check_http_probe(&params.probe()),
+            Action::ServiceStart(start) => check_service(name, &start.manager, start.ready.as_ref()),
+            Action::ServiceStop(stop) => check_service(name, &stop.manager, None),
+            Action::ServiceRestart(restart) => check_service(name, &restart.manager, restart.ready.as_ref()),
+            Action::ServiceRunning(running) => check_service(name, &running.manager, running.ready.as_ref()),
+            Action::ServiceStopped(stopped) => check_service(name, &stopped.manager, None),
+            Action::ProcessStop(stop) => check_process_selector(name, &stop.selector())
+                .or_else(|| stop.watchdogs.iter().find_map(|one| check_process_selector("watchdogs", one))),
+            Action::ProcessRunning(running) => check_process_selector(name, &running.selector()),
+            Action::HostRoom(room) => match (&room.path, room.free) {
+                (None, Some(_)) => Some((format!("{name} sets \"free\" without a path"), "add path")),
+                (at, _) => check_path(name, at.as_deref()?),
+            },
+            Action::SqlExec(exec) => check_connection(&exec.connection),
+            Action::SqlQuery(query) => check_connection(&query.connection),
+            Action::PgLogicalState(state) if state.connection.kind != DatabaseKind::Postgres => {
+                Some((format!("{name} cannot use a SQL Server connection"), "name a PostgreSQL connection"))
+            }
+            Action::PgLogicalState(state) => check_connection(&state.connection),
+            Action::PgState(state) => check_pg_server(name, &state.server),
+            Action::PgReady(ready) => check_pg_server(name, &ready.server),
+            Action::PgStop(stop) => check_pg_server(name, &stop.server),
+            Action::PgStart(start) => check_pg_server(name, &start.server),
+            Action::PgPromote(promote) => check_pg_server(name, &promote.server),
+            Action::PgForcePromote(promote) => check_pg_server(name, &promote.server),
+            Action::PgFollow(follow) => check_pg_server(name, &follow.server),
+            Action::PgSynchronous(synchronous) => check_pg_server(name, &synchronous.server),
+            _ => None,
+        }
+    }
+}
+
+impl ComponentProbe {
+    /// Finds a probe setting that is invalid on every host.
+    pub fn find_invalid_params(&self) -> Option<InvalidActionParams> {
+        match self {
+            ComponentProbe::Service(probe) => check_service("the probe", &probe.manager, None),
+            ComponentProbe::Process(selector) => check_process_selector("the probe", selector),
+            ComponentProbe::Tcp(_) => None,
+            ComponentProbe::Http(probe) => check_http_probe(probe),
+            ComponentProbe::Command(command) => check_program("the probe", &command.argv)
+                .or_else(|| invalid_expression("stopped", command.stopped.as_deref()?)),
+            ComponentProbe::Sql(query) => {
+                check_connection(&query.connection).or_else(|| invalid_row_check(query.expect.as_deref()?))
+            }
+        }
+    }
+}
+
+fn invalid_expression(key: &str, text: &str) -> Option<InvalidActionParams> {
+    let error = Expression::parse(text).err()?;
+    Some((format!("{key}: {error}"), "write a CEL expression, and compare with =="))
+}
+
+fn invalid_row_check(text: &str) -> Option<InvalidActionParams> {
+    let Ok(expression) = Expression::parse(text) else { return invalid_expression("expect", text) };
+    let unknown = expression.references().into_iter().find(|root| root != "rows")?;
+    Some((
+        format!("expect: {text:?} refers to {unknown}, but only \"rows\" is available"),
+        "use an expression such as rows[0].column == 1",
+    ))
+}
+
+/// Whether the path is absolute. Accepts both Unix and Windows paths, because the target host is not known here.
+pub(crate) fn is_absolute(path: &str) -> bool {
+    let has_drive = matches!(path.as_bytes(), [letter, b':', b'\\' | b'/', ..] if letter.is_ascii_alphabetic());
+    path.starts_with('/') || path.starts_with(r"\\") || has_drive
+}
+
+fn check_path(context: &str, path: &str) -> Option<InvalidActionParams> {
+    (!is_absolute(path)).then(|| (format!("{context}: file {path:?} is not an absolute path"), USE_ABSOLUTE_PATH))
+}
+
+fn check_program(context: &str, argv: &[String]) -> Option<InvalidActionParams> {
+    match argv.first() {
+        None => Some((format!("{context}: argv is empty"), "begin argv with the program's absolute path")),
+        Some(program) if is_absolute(program) => None,
+        Some(program) => Some((format!("{context}: program {program:?} is not an absolute path"), USE_ABSOLUTE_PATH)),
+    }
+}
+
+/// Validates the regex with CEL, which uses the same syntax. CEL lacks flags such as `(?-u)`, so patterns with flags
+/// are accepted unchecked.
+fn check_regex(matching: &str) -> Option<InvalidActionParams> {
+    let scope: ExpressionScope = [("pattern".to_owned(), json!(matching))].into();
+    let compiles = || Expression::parse("''.matches(pattern)").and_then(|matches| matches.evaluate(&scope)).is_ok();
+    let is_valid = matching.contains("(?") || compiles();
+    (!is_valid).then(|| {
+        (format!("matching {matching:?} is not a valid regular expression"), "write \\( for a literal parenthesis")
+    })
+}
+
+fn check_mode(mode: &str) -> Option<InvalidActionParams> {
+    let is_mode = u32::from_str_radix(mode, 8).is_ok_and(|mode| mode <= 0o7777);
+    (!is_mode).then(|| (format!("{mode:?} is not a valid file mode"), "use octal digits, such as \"0640\""))
+}
+
+fn check_http_probe(probe: &HttpProbe) -> Option<InvalidActionParams> {
+    let (url, has_tls) = (&probe.url, probe.url.starts_with("https://"));
+    let (message, remedy) = match (has_tls, probe.url.starts_with("http://")) {
+        (false, false) => ("does not begin with http:// or https://", "write http://host:port/path"),
+        (false, true) if probe.ca_file.is_some() || !probe.verify => {
+            ("does not use TLS, so ca_file and verify have no effect", "use https://, or remove both settings")
+        }
+        (true, _) if probe.ca_file.is_some() && !probe.verify => {
+            ("has conflicting settings: ca_file and verify: false", "remove one of them")
+        }
+        _ => return None,
+    };
+    Some((format!("the URL {url:?} {message}"), remedy))
+}
+
+fn check_service(
+    context: &str,
+    manager: &ServiceManagerSpec,
+    ready: Option<&ServiceReadiness>,
+) -> Option<InvalidActionParams> {
+    let commands = match manager {
+        ServiceManagerSpec::Commands { start, stop, status } => vec![start, stop, status],
+        ServiceManagerSpec::Auto | ServiceManagerSpec::Systemd | ServiceManagerSpec::Sysv => Vec::new(),
+    };
+    let of_manager = commands.iter().find_map(|command| check_program(context, &command.argv));
+    of_manager.or_else(|| match ready?.probe.as_ref()? {
+        ReadinessProbe::Tcp(_) => None,
+        ReadinessProbe::Http(probe) => check_http_probe(probe),
+        ReadinessProbe::Command(command) => check_program("ready", &command.argv),
+    })
+}
+
+fn check_process_selector(context: &str, selector: &ProcessSelector) -> Option<InvalidActionParams> {
+    let mut conditions = [&selector.program, &selector.arguments_contain, &selector.user].into_iter().flatten();
+    let has_condition = conditions.any(|text| !text.is_empty());
+    (!has_condition).then(|| {
+        (format!("{context} does not specify which processes to match"), "add program, arguments_contain or user")
+    })
+}
+
+/// Checks that a PostgreSQL server is given as a Debian cluster name such as `15/main`, not as a service or systemd
+/// unit name.
+fn check_pg_server(context: &str, server: &PgServer) -> Option<InvalidActionParams> {
+    let name = match server {
+        PgServer::Installation(installation) if installation.data.starts_with('/') => return None,
+        PgServer::Installation(installation) => {
+            let message = format!("{context}: data directory {:?} is not an absolute path", installation.data);
+            return Some((message, USE_ABSOLUTE_PATH));
+        }
+        PgServer::Cluster(name) => name,
+    };
+    let is_valid = name.split_once('/').is_some_and(|(version, cluster)| {
+        version.starts_with(|first: char| first.is_ascii_digit()) && !cluster.is_empty() && !cluster.contains('/')
+    });
+    let remedy = "use a name from pg_lsclusters, such as 15/main, or { data: DIRECTORY, service: NAME }";
+    (!is_valid).then(|| (format!("{context}: {name:?} is not a valid PostgreSQL cluster name"), remedy))
+}
+
+fn check_connection(connection: &Connection) -> Option<InvalidActionParams> {
+    if connection.port == Some(0) {
+        return Some(("port 0 is not valid for a connection".to_owned(), "set the correct port, or remove \"port\""));
+    }
+    if connection.kind != DatabaseKind::Postgres {
+        return None;
+    }
+    match connection.tls {
+        Some(SqlTlsMode::Strict | SqlTlsMode::Trust) => {
+            let message = "PostgreSQL connections support only tls: off and tls: verify";
+            Some((message.to_owned(), "set tls: verify and ca_file on the connection"))
+        }
+        Some(SqlTlsMode::Verify) if connection.ca_file.is_none() => {
+            let message = "tls: verify requires the CA that signed the server's certificate";
+            Some((message.to_owned(), "set ca_file on the connection"))
+        }
+        Some(SqlTlsMode::Verify | SqlTlsMode::Off) | None => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_action_parameters_are_rejected_before_execution() {
+        let postgres = |tls: &str| json!({ "host": "h", "database": "d", "user": "u", "tls": tls });
+        let closed = json!({ "host": "h", "database": "d", "user": "u", "port": 0 });
+        let page = |more: &str| json!({ "url": format!("{more}://h/"), "ca_file": "/ca.pem", "verify": false });
+        for (name, params, expected) in [
+            ("file.properties", json!({ "path": "/a" }), "specifies no edit"),
+            (
+                "file.template",
+                json!({ "path": "/a", "content": "", "mode": "999" }),
+                "\"999\" is not a valid file mode",
+            ),
+            ("file.template", json!({ "path": "a", "content": "" }), "\"a\" is not an absolute path"),
+            ("file.line", json!({ "path": "/a", "line": "x", "matching": "(" }), "is not a valid regular expression"),
+            ("exec.run", json!({ "argv": ["ls"] }), "\"ls\" is not an absolute path"),
+            ("exec.run", json!({ "argv": [] }), "argv is empty"),
+            ("exec.check", json!({ "argv": ["ls"] }), "\"ls\" is not an absolute path"),
+            ("exec.run", json!({ "argv": ["/x"], "unless": { "argv": ["y"] } }), "\"unless\" of exec.run"),
+            ("process.stop", json!({}), "does not specify which processes"),
+            ("host.room", json!({ "free": "1GiB" }), "without a path"),
+            ("file.digest", json!({ "paths": [] }), "specifies no files"),
+            ("host.room", json!({ "path": "srv" }), "\"srv\" is not an absolute path"),
+            ("wait.http", json!({ "url": "h:80/" }), "does not begin with http:// or https://"),
+            ("wait.http", page("http"), "does not use TLS"),
+            ("wait.http", page("https"), "conflicting settings"),
+            ("sql.query", json!({ "connection": postgres("verify"), "sql": "" }), "requires the CA"),
+            (
+                "sql.query",
+                json!({ "connection": postgres("trust"), "sql": "" }),
+                "support only tls: off and tls: verify",
+            ),
+            ("sql.exec", json!({ "connection": closed, "statements": [] }), "port 0"),
+            ("pg.stop", json!({ "server": "15-main" }), "not a valid PostgreSQL cluster name"),
+            ("pg.state", json!({ "server": "/var/lib/postgresql/15/main" }), "not a valid PostgreSQL cluster name"),
+            ("pg.stop", json!({ "server": { "data": "srv/pg", "service": "pg" } }), "\"srv/pg\" is not an absolute"),
+        ] {
+            let action = Action::parse(name, &params).unwrap_or_else(|error| panic!("{error}"));
+            let (message, remedy) =
+                action.find_invalid_params().unwrap_or_else(|| panic!("{name} {params} was accepted"));
+            assert!(message.contains(expected) && !remedy.is_empty(), "{name} {params}: {message}");
+        }
+        for (name, params) in [
+            ("file.template", json!({ "path": r"C:\a", "content": "", "mode": "0640" })),
+            ("file.line", json!({ "path": "/a", "line": "x", "matching": "^x=(a|b)$" })),
+            ("sql.query", json!({ "connection": postgres("off"), "sql": "" })),
+            ("process.running", json!({ "user": "slony" })),
+            ("host.room", json!({ "path": "/srv", "free": 1_000_000, "load": 2 })),
+            ("host.room", json!({ "memory": "1GiB" })),
+            ("pg.stop", json!({ "server": "15/main" })),
+            ("pg.start", json!({ "server": { "data": "/srv/pg", "service": "pg" }, "role": "standby" })),
+        ] {
+            let action = Action::parse(name, &params).unwrap_or_else(|error| panic!("{error}"));
+            assert_eq!(action.find_invalid_params(), None, "{name} {params}");
+        }
+    }
+}

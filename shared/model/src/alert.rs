@@ -1,0 +1,347 @@
+//! Alerts: the problems that need an operator, derived from the status view and sorted by severity, then by age.
+//!
+//! The CLI, notifications and metrics all use this list, so they always agree on severity.
+
+use std::collections::BTreeSet;
+
+use baton_encoding::join_truncated;
+use serde::{Deserialize, Serialize};
+
+use self::remedy::{adopt_command, failover_plan_command, status_command};
+use crate::{
+    assignment::ComponentHealth,
+    ids::{GroupName, RunId},
+    time::Moment,
+    view::{
+        ClusterView, ComponentView, FailoverDecisionView, GroupView, MemberView, QuarantineReason, RollbackRecord,
+        SystemStatusView,
+    },
+};
+
+mod schedule;
+mod certificate;
+mod channel;
+mod clock;
+mod component;
+mod drill;
+mod host;
+mod config_drift;
+mod debounce;
+mod readiness;
+mod recovery;
+mod remedy;
+mod replication;
+
+pub use component::is_serving;
+pub use debounce::reminder_interval;
+
+/// Maximum number of names listed in a message; the rest are counted.
+const NAMED_MAX: usize = 4;
+/// Number of leading words of a warning that form its alert key.
+const KEY_WORDS: usize = 5;
+
+/// The message prefix of a split-brain alert.
+const TWO_ACTIVE: &str = "TWO ACTIVE";
+
+/// Ordered from most to least severe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AlertSeverity {
+    /// Needs immediate action.
+    Critical,
+    /// Needs attention today.
+    Warning,
+}
+
+/// An open problem that needs an operator's attention.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Alert {
+    /// A stable identifier for the alert's lifetime: `orders/run`, `orders/member/db1`.
+    pub key: String,
+    pub grade: AlertSeverity,
+    /// `None` for alerts about the coordinators.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<GroupName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Moment>,
+    /// The message, without a final period.
+    pub says: String,
+    /// A suggested command; `…` marks values that the operator must fill in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+}
+
+/// The alerts of all groups and of the coordinators.
+pub fn all_alerts(view: &SystemStatusView) -> Vec<Alert> {
+    let mut found = coordinator_alerts(&view.cluster);
+    found.extend(view.groups.iter().flat_map(collect_group_alerts));
+    sort_alerts(found)
+}
+
+pub fn group_alerts(group: &GroupView) -> Vec<Alert> {
+    sort_alerts(collect_group_alerts(group))
+}
+
+/// Returns the keys of alerts that must not be resolved yet, because the health of their components has not been
+/// observed.
+pub fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String> {
+    let keys = component::unverified_keys(group).chain(replication::unverified_keys(group));
+    keys.map(|key| format!("{}/{key}", group.name))
+}
+
+fn sort_alerts(mut alerts: Vec<Alert>) -> Vec<Alert> {
+    alerts.sort_by(|a, b| {
+        (a.grade, a.since.is_none(), a.since, &a.key).cmp(&(b.grade, b.since.is_none(), b.since, &b.key))
+    });
+    alerts
+}
+
+impl Alert {
+    fn for_group(group: &GroupView, key: &str, severity: AlertSeverity, message: String) -> Self {
+        let key = format!("{}/{key}", group.name);
+        Self { key, grade: severity, group: Some(group.name.clone()), since: None, says: message, command: None }
+    }
+
+    /// Whether this is a split-brain alert, the most serious kind.
+    pub fn is_split_brain(&self) -> bool {
+        self.says.starts_with(TWO_ACTIVE)
+    }
+
+    fn with_since(self, since: Option<Moment>) -> Self {
+        Self { since, ..self }
+    }
+
+    fn with_command(self, command: impl Into<Option<String>>) -> Self {
+        Self { command: command.into(), ..self }
+    }
+}
+
+fn coordinator_alerts(cluster: &ClusterView) -> Vec<Alert> {
+    let alert = |key: &str, severity: AlertSeverity, message: String| Alert {
+        key: format!("coordinators/{key}"),
+        grade: severity,
+        group: None,
+        since: None,
+        says: message,
+        command: Some("baton cluster members".to_owned()),
+    };
+    if cluster.leader.is_none() {
+        return vec![alert(
+            "leader",
+            AlertSeverity::Critical,
+            "the coordinators have no leader: no switchover or failover is possible".to_owned(),
+        )];
+    }
+    let unreachable = cluster.members.iter().filter(|member| member.silent).map(|member| {
+        alert(
+            &member.name,
+            AlertSeverity::Warning,
+            format!("coordinator {} is not responding to the leader", member.name),
+        )
+    });
+    let quarantined = cluster.members.iter().filter_map(|member| {
+        let rolled_back = "was rolled back; start it with an empty data directory, then replace it";
+        let reason = if member.rolled_back { rolled_back } else { member.apart?.as_str() };
+        let message = format!("coordinator {} is quarantined: it {reason}", member.name);
+        let replace = format!("baton cluster replace {} --reason …", member.name);
+        let command = if member.apart == Some(QuarantineReason::Disk) { Some(replace) } else { None };
+        let alert = alert(&member.name, AlertSeverity::Warning, message);
+        Some(Alert { command: command.or(alert.command.clone()), ..alert })
+    });
+    let certificates =
+        certificate::expiring_on_coordinators(cluster).into_iter().chain(certificate::untrusted(cluster));
+    unreachable
+        .chain(quarantined)
+        .chain(recovery::cluster_alerts(cluster))
+        .chain(certificates)
+        .chain(clock::skewed(cluster))
+        .chain(channel::failing(cluster))
+        .collect()
+}
+
+fn collect_group_alerts(group: &GroupView) -> Vec<Alert> {
+    let mut found = component::active_elsewhere(group);
+    found.extend(primary_mismatch(group));
+    found.extend(blocked_run(group));
+    found.extend(aborted_run(group));
+    found.extend(rollback(group));
+    found.extend(component::health_alerts(group));
+    found.extend(replication::alerts(group));
+    found.extend(host::skipped(group));
+    found.extend(automatic_failover_alerts(group));
+    found.extend(host::unreachable_hosts(group));
+    found.extend(certificate::expiring_on_hosts(group));
+    found.extend(member_alerts(group));
+    found.extend(config_drift::drift_alerts(group));
+    found.extend(readiness::not_ready_alerts(group));
+    found.extend(drill::overdue(group));
+    found.extend(schedule::missed(group));
+    found.extend(warnings(group));
+    if let Some(unconfirmed) = recovery::unconfirmed_primary(group) {
+        // Remove the commands that the other alerts suggest, because they would start runs or rely on the recorded
+        // primary.
+        found.iter_mut().for_each(|alert| alert.command = None);
+        found.push(unconfirmed);
+    }
+    found
+}
+
+/// Returns an alert if the actual primary differs from the recorded one.
+fn primary_mismatch(group: &GroupView) -> Option<Alert> {
+    let drift = group.drift.as_ref()?;
+    let alert = match drift.both {
+        true => {
+            let message =
+                format!("{TWO_ACTIVE}: {}; determine which has the newer data before stopping either", drift.says);
+            Alert::for_group(group, "drift", AlertSeverity::Critical, message).with_command(status_command(group))
+        }
+        false => {
+            let message = format!(
+                "the primary role was moved outside Baton: {}; until the change is adopted, no run that \
+                 relies on the recorded primary can start",
+                drift.says
+            );
+            Alert::for_group(group, "drift", AlertSeverity::Warning, message).with_command(adopt_command(group))
+        }
+    };
+    Some(alert.with_since(Some(drift.since)))
+}
+
+/// Returns an alert for an open run that will not continue without an operator.
+fn blocked_run(group: &GroupView) -> Option<Alert> {
+    let run = group.open_run.as_ref()?;
+    let needs_attention = run.waiting || (run.phase == "running" && !run.why.is_empty());
+    let reason = if run.why.is_empty() { String::new() } else { format!(": {}", run.why) };
+    // A partly completed run may have left the service down. It is only a warning if nothing has changed yet, or if the
+    // run is waiting for a maintenance window.
+    let severity = if run.changed && !run.until_window { AlertSeverity::Critical } else { AlertSeverity::Warning };
+    let message = format!("{} ({}) is {}{reason}", run.id, run.runbook, run.phase);
+    needs_attention.then(|| {
+        Alert::for_group(group, "run", severity, message)
+            .with_since(run.since)
+            .with_command(format!("baton show {}", run.id))
+    })
+}
+
+/// Returns an alert if the last run was aborted and left partial changes that are still unresolved.
+fn aborted_run(group: &GroupView) -> Option<Alert> {
+    let run = group.unfinished.as_ref().filter(|_| group.open_run.is_none())?;
+    let message = format!(
+        "{} ({}) was aborted before it finished; {}; clean up, then clear this alert",
+        run.id, run.runbook, run.why
+    );
+    let alert = Alert::for_group(group, "unfinished", AlertSeverity::Warning, message);
+    Some(alert.with_since(run.ended).with_command(format!("baton auto rearm {} --reason …", group.name)))
+}
+
+fn rollback(group: &GroupView) -> Option<Alert> {
+    let RollbackRecord { run, runbook, at, cause } = group.rollback.as_ref()?;
+    let message = format!(
+        "{run} ({runbook}) failed and was rolled back: {}; run it again, or clear this alert with \"baton auto rearm {} --reason …\"",
+        cause.trim_end_matches('.'),
+        group.name
+    );
+    Some(
+        Alert::for_group(group, "rollback", AlertSeverity::Warning, message)
+            .with_since(Some(*at))
+            .with_command(format!("baton show {run}")),
+    )
+}
+
+/// Alerts about anything that blocks, or has blocked, automatic failover.
+fn automatic_failover_alerts(group: &GroupView) -> Vec<Alert> {
+    let Some(automatic) = &group.automatic else { return Vec::new() };
+    let paused = automatic.paused.as_ref().map(|paused| {
+        let message = format!("automatic failover is paused by {}: {}", paused.who, paused.why);
+        let alert =
+            Alert::for_group(group, "automatic/paused", AlertSeverity::Warning, message).with_since(Some(paused.when));
+        alert.with_command(format!("baton auto resume {}", group.name))
+    });
+    // While the run that disarmed automatic failover is still open, only that run is reported.
+    let is_running = |by: &RunId| group.open_run.as_ref().is_some_and(|run| run.id == *by);
+    let limited = automatic.limited.as_ref().filter(|limited| !is_running(&limited.by)).map(|limited| {
+        let message = format!("limited: {}", limited.describe());
+        let rearm = group.open_run.is_none().then(|| format!("baton auto rearm {} --reason …", group.name));
+        Alert::for_group(group, "automatic/limited", AlertSeverity::Warning, message)
+            .with_since(Some(limited.since))
+            .with_command(rearm)
+    });
+    // A past failover decision is relevant only while a watched component is still unhealthy and the role has not
+    // changed since. Older coordinators do not list the watched components.
+    let is_relevant = |view: &&ComponentView| {
+        let is_watched = automatic.watches.is_empty() || automatic.watches.contains(&view.component);
+        // A component on a shared host counts for every member.
+        is_watched && view.member.as_ref().is_none_or(|member| *member == group.primary)
+    };
+    let healthy = group.components.iter().filter(is_relevant).all(|view| view.health == Some(ComponentHealth::Healthy));
+    let missed = automatic.judged.last().filter(|judged| {
+        !healthy && judged.at > group.primary_since && judged.what.starts_with(FailoverDecisionView::BLOCKED_PREFIX)
+    });
+    // Ignore a missed failover if a later automatic failover run has already handled the failure.
+    let missed = missed.filter(|judged| automatic.limited.as_ref().is_none_or(|limited| limited.since < judged.at));
+    let missed = missed.map(|judged| {
+        let alert = Alert::for_group(
+            group,
+            "automatic/missed",
+            AlertSeverity::Critical,
+            format!("automatic failover {}", judged.what),
+        );
+        alert.with_since(Some(judged.at)).with_command(failover_plan_command(group, None))
+    });
+    [paused, limited, missed].into_iter().flatten().collect()
+}
+
+/// Alerts about members that cannot take over.
+fn member_alerts(group: &GroupView) -> Vec<Alert> {
+    let others: Vec<&MemberView> = group.members.iter().filter(|member| !member.primary).collect();
+    let detached = others.iter().filter(|member| member.standing == "detached").map(|member| {
+        let because = if member.because.is_empty() { String::new() } else { format!("{}: ", member.because) };
+        let by = member.by.as_ref().map_or_else(String::new, |by| format!(" ({by})"));
+        let moves = if member.way_back_moves { "; the runbook that rejoins it also moves the role to it" } else { "" };
+        let (consequence, rejoin_command) = match member.follows {
+            true => {
+                let consequence = "; its hosts report that it is replicating again, which must be recorded before the next \
+                 role change";
+                (consequence.to_owned(), Some(adopt_command(group)))
+            }
+            false => (format!(" and must rejoin before the next role change{moves}"), member.way_back.clone()),
+        };
+        let message = format!("limited: {because}{} is detached{by}{consequence}", member.name);
+        let rejoin_command = rejoin_command.filter(|_| group.open_run.is_none());
+        Alert::for_group(group, &format!("member/{}", member.name), AlertSeverity::Warning, message).with_since(member.since).with_command(rejoin_command)
+    });
+    let mut found: Vec<Alert> = detached.collect();
+    if !others.is_empty() && others.iter().all(|member| member.standing == "lost") {
+        let message = format!("no standby can take over from {}: all other members were declared lost", group.primary);
+        found.push(
+            Alert::for_group(group, "standby", AlertSeverity::Warning, message).with_command(status_command(group)),
+        );
+    }
+    found
+}
+
+/// Alerts for uncategorized warnings. The key is built from the first words of the message, excluding numbers because
+/// they change.
+fn warnings(group: &GroupView) -> Vec<Alert> {
+    let mut keys = BTreeSet::new();
+    let mut found = Vec::new();
+    for warning in &group.warnings {
+        let is_part = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
+        let words = warning.split(|c: char| !is_part(c)).filter(|word| word.starts_with(char::is_alphabetic));
+        let words: Vec<String> = words.take(KEY_WORDS).map(str::to_lowercase).collect();
+        let mut key = format!("warning/{}", words.join("-"));
+        while !keys.insert(key.clone()) {
+            key.push('+');
+        }
+        found.push(Alert::for_group(group, &key, AlertSeverity::Warning, warning.clone()));
+    }
+    found
+}
+
+/// Formats names as `a, b and 3 more`.
+fn format_names(names: Vec<&str>) -> String {
+    join_truncated(names, NAMED_MAX)
+}
+
+#[cfg(test)]
+mod tests;

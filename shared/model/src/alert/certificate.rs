@@ -1,0 +1,89 @@
+//! Alerts about expiring certificates. Certificates issued on the same day expire together, so they share one alert.
+
+use super::{Alert, AlertSeverity, format_names};
+use crate::{
+    time::{Moment, TimeSpan},
+    view::{ClusterView, GroupView},
+};
+
+const DAY: TimeSpan = TimeSpan::from_secs(86_400);
+/// Remaining validity below which the alert is a warning.
+const WARNING_THRESHOLD: TimeSpan = TimeSpan(21 * DAY.0);
+/// Remaining validity below which the alert is critical.
+const CRITICAL_THRESHOLD: TimeSpan = TimeSpan(2 * DAY.0);
+
+/// Certificates that expire soon, earliest first.
+struct ExpiringCertificates<'a> {
+    names: Vec<&'a str>,
+    first: Moment,
+    severity: AlertSeverity,
+}
+
+impl<'a> ExpiringCertificates<'a> {
+    fn of(now: Moment, all: impl Iterator<Item = (&'a str, Option<Moment>)>) -> Option<Self> {
+        let ends = all.filter_map(|(name, ends)| Some((ends?, name)));
+        let mut soon: Vec<(Moment, &str)> = ends.filter(|(ends, _)| ends.since(now) < WARNING_THRESHOLD).collect();
+        soon.sort_unstable();
+        let (first, _) = *soon.first()?;
+        let severity =
+            if first.since(now) < CRITICAL_THRESHOLD { AlertSeverity::Critical } else { AlertSeverity::Warning };
+        Some(Self { names: soon.into_iter().map(|(_, name)| name).collect(), first, severity })
+    }
+
+    fn describe(&self) -> String {
+        let (of, end) = match self.names.len() {
+            1 => ("the certificate of", "expires at"),
+            _ => ("the certificates of", "expire from"),
+        };
+        let on = if self.names.len() == 1 { "" } else { " onwards" };
+        format!("{of} {} {end} {}{on}", format_names(self.names.clone()), self.first.utc())
+    }
+}
+
+/// Returns an alert for agent certificates that expire soon. An agent with an expired certificate cannot renew its
+/// lease and stops its exclusive components.
+pub(super) fn expiring_on_hosts(group: &GroupView) -> Option<Alert> {
+    let hosts = super::host::expected_hosts(group).into_values();
+    let expiring = ExpiringCertificates::of(group.now, hosts.map(|host| (host.name.as_str(), host.certificate_ends)))?;
+    let message = if expiring.first < group.now {
+        let host = expiring.names[0];
+        format!("the certificate of {host} expired at {}: coordinators refuse its agent", expiring.first.utc())
+    } else {
+        format!("{}: coordinators will then reject these agents", expiring.describe())
+    };
+    let command = format!("baton ca agent {} --replace", expiring.names[0]);
+    Some(Alert::for_group(group, "certificates", expiring.severity, message).with_command(command))
+}
+
+pub(super) fn expiring_on_coordinators(cluster: &ClusterView) -> Option<Alert> {
+    let all = cluster.members.iter().map(|member| (member.name.as_str(), member.certificate_ends));
+    let expiring = ExpiringCertificates::of(cluster.now, all)?;
+    Some(Alert {
+        key: "coordinators/certificates".to_owned(),
+        grade: expiring.severity,
+        group: None,
+        since: None,
+        says: format!("{}: agents, clients and peers will then reject these coordinators", expiring.describe()),
+        command: Some(format!("baton ca coordinator {} --address … --replace", expiring.names[0])),
+    })
+}
+
+/// Coordinators that do not trust each other's certificates. Existing connections hide this until the next restart.
+pub(super) fn untrusted(cluster: &ClusterView) -> Option<Alert> {
+    let untrusted = cluster.members.iter().filter(|member| !member.untrusted_by.is_empty());
+    let pairs: Vec<String> = untrusted
+        .map(|member| format!("{} is not trusted by {}", member.name, member.untrusted_by.join(", ")))
+        .collect();
+    (!pairs.is_empty()).then(|| Alert {
+        key: "coordinators/authorities".to_owned(),
+        grade: AlertSeverity::Critical,
+        group: None,
+        since: None,
+        says: format!(
+            "coordinators trust different CAs and cannot reconnect after a restart: {}; add both CA \
+             certificates to every ca.pem",
+            pairs.join("; ")
+        ),
+        command: None,
+    })
+}

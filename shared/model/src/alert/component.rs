@@ -1,0 +1,220 @@
+//! Alerts about components that are running where they must not, are down where they should run, or are in an unknown
+//! state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    Alert, AlertSeverity, TWO_ACTIVE, format_names,
+    remedy::{failover_plan_command, status_command},
+};
+use crate::{
+    assignment::ComponentHealth,
+    ids::{ComponentName, MemberName},
+    plan::RunbookKind,
+    time::TimeSpan,
+    view::{ComponentView, ExpectedDownReason, GroupView},
+};
+
+/// Maximum characters of probe output quoted in a message, since the output can be arbitrarily long.
+const QUOTED_OUTPUT_MAX: usize = 160;
+/// How long a state must be unknown before it is reported. Shorter periods may be a restart or a newly started agent.
+const UNKNOWN_ALERT_DELAY: TimeSpan = TimeSpan::from_secs(300);
+
+fn is_up(view: &ComponentView) -> bool {
+    matches!(view.health, Some(ComponentHealth::Healthy | ComponentHealth::Intruding))
+}
+
+fn is_of_primary(group: &GroupView, view: &ComponentView) -> bool {
+    view.member.as_ref() == Some(&group.primary)
+}
+
+/// Alerts about an exclusive component running on a non-primary member. It is a split brain only if it also runs on the
+/// primary; otherwise stopping it may stop the only serving instance.
+pub(super) fn active_elsewhere(group: &GroupView) -> Vec<Alert> {
+    let alert = |found: &String| {
+        // The message starts with the component name: "daemon runs on dm1 and dm2 at once".
+        let component = found.split(' ').next().unwrap_or_default();
+        let instances = group.components.iter().filter(|view| view.exclusive && view.component.as_str() == component);
+        let up: Vec<&ComponentView> = instances.filter(|view| is_up(view)).collect();
+        let members: BTreeSet<&MemberName> = up.iter().filter_map(|view| view.member.as_ref()).collect();
+        let since = up.iter().filter_map(|view| view.since).max();
+        let (message, command) = match members.first() {
+            Some(only) if members.len() == 1 => {
+                let message = format!(
+                    "{found}, where it is not running as far as Baton can tell; move the role to the member \
+                     that runs it, or start it on the primary before stopping it"
+                );
+                (message, failover_plan_command(group, Some(*only)))
+            }
+            _ => {
+                let others = up.iter().filter(|view| !is_of_primary(group, view)).map(|view| view.host.as_str());
+                (format!("{TWO_ACTIVE}: {found}; stop it on {}", format_names(others.collect())), status_command(group))
+            }
+        };
+        let key = format!("active/{component}");
+        Alert::for_group(group, &key, AlertSeverity::Critical, message).with_since(since).with_command(command)
+    };
+    group.dual_active.iter().map(alert).collect()
+}
+
+/// Alerts about components that are down, in an unknown state, or running without a lease.
+pub(super) fn health_alerts(group: &GroupView) -> Vec<Alert> {
+    let components = by_component(group).into_values();
+    components
+        .flat_map(|views| [failed(group, &views), unknown_state(group, &views), unstopped(group, &views)])
+        .flatten()
+        .collect()
+}
+
+/// Groups the views by component, omitting components that are configured to be down.
+fn by_component(group: &GroupView) -> BTreeMap<&ComponentName, Vec<&ComponentView>> {
+    let mut by_name: BTreeMap<&ComponentName, Vec<&ComponentView>> = BTreeMap::new();
+    let is_off = |view: &ComponentView| view.expected_down == Some(ExpectedDownReason::Configured) && !is_up(view);
+    for view in group.components.iter().filter(|view| !is_off(view)) {
+        by_name.entry(&view.component).or_default().push(view);
+    }
+    by_name
+}
+
+/// Whether the probes show the service up. `None` if they cannot tell.
+pub fn is_serving(group: &GroupView) -> Option<bool> {
+    let has_failed = by_component(group).values().any(|views| primary_has_failed(group, views));
+    if has_failed { Some(false) } else { all_exclusive_are_up(group) }
+}
+
+/// Whether a component that triggers automatic failover (in any mode) is down on all of the primary's hosts. This is an
+/// outage even if the exclusive components are still running, as with a hung server.
+fn primary_has_failed(group: &GroupView, views: &[&ComponentView]) -> bool {
+    let is_watched = |view: &ComponentView| {
+        group.automatic.as_ref().is_some_and(|automatic| automatic.watches_any.contains(&view.component))
+    };
+    let mut required = views.iter().filter(|view| view.member.is_none() || is_of_primary(group, view)).peekable();
+    // If an exclusive component runs on another member, that member may be serving. A separate alert covers that case.
+    group.dual_active.is_empty()
+        && required.peek().is_some()
+        && required.all(|view| is_watched(view) && is_unexpectedly_down(view))
+}
+
+fn is_unexpectedly_down(view: &ComponentView) -> bool {
+    view.health == Some(ComponentHealth::Failed) && view.expected_down.is_none()
+}
+
+fn all_exclusive_are_up(group: &GroupView) -> Option<bool> {
+    let components = by_component(group).into_values();
+    let exclusive = components.filter(|views| views.iter().any(|view| view.exclusive));
+    exclusive.filter_map(|views| exclusive_is_up(group, &views)).min()
+}
+
+fn exclusive_is_up(group: &GroupView, views: &[&ComponentView]) -> Option<bool> {
+    if views.iter().any(|view| is_up(view)) {
+        return Some(true);
+    }
+    let is_down =
+        |view: &&ComponentView| matches!(view.health, Some(ComponentHealth::Failed | ComponentHealth::Stopped));
+    // During a forced failover, the service counts as down until a probe is healthy, because both members' probes are
+    // changing.
+    let is_down = is_failing_over(group) || views.iter().any(|view| is_of_primary(group, view) && is_down(view));
+    is_down.then_some(false)
+}
+
+fn is_failing_over(group: &GroupView) -> bool {
+    group.open_run.as_ref().is_some_and(|run| run.kind == RunbookKind::Forced && run.changed)
+}
+
+/// Components that are not seen healthy on every host where they should run.
+pub(super) fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String> {
+    let is_unverified = |view: &&ComponentView| {
+        let must_run = view.member.is_none() || is_of_primary(group, view);
+        view.health == Some(ComponentHealth::Failed) || (must_run && view.health != Some(ComponentHealth::Healthy))
+    };
+    let components = by_component(group).into_iter();
+    components.filter(move |(_, views)| views.iter().any(is_unverified)).map(|(name, _)| format!("serving/{name}"))
+}
+
+/// The failure alert for one component across all of its hosts.
+fn failed(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
+    let down: Vec<&ComponentView> = views.iter().copied().filter(|view| is_unexpectedly_down(view)).collect();
+    let component = views.first()?;
+    let is_outage = if component.exclusive {
+        // If it runs on another member, that member may be serving, which has its own alert.
+        exclusive_is_up(group, views) == Some(false)
+            && (is_failing_over(group) || down.iter().any(|view| is_of_primary(group, view)))
+    } else {
+        // Report this outage only if no exclusive component is down, because that component's alert already reports it.
+        primary_has_failed(group, views) && all_exclusive_are_up(group) != Some(false)
+    };
+    let detail = match down.first() {
+        Some(first) => {
+            let hosts = format_names(down.iter().map(|view| view.host.as_str()).collect());
+            format!("{} has failed on {hosts}{}", first.component, output_suffix(&first.what))
+        }
+        None if is_outage => format!("{} is not running on any member", component.component),
+        None => return None,
+    };
+    let key = format!("serving/{}", component.component);
+    let since = down.iter().filter_map(|view| view.since).min();
+    let alert = match is_outage {
+        true => {
+            let message = format!("service is down: {detail}");
+            Alert::for_group(group, &key, AlertSeverity::Critical, message)
+                .with_command(failover_plan_command(group, None))
+        }
+        false => Alert::for_group(group, &key, AlertSeverity::Warning, detail).with_command(status_command(group)),
+    };
+    Some(alert.with_since(since))
+}
+
+/// Alerts when a component's state has been unknown for a while. Unknown is not failed, so it does not trigger
+/// automatic failover.
+fn unknown_state(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
+    let lasts = |view: &ComponentView| view.since.is_some_and(|since| group.now.since(since) >= UNKNOWN_ALERT_DELAY);
+    let is_affected = |view: &&ComponentView| {
+        view.health == Some(ComponentHealth::Unknown) && view.expected_down.is_none() && lasts(view)
+    };
+    let unknown: Vec<&ComponentView> = views.iter().copied().filter(is_affected).collect();
+    let first = unknown.first()?;
+    let automatic = group.automatic.as_ref().filter(|automatic| automatic.mode == "on");
+    let is_watched = automatic.is_some_and(|automatic| automatic.watches.contains(&first.component));
+    let (severity, consequence) = match is_watched && unknown.iter().any(|view| is_of_primary(group, view)) {
+        true => (AlertSeverity::Critical, ", so automatic failover will not trigger"),
+        false => (AlertSeverity::Warning, ""),
+    };
+    let hosts = format_names(unknown.iter().map(|view| view.host.as_str()).collect());
+    let message =
+        format!("the state of {} on {hosts} is unknown{consequence}{}", first.component, output_suffix(&first.what));
+    let since = unknown.iter().filter_map(|view| view.since).min();
+    let key = format!("unclear/{}", first.component);
+    Some(Alert::for_group(group, &key, severity, message).with_since(since).with_command(status_command(group)))
+}
+
+/// Returns an alert if the primary's lease has expired but its agent has not stopped the component.
+fn unstopped(group: &GroupView, views: &[&ComponentView]) -> Option<Alert> {
+    let is_affected = |view: &&&ComponentView| {
+        // During a role transfer, the old primary's agent is expected to be stopping it.
+        view.health == Some(ComponentHealth::Intruding)
+            && is_of_primary(group, view)
+            && view.expected_down != Some(ExpectedDownReason::ByRun)
+    };
+    let view = views.iter().find(is_affected)?;
+    let message = format!(
+        "{} runs on {} without a lease, and its agent has not stopped it{}",
+        view.component,
+        view.host,
+        output_suffix(&view.what)
+    );
+    let key = format!("unstopped/{}", view.component);
+    Some(
+        Alert::for_group(group, &key, AlertSeverity::Critical, message)
+            .with_since(view.since)
+            .with_command(status_command(group)),
+    )
+}
+
+/// Formats probe output as a `: text` suffix, truncated if needed.
+fn output_suffix(detail: &str) -> String {
+    let mut text: String = detail.chars().take(QUOTED_OUTPUT_MAX).collect();
+    if text.len() < detail.len() {
+        text.push('…');
+    }
+    if text.is_empty() { text } else { format!(": {text}") }
+}

@@ -1,0 +1,43 @@
+//! How long an alert must persist before a notification is sent, so that transient problems do not page anyone.
+
+use super::{Alert, AlertSeverity};
+use crate::time::TimeSpan;
+
+/// Delay for critical alerts: longer than a restart.
+const CRITICAL: TimeSpan = TimeSpan::from_secs(30);
+/// Delay for warnings: gives the operator who started a run time to answer its prompts.
+const WARNING: TimeSpan = TimeSpan::from_secs(60);
+/// Notification delays for specific alert kinds that tend to flap or must be sent at once.
+const KINDS: [(&str, TimeSpan); 3] =
+    [("active", TimeSpan::from_secs(5)), ("hosts", TimeSpan::from_secs(120)), ("ready", TimeSpan::from_secs(30 * 60))];
+/// Delay for coordinator alerts: longer than a coordinator's upgrade.
+const COORDINATORS: TimeSpan = TimeSpan::from_secs(120);
+
+/// The interval between reminders of a critical alert.
+const REMINDER_INTERVAL: TimeSpan = TimeSpan::from_secs(15 * 60);
+const DAY: TimeSpan = TimeSpan::from_secs(86_400);
+
+/// Returns the reminder interval for the critical alert with this key. Certificate alerts are repeated only once a day,
+/// because they turn critical days before expiry.
+pub fn reminder_interval(key: &str) -> TimeSpan {
+    if kind(key) == "certificates" { DAY } else { REMINDER_INTERVAL }
+}
+
+/// The kind of an alert: the key segment after the group.
+fn kind(key: &str) -> &str {
+    key.split('/').nth(1).unwrap_or_default()
+}
+
+impl Alert {
+    /// How long the alert must persist before a notification is sent. Until then, only `baton status` shows it.
+    pub fn notification_delay(&self) -> TimeSpan {
+        let kind = kind(&self.key);
+        let known = KINDS.iter().find(|(name, _)| *name == kind && self.group.is_some());
+        match (known, self.grade) {
+            (Some((_, span)), _) => *span,
+            (None, _) if self.group.is_none() => COORDINATORS,
+            (None, AlertSeverity::Critical) => CRITICAL,
+            (None, AlertSeverity::Warning) => WARNING,
+        }
+    }
+}

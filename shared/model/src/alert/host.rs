@@ -1,0 +1,54 @@
+//! Alerts about unreachable hosts, and about hosts that a run skipped because they were unreachable.
+
+use std::collections::BTreeMap;
+
+use super::{Alert, AlertSeverity, format_names, remedy::failover_plan_command};
+use crate::{
+    ids::HostName,
+    runbook::CATCH_UP,
+    view::{GroupView, HostView},
+};
+
+/// All hosts of the group, except those that belong only to lost members.
+pub(super) fn expected_hosts(group: &GroupView) -> BTreeMap<&HostName, &HostView> {
+    let of_members = group.members.iter().filter(|member| member.standing != "lost").flat_map(|member| &member.hosts);
+    of_members.chain(group.roles.values().flatten()).map(|host| (&host.name, host)).collect()
+}
+
+/// Alerts about hosts that no coordinator can reach. If these include all of the primary's hosts, the service state is
+/// unknown.
+pub(super) fn unreachable_hosts(group: &GroupView) -> Option<Alert> {
+    let is_unreachable = |host: &HostView| host.reached_by.is_empty() && !host.not_reached_by.is_empty();
+    let unreachable: Vec<&HostView> = expected_hosts(group).into_values().filter(|host| is_unreachable(host)).collect();
+    if unreachable.is_empty() {
+        return None;
+    }
+    let since = unreachable.iter().filter_map(|host| host.away_since).min();
+    let names = format_names(unreachable.iter().map(|host| host.name.as_str()).collect());
+    let of_primary: Vec<&HostView> =
+        group.members.iter().filter(|member| member.primary).flat_map(|member| &member.hosts).collect();
+    let alert = if !of_primary.is_empty() && of_primary.iter().all(|host| is_unreachable(host)) {
+        let message = format!("no coordinator can reach {names}: it is unknown whether {} is serving", group.primary);
+        Alert::for_group(group, "hosts", AlertSeverity::Critical, message)
+            .with_command(failover_plan_command(group, None))
+    } else {
+        let message = format!("no coordinator can reach {names}: check that baton-agent is running there");
+        Alert::for_group(group, "hosts", AlertSeverity::Warning, message).with_command("baton hosts".to_owned())
+    };
+    Some(alert.with_since(since))
+}
+
+/// Returns an alert for hosts that a run skipped, and that therefore still have their old configuration.
+pub(super) fn skipped(group: &GroupView) -> Option<Alert> {
+    let first = group.skipped_hosts.first()?;
+    let hosts = format_names(group.skipped_hosts.iter().map(|skipped| skipped.host.as_str()).collect());
+    let steps = format_names(first.steps.iter().map(String::as_str).collect());
+    let message =
+        format!("{} skipped steps on {hosts} while unreachable; not done on {}: {steps}", first.run, first.host);
+    let command = group.open_run.is_none().then(|| format!("baton run {} {CATCH_UP}", group.name));
+    Some(
+        Alert::for_group(group, "skipped", AlertSeverity::Warning, message)
+            .with_since(Some(first.since))
+            .with_command(command),
+    )
+}

@@ -1,0 +1,58 @@
+//! Alerts about coordinator state that is outdated, has diverged, or was restored and is not confirmed yet.
+
+use super::{Alert, AlertSeverity};
+use crate::view::{ClusterView, GroupView};
+
+const RECOVER: &str = "baton cluster recover --reason …";
+
+pub(super) fn cluster_alerts(cluster: &ClusterView) -> Vec<Alert> {
+    let alert = |key: String, message: String, command: String| Alert {
+        key: format!("coordinators/{key}"),
+        grade: AlertSeverity::Critical,
+        group: None,
+        since: None,
+        says: message,
+        command: Some(command),
+    };
+    let mut alerts = Vec::new();
+    if let Some(reason) = &cluster.restore_pending {
+        let message = format!("the restore from backup has not taken effect: {reason}");
+        alerts.push(alert("restore".to_owned(), message, RECOVER.to_owned()));
+    }
+    if let Some((host, evidence)) = cluster.hosts_ahead.iter().next() {
+        let others = match cluster.hosts_ahead.len() - 1 {
+            0 => String::new(),
+            1 => " (1 more host is ahead)".to_owned(),
+            more => format!(" ({more} more hosts are ahead)"),
+        };
+        let message = format!("the coordinators' state is older than their hosts': {host} {evidence}{others}");
+        alerts.push(alert("outdated".to_owned(), message, RECOVER.to_owned()));
+    }
+    for name in cluster.members.iter().filter(|member| member.diverged).map(|member| &member.name) {
+        let message = format!(
+            "the state of coordinator {name} differs from the leader's; start it with an empty data \
+             directory, then replace it"
+        );
+        alerts.push(alert(format!("{name}/diverged"), message, format!("baton cluster replace {name} --reason …")));
+    }
+    alerts
+}
+
+/// Returns an alert if the primary has not been confirmed since disaster recovery. Until it is, hosts follow their last
+/// role assignments, and a primary with a lease stays stopped.
+pub(super) fn unconfirmed_primary(group: &GroupView) -> Option<Alert> {
+    let since = group.unsettled?;
+    let (cause, command) = match &group.disputed {
+        Some(evidence) => (format!("the recorded state is outdated: {evidence}"), RECOVER.to_owned()),
+        None => (
+            "the primary has not been confirmed since the coordinators were recovered".to_owned(),
+            format!("baton cluster confirm-primary {} MEMBER --reason …", group.name),
+        ),
+    };
+    let message = format!("{cause}; no run can start and no lease is granted");
+    Some(
+        Alert::for_group(group, "unsettled", AlertSeverity::Critical, message)
+            .with_since(Some(since))
+            .with_command(command),
+    )
+}

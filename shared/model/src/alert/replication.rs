@@ -1,0 +1,83 @@
+//! Alerts about replication: standbys that are not ready, and problems with synchronous replication.
+
+use super::{Alert, AlertSeverity, remedy::status_command};
+use crate::{
+    plan::RunbookKind,
+    replication::{MemberReplicationStatus, StandbyProblem, StandbyPromotionReadiness},
+    view::{GroupView, MemberView, RunSummary},
+};
+
+pub(super) fn alerts(group: &GroupView) -> Vec<Alert> {
+    // A role transfer interrupts replication by design.
+    let is_moving =
+        |run: &RunSummary| run.kind != RunbookKind::Maintenance && run.changed && !run.waiting && !run.until_window;
+    if group.open_run.as_ref().is_some_and(is_moving) {
+        return Vec::new();
+    }
+    let unready = unready_standbys(group).filter(|(_, standby)| standby.problem != Some(StandbyProblem::NotSampled));
+    let unready = unready.filter_map(|(member, standby)| {
+        let message = format!("standby {} is {}: {}", member.name, label(standby)?, standby.status.reason);
+        Some(
+            Alert::for_group(group, &standby_key(member), AlertSeverity::Warning, message)
+                .with_command(status_command(group)),
+        )
+    });
+    unready.chain(blocked_commits(group)).chain(synchronous_off(group)).collect()
+}
+
+pub(super) fn unverified_keys(group: &GroupView) -> impl Iterator<Item = String> {
+    unready_standbys(group).map(|(member, _)| standby_key(member))
+}
+
+fn standby_key(member: &MemberView) -> String {
+    format!("standby/{}", member.name)
+}
+
+fn label(standby: &MemberReplicationStatus) -> Option<&'static str> {
+    match standby.assessment? {
+        StandbyPromotionReadiness::Unknown => Some("in an unknown state"),
+        other => Some(other.as_str()),
+    }
+}
+
+/// Returns the standbys that are not ready. Detached and lost members are excluded, because they have their own alerts.
+fn unready_standbys(group: &GroupView) -> impl Iterator<Item = (&MemberView, &MemberReplicationStatus)> {
+    let standbys = || {
+        let standbys = group.members.iter().filter(|member| member.standing == "standby");
+        standbys.filter_map(|member| Some((member, member.replication.as_ref()?)))
+    };
+    // An intentionally delayed standby raises no alert, unless no other standby could take over.
+    let is_delayed = |standby: &MemberReplicationStatus| standby.problem == Some(StandbyProblem::Delayed);
+    let all_delayed = standbys().all(|(_, standby)| is_delayed(standby));
+    standbys().filter(move |(_, standby)| standby.problem.is_some() && (all_delayed || !is_delayed(standby)))
+}
+
+fn blocked_commits(group: &GroupView) -> Option<Alert> {
+    let reason = group.members.iter().find_map(|member| member.replication.as_ref()?.blocked_commits.as_ref())?;
+    let message = format!(
+        "commits on {} are blocked: {reason}; restore the standby, or turn synchronous replication off",
+        group.primary
+    );
+    Some(
+        Alert::for_group(group, "commits-blocked", AlertSeverity::Critical, message)
+            .with_command(synchronous_command(group, " -i on=false")),
+    )
+}
+
+fn synchronous_off(group: &GroupView) -> Option<Alert> {
+    let since = group.synchronous_off_since?;
+    let message = format!(
+        "synchronous replication on {} no longer matches Baton's configuration: a failover without data \
+         loss now requires the primary's host to be reachable",
+        group.primary
+    );
+    let alert = Alert::for_group(group, "synchronous", AlertSeverity::Warning, message).with_since(Some(since));
+    Some(alert.with_command(synchronous_command(group, "")))
+}
+
+fn synchronous_command(group: &GroupView, arguments: &str) -> String {
+    match group.runbooks.iter().any(|runbook| runbook.name.as_str() == "synchronous") {
+        true => format!("baton run {} synchronous{arguments}", group.name),
+        false => status_command(group),
+    }
+}

@@ -1,0 +1,414 @@
+//! The data-loss estimate: what a failover without the old primary would lose, based on host samples.
+//!
+//! Only earlier samples are used. A value that was never observed is *unknown*, and ranks as worse than any number.
+//!
+//! The rules follow Microsoft's documentation on monitoring availability groups and on forced failover. The loss in
+//! time is the primary's last commit minus the target's, both by the primary's clock. Comparing the target's hardened
+//! LSN with the primary's end of log distinguishes an idle primary from a lagging target. `is_failover_ready` implies
+//! no loss only if the target was up when the primary failed. The worst database decides, because a forced failover
+//! moves them all. The `server` module has the rules for PostgreSQL.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::{
+    group::SAMPLE_BYTES_MAX,
+    ids::{HostName, SampleName},
+    replication::{MemberReplicationStatus, ReplicationProgress, StandbyProblem},
+    time::{Moment, TimeSpan},
+};
+
+mod sample;
+mod sqlserver;
+mod server;
+mod display;
+
+pub use display::format_duration;
+use sample::SampleDataLossEstimator;
+pub(crate) use sqlserver::parse_timestamp_ms as server_time_ms;
+
+/// A sample from a host. Its timestamp is taken by the coordinator before the request, so that its age is never
+/// understated.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TimestampedHostSample {
+    pub seen: Moment,
+    pub data: Value,
+    /// The replication progress derived from earlier samples. Set only for replication samples, and only from feature
+    /// level 7.
+    #[serde(default, skip_serializing_if = "ReplicationProgress::is_empty")]
+    pub progress: ReplicationProgress,
+}
+
+impl TimestampedHostSample {
+    pub fn new(seen: Moment, data: Value) -> Self {
+        Self { seen, data, progress: ReplicationProgress::default() }
+    }
+
+    /// Whether the host was primary when this sample was taken.
+    pub fn is_primary(&self) -> bool {
+        self.progress.primary || self.data.get("role").and_then(Value::as_str) == Some("PRIMARY")
+    }
+
+    /// Whether both samples are equal, ignoring their timestamps.
+    pub fn has_same_content(&self, other: &TimestampedHostSample) -> bool {
+        let without_time = |data: &Value| {
+            let mut data = data.clone();
+            if let Some(fields) = data.as_object_mut() {
+                fields.remove("taken_ms");
+            }
+            data
+        };
+        self.progress == other.progress && without_time(&self.data) == without_time(&other.data)
+    }
+}
+
+/// Limits a sample to [`SAMPLE_BYTES_MAX`] by dropping rows about other replicas. If it is still too large, returns its
+/// size as the error.
+pub fn limit_sample_size(mut data: Value) -> Result<Value, usize> {
+    if data.to_string().len() > SAMPLE_BYTES_MAX
+        && let Some(rows) = data.get_mut("databases").and_then(Value::as_array_mut)
+    {
+        rows.retain(|row| row.get("is_local").and_then(Value::as_bool) == Some(true));
+    }
+    match data.to_string().len() {
+        bytes if bytes > SAMPLE_BYTES_MAX => Err(bytes),
+        _ => Ok(data),
+    }
+}
+
+/// An operator's acceptance of data loss for one run, with the estimate at that time. The run's author records who
+/// accepted it and when.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DataLossAcceptance {
+    /// The group's name, as the operator typed it.
+    pub typed: String,
+    pub bill: DataLossEstimate,
+}
+
+/// The stored samples of one host.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct HostSamples {
+    pub latest: TimestampedHostSample,
+    /// The last sample taken as primary, if the host is no longer primary. A primary that has lost quorum still
+    /// responds, but no longer reports its log position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_primary: Option<TimestampedHostSample>,
+}
+
+impl HostSamples {
+    pub fn new(first: TimestampedHostSample) -> Self {
+        Self { latest: first, as_primary: None }
+    }
+
+    /// Replaces the latest sample with a newer one.
+    pub fn update(&mut self, newer: TimestampedHostSample) {
+        let before = std::mem::replace(&mut self.latest, newer);
+        if self.latest.is_primary() {
+            self.as_primary = None;
+        } else if before.is_primary() {
+            self.as_primary = Some(before);
+        }
+    }
+
+    /// The last sample taken while the host was primary.
+    pub fn primary(&self) -> Option<&TimestampedHostSample> {
+        if self.latest.is_primary() { Some(&self.latest) } else { self.as_primary.as_ref() }
+    }
+}
+
+/// All stored samples of a group, by sample name and host.
+pub type GroupSamples = BTreeMap<SampleName, BTreeMap<HostName, HostSamples>>;
+
+/// The old and new primary hosts of a failover.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FailoverHosts {
+    /// The hosts that each of the group's samples queries.
+    pub sampled_hosts: BTreeMap<SampleName, Vec<HostName>>,
+    /// The hosts of the current primary member.
+    pub old: BTreeSet<HostName>,
+    /// The hosts that would take over.
+    pub target: BTreeSet<HostName>,
+}
+
+/// An observed value with its timestamp, or unknown.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ObservedOrUnknown<T> {
+    Known { value: T, seen: Moment },
+    Unknown,
+}
+
+impl<T> ObservedOrUnknown<T> {
+    fn of(value: Option<T>, seen: Moment) -> Self {
+        value.map_or(ObservedOrUnknown::Unknown, |value| ObservedOrUnknown::Known { value, seen })
+    }
+    fn or(self, other: impl FnOnce() -> Self) -> Self {
+        match self {
+            ObservedOrUnknown::Known { .. } => self,
+            ObservedOrUnknown::Unknown => other(),
+        }
+    }
+    pub fn value(&self) -> Option<&T> {
+        match self {
+            ObservedOrUnknown::Known { value, .. } => Some(value),
+            ObservedOrUnknown::Unknown => None,
+        }
+    }
+    pub fn observed_at(&self) -> Option<Moment> {
+        match self {
+            ObservedOrUnknown::Known { seen, .. } => Some(*seen),
+            ObservedOrUnknown::Unknown => None,
+        }
+    }
+}
+
+/// A log sequence number. Serialized as a decimal string because it is too large for the number types of other
+/// programs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Lsn(pub u128);
+
+impl TryFrom<String> for Lsn {
+    type Error = std::num::ParseIntError;
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.trim().parse().map(Self)
+    }
+}
+
+impl From<Lsn> for String {
+    fn from(lsn: Lsn) -> String {
+        lsn.0.to_string()
+    }
+}
+
+impl JsonSchema for Lsn {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "Lsn".into()
+    }
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        schemars::json_schema!({ "type": "string", "pattern": "^[0-9]+$" })
+    }
+}
+
+/// The last observed position of a database on the old primary or on the target.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ReplicaPosition {
+    /// The instance name, if it was ever reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica: Option<String>,
+    /// The host that this position was sampled from. `None` if no host ever responded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostName>,
+    /// When this replica was last sampled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seen: Option<Moment>,
+    /// The old primary's end-of-log LSN, or the target's hardened LSN.
+    pub log: ObservedOrUnknown<Lsn>,
+    /// The time of the last commit. It is by the old primary's clock, for the target too.
+    pub last_commit: ObservedOrUnknown<String>,
+}
+
+impl ReplicaPosition {
+    const NEVER_SEEN: ReplicaPosition = ReplicaPosition {
+        replica: None,
+        host: None,
+        seen: None,
+        log: ObservedOrUnknown::Unknown,
+        last_commit: ObservedOrUnknown::Unknown,
+    };
+}
+
+/// Whether the target's copy of a database is usable for a failover.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FailoverTargetEligibility {
+    Fit,
+    /// The target's copy is not usable for a failover. The value is the database's state.
+    Unfit(String),
+    Unknown,
+}
+
+/// The estimated data loss of one database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum EstimatedLoss {
+    /// The target reports that it is ready for a failover. Nothing is lost if it was up when the primary failed.
+    NothingIfReady {
+        seen: Moment,
+    },
+    /// The loss is at most the transactions within the time span `commits`, plus everything committed since the primary
+    /// was last sampled.
+    AtMost {
+        commits: TimeSpan,
+        since: TimeSpan,
+    },
+    Unknown {
+        why: String,
+    },
+}
+
+/// The data-loss estimate for one database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DatabaseLossEstimate {
+    /// The sample that reported it.
+    pub sample: SampleName,
+    pub name: String,
+    pub old: ReplicaPosition,
+    pub target: ReplicaPosition,
+    pub failover_ready: ObservedOrUnknown<bool>,
+    pub fitness: FailoverTargetEligibility,
+    /// Log that the primary had not yet sent to the target when last sampled.
+    pub unsent_kb: ObservedOrUnknown<u64>,
+    pub loss: EstimatedLoss,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cautions: Vec<String>,
+}
+
+/// What a failover without the old primary would lose.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DataLossEstimate {
+    /// When the estimate was computed. All ages are relative to this time.
+    pub made: Moment,
+    /// Per-database estimates, worst first.
+    pub databases: Vec<DatabaseLossEstimate>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cautions: Vec<String>,
+}
+
+/// If the loss grows by more than this between the estimate and the start of the run, it must be accepted again.
+const LOSS_GROWTH_TOLERANCE: TimeSpan = TimeSpan::from_secs(60);
+
+impl DataLossEstimate {
+    /// Computes the estimate from the group's stored samples.
+    pub fn from_samples(samples: &GroupSamples, failover_hosts: &FailoverHosts, now: Moment) -> Self {
+        let mut estimate = DataLossEstimate { made: now, databases: Vec::new(), cautions: Vec::new() };
+        if failover_hosts.sampled_hosts.is_empty() {
+            let reason = "the group has no sample for estimating data loss; the plan's prechecks may show the \
+                 target's replication position";
+            estimate.cautions.push(reason.to_owned());
+        }
+        let empty = BTreeMap::new();
+        for (name, hosts) in &failover_hosts.sampled_hosts {
+            let stored = samples.get(name).unwrap_or(&empty);
+            SampleDataLossEstimator { name, hosts, samples: stored, failover_hosts, now }.add_to(&mut estimate);
+        }
+        estimate
+            .databases
+            .sort_by(|a, b| (a.severity_key(), &a.sample, &a.name).cmp(&(b.severity_key(), &b.sample, &b.name)));
+        estimate
+    }
+
+    /// The estimate for a technology that reports only the lag of the standby as a whole.
+    pub fn from_lag(primary: Option<&MemberReplicationStatus>, target: &MemberReplicationStatus, now: Moment) -> Self {
+        let side = |member: &MemberReplicationStatus| ReplicaPosition {
+            host: Some(member.host.clone()),
+            seen: member.seen,
+            ..ReplicaPosition::NEVER_SEEN
+        };
+        let loss = match (target.problem, target.status.lag, primary.and_then(|primary| primary.seen)) {
+            (None | Some(StandbyProblem::Lagging), Some(lag), Some(seen)) => {
+                EstimatedLoss::AtMost { commits: lag, since: now.since(seen) }
+            }
+            (Some(_), ..) => EstimatedLoss::Unknown { why: target.status.reason.clone() },
+            (None, None, _) => EstimatedLoss::Unknown { why: "the sample reports no replication lag".to_owned() },
+            (None, _, None) => EstimatedLoss::Unknown { why: "the primary was never sampled".to_owned() },
+        };
+        let line = DatabaseLossEstimate {
+            sample: target.sample.clone(),
+            name: "all data".to_owned(),
+            old: primary.map_or(ReplicaPosition::NEVER_SEEN, side),
+            target: side(target),
+            failover_ready: ObservedOrUnknown::Unknown,
+            fitness: if target.problem.is_none() {
+                FailoverTargetEligibility::Fit
+            } else {
+                FailoverTargetEligibility::Unknown
+            },
+            unsent_kb: ObservedOrUnknown::of(
+                target.status.lag_bytes.map(|bytes| bytes.div_ceil(1024)),
+                target.seen.unwrap_or(now),
+            ),
+            loss,
+            cautions: Vec::new(),
+        };
+        DataLossEstimate { made: now, databases: vec![line], cautions: Vec::new() }
+    }
+
+    /// The maximum time span of lost commits across all databases; `None` if it is unknown for any of them.
+    pub fn max_loss(&self) -> Option<TimeSpan> {
+        let of = |database: &DatabaseLossEstimate| match &database.loss {
+            EstimatedLoss::NothingIfReady { .. } => Some(TimeSpan(0)),
+            EstimatedLoss::AtMost { commits, since } => Some(TimeSpan(commits.0.saturating_add(since.0))),
+            EstimatedLoss::Unknown { .. } => None,
+        };
+        let losses: Option<Vec<TimeSpan>> = self.databases.iter().map(of).collect();
+        losses?.into_iter().max()
+    }
+
+    /// Lists the ways in which this estimate is worse than the one shown earlier. Elapsed time alone does not count.
+    pub fn worse_than(&self, shown: &DataLossEstimate) -> Vec<String> {
+        let mut worse = Vec::new();
+        for now in &self.databases {
+            let Some(before) =
+                shown.databases.iter().find(|database| database.sample == now.sample && database.name == now.name)
+            else {
+                worse.push(format!("{} was not in the earlier estimate", now.name));
+                continue;
+            };
+            match (before.target.log.value(), now.target.log.value()) {
+                (Some(before), Some(log)) if log < before => {
+                    worse.push(format!("{}: the target's LSN went back from {} to {}", now.name, before.0, log.0));
+                }
+                (Some(_), None) => worse.push(format!("{}: the target's hardened LSN is now unknown", now.name)),
+                _ => {}
+            }
+            if let (
+                FailoverTargetEligibility::Fit | FailoverTargetEligibility::Unknown,
+                FailoverTargetEligibility::Unfit(state),
+            ) = (&before.fitness, &now.fitness)
+            {
+                worse.push(format!("{}: the target is now {state}", now.name));
+            }
+            match (&before.loss, &now.loss) {
+                (EstimatedLoss::NothingIfReady { .. }, EstimatedLoss::AtMost { .. }) => {
+                    worse.push(format!("{}: the target is no longer ready for a failover", now.name));
+                }
+                // A live primary keeps committing while the operator reads the estimate. That alone must not require a
+                // new confirmation.
+                (EstimatedLoss::AtMost { commits: before, .. }, EstimatedLoss::AtMost { commits, .. })
+                    if commits.0 > before.0.saturating_add(LOSS_GROWTH_TOLERANCE.0) =>
+                {
+                    worse.push(format!(
+                        "{}: the loss is now {} of commits, up from {}",
+                        now.name,
+                        format_duration(*commits),
+                        format_duration(*before)
+                    ));
+                }
+                (
+                    EstimatedLoss::NothingIfReady { .. } | EstimatedLoss::AtMost { .. },
+                    EstimatedLoss::Unknown { why: reason },
+                ) => {
+                    worse.push(format!("{}: the data loss is now unknown because {reason}", now.name));
+                }
+                _ => {}
+            }
+        }
+        for previous in &shown.databases {
+            if !self
+                .databases
+                .iter()
+                .any(|database| database.sample == previous.sample && database.name == previous.name)
+            {
+                worse.push(format!("{}: no longer reported by any sample", previous.name));
+            }
+        }
+        worse
+    }
+}
+
+#[cfg(test)]
+mod tests;

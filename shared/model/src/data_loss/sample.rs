@@ -1,0 +1,301 @@
+//! Computes one sample's part of a data-loss estimate: finds the primary and compares it with the target.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    DataLossEstimate, DatabaseLossEstimate, EstimatedLoss, FailoverHosts, FailoverTargetEligibility, HostSamples, Lsn,
+    ObservedOrUnknown, ReplicaPosition, TimestampedHostSample,
+    display::format_duration,
+    server::{self, PgHostSample},
+    sqlserver::{self, DatabaseReplicaRow, ReplicaSample},
+};
+use crate::{
+    ids::{HostName, SampleName},
+    time::{Moment, TimeSpan},
+};
+
+/// Tolerance when comparing the timestamps of two hosts' samples. Hosts sampled in the same round may be timestamped in
+/// either order.
+const SAMPLE_ROUND_TOLERANCE: TimeSpan = TimeSpan::from_secs(5);
+
+/// One sample's contribution to a data-loss estimate.
+pub(super) struct SampleDataLossEstimator<'a> {
+    pub(super) name: &'a SampleName,
+    pub(super) hosts: &'a [HostName],
+    pub(super) samples: &'a BTreeMap<HostName, HostSamples>,
+    pub(super) failover_hosts: &'a FailoverHosts,
+    pub(super) now: Moment,
+}
+
+impl SampleDataLossEstimator<'_> {
+    pub(super) fn add_to(&self, estimate: &mut DataLossEstimate) {
+        let targets: Vec<&HostName> =
+            self.hosts.iter().filter(|host| self.failover_hosts.target.contains(*host)).collect();
+        let others: Vec<&HostName> =
+            self.hosts.iter().filter(|host| !self.failover_hosts.target.contains(*host)).collect();
+        for host in self.hosts.iter().filter(|host| !self.samples.contains_key(*host)) {
+            estimate.cautions.push(format!("sample {}: no data from {host}", self.name));
+        }
+        if targets.is_empty() {
+            estimate.cautions.push(format!("sample {} does not cover any host of the failover target", self.name));
+        }
+        if let Some(line) = self.postgres_estimate() {
+            estimate.databases.push(line);
+            return;
+        }
+        let primary = self.primary(&others, estimate);
+        let copies: Vec<ReplicaSample> = targets.iter().filter_map(|host| self.latest(host, estimate)).collect();
+        for copy in copies.iter().filter(|copy| copy.role.as_deref() == Some("PRIMARY")) {
+            let seen = format_duration(self.now.since(copy.sampled_at));
+            estimate.cautions.push(format!("{} reported the PRIMARY role {seen} ago", copy.display_name()));
+        }
+        let names: BTreeSet<&str> =
+            primary.iter().chain(&copies).flat_map(|reading| &reading.rows).map(|row| row.name.as_str()).collect();
+        for name in names {
+            // With several target hosts, use the worst estimate.
+            let of = |copy: Option<&ReplicaSample>| self.database(name, primary.as_ref(), copy);
+            let worst = copies.iter().map(|copy| of(Some(copy))).min_by_key(DatabaseLossEstimate::severity_key);
+            estimate.databases.push(worst.unwrap_or_else(|| of(None)));
+        }
+    }
+
+    /// The single estimate of a PostgreSQL sample. `None` if no host returned PostgreSQL data.
+    fn postgres_estimate(&self) -> Option<DatabaseLossEstimate> {
+        let reports = |side: &BTreeSet<HostName>| -> Vec<PgHostSample> {
+            let hosts = self.hosts.iter().filter(|host| side.contains(*host));
+            hosts.filter_map(|host| PgHostSample::parse(host, &self.samples.get(host)?.latest)).collect()
+        };
+        let old = reports(&self.failover_hosts.old).into_iter().max_by_key(|report| report.sampled_at);
+        let line = |target: Option<&PgHostSample>| server::estimate_loss(self.name, old.as_ref(), target, self.now);
+        let worst = reports(&self.failover_hosts.target)
+            .iter()
+            .map(Some)
+            .map(line)
+            .min_by_key(DatabaseLossEstimate::severity_key);
+        worst.or_else(|| old.is_some().then(|| line(None)))
+    }
+
+    /// The newest sample from a host that was primary, or else from any host of the old primary member.
+    fn primary(&self, others: &[&HostName], estimate: &mut DataLossEstimate) -> Option<ReplicaSample> {
+        let read = |host: &HostName, sampled: Option<&TimestampedHostSample>| ReplicaSample::parse(host, sampled?).ok();
+        let stored = |host: &HostName| self.samples.get(host);
+        let now_primary =
+            |host: &HostName| stored(host).map(|stored| &stored.latest).filter(|latest| latest.is_primary());
+        let is_old_member = |host: &&&HostName| self.failover_hosts.old.contains(**host);
+        let newest = |readings: Vec<ReplicaSample>| readings.into_iter().max_by_key(|reading| reading.sampled_at);
+        // For hosts of other members, only the latest sample counts as a claim to be primary. For the old primary, an
+        // earlier sample may be used.
+        let claims: Vec<ReplicaSample> = others.iter().filter_map(|host| read(host, now_primary(host))).collect();
+        if claims.len() > 1 {
+            let names = claims.iter().map(|candidate| {
+                format!("{} {} ago", candidate.display_name(), format_duration(self.now.since(candidate.sampled_at)))
+            });
+            let names: Vec<String> = names.collect();
+            estimate.cautions.push(format!("several replicas reported the PRIMARY role: {}", names.join(", ")));
+        }
+        let (mut ours, foreign): (Vec<ReplicaSample>, Vec<ReplicaSample>) =
+            claims.into_iter().partition(|claim| self.failover_hosts.old.contains(&claim.host));
+        if ours.is_empty() {
+            let before = others.iter().filter(is_old_member);
+            ours = before.filter_map(|host| read(host, stored(host).and_then(HostSamples::primary))).collect();
+        }
+        if let Some(primary) = newest(ours) {
+            let now = self.samples.get(&primary.host).filter(|stored| !stored.latest.is_primary());
+            if let Some(later) = now.and_then(|stored| ReplicaSample::parse(&primary.host, &stored.latest).ok()) {
+                let role = later.role.as_deref().unwrap_or("without a role");
+                estimate.cautions.push(format!(
+                    "{} was {role} when last sampled {} ago; its last sample as PRIMARY is older",
+                    later.display_name(),
+                    format_duration(self.now.since(later.sampled_at)),
+                ));
+            }
+            return Some(primary);
+        }
+        if let Some(primary) = newest(foreign) {
+            estimate.cautions.push(format!(
+                "{} reported the PRIMARY role, but is not part of the group's primary member",
+                primary.display_name()
+            ));
+            return Some(primary);
+        }
+        let last = newest(others.iter().filter(is_old_member).filter_map(|host| self.latest(host, estimate)).collect());
+        match &last {
+            Some(last) => estimate.cautions.push(format!(
+                "no replica ever reported the PRIMARY role; {} was {}",
+                last.display_name(),
+                last.role.as_deref().unwrap_or("without a role")
+            )),
+            None => estimate.cautions.push(format!("sample {}: the primary was never sampled", self.name)),
+        }
+        last
+    }
+
+    fn latest(&self, host: &HostName, estimate: &mut DataLossEstimate) -> Option<ReplicaSample> {
+        match ReplicaSample::parse(host, &self.samples.get(host)?.latest) {
+            Ok(reading) => Some(reading),
+            Err(reason) => {
+                estimate.cautions.push(format!("sample {}: cannot parse the result from {host}: {reason}", self.name));
+                None
+            }
+        }
+    }
+
+    fn database(
+        &self,
+        name: &str,
+        primary: Option<&ReplicaSample>,
+        copy: Option<&ReplicaSample>,
+    ) -> DatabaseLossEstimate {
+        let mut cautions = Vec::new();
+        let primary_row = primary.and_then(|primary| primary.local(name));
+        let target_row = copy.and_then(|copy| copy.local(name));
+        // Find the target's position as the primary last reported it. That report is older than the target's own, so it
+        // is a lower bound.
+        let of_target = primary.zip(copy.and_then(|copy| copy.replica.as_deref())).and_then(|(primary, replica)| {
+            primary.rows.iter().find(|row| row.name == name && row.replica.as_deref() == Some(replica))
+        });
+        let old = replica_position(primary, |primary| {
+            (
+                ObservedOrUnknown::of(primary_row.and_then(|row| row.end_of_log), primary.sampled_at),
+                last_commit(primary_row, primary.sampled_at),
+            )
+        });
+        let mut target = replica_position(copy, |copy| {
+            (
+                ObservedOrUnknown::of(target_row.and_then(|row| row.hardened), copy.sampled_at),
+                last_commit(target_row, copy.sampled_at),
+            )
+        });
+        if let Some((primary, row)) = primary.zip(of_target) {
+            let before = (target.log.clone(), target.last_commit.clone());
+            target.log = target.log.or(|| ObservedOrUnknown::of(row.hardened, primary.sampled_at));
+            target.last_commit = target.last_commit.or(|| last_commit(Some(row), primary.sampled_at));
+            if before != (target.log.clone(), target.last_commit.clone()) {
+                cautions.push(format!(
+                    "the target did not report its position: showing the last position known to {}",
+                    primary.display_name()
+                ));
+            }
+        }
+        let ready = match (copy, target_row) {
+            (Some(copy), Some(row)) => ObservedOrUnknown::of(row.failover_ready, copy.sampled_at),
+            _ => ObservedOrUnknown::Unknown,
+        };
+        if target_row.is_some_and(|row| row.suspended == Some(true))
+            || of_target.is_some_and(|row| row.suspended == Some(true))
+        {
+            cautions.push("data movement is suspended on the target".to_owned());
+        }
+        if primary_row.is_some_and(|row| row.suspended == Some(true)) {
+            cautions.push("data movement was suspended on the primary".to_owned());
+        }
+        let fitness = target_row.map_or(FailoverTargetEligibility::Unknown, DatabaseReplicaRow::eligibility);
+        let missing = copy.is_some() && target_row.is_none();
+        let loss = if missing {
+            EstimatedLoss::Unknown {
+                why: "the database has not joined the availability group on the target, so none of it fails over"
+                    .to_owned(),
+            }
+        } else {
+            self.loss(&old, &target, &ready, target_row, &mut cautions)
+        };
+        let unsent = primary.zip(of_target).map_or(ObservedOrUnknown::Unknown, |(primary, row)| {
+            ObservedOrUnknown::of(row.send_queue_kb, primary.sampled_at)
+        });
+        DatabaseLossEstimate {
+            sample: self.name.clone(),
+            name: name.to_owned(),
+            old,
+            target,
+            failover_ready: ready,
+            fitness,
+            unsent_kb: unsent,
+            loss,
+            cautions,
+        }
+    }
+
+    fn loss(
+        &self,
+        old: &ReplicaPosition,
+        target: &ReplicaPosition,
+        ready: &ObservedOrUnknown<bool>,
+        target_row: Option<&DatabaseReplicaRow>,
+        cautions: &mut Vec<String>,
+    ) -> EstimatedLoss {
+        let suspended = target_row.is_none_or(|row| row.suspended != Some(false));
+        if let ObservedOrUnknown::Known { value: true, seen } = ready {
+            // Trust the target's "failover ready" flag only if data movement is not suspended and the flag is not older
+            // than the primary's last sample.
+            if !suspended && old.seen.is_none_or(|primary| seen.plus(SAMPLE_ROUND_TOLERANCE) >= primary) {
+                return EstimatedLoss::NothingIfReady { seen: *seen };
+            }
+            cautions.push("the target was ready for failover, but that may no longer be true".to_owned());
+        }
+        let since = |figure: Moment| self.now.since(figure);
+        if let (ObservedOrUnknown::Known { value: end, seen }, Some(hardened)) = (&old.log, target.log.value())
+            && hardened >= end
+        {
+            // A suspended database whose log is ahead of the primary's may be on another recovery fork, so the LSNs
+            // prove nothing.
+            if target_row.is_some_and(|row| row.suspended == Some(true)) && hardened > end {
+                let reason =
+                    "data movement is suspended on the target, and its log is ahead of the primary's last known LSN";
+                return EstimatedLoss::Unknown { why: reason.to_owned() };
+            }
+            return EstimatedLoss::AtMost { commits: TimeSpan(0), since: since(*seen) };
+        }
+        let at = |side: &ReplicaPosition| side.last_commit.value().and_then(|text| sqlserver::parse_timestamp_ms(text));
+        match (at(old), at(target), old.last_commit.observed_at()) {
+            (Some(theirs), Some(ours), Some(seen)) => {
+                let commits = TimeSpan(u64::try_from(theirs.saturating_sub(ours)).unwrap_or(0));
+                // Log that the target has received but not yet hardened is not lost.
+                let received = target_row.and_then(|row| row.end_of_log);
+                if commits == TimeSpan(0) && old.log.value().is_none_or(|end| received.is_none_or(|got| got < *end)) {
+                    cautions.push(match (old.log.value(), target.log.value()) {
+                        (Some(_), Some(_)) => {
+                            "no commit is missing, but the primary's log is ahead of the target's".to_owned()
+                        }
+                        _ => "the last commit times match, but the end-of-log LSNs could not be compared".to_owned(),
+                    });
+                }
+                EstimatedLoss::AtMost { commits, since: since(seen) }
+            }
+            (None, _, _) | (_, _, None) => {
+                let reason = if old.seen.is_none() {
+                    "the primary was never sampled"
+                } else {
+                    "the primary's last commit is unknown"
+                };
+                EstimatedLoss::Unknown { why: reason.to_owned() }
+            }
+            (_, None, _) => {
+                let reason = if target.seen.is_none() {
+                    "the target was never sampled"
+                } else {
+                    "the target's last commit is unknown"
+                };
+                EstimatedLoss::Unknown { why: reason.to_owned() }
+            }
+        }
+    }
+}
+
+fn last_commit(row: Option<&DatabaseReplicaRow>, seen: Moment) -> ObservedOrUnknown<String> {
+    ObservedOrUnknown::of(row.and_then(|row| row.last_commit.clone()), seen)
+}
+
+fn replica_position(
+    reading: Option<&ReplicaSample>,
+    figures: impl FnOnce(&ReplicaSample) -> (ObservedOrUnknown<Lsn>, ObservedOrUnknown<String>),
+) -> ReplicaPosition {
+    let Some(reading) = reading else { return ReplicaPosition::NEVER_SEEN };
+    let (log, last_commit) = figures(reading);
+    ReplicaPosition {
+        replica: reading.replica.clone(),
+        host: Some(reading.host.clone()),
+        seen: Some(reading.sampled_at),
+        log,
+        last_commit,
+    }
+}

@@ -1,0 +1,114 @@
+//! Checks that the stop of an exclusive component can be verified. A client's exit code is usually not enough, because
+//! it is the same when authentication fails.
+//!
+//! This is only a warning, so that already stored groups keep working.
+
+use serde_json::{Value, json};
+
+use super::{Group, GroupConfigIssue, MonitoredComponent};
+use crate::{
+    action::exec::AMBIGUOUS_EXIT_CODES,
+    expression::{Expression, ExpressionScope},
+    ids::ComponentName,
+};
+
+/// The code of the warning that a stopped component cannot be distinguished from one that merely rejects the client.
+const UNVERIFIABLE_STOP: &str = "BTN-0558";
+
+impl Group {
+    /// Finds components that could be mistaken for stopped while they are still serving, in a group with a lease.
+    pub fn unverifiable_stops(&self) -> Vec<GroupConfigIssue> {
+        let exclusive = self.components.iter().filter(|(_, component)| self.lease.is_some() && component.exclusive);
+        exclusive.filter_map(|(name, component)| check_stop(name, component)).collect()
+    }
+}
+
+fn check_stop(name: &ComponentName, component: &MonitoredComponent) -> Option<GroupConfigIssue> {
+    let (_, params) = component.stop_action().filter(|(action, _)| action == "exec.run")?;
+    let is_given = |params: &Value, key: &str| params.get(key).is_some_and(|value| !value.is_null());
+    if ["unless", "creates"].iter().any(|key| is_given(&params, key)) {
+        return None;
+    }
+    let expect = match params.get("expect").and_then(Value::as_str) {
+        // An expression that contains a template can only be checked during planning.
+        Some(expect) => Some(Expression::parse(expect).ok()?),
+        None => None,
+    };
+    let reads = expect.as_ref().map(Expression::references).unwrap_or_default();
+    // A check of the command's output counts as verification.
+    if reads.iter().any(|name| name != "exit_code") {
+        return None;
+    }
+    let is_expected = |code: i32| {
+        let scope = ExpressionScope::from([("exit_code".to_owned(), json!(code))]);
+        expect.as_ref().is_none_or(|expect| expect.holds(&scope) == Ok(true))
+    };
+    let (kind, probe_params) = component.probe.as_object()?.iter().next()?;
+    let remedy = match kind.as_str() {
+        // Service and process probes are reliable, because the service manager or the kernel knows whether the
+        // component is running.
+        "service" | "process" => return None,
+        "command" if is_given(probe_params, "stopped") => return None,
+        "command" => {
+            "add a check to its command probe that confirms the stop, such as stopped: \
+             stderr.contains('Connection refused')"
+        }
+        _ => "add a check to the exec.run that confirms the stop, such as expect: exit_code == 0",
+    };
+    let codes = params.get("exit_codes").and_then(Value::as_array).filter(|codes| !codes.is_empty());
+    // Without `exit_codes`, only 0 means success, unless `expect` uses the exit code.
+    let is_listed = |code: i32| {
+        let has = |codes: &Vec<Value>| codes.iter().any(|one| one.as_i64() == Some(i64::from(code)));
+        codes.map_or(!reads.is_empty(), has)
+    };
+    let code = AMBIGUOUS_EXIT_CODES.into_iter().find(|code| is_listed(*code) && is_expected(*code))?;
+    let key = if codes.is_some() { "exit_codes" } else { "expect" };
+    let place = ["components", name.as_str(), "stop", "exec.run", key];
+    Some(GroupConfigIssue {
+        code: UNVERIFIABLE_STOP,
+        key_path: place.map(str::to_owned).to_vec(),
+        message: format!(
+            "{name} could be mistaken for stopped while it is running: a client that is rejected, e.g. for \
+             a wrong password, also exits with {code}"
+        ),
+        remedy: remedy.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::parse::parse_group;
+
+    #[test]
+    fn ambiguous_stop_exit_code_produces_warning_unless_stop_is_verified() {
+        const COMMAND: &str = "command: { argv: [/bin/ask] }";
+        const PROVEN: &str = "command: { argv: [/bin/ask], stopped: exit_code == 3 }";
+        const LEASE: &str = "lease: 10s";
+        for (lease, probe, stop, expected) in [
+            (LEASE, COMMAND, "exit_codes: [0, 1]", 1),
+            (LEASE, "sql: { connection: { host: h, database: d, user: u }, sql: select 1 }", "exit_codes: [2]", 1),
+            // A deliberately chosen, unambiguous exit code.
+            (LEASE, COMMAND, "exit_codes: [0, 3]", 0),
+            (LEASE, COMMAND, "repeatable: true", 0),
+            (LEASE, COMMAND, "exit_codes: [0, 1], expect: exit_code == 0 || stderr.contains('Connection refused')", 0),
+            (LEASE, COMMAND, "expect: 'exit_code in [0, 1]'", 1),
+            (LEASE, COMMAND, "exit_codes: [0, 1], expect: 'exit_code < 3'", 1),
+            (LEASE, COMMAND, "exit_codes: [0, 1], expect: exit_code == 0", 0),
+            (LEASE, COMMAND, "expect: exit_code == 3", 0),
+            (LEASE, COMMAND, "expect: 'true'", 0),
+            (LEASE, PROVEN, "expect: 'exit_code in [0, 1]'", 0),
+            (LEASE, COMMAND, "exit_codes: [0, 1], unless: { argv: [/bin/is-stopped] }", 0),
+            (LEASE, PROVEN, "exit_codes: [0, 1]", 0),
+            (LEASE, "process: { program: redis-server }", "exit_codes: [0, 1]", 0),
+            ("", COMMAND, "exit_codes: [0, 1]", 0),
+        ] {
+            let text = format!(
+                "group: shop\nprimary: a\nmembers: {{ a: {{ hosts: {{ db: h1 }} }} }}\nhosts: {{ h1: {{ address: 10.0.0.1 }} }}\n\
+                 {lease}\ncomponents:\n  writes:\n    on: db\n    exclusive: true\n    probe: {{ {probe} }}\n    \
+                 stop: {{ exec.run: {{ argv: [/bin/stop], {stop} }} }}\n"
+            );
+            let group = parse_group("shop.yaml", &text).unwrap_or_else(|faults| panic!("{text}{faults:#?}"));
+            assert_eq!(group.unverifiable_stops().len(), expected, "{text}");
+        }
+    }
+}

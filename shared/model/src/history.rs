@@ -1,0 +1,55 @@
+//! Classifies the text that the engine stores in run history, step notes and the audit trail.
+//!
+//! Stored text is never rewritten, so this module recognises the wording of every feature level.
+
+/// The event that a stored line describes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HistoryLineKind<'a> {
+    /// The run or its abort halted.
+    Halted,
+    /// The run succeeded, was aborted or was rolled back.
+    Finished,
+    /// A member became primary.
+    NewPrimary,
+    /// The coordinators' membership changed. `request` is the verb and the names, as in `remove c2`.
+    MembershipChange {
+        request: &'a str,
+    },
+    Other,
+}
+
+pub fn classify(line: &str) -> HistoryLineKind<'_> {
+    // Below feature level 4, the last history line of a run has no prefix.
+    let result = ["run finished: ", "the run is over: "].iter().find_map(|prefix| line.strip_prefix(prefix));
+    if line.starts_with("halted: ") || line.starts_with("abort halted: ") {
+        HistoryLineKind::Halted
+    } else if matches!(result.unwrap_or(line), "succeeded" | "aborted" | "rolled back") {
+        HistoryLineKind::Finished
+    } else if let Some(request) = line.strip_prefix("change members: what ") {
+        HistoryLineKind::MembershipChange { request }
+    } else if line.split_once(' ').is_some_and(|(_, rest)| rest.starts_with("is primary")) {
+        HistoryLineKind::NewPrimary
+    } else {
+        HistoryLineKind::Other
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_wording_of_every_feature_level_is_recognised() {
+        for (line, kind) in [
+            ("aborted", HistoryLineKind::Finished),
+            ("the run is over: succeeded", HistoryLineKind::Finished),
+            ("run finished: rolled back", HistoryLineKind::Finished),
+            ("abort halted: step 1 failed", HistoryLineKind::Halted),
+            ("db2 is primary of pom in epoch 2, after db1", HistoryLineKind::NewPrimary),
+            ("change members: what remove c2", HistoryLineKind::MembershipChange { request: "remove c2" }),
+            ("resumed", HistoryLineKind::Other),
+        ] {
+            assert_eq!(classify(line), kind, "{line}");
+        }
+    }
+}

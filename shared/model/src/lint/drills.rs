@@ -1,0 +1,75 @@
+//! Warns about drills that can never start because their runbooks' windows are closed, or that run less often than the
+//! objective requires. These are not errors, because an operator can start a drill at any time.
+
+use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
+use crate::{
+    diagnostic::{ConfigDiagnostic, code},
+    group::{DrillSchedule, Group, GroupConfigIssue, MaintenanceWindow},
+    ids::RunbookName,
+    parse,
+    time::{Moment, TimeSpan},
+};
+
+/// A fixed Monday. Windows repeat weekly, so the following year covers all openings regardless of today's date.
+const REFERENCE_MONDAY: Moment = Moment(1_767_571_200_000);
+const OPENINGS: usize = 60;
+/// The earliest and latest delays with which a drill may start. A drill that cannot start immediately is retried for 15
+/// minutes.
+const START_DELAYS: [TimeSpan; 2] = [TimeSpan(0), TimeSpan::from_secs(14 * 60)];
+
+pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
+    let is_candidate = |(path, text): &&(String, String)| {
+        text.contains("drills") && matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group))
+    };
+    let mut found = Vec::new();
+    for (path, text) in files.iter().filter(is_candidate) {
+        let Ok(group) = parse::parse_group(path, text) else { continue };
+        let Some(drills) = &group.drills else { continue };
+        let window_of = |runbook: &RunbookName| {
+            let file = resolve_runbook_path(path, group.runbooks.get(runbook)?);
+            let (path, text) = files.iter().find(|(path, _)| normalize_path(path) == file)?;
+            parse::parse_runbook(path, text).ok()?.window
+        };
+        let windows = [&drills.there, &drills.back].map(window_of);
+        let gaps = [check_windows(&group, drills, &windows), check_frequency(&group, drills)];
+        found.extend(gaps.into_iter().flatten().map(|gap| to_diagnostic(path, text, gap)));
+    }
+    found
+}
+
+/// Checks that the runbooks' maintenance windows allow a drill to start. `windows` holds the window names of the
+/// switchover and failback runbooks, if any.
+fn check_windows(group: &Group, drills: &DrillSchedule, windows: &[Option<String>; 2]) -> Option<GroupConfigIssue> {
+    let [there, back] = windows.each_ref().map(|name| group.windows.get(name.as_ref()?));
+    let is_open = |window: Option<&MaintenanceWindow>, at: Moment| window.is_none_or(|window| window.is_open(at));
+    let begins = group.windows.get(&drills.window)?.openings(REFERENCE_MONDAY, OPENINGS);
+    let moments = begins.iter().flat_map(|(opens, _)| START_DELAYS.map(|late| opens.plus(late)));
+    let starts: Vec<Moment> = moments.filter(|at| is_open(there, *at)).collect();
+    let (runbook, closed, when) = match starts.iter().any(|at| is_open(back, at.plus(drills.stay))) {
+        true => return None,
+        false if starts.is_empty() => (&drills.there, &windows[0], "at that time".to_owned()),
+        false => (&drills.back, &windows[1], format!("{} later", drills.stay)),
+    };
+    let closed = closed.as_deref().unwrap_or_default();
+    Some(GroupConfigIssue {
+        key_path: ["drills", "window"].map(str::to_owned).to_vec(),
+        code: code::CONTRADICTION,
+        message: format!(
+            "drills can never start: they begin when window {:?} opens, but {runbook} requires window \
+             {closed:?}, which is closed {when}",
+            drills.window
+        ),
+        remedy: "use another window for drills, or change \"stay\"".to_owned(),
+    })
+}
+
+/// Detects drills less frequent than the objective requires, which would make the group overdue before every drill.
+fn check_frequency(group: &Group, drills: &DrillSchedule) -> Option<GroupConfigIssue> {
+    let required = group.objective.as_ref()?.drill_every.filter(|required| *required < drills.every)?;
+    Some(GroupConfigIssue {
+        key_path: ["drills", "every"].map(str::to_owned).to_vec(),
+        code: code::CONTRADICTION,
+        message: format!("the objective requires a drill every {required}, but drills run only every {}", drills.every),
+        remedy: format!("set this to {required} or less, or raise drill_every in the objective"),
+    })
+}

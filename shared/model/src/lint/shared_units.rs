@@ -1,0 +1,126 @@
+//! Warns about groups that share a host and use a systemd unit that covers both groups' servers.
+//!
+//! Each group is valid on its own, and works until one of them has to move its role.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ConfigFileKind, detect_file_kind, to_diagnostic};
+use crate::{
+    diagnostic::ConfigDiagnostic,
+    group::{Group, GroupConfigIssue, MonitoredComponent},
+    ids::{ComponentName, HostName},
+    parse,
+};
+
+/// The code of the warning that two groups use the same systemd unit.
+const SHARED_UNIT: &str = "BTN-0459";
+
+/// A group's component on a host, with the systemd unit that stops it.
+struct ComponentSystemdUnit<'a> {
+    file: &'a (String, String),
+    group: &'a Group,
+    component: &'a ComponentName,
+    unit: String,
+}
+
+pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
+    // Skip parsing groups without exclusive components, which are the majority.
+    let is_candidate = |(path, text): &&(String, String)| {
+        text.contains("exclusive") && matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group))
+    };
+    let read =
+        files.iter().filter(is_candidate).filter_map(|file| Some((file, parse::parse_group(&file.0, &file.1).ok()?)));
+    let groups: Vec<(&(String, String), Group)> = read.collect();
+    let mut servers: BTreeMap<&HostName, Vec<ComponentSystemdUnit<'_>>> = BTreeMap::new();
+    for (file, group) in &groups {
+        for (name, component) in group.components.iter().filter(|(_, component)| component.exclusive) {
+            let Some(unit) = unit_of(component) else { continue };
+            for host in group.hosts_with_role(&component.on) {
+                let server = ComponentSystemdUnit { file, group, component: name, unit: unit.clone() };
+                servers.entry(host).or_default().push(server);
+            }
+        }
+    }
+    let mut reported = BTreeSet::new();
+    let mut found = Vec::new();
+    for (host, servers) in &servers {
+        for server in servers {
+            let others = servers.iter().filter(|other| other.group.name != server.group.name);
+            for (other, message) in others.filter_map(|other| Some((other, unit_conflict(server, other, host)?))) {
+                // Warn once, even if the groups share several hosts.
+                if reported.insert((&server.group.name, server.component, &other.group.name, &other.unit)) {
+                    let place_of = ["components", server.component.as_str()].map(str::to_owned).to_vec();
+                    let remedy = "give each group its own unit, such as postgresql@15-main".to_owned();
+                    let gap = GroupConfigIssue { key_path: place_of, code: SHARED_UNIT, message, remedy };
+                    found.push(to_diagnostic(&server.file.0, &server.file.1, gap));
+                }
+            }
+        }
+    }
+    found
+}
+
+/// Returns the systemd unit that stops a component, or `None` if its name is a template.
+fn unit_of(component: &MonitoredComponent) -> Option<String> {
+    let (action, params) = component.stop_action()?;
+    let name = params.get("name")?.as_str().filter(|name| action == "service.stop" && !name.contains("${"))?;
+    Some(name.strip_suffix(".service").unwrap_or(name).to_owned())
+}
+
+fn unit_conflict(
+    server: &ComponentSystemdUnit<'_>,
+    other: &ComponentSystemdUnit<'_>,
+    host: &HostName,
+) -> Option<String> {
+    let (unit, other_unit, group) = (&server.unit, &other.unit, &other.group.name);
+    if unit == other_unit {
+        return Some(format!(
+            "{unit} on {host} is also used by group {group}: neither group stops it while the other may run it there"
+        ));
+    }
+    let is_instance = other_unit.strip_prefix(unit.as_str()).is_some_and(|rest| rest.starts_with('@'));
+    is_instance.then(|| {
+        format!("{unit} on {host} includes {other_unit}, which group {group} uses: a step that stops it stops both")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group(name: &str, unit: &str) -> (String, String) {
+        let text = format!(
+            "group: {name}\nprimary: a\nmembers:\n  a: {{ hosts: {{ database: db1 }} }}\n  b: {{ hosts: {{ database: db2 }} }}\n\
+             hosts: {{ db1: {{ address: 10.0.0.1 }}, db2: {{ address: 10.0.0.2 }} }}\ncomponents:\n\
+             \x20 db: {{ on: database, probe: {{ service: {{ name: \"{unit}\" }} }}, exclusive: true }}\nlease: 10s\n"
+        );
+        (format!("{name}.yaml"), text)
+    }
+
+    #[test]
+    fn groups_sharing_a_systemd_unit_produce_one_warning() {
+        for (one, other, expected) in [
+            ("postgresql", "postgresql@15-b", vec!["shop.yaml:8 postgresql on db1 includes postgresql@15-b"]),
+            (
+                "postgresql.service",
+                "postgresql",
+                vec![
+                    "bank.yaml:8 postgresql on db1 is also used by group shop",
+                    "shop.yaml:8 postgresql on db1 is also used by group bank",
+                ],
+            ),
+            ("postgresql@15-a", "postgresql@15-b", vec![]),
+            ("postgresql", "postgresql-proxy", vec![]),
+            ("${vars.service}", "postgresql", vec![]),
+        ] {
+            let reported = crate::diagnostic::sort_and_limit(lint(&[group("shop", one), group("bank", other)]));
+            let reported: Vec<String> =
+                reported.iter().map(|one| format!("{}:{} {}", one.file, one.line, one.message)).collect();
+            let has_prefix = |(reported, expected): (&String, &&str)| reported.starts_with(expected);
+            assert!(
+                reported.len() == expected.len() && reported.iter().zip(&expected).all(has_prefix),
+                "{one} {other}: {reported:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Warns about an automatic failover that would halt if the failed primary's host is unreachable. This is not an error,
+//! because a service can also fail on a reachable host.
+
+use std::collections::BTreeMap;
+
+use super::{ConfigFileKind, detect_file_kind, normalize_path, resolve_runbook_path, to_diagnostic};
+use crate::{
+    diagnostic::{ConfigDiagnostic, code},
+    group::{AutomaticFailoverSetting, FailoverPolicyMode, Group, GroupConfigIssue},
+    parse,
+    plan::{StepFailurePolicy, UnreachableHostPolicy},
+    runbook::{HostSelector, Runbook, StepDefinition},
+};
+
+pub(super) fn lint(files: &[(String, String)]) -> Vec<ConfigDiagnostic> {
+    let is_candidate = |(path, text): &&(String, String)| {
+        text.contains("automatic") && matches!(detect_file_kind(path, text), Ok(ConfigFileKind::Group))
+    };
+    // Cache parsed runbooks: hundreds of groups may share one.
+    let mut read: BTreeMap<String, Option<Runbook>> = BTreeMap::new();
+    let mut found = Vec::new();
+    for (path, text) in files.iter().filter(is_candidate) {
+        let Some((name, file)) = parse::parse_group(path, text).ok().as_ref().and_then(runbook_of) else { continue };
+        let file = resolve_runbook_path(path, &file);
+        let runbook = read.entry(file).or_insert_with_key(|file| {
+            let (path, text) = files.iter().find(|(path, _)| normalize_path(path) == *file)?;
+            parse::parse_runbook(path, text).ok()
+        });
+        let Some(step) = runbook.as_ref().and_then(step_requiring_old_primary) else { continue };
+        let (line, step) = (step.line, &step.name);
+        let message = format!(
+            "automatic failover runs {name:?}, but line {line} ({step:?}) halts the run if the failed primary's host is unreachable"
+        );
+        let remedy =
+            "set unreachable: skip on that step, or use a runbook that does not need the old primary".to_owned();
+        let gap = GroupConfigIssue {
+            key_path: vec!["automatic".to_owned(), "runbook".to_owned()],
+            code: code::CONTRADICTION,
+            message,
+            remedy,
+        };
+        found.push(to_diagnostic(path, text, gap));
+    }
+    found
+}
+
+/// The name and file of the automatic failover runbook.
+fn runbook_of(group: &Group) -> Option<(String, String)> {
+    let Some(AutomaticFailoverSetting::Policy(policy)) = &group.automatic else { return None };
+    let file = group.runbooks.get(&policy.runbook).filter(|_| policy.mode != FailoverPolicyMode::Off)?;
+    Some((policy.runbook.to_string(), file.clone()))
+}
+
+/// The first step that requires a host of the old primary. Steps with `when` are ignored because they may be skipped.
+fn step_requiring_old_primary(runbook: &Runbook) -> Option<&StepDefinition> {
+    runbook.all_steps().find(|step| {
+        step.on.iter().any(|selector| matches!(selector, HostSelector::Old(_)))
+            && step.unreachable == UnreachableHostPolicy::Fail
+            && step.on_failure != StepFailurePolicy::Continue
+            && step.when.is_none()
+    })
+}

@@ -1,0 +1,147 @@
+//! `notices.yaml`: the channels through which coordinators send notifications about alerts.
+//!
+//! The alerts and their severities are determined only in [`crate::alert`].
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::{
+    alert::AlertSeverity,
+    group::MaintenanceWindow,
+    ids::{ChannelName, GroupName, WatchName},
+    text::TextWithSecrets,
+    time::TimeSpan,
+};
+
+pub mod webhook;
+pub mod mail;
+mod notice;
+
+pub(crate) use notice::FIELDS;
+pub use notice::{Notification, NotificationState};
+pub use webhook::WebhookFormat;
+
+/// Maximum number of channels. The leader runs one task per channel.
+pub const CHANNELS_MAX: usize = 32;
+
+/// The notification configuration file.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NotificationConfig {
+    /// The name of this installation, included in every notification.
+    pub notices: WatchName,
+    /// Notification channels by name. Without any, no notifications are sent.
+    #[serde(default)]
+    pub channels: BTreeMap<ChannelName, NotificationChannel>,
+    /// An external dead man's switch. It can alert you when the coordinators have no leader and therefore cannot send
+    /// notifications.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alive: Option<DeadMansSwitch>,
+}
+
+/// A URL that the leader calls regularly while it is able to send notifications.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Alive")]
+pub struct DeadMansSwitch {
+    /// An HTTP or HTTPS URL.
+    pub url: TextWithSecrets,
+    /// The call interval, from 10s to 1h.
+    #[serde(default = "default_interval")]
+    pub every: TimeSpan,
+}
+
+fn default_interval() -> TimeSpan {
+    TimeSpan::from_secs(60)
+}
+
+/// A notification channel: a `webhook`, a `program` or `mail`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "Channel")]
+pub struct NotificationChannel {
+    /// An HTTP or HTTPS URL that receives each notification as JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<TextWithSecrets>,
+    /// A program on the coordinators, with its arguments. It receives each notification as JSON on standard input.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub program: Option<Vec<String>>,
+    /// Recipient email addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mail: Option<Vec<String>>,
+    /// The SMTP server, as HOST:PORT.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub via: Option<String>,
+    /// The sender address. Default: baton@ followed by the first recipient's domain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sender: Option<String>,
+    /// The SMTP user name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<TextWithSecrets>,
+    /// The webhook's payload format.
+    #[serde(default, skip_serializing_if = "WebhookFormat::is_plain")]
+    pub form: WebhookFormat,
+    /// A custom webhook body, instead of `form`. ${notice.says} and the other notification fields are substituted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body: Option<Value>,
+    /// The webhook signing key, as in Standard Webhooks. For pagerduty, the integration key; for opsgenie, the API key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<TextWithSecrets>,
+    /// The previous signing key. Both keys are used while the receiver rotates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_secret: Option<TextWithSecrets>,
+    /// The minimum severity to send.
+    #[serde(default = "default_severity")]
+    pub from: NotificationSeverity,
+    /// Send only alerts about these groups. Default: all alerts, including those about the coordinators.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<GroupName>,
+    /// Quiet hours, during which only critical notifications are sent. The others are sent afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quiet: Option<MaintenanceWindow>,
+}
+
+impl NotificationChannel {
+    /// Whether simultaneous notifications are batched into one message, as on channels that people read.
+    pub fn supports_batching(&self) -> bool {
+        self.mail.is_some() || (self.webhook.is_some() && self.body.is_none() && self.form.supports_batching())
+    }
+}
+
+fn default_severity() -> NotificationSeverity {
+    NotificationSeverity::Warning
+}
+
+/// The severity of a notification, from most to least severe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "Severity")]
+pub enum NotificationSeverity {
+    Critical,
+    Warning,
+    Info,
+}
+
+impl NotificationSeverity {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            NotificationSeverity::Critical => "critical",
+            NotificationSeverity::Warning => "warning",
+            NotificationSeverity::Info => "info",
+        }
+    }
+}
+
+impl From<AlertSeverity> for NotificationSeverity {
+    fn from(severity: AlertSeverity) -> Self {
+        match severity {
+            AlertSeverity::Critical => NotificationSeverity::Critical,
+            AlertSeverity::Warning => NotificationSeverity::Warning,
+        }
+    }
+}

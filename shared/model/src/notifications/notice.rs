@@ -1,0 +1,120 @@
+//! A notification: one message about one alert. A retry has the same id, so that the receiver can deduplicate it.
+
+use serde_json::{Value, json};
+
+use super::NotificationSeverity;
+use crate::{
+    digest::Digest,
+    ids::{GroupName, WatchName},
+    time::Moment,
+};
+
+/// The fields available to a custom webhook body.
+pub(crate) const FIELDS: [&str; 10] =
+    ["id", "watch", "key", "state", "grade", "group", "since", "until", "says", "command"];
+
+/// Whether a notification reports an open alert, a resolved alert or an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NotificationState {
+    Open,
+    Ended,
+    /// Informational: no action is needed.
+    Event,
+}
+
+impl NotificationState {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            NotificationState::Open => "open",
+            NotificationState::Ended => "ended",
+            NotificationState::Event => "event",
+        }
+    }
+}
+
+/// A message for a channel. It may summarize a host's report, but never includes task output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notification {
+    pub watch: WatchName,
+    /// The alert's key, as in `baton status -o json`.
+    pub key: String,
+    /// The index of the log entry that opened the alert, since later alerts may reuse the key.
+    pub number: u64,
+    /// The sequence number of this notification for this alert and channel.
+    pub turn: u32,
+    pub state: NotificationState,
+    pub severity: NotificationSeverity,
+    /// `None` for alerts about the coordinators.
+    pub group: Option<GroupName>,
+    pub since: Moment,
+    pub until: Option<Moment>,
+    /// The message, without a final period.
+    pub message: String,
+    /// A suggested command; `…` marks values that the operator must fill in.
+    pub command: Option<String>,
+}
+
+impl Notification {
+    /// The message id, stable across retries.
+    pub fn id(&self) -> String {
+        let Self { watch, key, number, turn, .. } = self;
+        let digest = Digest::of_bytes(format!("{watch}/{key}/{number}/{turn}").as_bytes());
+        format!("msg_{}", &digest.0[..32])
+    }
+
+    /// The machine-readable form of the notification.
+    pub fn json_payload(&self) -> Value {
+        let mut document = json!({
+            "id": self.id(),
+            "watch": self.watch,
+            "key": self.key,
+            "state": self.state.as_str(),
+            "grade": self.severity.as_str(),
+            "since": self.since.rfc3339(),
+            "says": self.message,
+        });
+        let more = [
+            ("group", self.group.as_ref().map(ToString::to_string)),
+            ("until", self.until.map(Moment::rfc3339)),
+            ("command", self.command.clone()),
+        ];
+        for (key, value) in more {
+            if let Some(value) = value {
+                document[key] = value.into();
+            }
+        }
+        document
+    }
+
+    /// The status label that starts a human-readable notification.
+    pub(super) fn label(&self) -> &'static str {
+        match (self.state, self.severity) {
+            (NotificationState::Ended, _) => "RESOLVED",
+            (NotificationState::Open, NotificationSeverity::Critical) => "CRITICAL",
+            (NotificationState::Open, NotificationSeverity::Warning) => "WARNING",
+            (NotificationState::Event, _) | (_, NotificationSeverity::Info) => "EVENT",
+        }
+    }
+
+    pub(super) fn summary(&self) -> String {
+        let subject = self.group.as_ref().map_or_else(|| self.watch.to_string(), ToString::to_string);
+        // Collapse multi-line text from a host into one line.
+        format!("{subject}: {}", self.message.split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
+    pub(super) fn time_range(&self) -> String {
+        let until = self.until.map(Moment::utc).map_or_else(String::new, |until| format!(" until {until}"));
+        format!("since {}{until}", self.since.utc())
+    }
+
+    /// The JSON form for templates, with missing fields as empty strings.
+    pub(super) fn scope(&self) -> Value {
+        let mut document = self.json_payload();
+        for key in FIELDS {
+            if document.get(key).is_none() {
+                document[key] = "".into();
+            }
+        }
+        document
+    }
+}

@@ -1,0 +1,216 @@
+//! Formats notifications for the supported webhook services.
+//!
+//! Notifications quote text from hosts, which must never be interpreted as chat markup such as a link, mention or
+//! command.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{Notification, NotificationChannel, NotificationSeverity, NotificationState};
+use crate::{
+    digest::Digest,
+    expression::{ExpressionError, ExpressionScope, render},
+};
+
+/// The payload format of a webhook.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "Form")]
+pub enum WebhookFormat {
+    #[default]
+    Plain,
+    Slack,
+    Teams,
+    Pagerduty,
+    Opsgenie,
+}
+
+impl WebhookFormat {
+    pub fn is_plain(&self) -> bool {
+        *self == WebhookFormat::Plain
+    }
+
+    /// Whether simultaneous notifications are batched into one message, as in chat services.
+    pub fn supports_batching(self) -> bool {
+        matches!(self, WebhookFormat::Slack | WebhookFormat::Teams)
+    }
+
+    /// Whether `secret` is the service's API key, which is sent with each request.
+    pub fn uses_api_key(self) -> bool {
+        matches!(self, WebhookFormat::Pagerduty | WebhookFormat::Opsgenie)
+    }
+}
+
+/// An HTTP request to a channel's webhook.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WebhookRequest {
+    /// The message id, stable across retries.
+    pub id: String,
+    /// Appended to the channel's URL.
+    pub path: String,
+    pub headers: Vec<(&'static str, String)>,
+    pub body: Value,
+}
+
+/// PagerDuty's limit on the length of a summary, in characters.
+const PAGERDUTY_SUMMARY_MAX: usize = 1024;
+const OPSGENIE_MESSAGE_MAX: usize = 130;
+/// Maximum total text in one card, in characters. Teams accepts about 20 kB including markup; a workflow accepts a
+/// larger card but displays nothing.
+const TEAMS_TEXT_MAX: usize = 8_000;
+/// The limit that incident services place on the length of a deduplication key, in bytes.
+const NAME_BYTES_MAX: usize = 255;
+
+/// Builds the request for one notification, or for several if the format supports batching. `key` is the service's API
+/// key, if any.
+pub fn build_request(
+    channel: &NotificationChannel,
+    notifications: &[Notification],
+    key: Option<&str>,
+) -> Result<WebhookRequest, ExpressionError> {
+    let id = message_id(notifications);
+    let plain = |body: Value| WebhookRequest { id: id.clone(), path: String::new(), headers: Vec::new(), body };
+    let Some(notification) = notifications.first() else { return Ok(plain(Value::Null)) };
+    if let Some(body) = &channel.body {
+        let scope = ExpressionScope::from([("notice".to_owned(), notification.scope())]);
+        return Ok(plain(render(body, &scope, &BTreeSet::new())?.value));
+    }
+    Ok(match channel.form {
+        WebhookFormat::Plain => plain(notification.json_payload()),
+        WebhookFormat::Slack => {
+            plain(json!({ "text": notifications.iter().map(slack).collect::<Vec<_>>().join("\n") }))
+        }
+        WebhookFormat::Teams => plain(teams(notifications)),
+        WebhookFormat::Pagerduty => plain(pagerduty(notification, key.unwrap_or_default())),
+        WebhookFormat::Opsgenie => opsgenie(notification, key.unwrap_or_default(), id),
+    })
+}
+
+/// The id of a message. A single notification keeps its own id.
+pub(super) fn message_id(notifications: &[Notification]) -> String {
+    let ids: Vec<String> = notifications.iter().map(Notification::id).collect();
+    match ids.as_slice() {
+        [id] => id.clone(),
+        several => format!("msg_{}", &Digest::of_bytes(several.concat().as_bytes()).0[..32]),
+    }
+}
+
+/// Formats a notification as two lines of Slack markup, which Mattermost also accepts.
+fn slack(notification: &Notification) -> String {
+    let escaped = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let command = notification.command.as_ref().map_or_else(String::new, |command| format!("  `{}`", escaped(command)));
+    format!("*{}* {}\n{}{command}", notification.label(), escaped(&notification.summary()), notification.time_range())
+}
+
+/// An Adaptive Card for a Teams workflow. Text goes in `TextRun` elements, which are never interpreted as markup.
+fn teams(notifications: &[Notification]) -> Value {
+    let line = |runs: Value| json!({ "type": "RichTextBlock", "inlines": runs });
+    let run = |text: String| json!({ "type": "TextRun", "text": text });
+    let text_max = TEAMS_TEXT_MAX / notifications.len().max(1);
+    let mut lines = Vec::new();
+    for notification in notifications {
+        let mut label = run(notification.label().to_owned());
+        label["weight"] = "Bolder".into();
+        label["color"] = match (notification.state, notification.severity) {
+            (NotificationState::Ended, _) => "Good".into(),
+            (NotificationState::Open, NotificationSeverity::Critical) => "Attention".into(),
+            (NotificationState::Open, NotificationSeverity::Warning) => "Warning".into(),
+            (NotificationState::Event, _) | (_, NotificationSeverity::Info) => "Default".into(),
+        };
+        lines.push(line(json!([label, run(format!(" {}", truncate_text(&notification.summary(), text_max)))])));
+        let mut times = run(notification.time_range());
+        times["isSubtle"] = true.into();
+        let command = notification.command.as_ref().map(|command| {
+            let mut command = run(format!("  {command}"));
+            command["fontType"] = "Monospace".into();
+            command
+        });
+        lines.push(line([times].into_iter().chain(command).collect()));
+    }
+    let card = json!({
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        "version": "1.4",
+        "msteams": { "width": "Full" },
+        "body": lines,
+    });
+    json!({
+        "type": "message",
+        "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }],
+    })
+}
+
+/// A PagerDuty Events API v2 event. Each alert maps to one incident, which is resolved with it.
+fn pagerduty(notification: &Notification, key: &str) -> Value {
+    let name = dedup_key(notification);
+    if notification.state == NotificationState::Ended {
+        return json!({ "routing_key": key, "event_action": "resolve", "dedup_key": name });
+    }
+    let mut event = json!({
+        "routing_key": key,
+        "event_action": "trigger",
+        "dedup_key": name,
+        "client": "Baton",
+        "payload": {
+            "summary": truncate_text(&notification.summary(), PAGERDUTY_SUMMARY_MAX),
+            "source": notification.watch,
+            "severity": notification.severity.as_str(),
+            "timestamp": notification.since.rfc3339(),
+            "custom_details": notification.json_payload(),
+        },
+    });
+    // PagerDuty requires a string here, so omit the key instead of sending null.
+    if let Some(group) = &notification.group {
+        event["payload"]["group"] = group.as_str().into();
+    }
+    event
+}
+
+/// An Opsgenie Alert API request that creates or closes an alert.
+fn opsgenie(notification: &Notification, key: &str, id: String) -> WebhookRequest {
+    let (alias, headers) = (dedup_key(notification), vec![("authorization", format!("GenieKey {key}"))]);
+    if notification.state == NotificationState::Ended {
+        let path = format!("/{}/close?identifierType=alias", percent_encode(&alias));
+        return WebhookRequest {
+            id,
+            path,
+            headers,
+            body: json!({ "source": notification.watch, "note": notification.time_range() }),
+        };
+    }
+    let command = notification.command.as_ref().map_or_else(String::new, |command| format!("\n\n{command}"));
+    let priority = if notification.severity == NotificationSeverity::Critical { "P1" } else { "P3" };
+    let body = json!({
+        "message": truncate_text(&notification.summary(), OPSGENIE_MESSAGE_MAX),
+        "alias": alias,
+        "description": format!("{}\n{}{command}", notification.summary(), notification.time_range()),
+        "source": notification.watch,
+        "priority": priority,
+    });
+    WebhookRequest { id, path: String::new(), headers, body }
+}
+
+/// The alert's deduplication key, unique across installations.
+fn dedup_key(notification: &Notification) -> String {
+    let name = format!("{}/{}", notification.watch, notification.key);
+    if name.len() <= NAME_BYTES_MAX { name } else { Digest::of_bytes(name.as_bytes()).0 }
+}
+
+pub(super) fn truncate_text(text: &str, characters_max: usize) -> String {
+    match text.chars().count() <= characters_max {
+        true => text.to_owned(),
+        false => text.chars().take(characters_max - 1).chain(['…']).collect(),
+    }
+}
+
+/// Percent-encodes a URL path segment.
+fn percent_encode(text: &str) -> String {
+    let byte = |byte: u8| match byte.is_ascii_alphanumeric() {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    text.bytes().map(byte).collect()
+}

@@ -1,0 +1,12 @@
+//! What differs between operating systems: clocks, default paths, terminals and browsers.
+
+#[cfg_attr(unix, path = "os/unix.rs")]
+#[cfg_attr(windows, path = "os/windows.rs")]
+mod own;
+
+#[cfg(test)]
+pub(crate) use own::file_of;
+pub use own::{
+    AGENT_CONFIGURATION, AGENT_STATE, HAS_LOCALES, PERSONAL_CONFIGURATION, RELOAD_HINT, boot_id, boot_ms, browser,
+    hardware_ms, has_display, stderr, supports_ansi,
+};

@@ -1,0 +1,127 @@
+//! Runs the commands and daemons of other HA tools as the postgres user.
+
+use std::{
+    fmt, fs,
+    io::{Read as _, Seek as _},
+    os::unix::process::CommandExt as _,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::{
+    postgresql::servers,
+    processes::{ProcessRegistry, TestChildProcess},
+};
+use rustix::process::{Pid, Signal, kill_process_group};
+
+/// Number of log lines included in an error message.
+const LOG_TAIL_LINES: usize = 8;
+
+/// A program with its arguments and environment.
+#[derive(Debug, Clone)]
+pub struct ExternalToolCommand {
+    program: PathBuf,
+    arguments: Vec<String>,
+    environment: Vec<(&'static str, String)>,
+}
+
+impl fmt::Display for ExternalToolCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.program.display(), self.arguments.join(" "))
+    }
+}
+
+impl ExternalToolCommand {
+    pub fn new(program: &Path, arguments: &[&str]) -> Self {
+        let arguments = arguments.iter().map(|argument| (*argument).to_owned()).collect();
+        Self { program: program.to_owned(), arguments, environment: Vec::new() }
+    }
+
+    pub fn with_env(mut self, variable: &'static str, value: impl Into<String>) -> Self {
+        self.environment.push((variable, value.into()));
+        self
+    }
+
+    fn command(&self) -> Result<Command> {
+        let (uid, gid) = servers::account()?;
+        let mut command = Command::new(&self.program);
+        command.args(&self.arguments).env("HOME", "/").env("USER", "postgres").env("LOGNAME", "postgres");
+        command.envs(self.environment.iter().cloned()).uid(uid).gid(gid).current_dir("/").stdin(Stdio::null());
+        Ok(command)
+    }
+
+    /// Runs the command to completion and returns its stdout. Output goes to files, because a server started by the
+    /// command would keep a pipe open.
+    pub fn output(&self) -> Result<String> {
+        let (mut stdout_file, mut stderr_file) = (tempfile::tempfile()?, tempfile::tempfile()?);
+        let mut command = self.command()?;
+        command.stdout(stdout_file.try_clone()?).stderr(stderr_file.try_clone()?);
+        let status = command.status().with_context(|| format!("start {self}"))?;
+        let (mut stdout, mut stderr) = (String::new(), String::new());
+        for (file, text) in [(&mut stdout_file, &mut stdout), (&mut stderr_file, &mut stderr)] {
+            file.rewind()?;
+            file.read_to_string(text)?;
+        }
+        ensure!(status.success(), "{self}: {status}: {}", tail(&(stdout + &stderr)));
+        Ok(stdout)
+    }
+}
+
+/// A daemon on one host, killed on drop.
+pub struct ExternalToolDaemon {
+    name: String,
+    host: String,
+    command: ExternalToolCommand,
+    log: PathBuf,
+    daemon: Option<TestChildProcess>,
+}
+
+impl ExternalToolDaemon {
+    /// Creates the daemon without starting it. `log` is the directory for its log file.
+    pub fn new(name: &str, host: &str, call: ExternalToolCommand, log: &Path) -> Self {
+        let log = log.join(format!("{name}-{host}.log"));
+        Self { name: name.to_owned(), host: host.to_owned(), command: call, log, daemon: None }
+    }
+
+    /// Starts the daemon unless it is already running.
+    pub fn start(&mut self, registry: &ProcessRegistry) -> Result<()> {
+        if self.daemon.as_mut().is_none_or(|daemon| daemon.exit_status().is_some()) {
+            let command = self.command.command()?;
+            self.daemon = Some(TestChildProcess::start(registry, &self.name, Some(&self.host), command, &self.log)?);
+        }
+        Ok(())
+    }
+
+    /// Kills the daemon's whole process group with SIGKILL.
+    pub fn kill(&mut self) {
+        let Some(mut daemon) = self.daemon.take() else { return };
+        if daemon.exit_status().is_none() {
+            let group = Pid::from_raw(daemon.id().pid);
+            // This fails only if the process group has just exited.
+            let _ = group.map(|group| kill_process_group(group, Signal::KILL));
+            daemon.kill();
+        }
+    }
+
+    /// The last lines of the daemon's log.
+    pub fn log_tail(&self) -> String {
+        let log = fs::read(&self.log).unwrap_or_default();
+        format!("last log lines of {} on {}: {}", self.name, self.host, tail(&String::from_utf8_lossy(&log)))
+    }
+}
+
+impl Drop for ExternalToolDaemon {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+fn tail(text: &str) -> String {
+    let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    if lines.is_empty() {
+        "(empty)".to_owned()
+    } else {
+        lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join(" | ")
+    }
+}

@@ -1,0 +1,116 @@
+//! One crash-matrix test case, called a cell, and its result. A cell consists of a runbook, a process to kill, and the
+//! moment to kill it.
+//!
+//! A cell's verdict lists the reasons why it failed.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    end_state::ObservedEndState,
+    party::{CrashTarget, CrashTiming},
+    procedure::ShippedRunbook,
+};
+
+/// One crash test case: a runbook, the process to kill, and when to kill it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CrashTestCase {
+    pub runbook: ShippedRunbook,
+    pub party: CrashTarget,
+    pub moment: CrashTiming,
+}
+
+impl CrashTestCase {
+    /// Returns the reason why this crash test case has no process to kill at any step, or `None` if it has one.
+    pub fn no_victim_reason(&self) -> Option<&'static str> {
+        self.runbook.no_database.filter(|_| self.party == CrashTarget::Database)
+    }
+
+    pub fn id(&self) -> String {
+        format!("{} {} {}", self.runbook.id(), self.party, self.moment)
+    }
+}
+
+/// The result of the baseline run, which has no injected faults.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct BaselineRun {
+    pub end_state: ObservedEndState,
+    pub ordered: BTreeSet<String>,
+    pub begun: BTreeSet<String>,
+    pub asked: BTreeSet<String>,
+    /// Steps in the plan.
+    pub steps: usize,
+    pub seconds: f64,
+}
+
+/// The time that a crash test case spent in each phase, in seconds. Test cases that share a run share these figures.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct CrashTestPhaseDurations {
+    /// Setting up the test environment for the runbook.
+    pub world: f64,
+    /// The run, including all injected faults.
+    pub run: f64,
+    /// Waiting for the environment to stabilize.
+    pub rest: f64,
+}
+
+impl CrashTestPhaseDurations {
+    pub fn sum(&self) -> f64 {
+        self.world + self.run + self.rest
+    }
+
+    /// Returns the durations attributed to one test case when `cells` test cases shared the run.
+    pub fn share(&self, cells: usize) -> Self {
+        let cells = cells.max(1) as f64;
+        Self { world: self.world / cells, run: self.run / cells, rest: self.rest / cells }
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        self.world += other.world;
+        self.run += other.run;
+        self.rest += other.rest;
+    }
+}
+
+/// The result of one crash test case.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct CrashTestVerdict {
+    /// The number of steps at which a process was killed. The next two fields count the kills that came after the task
+    /// had finished, and all steps that were dispatched or asked for confirmation.
+    pub struck: usize,
+    pub late: usize,
+    pub steps: usize,
+    /// The number of times that a process was killed again while it was recovering.
+    pub again: usize,
+    /// The reason for each halt of the run.
+    pub halts: Vec<String>,
+    pub facts: usize,
+    /// The total duration of all attempts.
+    pub seconds: f64,
+    /// The total duration of all attempts, split by phase.
+    pub spent: CrashTestPhaseDurations,
+    /// Runbooks that ran earlier in the same environment, with the same injected faults.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub behind: Vec<String>,
+    /// The number of attempts. All fields except `before`, `seconds` and `spent` describe the last one.
+    pub tries: usize,
+    /// Descriptions of the kills that missed their intended moment in earlier attempts.
+    pub before: Vec<String>,
+    /// The checks that failed.
+    pub red: Vec<String>,
+    /// Kills that missed their intended moment. If there are any, the test case did not test everything that it was
+    /// meant to.
+    pub missed: Vec<String>,
+}
+
+impl CrashTestVerdict {
+    pub fn is_green(&self) -> bool {
+        self.red.is_empty() && self.missed.is_empty()
+    }
+
+    /// Whether the only problem is mistimed kills, which is a flaw of the test and not of Baton.
+    pub fn should_retry(&self) -> bool {
+        self.red.is_empty() && !self.missed.is_empty()
+    }
+}

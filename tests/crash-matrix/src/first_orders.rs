@@ -1,0 +1,49 @@
+//! A run observer for tests that inject their own fault at every step. It calls one callback when each step is first
+//! dispatched, and another to fix the cause of a halt.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+
+use crate::{drive::RunObserver, news::ClusterLogEvent};
+
+/// The first task order that a coordinator sends for a step.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FirstStepDispatch {
+    pub coordinator: usize,
+    pub step: String,
+    pub host: String,
+}
+
+/// A run observer that calls one callback when each step is first dispatched, and another whenever the run halts.
+#[derive(Debug)]
+pub struct StepDispatchObserver<A, M> {
+    on_order: A,
+    repair: M,
+    steps: BTreeSet<String>,
+}
+
+impl<A, M> StepDispatchObserver<A, M> {
+    pub fn new(on_order: A, repair: M) -> Self {
+        Self { on_order, repair, steps: BTreeSet::new() }
+    }
+}
+
+impl<W: ?Sized, A: AsyncFnMut(&mut W, &FirstStepDispatch), M: AsyncFnMut(&mut W, &str)> RunObserver<W>
+    for StepDispatchObserver<A, M>
+{
+    async fn on_event(&mut self, world: &mut W, news: &ClusterLogEvent) -> Result<()> {
+        let ClusterLogEvent::Ordered { coordinator, task } = news else { return Ok(()) };
+        if self.steps.insert(task.step.clone()) {
+            let order =
+                FirstStepDispatch { coordinator: *coordinator, step: task.step.clone(), host: task.host.clone() };
+            (self.on_order)(world, &order).await;
+        }
+        Ok(())
+    }
+
+    async fn on_halt(&mut self, world: &mut W, why: &str) -> Result<()> {
+        (self.repair)(world, why).await;
+        Ok(())
+    }
+}

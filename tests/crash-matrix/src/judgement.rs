@@ -1,0 +1,182 @@
+//! Pure checks on a run: whether every kill came at the intended moment, and whether the run took the same steps as the
+//! baseline.
+//!
+//! The external state after the run is checked by [`ObservedEndState`](crate::end_state::ObservedEndState).
+
+use std::collections::BTreeSet;
+
+use crate::{
+    cell::BaselineRun,
+    drive::{RunExecutionTrace, step_count},
+    party::{CrashTarget, CrashTiming},
+};
+
+/// The kills injected during a run, for one kind of process and one crash moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KillRecord {
+    /// The steps at which the target process was killed.
+    pub killed: BTreeSet<String>,
+    /// The steps at which the kill came too late, after the task that it should have interrupted had finished.
+    pub late: BTreeSet<String>,
+    /// The number of times that the process was killed again while it was recovering.
+    pub again: usize,
+}
+
+/// Describes the kills that missed the intended moment.
+pub fn mistimed_kills(
+    party: CrashTarget,
+    moment: CrashTiming,
+    kills: &KillRecord,
+    trace: &RunExecutionTrace,
+) -> Vec<String> {
+    let (killed, late, again) = (kills.killed.len(), kills.late.len(), kills.again);
+    let mut missed = Vec::new();
+    if killed == 0 {
+        missed.push("no process was killed at any step".to_owned());
+    }
+    // Late kills are tolerated for database servers: a server killed at the previous step must be restarted first, and
+    // many tasks finish during that restart.
+    if late > 0 && late == killed && party != CrashTarget::Database {
+        missed.push("every kill came after the task had finished".to_owned());
+    }
+    let moments = match moment {
+        CrashTiming::Before => &trace.ordered,
+        CrashTiming::During | CrashTiming::Again => &trace.begun,
+        CrashTiming::After => &trace.ended,
+    };
+    let spared: Vec<_> = moments.difference(&kills.killed).collect();
+    if !spared.is_empty() && party != CrashTarget::Database {
+        missed.push(format!("the kill was missed at steps {spared:?}"));
+    }
+    if moment == CrashTiming::Again && 2 * again < killed {
+        missed.push(format!("only {again} of {killed} kills were repeated during recovery"));
+    }
+    missed
+}
+
+/// Describes how the run's steps differ from the baseline.
+pub fn baseline_deviations(party: CrashTarget, trace: &RunExecutionTrace, baseline: &BaselineRun) -> Vec<String> {
+    let mut deviations = Vec::new();
+    // Compare the steps whose start was logged, because a kill can be triggered only by that log line.
+    let (begun, expected) = (normalize_step_names(&trace.begun), normalize_step_names(&baseline.begun));
+    let missing: Vec<_> = expected.difference(&begun).collect();
+    if party.touches_no_host() && !missing.is_empty() {
+        deviations.push(format!("steps {missing:?} started in the baseline but not in this run"));
+    }
+    // A killed leader loses the last lines of its log, so a task that started also counts as dispatched.
+    let (ordered, expected) =
+        (normalize_step_names(&(&trace.ordered | &trace.begun)), normalize_step_names(&baseline.ordered));
+    // A runbook may continue without a response from a crashed database, and skip the steps that need it.
+    let is_right = if party == CrashTarget::Database { ordered.is_subset(&expected) } else { ordered == expected };
+    if !is_right {
+        deviations.push(format!("dispatched steps {ordered:?}, baseline {expected:?}"));
+    }
+    let (asked, expected) = (normalize_step_names(&trace.asked), normalize_step_names(&baseline.asked));
+    if asked != expected {
+        deviations.push(format!("prompted at steps {asked:?}, baseline {expected:?}"));
+    }
+    let planned = step_count(&trace.view);
+    if planned != baseline.steps {
+        deviations.push(format!("the run has {planned} steps, baseline {}", baseline.steps));
+    }
+    deviations
+}
+
+/// Removes the network prefix from step names so that runs can be compared. The names of loop iterations contain IP
+/// addresses, and each test environment uses a different network.
+fn normalize_step_names(steps: &BTreeSet<String>) -> BTreeSet<String> {
+    let placeless = |step: &String| match step.split_once("[127.") {
+        Some((number, address)) => format!("{number}[{}", address.rsplit('.').next().unwrap_or_default()),
+        None => step.clone(),
+    };
+    steps.iter().map(placeless).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::end_state::ObservedEndState;
+
+    fn steps_of(names: &[&str]) -> BTreeSet<String> {
+        names.iter().map(|name| (*name).to_owned()).collect()
+    }
+
+    /// A trace with two agent steps and one confirmation prompt.
+    fn trace() -> RunExecutionTrace {
+        let acted = steps_of(&["1", "2"]);
+        RunExecutionTrace {
+            ordered: acted.clone(),
+            begun: acted.clone(),
+            ended: acted,
+            asked: steps_of(&["3"]),
+            view: json!({ "steps": [{}, {}, {}] }),
+            ..RunExecutionTrace::default()
+        }
+    }
+
+    fn baseline() -> BaselineRun {
+        let RunExecutionTrace { ordered, begun, asked, .. } = trace();
+        BaselineRun { end_state: ObservedEndState::default(), ordered, begun, asked, steps: 3, seconds: 1.0 }
+    }
+
+    #[test]
+    fn missed_and_late_kills_are_reported() {
+        let kills = |killed: &[&str], late: &[&str], again| KillRecord {
+            killed: steps_of(killed),
+            late: steps_of(late),
+            again,
+        };
+        let missed_count = |party, moment, kills: KillRecord| mistimed_kills(party, moment, &kills, &trace()).len();
+        let (agent, database) = (CrashTarget::Agent, CrashTarget::Database);
+        assert_eq!(missed_count(agent, CrashTiming::During, kills(&["1", "2"], &["1"], 0)), 0);
+        assert_eq!(missed_count(agent, CrashTiming::During, kills(&["1", "2"], &["1", "2"], 0)), 1, "each was over");
+        assert_eq!(missed_count(agent, CrashTiming::During, kills(&["1"], &[], 0)), 1, "one was spared");
+        assert_eq!(missed_count(agent, CrashTiming::During, KillRecord::default()), 2, "no kills");
+        assert_eq!(missed_count(agent, CrashTiming::Again, kills(&["1", "2"], &[], 0)), 1, "no kill during recovery");
+        assert_eq!(missed_count(agent, CrashTiming::Again, kills(&["1", "2"], &[], 1)), 0);
+        // Not every step queries a database.
+        assert_eq!(missed_count(database, CrashTiming::During, kills(&["1"], &["1"], 0)), 0);
+        assert_eq!(missed_count(database, CrashTiming::During, KillRecord::default()), 1);
+    }
+
+    #[test]
+    fn each_deviation_from_baseline_run_is_reported() {
+        let deviations =
+            |party, run_trace: &RunExecutionTrace| baseline_deviations(party, run_trace, &baseline()).len();
+        assert_eq!(deviations(CrashTarget::Leader, &trace()), 0);
+        let faults: [fn(&mut RunExecutionTrace); 4] = [
+            |run_trace| {
+                run_trace.begun.remove("2");
+            },
+            |run_trace| {
+                run_trace.ordered.insert("2/undo".to_owned());
+            },
+            |run_trace| run_trace.asked.clear(),
+            |run_trace| run_trace.view = json!({ "steps": [{}] }),
+        ];
+        for (number, fault) in faults.into_iter().enumerate() {
+            let mut other = trace();
+            fault(&mut other);
+            assert_eq!(deviations(CrashTarget::Leader, &other), 1, "{number}");
+            // A killed agent may have run a task without logging its start.
+            assert_eq!(deviations(CrashTarget::Agent, &other), usize::from(number > 0), "{number}");
+        }
+    }
+
+    #[test]
+    fn step_counts_as_dispatched_if_only_agent_logged_it() {
+        let unlogged = RunExecutionTrace { ordered: steps_of(&["1"]), ..trace() };
+        assert_eq!(baseline_deviations(CrashTarget::Leader, &unlogged, &baseline()), Vec::<String>::new());
+        let skipped = RunExecutionTrace { begun: steps_of(&["1"]), ..unlogged };
+        assert_eq!(baseline_deviations(CrashTarget::Agent, &skipped, &baseline()).len(), 1);
+    }
+
+    #[test]
+    fn step_name_normalization_removes_only_network_prefix() {
+        let world = |network: &str| [format!("11[{network}.22]"), format!("11[{network}.23]"), "4".to_owned()].into();
+        assert_eq!(normalize_step_names(&world("127.101.83")), normalize_step_names(&world("127.105.32")));
+        assert_eq!(normalize_step_names(&world("127.101.83")).len(), 3);
+    }
+}

@@ -1,0 +1,123 @@
+//! `baton-crashes`: runs all or part of the crash matrix. Failures do not stop it, and are listed at the end with a
+//! command to reproduce each.
+//!
+//! Exit codes: 0 if every cell that ran passed, 1 if any failed, 2 if the matrix could not be run.
+
+use std::{path::PathBuf, process::ExitCode, time::Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_crashes::{
+    gate::ConcurrencyLimiter,
+    matrix::{self, CrashMatrixShard, CrashTestCaseFilter},
+    memory,
+    party::{CrashTarget, CrashTiming},
+    procedure::CrashTestBinaries,
+    results::CrashTestResultStore,
+    table::{self, CrashTestResultRow},
+    workers,
+};
+use clap::{Parser, ValueEnum};
+use serde_json::json;
+
+/// Run every shipped runbook with real processes, kill each party at each moment of every step, and compare the final
+/// state with a run without faults
+#[derive(Debug, Parser)]
+#[command(name = "cargo crashes")]
+struct CrashMatrixCliArgs {
+    /// List the selected test cases without running them
+    #[arg(long)]
+    list: bool,
+    /// Run only this runbook or product, such as avaya-pom/switchover or avaya-pom
+    #[arg(long, value_name = "RUNBOOK")]
+    only: Vec<String>,
+    /// The process to kill: leader, follower, agent, database, command-line, everything
+    #[arg(long = "party", value_name = "PARTY")]
+    parties: Vec<CrashTarget>,
+    /// When to kill it, relative to each step: before, during, after, again (also during recovery)
+    #[arg(long = "moment", value_name = "MOMENT")]
+    moments: Vec<CrashTiming>,
+    /// Run only shard K of N of the selection, to split it across machines or sessions
+    #[arg(long, visible_alias = "part", value_name = "K/N")]
+    slice: Option<CrashMatrixShard>,
+    /// Run the next shard in rotation, chosen by CRASHES_SLICE or the commit count
+    #[arg(long, conflicts_with_all = ["only", "parties", "moments", "slice"])]
+    turn: bool,
+    /// Number of concurrent test environments (default: based on machine load)
+    #[arg(long, value_name = "N")]
+    jobs: Option<usize>,
+    /// Save each result to this file as soon as it is known
+    #[arg(long, value_name = "FILE")]
+    results: Option<PathBuf>,
+    /// Skip cases that --results records as passed or failed for the same commit and binaries. Failed cases still count
+    /// as failed
+    #[arg(long, requires = "results")]
+    resume: bool,
+    /// Save the logs of each attempt that did not pass to this directory
+    #[arg(long, value_name = "FOLDER")]
+    logs: Option<PathBuf>,
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: OutputFormat,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum OutputFormat {
+    Table,
+    Json,
+}
+
+fn main() -> ExitCode {
+    baton_platform::tls::install_crypto_provider();
+    match run(&CrashMatrixCliArgs::parse()) {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("cargo crashes: {error:#}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// Runs the selected crash test cases. Returns whether none of them failed.
+fn run(arguments: &CrashMatrixCliArgs) -> Result<bool> {
+    let (description, cells) = if arguments.turn {
+        let (number, from) = matrix::rotation_number()?;
+        let (part, cells) = matrix::rotation_shard(number);
+        (format!("part {part}, by {from}"), cells)
+    } else {
+        let selection = CrashTestCaseFilter {
+            only: arguments.only.clone(),
+            parties: arguments.parties.clone(),
+            moments: arguments.moments.clone(),
+            shard: arguments.slice,
+        };
+        let part = arguments.slice.map_or("all that is selected".to_owned(), |part| format!("part {part}"));
+        (part, selection.cells()?)
+    };
+    ensure!(!cells.is_empty(), "no crash matrix cell matches the selection");
+    if arguments.list {
+        for cell in &cells {
+            println!("{}{}", cell.id(), cell.no_victim_reason().map(|why| format!(" ({why})")).unwrap_or_default());
+        }
+        return Ok(true);
+    }
+    let this = std::env::current_exe().context("locate the current executable")?;
+    let commit = matrix::commit()?;
+    ensure!(
+        !(arguments.resume && commit.ends_with("-dirty")),
+        "cannot use --resume: the work tree has uncommitted changes ({commit}). Commit them, or omit --resume"
+    );
+    let programs = CrashTestBinaries::find(memory::create_work_directory()?)?;
+    let tried = format!("{commit}, programs {}", programs.digest(&this)?);
+    eprintln!("{description}: {} cells of {}, commit {tried}", cells.len(), matrix::all().len());
+    eprintln!("test environments in {}", programs.work_directory.display());
+    let results = CrashTestResultStore::open(arguments.results.as_deref(), &tried, arguments.resume)?;
+    let begun = Instant::now();
+    let say = |line: &str| eprintln!("[{:>7.1}s] {line}", begun.elapsed().as_secs_f64());
+    let gate = ConcurrencyLimiter::new(arguments.jobs);
+    let rows = workers::run(&cells, &gate, &programs, &results, arguments.logs.as_deref(), say)?;
+    match arguments.output {
+        OutputFormat::Table => print!("{}", table::table(&rows)),
+        OutputFormat::Json => println!("{}", json!({ "commit": tried, "part": description, "cells": rows })),
+    }
+    Ok(rows.iter().all(|row: &CrashTestResultRow| row.result != table::RED))
+}

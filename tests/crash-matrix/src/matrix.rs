@@ -1,0 +1,231 @@
+//! Enumerates the crash matrix and selects cells by runbook, party, moment or shard, including this commit's shard in
+//! the rotation.
+
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{
+    cell::CrashTestCase,
+    party::{CrashTarget, CrashTiming},
+    procedure::RUNBOOKS,
+};
+
+/// The environment variable that selects a shard instead of the commit count.
+pub const SLICE_VARIABLE: &str = "CRASHES_SLICE";
+/// How far the selected crash-matrix shard advances per commit, so that consecutive commits test different products.
+/// The value is coprime with the number of shards, so every shard is eventually selected.
+const STRIDE: u64 = 37;
+
+/// Returns all crash test cases, ordered by runbook, process to kill and crash moment. Cases that have no process to
+/// kill are included.
+pub fn all() -> Vec<CrashTestCase> {
+    let moments = |runbook, party| CrashTiming::ALL.map(|moment| CrashTestCase { runbook, party, moment });
+    RUNBOOKS
+        .iter()
+        .flat_map(|runbook| CrashTarget::ALL.into_iter().flat_map(move |party| moments(*runbook, party)))
+        .collect()
+}
+
+/// Filters that select which crash test cases to run.
+#[derive(Debug, Clone, Default)]
+pub struct CrashTestCaseFilter {
+    /// Name prefixes of runbooks or products. Empty selects all.
+    pub only: Vec<String>,
+    pub parties: Vec<CrashTarget>,
+    pub moments: Vec<CrashTiming>,
+    pub shard: Option<CrashMatrixShard>,
+}
+
+/// Shard `number` (starting at 1) of the crash matrix split into `total` shards of nearly equal size.
+///
+/// Test cases that share a test environment stay in one shard. So do a product's runbooks where possible, because each
+/// shard needs its own baseline runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CrashMatrixShard {
+    pub number: usize,
+    pub total: usize,
+}
+
+impl std::str::FromStr for CrashMatrixShard {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let numbers = text.split_once('/').and_then(|(one, all)| Some((one.parse().ok()?, all.parse().ok()?)));
+        match numbers {
+            Some((number, total)) if (1..=total).contains(&number) => Ok(Self { number, total }),
+            _ => Err("expected K/N, with K between 1 and N".to_owned()),
+        }
+    }
+}
+
+impl std::fmt::Display for CrashMatrixShard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.number, self.total)
+    }
+}
+
+impl CrashMatrixShard {
+    fn select_cells(self, cells: &[CrashTestCase]) -> Vec<CrashTestCase> {
+        let mut indices: Vec<usize> = (0..cells.len()).collect();
+        indices.sort_by_key(|number| (cells[*number].runbook.product, cells[*number].party, cells[*number].moment));
+        let edge = |number: usize| cells.len() * number / self.total;
+        let mut shard = indices[edge(self.number - 1)..edge(self.number)].to_vec();
+        shard.sort_unstable();
+        shard.into_iter().map(|number| cells[number]).collect()
+    }
+}
+
+impl CrashTestCaseFilter {
+    pub fn cells(&self) -> Result<Vec<CrashTestCase>> {
+        let known = |name: &String| RUNBOOKS.iter().any(|runbook| runbook.id().starts_with(name.as_str()));
+        if let Some(unknown) = self.only.iter().find(|name| !known(name)) {
+            let names: Vec<String> = RUNBOOKS.iter().map(|runbook| runbook.id()).collect();
+            anyhow::bail!("unknown runbook {unknown}; available runbooks: {}", names.join(", "));
+        }
+        let mut cells = all();
+        cells.retain(|cell| {
+            (self.only.is_empty() || self.only.iter().any(|name| cell.runbook.id().starts_with(name.as_str())))
+                && (self.parties.is_empty() || self.parties.contains(&cell.party))
+                && (self.moments.is_empty() || self.moments.contains(&cell.moment))
+        });
+        Ok(match self.shard {
+            Some(shard) => shard.select_cells(&cells),
+            None => cells,
+        })
+    }
+}
+
+/// Returns the number of shards that CI rotates through, one per commit. There is one shard for each combination of
+/// runbook, process to kill and crash moment.
+pub fn rotation_length() -> usize {
+    RUNBOOKS.len() * CrashTarget::ALL.len() * CrashTiming::ALL.len()
+}
+
+/// Returns the shard that a number selects, or the next one if it has no process to kill.
+pub fn rotation_shard(number: u64) -> (CrashMatrixShard, Vec<CrashTestCase>) {
+    let (cells, total) = (all(), rotation_length());
+    let first = (number.wrapping_mul(STRIDE) % total as u64) as usize;
+    (0..total)
+        .map(|offset| CrashMatrixShard { number: 1 + (first + offset) % total, total })
+        .map(|shard| (shard, shard.select_cells(&cells)))
+        .find(|(_, cells)| cells.iter().any(|cell| cell.no_victim_reason().is_none()))
+        .expect("some cell has a process to kill")
+}
+
+/// Returns the number that selects this commit's crash-matrix shard, and a description of where the number came from.
+pub fn rotation_number() -> Result<(u64, String)> {
+    if let Ok(text) = std::env::var(SLICE_VARIABLE) {
+        let number = text.parse().with_context(|| format!("{SLICE_VARIABLE}={text:?} is not a number"))?;
+        return Ok((number, format!("{SLICE_VARIABLE}={number}")));
+    }
+    if git(&["rev-parse", "--is-shallow-repository"])? == "true" {
+        // Fall back to the commit hash, because the commits of a shallow clone cannot be counted.
+        let commit = git(&["rev-parse", "--short=12", "HEAD"])?;
+        let number = u64::from_str_radix(&commit, 16).with_context(|| format!("invalid commit hash {commit:?}"))?;
+        return Ok((number, format!("commit {commit}, since this clone is shallow")));
+    }
+    let count = git(&["rev-list", "--count", "HEAD"])?;
+    let number = count.parse().with_context(|| format!("invalid commit count {count:?}"))?;
+    Ok((number, format!("commit number {number}")))
+}
+
+/// Returns the commit hash, with `-dirty` if the work tree has changes.
+pub fn commit() -> Result<String> {
+    git(&["describe", "--always", "--abbrev=12", "--dirty", "--exclude=*"])
+}
+
+fn git(arguments: &[&str]) -> Result<String> {
+    let command_line = || format!("git {}", arguments.join(" "));
+    let output = Command::new("git").args(arguments).current_dir(env!("CARGO_MANIFEST_DIR")).output();
+    let output = output.with_context(command_line)?;
+    ensure!(output.status.success(), "{}: {}", command_line(), String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeSet, path::Path};
+
+    use super::*;
+    use crate::series;
+
+    /// PostgreSQL's runbooks need real servers, root and packages: `cargo lab postgresql` tests them.
+    const EXCLUDED_PRODUCT: &str = "postgresql";
+
+    /// The matrix covers all other runbooks in `deploy/runbooks`.
+    #[test]
+    fn crash_matrix_covers_every_shipped_runbook() {
+        let shipped = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/runbooks");
+        let mut found = BTreeSet::new();
+        let products = std::fs::read_dir(shipped).unwrap().flatten();
+        for product in products.filter(|product| product.file_name() != EXCLUDED_PRODUCT) {
+            for file in std::fs::read_dir(product.path()).unwrap().flatten() {
+                let name = file.file_name().into_string().unwrap();
+                if let Some(name) = name.strip_suffix(".yaml").filter(|name| !name.starts_with("group")) {
+                    found.insert(format!("{}/{name}", product.file_name().into_string().unwrap()));
+                }
+            }
+        }
+        let known: BTreeSet<String> = RUNBOOKS.iter().map(|runbook| runbook.id()).collect();
+        assert_eq!(known, found);
+    }
+
+    #[test]
+    fn shards_cover_every_crash_test_case_exactly_once() {
+        let cells = all();
+        for total in [1, 2, 7, rotation_length(), cells.len(), cells.len() + 3] {
+            let mut parts: Vec<CrashTestCase> =
+                (1..=total).flat_map(|number| CrashMatrixShard { number, total }.select_cells(&cells)).collect();
+            let mut all = cells.clone();
+            parts.sort_unstable();
+            all.sort_unstable();
+            assert_eq!(parts, all, "{total}");
+        }
+    }
+
+    #[test]
+    fn sharding_rarely_separates_cases_that_share_test_environment() {
+        let cells: Vec<CrashTestCase> = all().into_iter().filter(|cell| cell.no_victim_reason().is_none()).collect();
+        let whole = series::of_cells(&cells).len();
+        let total = 5;
+        let parts =
+            (1..=total).map(|number| series::of_cells(&CrashMatrixShard { number, total }.select_cells(&cells)).len());
+        assert!(parts.sum::<usize>() < whole + 4 * total, "only a few environments may be split across shards");
+    }
+
+    #[test]
+    fn rotating_through_all_shards_runs_every_crash_test_case() {
+        let total = rotation_length() as u64;
+        let run: BTreeSet<CrashTestCase> = (1000..1000 + total).flat_map(|number| rotation_shard(number).1).collect();
+        let missed: Vec<String> = all()
+            .iter()
+            .filter(|cell| cell.no_victim_reason().is_none() && !run.contains(cell))
+            .map(CrashTestCase::id)
+            .collect();
+        assert_eq!(missed, [""; 0]);
+    }
+
+    #[test]
+    fn each_per_commit_shard_contains_exactly_one_test_case() {
+        for number in 0..rotation_length() as u64 {
+            let (_, cells) = rotation_shard(number);
+            let runbooks: BTreeSet<_> = cells.iter().map(|cell| cell.runbook).collect();
+            assert_eq!((cells.len(), runbooks.len()), (1, 1), "{cells:?}");
+        }
+    }
+
+    #[test]
+    fn crash_test_filter_rejects_unknown_runbook_name() {
+        let selection =
+            CrashTestCaseFilter { only: vec!["avaya-pom/failover".to_owned()], ..CrashTestCaseFilter::default() };
+        assert!(selection.cells().unwrap_err().to_string().contains("avaya-pom/switchover"));
+        let selection = CrashTestCaseFilter {
+            only: vec!["avaya-pom/switchover".to_owned()],
+            parties: vec![CrashTarget::Leader],
+            moments: vec![CrashTiming::Before],
+            ..CrashTestCaseFilter::default()
+        };
+        assert_eq!(selection.cells().unwrap().len(), 1);
+    }
+}

@@ -1,0 +1,119 @@
+//! The processes that the crash matrix kills, and the moments at which it does.
+
+use std::{fmt, str::FromStr};
+
+use serde::{Deserialize, Serialize};
+
+/// The process or processes to kill.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CrashTarget {
+    /// The Raft leader, which sends the task order.
+    Leader,
+    /// A coordinator other than the leader.
+    Follower,
+    /// The agent of the step's host.
+    Agent,
+    /// The database server that the step operates on.
+    Database,
+    /// The `baton` process that started the run, and every one that watches it.
+    CommandLine,
+    /// Every coordinator and every agent.
+    Everything,
+}
+
+/// When the target process is killed, relative to the first attempt of each step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CrashTiming {
+    /// When the task order is sent to the agent, or when the operator is prompted.
+    Before,
+    /// When the agent has recorded in its journal that the task is starting to make changes.
+    During,
+    /// When the agent knows the outcome but has not yet journaled or reported it, or when the operator's confirmation
+    /// was accepted.
+    After,
+    /// Like `During`, and again as soon as the killed process is back or has been replaced.
+    Again,
+}
+
+impl CrashTarget {
+    pub const ALL: [Self; 6] =
+        [Self::Leader, Self::Follower, Self::Agent, Self::Database, Self::CommandLine, Self::Everything];
+
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Agent => "agent",
+            Self::Database => "database",
+            Self::CommandLine => "command-line",
+            Self::Everything => "everything",
+        }
+    }
+
+    /// Whether an agent may be disconnected beyond its timeout: either all coordinators are down, or the agent is
+    /// repeatedly killed before it reaches one.
+    pub fn can_isolate_agents(self) -> bool {
+        matches!(self, Self::Agent | Self::Everything)
+    }
+
+    /// Whether agents and databases keep running, and so behave as in the baseline run.
+    pub fn touches_no_host(self) -> bool {
+        matches!(self, Self::Leader | Self::Follower | Self::CommandLine)
+    }
+
+    /// Whether no other process depends on this kill target. If so, all crash moments can be tested in one run, each by
+    /// killing a separate process.
+    pub fn has_no_dependents(self) -> bool {
+        matches!(self, Self::CommandLine)
+    }
+
+    /// Whether this kill target can be killed at confirmation steps, which involve no agent.
+    pub fn is_involved_in_prompts(self) -> bool {
+        !matches!(self, Self::Agent | Self::Database)
+    }
+}
+
+impl CrashTiming {
+    pub const ALL: [Self; 4] = [Self::Before, Self::During, Self::After, Self::Again];
+
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Before => "before",
+            Self::During => "during",
+            Self::After => "after",
+            Self::Again => "again",
+        }
+    }
+}
+
+impl fmt::Display for CrashTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.label())
+    }
+}
+
+impl fmt::Display for CrashTiming {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.label())
+    }
+}
+
+impl FromStr for CrashTarget {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let all = Self::ALL.map(Self::label).join(", ");
+        Self::ALL.into_iter().find(|one| one.label() == text).ok_or_else(|| format!("expected one of: {all}"))
+    }
+}
+
+impl FromStr for CrashTiming {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let all = Self::ALL.map(Self::label).join(", ");
+        Self::ALL.into_iter().find(|one| one.label() == text).ok_or_else(|| format!("expected one of: {all}"))
+    }
+}

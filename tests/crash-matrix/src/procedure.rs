@@ -1,0 +1,225 @@
+//! Product-specific fixtures for the shipped runbooks: each sets up the initial state and observes the final state.
+//!
+//! A fixture counts effects from the journals of the affected systems. From Baton it takes only the role, the epoch and
+//! the group's limitations. The matrix itself is product-independent.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result};
+use async_trait::async_trait;
+use baton_lab::{
+    cluster::{BatonBinaries, TestBatonCluster, poll_until},
+    horizon,
+    processes::ProcessRegistry,
+    story::command,
+};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+
+use crate::{
+    drive::{ClusterEnvironment, RunExecutionTrace},
+    end_state::{AllowedEndStateDifference, ObservedEndState},
+    limits::SHORT_TIMEOUT,
+    log::LoggedTaskId,
+    party::CrashTarget,
+};
+
+mod avaya_pom;
+mod data_mover;
+mod genesys_framework;
+mod horizon_daas;
+mod persistent_chat;
+
+/// The test environment of one shipped runbook. It is torn down on drop.
+#[async_trait(?Send)]
+pub trait RunbookFixture: ClusterEnvironment {
+    /// Returns the group's name.
+    fn group(&self) -> &str;
+
+    /// Returns the CLI arguments that start the run, without `baton`, `--yes` and the reason.
+    fn start_args(&self) -> Vec<String>;
+
+    /// Whether agents stop components if no leader responds in time.
+    fn has_lease(&self) -> bool {
+        false
+    }
+
+    /// Returns the handles needed to kill and start coordinators and agents.
+    fn process_handles(&mut self) -> (&mut TestBatonCluster, &ProcessRegistry);
+
+    /// Returns the machine of the database server that a task operates on.
+    fn database(&self, task: &LoggedTaskId) -> Result<Option<String>>;
+
+    /// Sends SIGKILL to a machine's database server. Returns `false` if it was not running.
+    async fn kill_database(&mut self, machine: &str) -> Result<bool>;
+
+    /// Restarts the database server as an administrator would. Does nothing if it is running.
+    async fn start_database(&mut self, machine: &str) -> Result<()>;
+
+    /// Returns the names by which a halt message may refer to that server.
+    fn database_names(&self, machine: &str) -> Vec<String>;
+
+    /// Returns the error codes with which a run may halt while that server is down or recovering. Only those halts are
+    /// retried.
+    fn tolerated_error_codes(&self) -> &'static [&'static str];
+
+    /// Waits until a killed database has recovered, as an operator would before a retry.
+    async fn wait_for_database_recovery(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Turns the final state of this runbook into the initial state of the runbook `next`, so that the test environment
+    /// can be reused. Performs the same setup that a fresh environment would get.
+    async fn prepare_next(&mut self, next: &'static str) -> Result<()>;
+
+    /// Simulates background activity during the run.
+    async fn run_background_work(&mut self, _way: &RunExecutionTrace) -> Result<()> {
+        Ok(())
+    }
+
+    /// Observes the current external state and the effects since setup. Polled until it matches the expectation.
+    async fn end_state(&mut self) -> Result<ObservedEndState>;
+
+    /// Returns the values that the fault-free baseline run must end with. Checking them prevents crash tests from being
+    /// compared with a wrong baseline.
+    fn expected(&self) -> Vec<(&'static str, String)>;
+
+    /// After the run, restarts components that agents stopped because they briefly lost contact with the coordinators,
+    /// as an administrator would. This applies only to stops after the run's last check of the component.
+    /// Implementations must not repair anything else.
+    async fn restart_fenced_components(&mut self, _run: &str, _view: &Value) -> Result<()> {
+        Ok(())
+    }
+
+    /// Returns the allowed differences from the baseline run's final state when this kind of process is killed during a
+    /// step.
+    fn tolerances(&self, _party: CrashTarget) -> &'static [AllowedEndStateDifference] {
+        &[]
+    }
+}
+
+/// The fixture of any runbook.
+pub type DynRunbookFixture = dyn RunbookFixture;
+
+/// Static information about a shipped runbook.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ShippedRunbook {
+    pub product: &'static str,
+    /// The file's name, without `.yaml`.
+    pub name: &'static str,
+    /// The reason why no step of this runbook uses a database server, or `None` if a step does.
+    pub no_database: Option<&'static str>,
+    /// The runbook of the same product whose successful end is a valid starting point for this one.
+    after: Option<&'static str>,
+}
+
+/// All shipped runbooks except PostgreSQL's, which need real servers.
+pub const RUNBOOKS: [ShippedRunbook; 19] = [
+    runbook(AVAYA_POM, "start").after("stop"),
+    ShippedRunbook { no_database: Some("no step uses a database"), ..runbook(AVAYA_POM, "stop") },
+    runbook(AVAYA_POM, "switchover").after("start"),
+    runbook(AVAYA_POM, "resume-data-movement").after("switchover"),
+    runbook(GENESYS_FRAMEWORK, "start"),
+    runbook(GENESYS_FRAMEWORK, "failover").after("start"),
+    runbook(GENESYS_FRAMEWORK, "switchback").after("failover"),
+    runbook(GENESYS_FRAMEWORK, "reseed"),
+    runbook(GENESYS_FRAMEWORK, "add-database"),
+    runbook(HORIZON_DAAS, "enable-writes"),
+    runbook(HORIZON_DAAS, "promote-provider").after("enable-writes"),
+    runbook(HORIZON_DAAS, "promote-tenant"),
+    runbook(HORIZON_DAAS, "rejoin").after("promote-provider"),
+    runbook(HORIZON_DAAS, "switchover"),
+    runbook(PERSISTENT_CHAT, "failover"),
+    runbook(PERSISTENT_CHAT, "failback").after("failover"),
+    runbook(DATA_MOVER, "configure"),
+    runbook(DATA_MOVER, "failover").after("configure"),
+    runbook(DATA_MOVER, "switchback").after("failover"),
+];
+
+// The directory names in `deploy/runbooks`.
+const AVAYA_POM: &str = "avaya-pom";
+const GENESYS_FRAMEWORK: &str = "genesys-framework";
+const HORIZON_DAAS: &str = "horizon-daas";
+const PERSISTENT_CHAT: &str = "persistent-chat";
+const DATA_MOVER: &str = "teradata-data-mover";
+
+const fn runbook(product: &'static str, name: &'static str) -> ShippedRunbook {
+    ShippedRunbook { product, name, no_database: None, after: None }
+}
+
+/// The binaries and the directory from which test environments are built.
+#[derive(Debug, Clone)]
+pub struct CrashTestBinaries {
+    pub helper: PathBuf,
+    pub binaries: BatonBinaries,
+    /// The parent directory of all test environments.
+    pub work_directory: PathBuf,
+}
+
+impl CrashTestBinaries {
+    /// Finds the binaries that were built next to this executable.
+    pub fn find(work_directory: PathBuf) -> Result<Self> {
+        let helper =
+            horizon::find_lab_binary().context("baton-lab not found: run \"cargo build --workspace --bins\" first")?;
+        Ok(Self { helper, binaries: BatonBinaries::locate()?, work_directory })
+    }
+
+    /// Returns a digest of these binaries and of `this` executable, which identifies the build.
+    pub fn digest(&self, this: &Path) -> Result<String> {
+        let BatonBinaries { coordinator, agent, baton, .. } = &self.binaries;
+        let mut hash = Sha256::new();
+        let scripts = self.helper.with_file_name("baton-pwsh");
+        for program in [self.helper.as_path(), &scripts, coordinator, agent, baton, this] {
+            let bytes = fs::read(program).with_context(|| format!("read {}", program.display()))?;
+            hash.update(Sha256::digest(bytes));
+        }
+        Ok(hash.finalize()[..6].iter().map(|byte| format!("{byte:02x}")).collect())
+    }
+}
+
+impl ShippedRunbook {
+    const fn after(self, name: &'static str) -> Self {
+        Self { after: Some(name), ..self }
+    }
+
+    /// Whether this runbook can start in the test environment that the runbook `other` leaves behind after a successful
+    /// run.
+    pub fn follows(&self, other: &Self) -> bool {
+        self.product == other.product && self.after == Some(other.name)
+    }
+
+    /// Returns the name used on the command line and in the table.
+    pub fn id(&self) -> String {
+        format!("{}/{}", self.product, self.name)
+    }
+
+    /// Builds this runbook's environment, in its initial state, in an empty directory.
+    pub async fn build(&self, directory: &Path, programs: &CrashTestBinaries) -> Result<Box<DynRunbookFixture>> {
+        let built = match self.product {
+            AVAYA_POM => avaya_pom::build(self.name, directory, programs).await,
+            GENESYS_FRAMEWORK => genesys_framework::build(self.name, directory, programs).await,
+            HORIZON_DAAS => horizon_daas::build(self.name, directory, programs).await,
+            PERSISTENT_CHAT => persistent_chat::build(self.name, directory, programs).await,
+            DATA_MOVER => data_mover::build(self.name, directory, programs).await,
+            other => unreachable!("unknown product {other}"),
+        };
+        built.with_context(|| format!("build the test environment for {}", self.id()))
+    }
+}
+
+/// Records the primary, the epoch and the group's limitations from `baton status`.
+fn record_group_status(cluster: &TestBatonCluster, group: &str, state: &mut ObservedEndState) -> Result<()> {
+    let view = poll_until(SHORT_TIMEOUT, "group status", || command::group(cluster, group))?;
+    state.record("primary by Baton", view["primary"].as_str().unwrap_or_default());
+    state.record("epoch", &view["epoch"]);
+    state.record("limits", view["limits"].as_array().map_or(0, Vec::len));
+    state.record("open run", &view["open_run"]);
+    Ok(())
+}
+
+fn args(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| (*word).to_owned()).collect()
+}

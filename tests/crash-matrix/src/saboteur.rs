@@ -1,0 +1,372 @@
+//! Kills one party at one moment of every step of a run, and restarts it as an init system or administrator would.
+//!
+//! It signals only processes of this test environment: coordinators, agents and servers through the lab's registry, and
+//! the CLI as its own child.
+
+use std::{
+    collections::BTreeSet,
+    process::{Child, Stdio},
+    time::Instant,
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use baton_lab::cluster::TestBatonCluster;
+use serde_json::Value;
+
+use crate::{
+    agent_log::AgentLogExcerpt,
+    drive::{RunExecutionTrace, RunObserver},
+    judgement::KillRecord,
+    limits::{DATABASE_DOWNTIME, SHORT_TIMEOUT},
+    log::LoggedTaskId,
+    news::ClusterLogEvent,
+    party::{CrashTarget, CrashTiming},
+    procedure::DynRunbookFixture,
+};
+
+/// Kills and restarts one kind of process at a chosen moment of every step.
+#[derive(Debug)]
+pub struct CrashInjector {
+    party: CrashTarget,
+    moment: CrashTiming,
+    run: String,
+    /// The current Raft leader: the coordinator that sent the last task order or was elected since.
+    leader: usize,
+    /// The kills so far.
+    pub kills: KillRecord,
+    /// Steps whose database server was not running, because the runbook had stopped it or starts it in that step.
+    idle: BTreeSet<String>,
+    awaited: Vec<ProcessRecoveryEvent>,
+    down_database: Option<KilledDatabaseServer>,
+    /// All database servers killed so far.
+    killed: BTreeSet<String>,
+    watcher: Option<Child>,
+}
+
+/// The event that shows that a killed process is recovering. It triggers the second kill.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum ProcessRecoveryEvent {
+    LeaderElected,
+    Listening(usize),
+    LeaderAcknowledged(String),
+}
+
+/// A killed database server that stays down until the outage has been noticed.
+#[derive(Debug)]
+struct KilledDatabaseServer {
+    machine: String,
+    since: Instant,
+    /// Whether to kill it again when it restarts.
+    again: bool,
+}
+
+/// Whether every error code in a halt reason is tolerated.
+fn is_tolerated_halt(reason: &str, tolerated_codes: &[&str]) -> bool {
+    let codes: Vec<&str> = reason.split("\"code\":\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+    !codes.is_empty() && codes.iter().all(|code| tolerated_codes.contains(code))
+}
+
+impl CrashInjector {
+    /// Creates an injector for a run that starts now under this leader.
+    pub fn new(party: CrashTarget, moment: CrashTiming, run: &str, leader: usize) -> Self {
+        Self {
+            party,
+            moment,
+            run: run.to_owned(),
+            leader,
+            kills: KillRecord::default(),
+            idle: BTreeSet::new(),
+            awaited: Vec::new(),
+            down_database: None,
+            killed: BTreeSet::new(),
+            watcher: None,
+        }
+    }
+
+    /// After the run, restarts a database server that is still down. If agents may have been isolated for too long,
+    /// also restarts the components that they stopped after the run's last check.
+    pub async fn finish(&mut self, world: &mut DynRunbookFixture, view: &Value) -> Result<()> {
+        if let Some(down) = self.down_database.take() {
+            world.start_database(&down.machine).await?;
+        }
+        if self.party.can_isolate_agents() {
+            world.restart_fenced_components(&self.run, view).await?;
+        }
+        self.stop_watcher()
+    }
+
+    /// Kills the target process, unless it was already killed at this step.
+    async fn kill_at_step(
+        &mut self,
+        world: &mut DynRunbookFixture,
+        step: &str,
+        task: Option<&LoggedTaskId>,
+    ) -> Result<()> {
+        if self.kills.killed.contains(step) || self.idle.contains(step) {
+            return Ok(());
+        }
+        let again = self.moment == CrashTiming::Again;
+        match self.party {
+            CrashTarget::Leader => {
+                restart_coordinators(world, &[self.leader])?;
+                self.await_recovery(again.then_some(ProcessRecoveryEvent::LeaderElected));
+            }
+            CrashTarget::Follower => {
+                let running = world.cluster().running_coordinators();
+                let follower = running.into_iter().find(|number| *number != self.leader);
+                let follower = follower.context("there is no second coordinator")?;
+                restart_coordinators(world, &[follower])?;
+                self.await_recovery(again.then_some(ProcessRecoveryEvent::Listening(follower)));
+            }
+            CrashTarget::Agent => {
+                let Some(task) = task else { return Ok(()) };
+                restart_agent(world, &task.host)?;
+                self.await_recovery(again.then(|| ProcessRecoveryEvent::LeaderAcknowledged(task.host.clone())));
+            }
+            CrashTarget::Database => {
+                let Some(machine) = task.map(|task| world.database(task)).transpose()?.flatten() else {
+                    return Ok(());
+                };
+                while self.down_database.is_some() {
+                    self.restart_database(world).await?;
+                }
+                if !world.kill_database(&machine).await? {
+                    self.idle.insert(step.to_owned());
+                    return Ok(());
+                }
+                self.killed.insert(machine.clone());
+                self.down_database = Some(KilledDatabaseServer { machine, since: Instant::now(), again });
+            }
+            CrashTarget::CommandLine => {
+                self.kill_watcher(world)?;
+                if again {
+                    // Kill the replacement `baton watch` process too, while it is still discovering the leader.
+                    self.kill_watcher(world)?;
+                    self.kills.again += 1;
+                }
+            }
+            CrashTarget::Everything => {
+                restart_everything(world, task)?;
+                self.await_recovery(again.then_some(ProcessRecoveryEvent::LeaderElected));
+            }
+        }
+        self.kills.killed.insert(step.to_owned());
+        if let Some(task) = task.filter(|_| matches!(self.moment, CrashTiming::During | CrashTiming::Again))
+            && AgentLogExcerpt::read(&world.cluster().agent_directory(&task.host).join("log"), 0)?
+                .finished_before_restart(task)
+        {
+            self.kills.late.insert(step.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Schedules a second kill for when the process starts to recover. If the process was still recovering from the
+    /// previous step's kill, the current kill already counts as the second one.
+    fn await_recovery(&mut self, recovery: Option<ProcessRecoveryEvent>) {
+        let Some(recovery) = recovery else { return };
+        match self.awaited.contains(&recovery) {
+            true => self.kills.again += 1,
+            false => self.awaited.push(recovery),
+        }
+    }
+
+    /// Kills a recovering process again, if a second kill was scheduled.
+    async fn kill_during_recovery(&mut self, world: &mut DynRunbookFixture, event: &ClusterLogEvent) -> Result<()> {
+        let recovery = match event {
+            ClusterLogEvent::LeaderElected(_) => ProcessRecoveryEvent::LeaderElected,
+            ClusterLogEvent::Listening(number) => ProcessRecoveryEvent::Listening(*number),
+            ClusterLogEvent::LeaderAcknowledged(host) => ProcessRecoveryEvent::LeaderAcknowledged(host.clone()),
+            ClusterLogEvent::Ordered { .. } | ClusterLogEvent::Begun(_) | ClusterLogEvent::Ended(_) => return Ok(()),
+        };
+        let Some(index) = self.awaited.iter().position(|awaited| *awaited == recovery) else { return Ok(()) };
+        self.awaited.swap_remove(index);
+        self.kills.again += 1;
+        match (self.party, event) {
+            (CrashTarget::Everything, _) => restart_everything(world, None),
+            (_, ClusterLogEvent::LeaderElected(number) | ClusterLogEvent::Listening(number)) => {
+                restart_coordinators(world, &[*number])
+            }
+            (_, ClusterLogEvent::LeaderAcknowledged(host)) => restart_agent(world, host),
+            (_, ClusterLogEvent::Ordered { .. } | ClusterLogEvent::Begun(_) | ClusterLogEvent::Ended(_)) => Ok(()),
+        }
+    }
+
+    /// Starts the database server that is down. If a second kill is due, kills it immediately, and it stays down for
+    /// the same time again.
+    async fn restart_database(&mut self, world: &mut DynRunbookFixture) -> Result<()> {
+        let Some(down) = self.down_database.take() else { return Ok(()) };
+        world.start_database(&down.machine).await?;
+        if down.again {
+            ensure!(
+                world.kill_database(&down.machine).await?,
+                "{} is not running although it was just started",
+                down.machine
+            );
+            self.kills.again += 1;
+            self.down_database = Some(KilledDatabaseServer { since: Instant::now(), again: false, ..down });
+        }
+        Ok(())
+    }
+
+    /// Kills the `baton` that watches the run, and starts another one.
+    fn kill_watcher(&mut self, world: &mut DynRunbookFixture) -> Result<()> {
+        // A watcher that has exited at a confirmation prompt cannot be killed.
+        if let Some(watcher) = &mut self.watcher
+            && watcher.try_wait().context("check the status of baton watch")?.is_some()
+        {
+            self.watcher = None;
+        }
+        if self.watcher.is_none() {
+            self.watcher = Some(watch(world, &self.run)?);
+        }
+        self.stop_watcher()?;
+        self.watcher = Some(watch(world, &self.run)?);
+        Ok(())
+    }
+
+    fn stop_watcher(&mut self) -> Result<()> {
+        if let Some(mut watcher) = self.watcher.take() {
+            watcher.kill().context("kill baton watch")?;
+            watcher.wait().context("wait for baton watch")?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for CrashInjector {
+    fn drop(&mut self) {
+        if let Err(error) = self.stop_watcher() {
+            eprintln!("could not stop the baton process that watches {}: {error:#}", self.run);
+        }
+    }
+}
+
+impl RunObserver<DynRunbookFixture> for CrashInjector {
+    async fn on_event(&mut self, world: &mut DynRunbookFixture, event: &ClusterLogEvent) -> Result<()> {
+        match event {
+            ClusterLogEvent::Ordered { coordinator, .. } => self.leader = *coordinator,
+            ClusterLogEvent::LeaderElected(number) => self.leader = *number,
+            ClusterLogEvent::Begun(_)
+            | ClusterLogEvent::Ended(_)
+            | ClusterLogEvent::Listening(_)
+            | ClusterLogEvent::LeaderAcknowledged(_) => {}
+        }
+        self.kill_during_recovery(world, event).await?;
+        let task = match (self.moment, event) {
+            (CrashTiming::Before, ClusterLogEvent::Ordered { task, .. })
+            | (CrashTiming::During | CrashTiming::Again, ClusterLogEvent::Begun(task))
+            | (CrashTiming::After, ClusterLogEvent::Ended(task)) => task,
+            _ => return Ok(()),
+        };
+        self.kill_at_step(world, &task.step, Some(task)).await
+    }
+
+    async fn on_prompt(&mut self, world: &mut DynRunbookFixture, step: &str) -> Result<()> {
+        if self.moment == CrashTiming::Before && self.party.is_involved_in_prompts() {
+            self.kill_at_step(world, step, None).await?;
+        }
+        Ok(())
+    }
+
+    async fn on_confirmed(&mut self, world: &mut DynRunbookFixture, step: &str) -> Result<()> {
+        if self.moment == CrashTiming::After && self.party.is_involved_in_prompts() {
+            self.kill_at_step(world, step, None).await?;
+        }
+        Ok(())
+    }
+
+    async fn on_halt(&mut self, world: &mut DynRunbookFixture, reason: &str) -> Result<()> {
+        // A halt is acceptable only if a killed database server caused it. The halt reason must name that server and
+        // contain only errors of a server that is down or recovering.
+        let names: Vec<String> = self.killed.iter().flat_map(|machine| world.database_names(machine)).collect();
+        if !names.iter().any(|name| reason.contains(name)) || !is_tolerated_halt(reason, world.tolerated_error_codes())
+        {
+            bail!("the run halted for a reason not explained by the killed database servers ({names:?}): {reason}");
+        }
+        while self.down_database.is_some() {
+            self.restart_database(world).await?;
+        }
+        world.wait_for_database_recovery().await
+    }
+
+    async fn on_tick(&mut self, world: &mut DynRunbookFixture, trace: &RunExecutionTrace) -> Result<()> {
+        if self.down_database.as_ref().is_some_and(|down| down.since.elapsed() > DATABASE_DOWNTIME) {
+            self.restart_database(world).await?;
+        }
+        world.run_background_work(trace).await
+    }
+}
+
+/// Fails if any of these processes has already exited, because restarting it would hide that crash.
+fn ensure_running(cluster: &mut TestBatonCluster, coordinators: &[usize], agents: &[String]) -> Result<()> {
+    for number in coordinators {
+        let exit_status = cluster.coordinator_exit_status(*number);
+        ensure!(exit_status.is_none(), "coordinator c{} exited unexpectedly: {exit_status:?}", number + 1);
+    }
+    for host in agents {
+        let exit_status = cluster.agent_exit_status(host);
+        ensure!(exit_status.is_none(), "the agent on {host} exited unexpectedly: {exit_status:?}");
+    }
+    Ok(())
+}
+
+fn restart_coordinators(world: &mut DynRunbookFixture, numbers: &[usize]) -> Result<()> {
+    let (cluster, registry) = world.process_handles();
+    ensure_running(cluster, numbers, &[])?;
+    numbers.iter().for_each(|number| cluster.kill_coordinator(*number));
+    numbers.iter().try_for_each(|number| cluster.start_coordinator(registry, *number))
+}
+
+fn restart_agent(world: &mut DynRunbookFixture, host: &str) -> Result<()> {
+    let (cluster, registry) = world.process_handles();
+    ensure_running(cluster, &[], &[host.to_owned()])?;
+    cluster.kill_agent(host);
+    cluster.start_agent(registry, host)
+}
+
+/// Kills and restarts all running coordinators and agents. Powered-off ones stay down. This task's agent is killed
+/// first, before the task finishes.
+fn restart_everything(world: &mut DynRunbookFixture, task: Option<&LoggedTaskId>) -> Result<()> {
+    let (cluster, registry) = world.process_handles();
+    let (coordinators, mut agents) = (cluster.running_coordinators(), cluster.running_agents());
+    ensure_running(cluster, &coordinators, &agents)?;
+    agents.sort_by_key(|host| task.is_none_or(|task| task.host != *host));
+    agents.iter().for_each(|host| cluster.kill_agent(host));
+    coordinators.iter().for_each(|number| cluster.kill_coordinator(*number));
+    agents.iter().try_for_each(|host| cluster.start_agent(registry, host))?;
+    coordinators.iter().try_for_each(|number| cluster.start_coordinator(registry, *number))
+}
+
+fn watch(world: &mut DynRunbookFixture, run: &str) -> Result<Child> {
+    let mut command = world.cluster().command(&["watch", run]);
+    command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().context("start baton watch")
+}
+
+/// Waits until there is a leader.
+pub fn wait_for_leader(world: &DynRunbookFixture) -> Result<usize> {
+    world.cluster().wait_for_leader(SHORT_TIMEOUT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn halt_is_tolerated_only_for_database_outage_error_codes() {
+        let fault = |code: &str| format!(r#"{{"code":"{code}","message":"NODE2: x","remedy":""}}"#);
+        let excused = |reason: &str| is_tolerated_halt(reason, &["BTN-0601", "BTN-0608"]);
+        assert!(excused(&format!("step 3 failed on node2: BTN-0601 x {}", fault("BTN-0601"))));
+        assert!(excused(&format!("step 3 failed {}; {}", fault("BTN-0608"), fault("BTN-0601"))));
+        assert!(!excused(&format!("step 3 failed {}; {}", fault("BTN-0601"), fault("BTN-0673"))));
+        assert!(!excused("step 3 is unknown on node2"));
+    }
+
+    #[test]
+    fn kill_of_still_recovering_process_counts_as_second_kill() {
+        let mut injector = CrashInjector::new(CrashTarget::Follower, CrashTiming::Again, "pom-1", 1);
+        injector.await_recovery(Some(ProcessRecoveryEvent::Listening(2)));
+        assert_eq!((injector.kills.again, injector.awaited.len()), (0, 1));
+        injector.await_recovery(Some(ProcessRecoveryEvent::Listening(2)));
+        assert_eq!((injector.kills.again, injector.awaited.len()), (1, 1));
+    }
+}

@@ -1,0 +1,136 @@
+//! Pure planning of which cells share a run, and which runs share a test environment.
+//!
+//! Setting up an environment often costs as much as a run, so a runbook continues from the previous one's end state. A
+//! run already has a kill at every step. Several moments of one party fit into one run only if no other process depends
+//! on it: while a coordinator, agent or server is down the run stalls, so the moments of a step would coincide.
+
+use crate::{
+    cell::CrashTestCase,
+    party::{CrashTarget, CrashTiming},
+    procedure::ShippedRunbook,
+};
+
+/// One run of a runbook, with the kind of process to kill and the moments at which to kill it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CrashTestRun {
+    pub runbook: ShippedRunbook,
+    pub party: CrashTarget,
+    /// One moment, or several that each kill a separate process.
+    pub moments: Vec<CrashTiming>,
+}
+
+impl CrashTestRun {
+    pub fn cells(&self) -> impl Iterator<Item = CrashTestCase> {
+        let (runbook, party) = (self.runbook, self.party);
+        self.moments.iter().map(move |moment| CrashTestCase { runbook, party, moment: *moment })
+    }
+
+    /// Returns the name under which this run's logs are saved.
+    pub fn id(&self) -> String {
+        let moments: Vec<&str> = self.moments.iter().map(|moment| moment.label()).collect();
+        format!("{} {} {}", self.runbook.id(), self.party, moments.join(" "))
+    }
+
+    fn follows(&self, other: &Self) -> bool {
+        self.runbook.follows(&other.runbook)
+            && self.party == other.party
+            && (self.party.has_no_dependents() || self.moments == other.moments)
+    }
+}
+
+/// Groups the runs needed by these crash test cases into series. The runs of a series execute in order in one test
+/// environment.
+pub fn of_cells(cells: &[CrashTestCase]) -> Vec<Vec<CrashTestRun>> {
+    let mut trials: Vec<CrashTestRun> = Vec::new();
+    for CrashTestCase { runbook, party, moment } in cells.iter().copied() {
+        let takes = |test_run: &&mut CrashTestRun| {
+            party.has_no_dependents() && test_run.runbook == runbook && test_run.party == party
+        };
+        match trials.iter_mut().find(takes) {
+            Some(test_run) => test_run.moments.push(moment),
+            None => trials.push(CrashTestRun { runbook, party, moments: vec![moment] }),
+        }
+    }
+    in_series(trials, CrashTestRun::follows)
+}
+
+/// Groups the fault-free baseline runs of these runbooks into series that can each share one test environment.
+pub fn of_runbooks(runbooks: Vec<ShippedRunbook>) -> Vec<Vec<ShippedRunbook>> {
+    in_series(runbooks, ShippedRunbook::follows)
+}
+
+/// Builds chains in which each item comes right after the one that it follows.
+fn in_series<T>(mut rest: Vec<T>, follows: impl Fn(&T, &T) -> bool) -> Vec<Vec<T>> {
+    let mut all = Vec::new();
+    while !rest.is_empty() {
+        let first = rest.iter().position(|one| !rest.iter().any(|other| follows(one, other)));
+        let mut series = vec![rest.remove(first.expect("runbook dependencies have no cycle"))];
+        while let Some(next) = rest.iter().position(|one| follows(one, &series[series.len() - 1])) {
+            series.push(rest.remove(next));
+        }
+        all.push(series);
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::{matrix, procedure::RUNBOOKS};
+
+    fn with_victims() -> Vec<CrashTestCase> {
+        matrix::all().into_iter().filter(|cell| cell.no_victim_reason().is_none()).collect()
+    }
+
+    #[test]
+    fn crash_test_cases_share_run_only_when_killing_cli() {
+        let cells = with_victims();
+        let trials: Vec<CrashTestRun> = of_cells(&cells).into_iter().flatten().collect();
+        let served: Vec<CrashTestCase> = trials.iter().flat_map(CrashTestRun::cells).collect();
+        assert_eq!(served.len(), cells.len());
+        assert_eq!(served.into_iter().collect::<BTreeSet<_>>(), cells.into_iter().collect());
+        for test_run in trials {
+            let runs = if test_run.party == CrashTarget::CommandLine { CrashTiming::ALL.len() } else { 1 };
+            assert_eq!(test_run.moments.len(), runs, "{}", test_run.id());
+        }
+    }
+
+    #[test]
+    fn consecutive_runbooks_with_same_fault_share_test_environment() {
+        let all = of_cells(&with_victims());
+        for series in &all {
+            for pair in series.windows(2) {
+                assert!(pair[1].runbook.follows(&pair[0].runbook), "{} after {}", pair[1].id(), pair[0].id());
+                assert_eq!((pair[1].party, &pair[1].moments), (pair[0].party, &pair[0].moments));
+            }
+        }
+        let first = all.iter().find(|series| series[0].party == CrashTarget::Leader).unwrap();
+        let names: Vec<&str> = first.iter().map(|test_run| test_run.runbook.name).collect();
+        assert_eq!(names, ["stop", "start", "switchover", "resume-data-movement"]);
+        // Expect nine series for each fault. Killing the CLI counts as one fault, regardless of the crash moment.
+        assert_eq!(all.len(), 9 * (5 * CrashTiming::ALL.len() + 1));
+    }
+
+    #[test]
+    fn skipping_runbook_splits_test_series_into_separate_environments() {
+        let mut cells = with_victims();
+        cells.retain(|cell| cell.runbook.product == "genesys-framework" && cell.runbook.name != "failover");
+        cells.retain(|cell| cell.party == CrashTarget::Agent && cell.moment == CrashTiming::After);
+        assert!(of_cells(&cells).iter().all(|series| series.len() == 1), "{cells:?}");
+        assert_eq!(of_cells(&cells).len(), 4);
+        assert!(of_cells(&[]).is_empty());
+    }
+
+    #[test]
+    fn baseline_runs_are_chained_in_runbook_order() {
+        let all = of_runbooks(RUNBOOKS.to_vec());
+        let lengths: Vec<usize> = all.iter().map(Vec::len).collect();
+        assert_eq!((all.len(), lengths.iter().sum::<usize>()), (9, RUNBOOKS.len()));
+        // Each runbook has at most one successor, because only one could reuse the environment.
+        for runbook in RUNBOOKS {
+            assert!(RUNBOOKS.iter().filter(|other| other.follows(&runbook)).count() <= 1, "{}", runbook.id());
+        }
+    }
+}

@@ -1,0 +1,393 @@
+//! Executes one run of a runbook in one test environment, killing its party at every step, and gives each of its cells
+//! a verdict.
+//!
+//! A failed run is never retried. A run with mistimed kills is, because it tested less than its cells claim.
+
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use baton_lab::{cluster::poll_until, story::command};
+
+use crate::{
+    cell::{BaselineRun, CrashTestPhaseDurations, CrashTestVerdict},
+    drive::{RunExecutionTrace, RunObserver, drive, start_run, step_count},
+    end_state::ObservedEndState,
+    judgement::{baseline_deviations, mistimed_kills},
+    limits::{FAST_ELECTION_CONFIG, RUN_TIMEOUT, SHORT_TIMEOUT, STABILIZE_TIMEOUT, STALL_TIMEOUT},
+    news::ClusterLogReader,
+    party::{CrashTarget, CrashTiming},
+    procedure::{CrashTestBinaries, DynRunbookFixture, ShippedRunbook},
+    saboteur::wait_for_leader,
+    saboteurs::CrashInjectorSet,
+    series::CrashTestRun,
+    world::CrashTestEnvironment,
+};
+
+/// The maximum number of attempts for a crash test case whose kills keep missing the intended moment.
+const MAX_ATTEMPTS: usize = 3;
+
+/// The result of a run, plus its test environment if that ended in the expected state and can be reused.
+pub struct CompletedRun<T> {
+    pub outcome: T,
+    pub world: Option<CrashTestEnvironment>,
+}
+
+/// Runs the runbook without faults, in the given environment or a new one.
+pub async fn run_baseline(
+    runbook: &ShippedRunbook,
+    world: Option<CrashTestEnvironment>,
+    programs: &CrashTestBinaries,
+) -> Result<CompletedRun<BaselineRun>> {
+    let begun = Instant::now();
+    let mut world = reuse_or_build(runbook, world, programs).await?;
+    let stage = world.fixture();
+    let mut log_reader = ClusterLogReader::of(stage.cluster())?;
+    let run = start_fixture_run(stage)?;
+    let trace = drive(stage, &mut log_reader, &run, RUN_TIMEOUT, &mut BaselineObserver).await?;
+    let expected = stage.expected();
+    let mut before = ObservedEndState::default();
+    let end_state = wait_until_stable(stage, |state| {
+        let mismatches = expected.iter().filter(|(fact, wanted)| state.get(fact) != Some(wanted.as_str()));
+        let mismatches =
+            mismatches.map(|(fact, wanted)| format!("{fact}: got {:?}, expected {wanted:?}", state.get(fact)));
+        // The baseline's final state must be stable, because every crash test of this runbook is compared with it.
+        let moves = state.differences(&std::mem::replace(&mut before, state.clone()), &[]);
+        mismatches.chain(moves.into_iter().map(|change| format!("the state is still changing: {change}"))).collect()
+    })
+    .await?;
+    ensure!(
+        end_state.mismatches.is_empty(),
+        "the baseline run ended in an unexpected state: {}",
+        end_state.mismatches.join("; ")
+    );
+    let steps = step_count(&trace.view);
+    let RunExecutionTrace { ordered, begun: began, asked, .. } = trace;
+    ensure!(!ordered.is_empty(), "no step was dispatched");
+    let seconds = begun.elapsed().as_secs_f64();
+    let outcome = BaselineRun { end_state: end_state.observed, ordered, begun: began, asked, steps, seconds };
+    Ok(CompletedRun { outcome, world: Some(world) })
+}
+
+/// Injects no faults, and only runs the environment's background activity.
+struct BaselineObserver;
+
+impl RunObserver<DynRunbookFixture> for BaselineObserver {
+    async fn on_tick(&mut self, world: &mut DynRunbookFixture, trace: &RunExecutionTrace) -> Result<()> {
+        world.run_background_work(trace).await
+    }
+}
+
+/// Executes the run, reusing the given environment for the first attempt. `wanted` waits for the baseline result. The
+/// logs of attempts that did not pass are saved in `logs`.
+pub async fn execute(
+    test_run: &CrashTestRun,
+    mut world: Option<CrashTestEnvironment>,
+    programs: &CrashTestBinaries,
+    wanted: impl Fn() -> Result<BaselineRun>,
+    logs: Option<&Path>,
+) -> CompletedRun<Vec<CrashTestVerdict>> {
+    let mut left = None;
+    let outcome = retry_mistimed_kills(&test_run.moments, async |number, moments| {
+        let test_run = CrashTestRun { moments, ..*test_run };
+        let logs = logs.map(|logs| logs.join(format!("{}-try{number}", test_run.id().replace(['/', ' '], "-"))));
+        let tried = attempt(&test_run, world.take(), programs, &wanted, logs.as_deref()).await;
+        left = tried.world;
+        tried.outcome
+    })
+    .await;
+    CompletedRun { outcome, world: left }
+}
+
+/// Repeats the run until the kills happen at the intended moments, at most `MAX_ATTEMPTS` times. Only test cases with
+/// mistimed kills are retried. A failed run is never retried.
+async fn retry_mistimed_kills(
+    moments: &[CrashTiming],
+    mut attempt: impl AsyncFnMut(usize, Vec<CrashTiming>) -> Vec<CrashTestVerdict>,
+) -> Vec<CrashTestVerdict> {
+    let mut verdicts: BTreeMap<CrashTiming, CrashTestVerdict> = BTreeMap::new();
+    let mut open = moments.to_vec();
+    for number in 1..=MAX_ATTEMPTS {
+        let tried = attempt(number, open.clone()).await;
+        for (moment, verdict) in open.iter().zip(tried) {
+            let known = verdicts.remove(moment).unwrap_or_default();
+            let mut before = known.before;
+            before.extend(known.missed.iter().map(|missed| format!("try {}: {missed}", number - 1)));
+            let mut spent = verdict.spent;
+            spent.add(&known.spent);
+            verdicts
+                .insert(*moment, CrashTestVerdict { tries: number, before, seconds: spent.sum(), spent, ..verdict });
+        }
+        open.retain(|moment| verdicts[moment].should_retry());
+        if open.is_empty() {
+            break;
+        }
+    }
+    moments.iter().filter_map(|moment| verdicts.remove(moment)).collect()
+}
+
+async fn attempt(
+    test_run: &CrashTestRun,
+    world: Option<CrashTestEnvironment>,
+    programs: &CrashTestBinaries,
+    wanted: &impl Fn() -> Result<BaselineRun>,
+    logs: Option<&Path>,
+) -> CompletedRun<Vec<CrashTestVerdict>> {
+    let begun = Instant::now();
+    let mut verdicts = vec![CrashTestVerdict::default(); test_run.moments.len()];
+    let mut world = match reuse_or_build(&test_run.runbook, world, programs).await {
+        Ok(world) => world,
+        Err(error) => {
+            fail_all(&mut verdicts, &[format!("{error:#}")]);
+            let spent =
+                CrashTestPhaseDurations { world: begun.elapsed().as_secs_f64(), ..CrashTestPhaseDurations::default() };
+            verdicts.iter_mut().for_each(|verdict| verdict.spent = spent.share(test_run.moments.len()));
+            return CompletedRun { outcome: verdicts, world: None };
+        }
+    };
+    let mut spent = CrashTestPhaseDurations { world: world.seconds(), ..CrashTestPhaseDurations::default() };
+    let ended = run_with_crashes(test_run, world.fixture(), wanted, &mut verdicts, &mut spent).await;
+    let matches_baseline = ended.unwrap_or_else(|error| {
+        fail_all(&mut verdicts, &[format!("{error:#}")]);
+        false
+    });
+    if let Some(logs) = logs.filter(|_| !verdicts.iter().all(CrashTestVerdict::is_green))
+        && let Err(error) = save_logs(world.fixture(), logs)
+    {
+        fail_all(&mut verdicts, &[format!("{error:#}")]);
+    }
+    for verdict in &mut verdicts {
+        (verdict.behind, verdict.spent) = (world.previous_runbooks().to_vec(), spent.share(test_run.moments.len()));
+    }
+    CompletedRun { outcome: verdicts, world: matches_baseline.then_some(world) }
+}
+
+/// Adds a run's failures to the result of each crash test case that shares the run.
+fn fail_all(verdicts: &mut [CrashTestVerdict], mismatches: &[String]) {
+    verdicts.iter_mut().for_each(|verdict| verdict.red.extend_from_slice(mismatches));
+}
+
+/// Returns the given test environment, or builds a new one.
+async fn reuse_or_build(
+    runbook: &ShippedRunbook,
+    world: Option<CrashTestEnvironment>,
+    programs: &CrashTestBinaries,
+) -> Result<CrashTestEnvironment> {
+    match world {
+        Some(world) => Ok(world),
+        None => CrashTestEnvironment::build(runbook, programs).await,
+    }
+}
+
+/// Runs with injected crashes. Returns whether the final state matches the baseline exactly, without tolerances.
+async fn run_with_crashes(
+    test_run: &CrashTestRun,
+    world: &mut DynRunbookFixture,
+    wanted: &impl Fn() -> Result<BaselineRun>,
+    verdicts: &mut [CrashTestVerdict],
+    spent: &mut CrashTestPhaseDurations,
+) -> Result<bool> {
+    // Use fast elections, unless the group has a lease and the kills can isolate agents. In that case a delayed
+    // election could make an agent stop a component, so the default timeouts are kept.
+    if !(world.has_lease() && test_run.party.can_isolate_agents()) {
+        world.process_handles().0.set_timing_config(FAST_ELECTION_CONFIG)?;
+    }
+    let begun = Instant::now();
+    let mut log_reader = ClusterLogReader::of(world.cluster())?;
+    let leader_index = wait_for_leader(world)?;
+    let runs = run_count(world)?;
+    let run = match test_run.party {
+        CrashTarget::CommandLine => start_run_with_cli_crashes(world)?,
+        _ => start_fixture_run(world)?,
+    };
+    let mut injectors = CrashInjectorSet::of(test_run, &run, leader_index);
+    let driven = drive(world, &mut log_reader, &run, RUN_TIMEOUT, &mut injectors).await;
+    spent.run = begun.elapsed().as_secs_f64();
+    for (verdict, injector) in verdicts.iter_mut().zip(&injectors.0) {
+        let kills = &injector.kills;
+        (verdict.struck, verdict.late, verdict.again) = (kills.killed.len(), kills.late.len(), kills.again);
+    }
+    let trace = driven.with_context(|| {
+        let killed_steps: Vec<_> = injectors.0.iter().map(|injector| &injector.kills.killed).collect();
+        format!("killed at steps {killed_steps:?}")
+    })?;
+    for ((verdict, injector), moment) in verdicts.iter_mut().zip(&injectors.0).zip(&test_run.moments) {
+        verdict.halts.clone_from(&trace.halts);
+        verdict.steps = trace.ordered.len() + trace.asked.len();
+        verdict.missed = mistimed_kills(test_run.party, *moment, &injector.kills, &trace);
+    }
+    injectors.finish(world, &trace.view).await?;
+    if let Err(error) = wait_for_recovery(world) {
+        fail_all(verdicts, &[format!("the killed processes did not recover: {error:#}")]);
+    }
+
+    let waits = Instant::now();
+    let wanted = wanted()?;
+    let waited = waits.elapsed().as_secs_f64();
+    fail_all(verdicts, &baseline_deviations(test_run.party, &trace, &wanted));
+    let more = poll_until(SHORT_TIMEOUT, "list of runs", || self::run_count(world))? - runs;
+    if more != 1 {
+        fail_all(verdicts, &[format!("expected one run, but {more} were started")]);
+    }
+    let tolerances = world.tolerances(test_run.party);
+    let end = wait_until_stable(world, |state| state.differences(&wanted.end_state, tolerances)).await?;
+    // Time spent waiting for the baseline is not counted.
+    spent.rest = begun.elapsed().as_secs_f64() - spent.run - waited;
+    fail_all(verdicts, &end.mismatches);
+    verdicts.iter_mut().for_each(|verdict| verdict.facts = end.observed.fact_count());
+    let is_red = verdicts.iter().any(|verdict| !verdict.red.is_empty());
+    Ok(!is_red && end.observed.differences(&wanted.end_state, &[]).is_empty())
+}
+
+/// Waits until every restarted coordinator responds, and every agent is connected to all of them.
+fn wait_for_recovery(world: &DynRunbookFixture) -> Result<()> {
+    let agents = world.cluster().running_agents();
+    world.cluster().wait_for_agents(&agents.iter().map(String::as_str).collect::<Vec<_>>(), SHORT_TIMEOUT)
+}
+
+/// The state after the environment has stabilized, and its remaining mismatches.
+struct StabilizedEndState {
+    observed: ObservedEndState,
+    mismatches: Vec<String>,
+}
+
+/// Polls until there are no mismatches, until they stop changing, or until `STABILIZE_TIMEOUT` has passed.
+async fn wait_until_stable(
+    world: &mut DynRunbookFixture,
+    mut mismatches: impl FnMut(&ObservedEndState) -> Vec<String>,
+) -> Result<StabilizedEndState> {
+    let begun = Instant::now();
+    let (mut last, mut changed) = (None, begun);
+    loop {
+        let observed = world.end_state().await.context("observe the end state")?;
+        let found = mismatches(&observed);
+        if last.as_ref() != Some(&found) {
+            changed = Instant::now();
+        }
+        if found.is_empty() || changed.elapsed() > STALL_TIMEOUT || begun.elapsed() > STABILIZE_TIMEOUT {
+            return Ok(StabilizedEndState { observed, mismatches: found });
+        }
+        last = Some(found);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Returns the number of runs that the group has had.
+fn run_count(world: &DynRunbookFixture) -> Result<usize> {
+    let runs = world.cluster().json(&["runs", world.group()])?;
+    Ok(runs.as_array().context("a list of runs")?.len())
+}
+
+/// Starts the run as an operator would, and returns its name.
+fn start_fixture_run(world: &DynRunbookFixture) -> Result<String> {
+    let args = world.start_args();
+    start_run(world.cluster(), &args.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+/// Repeatedly starts the CLI and kills it, a little later each time, until a run exists. This covers many crash points
+/// before the run is committed.
+fn start_run_with_cli_crashes(world: &DynRunbookFixture) -> Result<String> {
+    let cluster = world.cluster();
+    let newest = || poll_until(SHORT_TIMEOUT, "list of runs", || command::newest_run(cluster, world.group()));
+    let before = newest()?;
+    let args = world.start_args();
+    let (begun, mut lifetime) = (Instant::now(), Duration::from_millis(5));
+    while begun.elapsed() < RUN_TIMEOUT {
+        let mut baton = cluster.command(&args.iter().map(String::as_str).collect::<Vec<_>>());
+        baton.args(["--yes", "--reason", "a test"]).stdout(Stdio::null()).stderr(Stdio::piped());
+        let failed = spawn_and_kill(baton, lifetime)?;
+        lifetime = lifetime.mul_f64(1.15);
+        match newest()? {
+            Some(run) if Some(&run) != before.as_ref() => return Ok(run),
+            _ => {}
+        }
+        // The CLI failed on its own, so a later kill would not produce a run either.
+        if let Some(stderr) = failed {
+            bail!("baton {}: {stderr}", args.join(" "));
+        }
+    }
+    bail!("baton {} started no run, however late it was killed", args.join(" "))
+}
+
+/// Starts the command and kills it after the delay. Returns its stderr if it had already failed by itself. The sleep
+/// deliberately sets the moment of the crash.
+fn spawn_and_kill(mut command: Command, after: Duration) -> Result<Option<String>> {
+    let mut child = command.spawn().context("start baton")?;
+    std::thread::sleep(after);
+    let ended = child.try_wait().context("check the status of baton")?;
+    child.kill().context("kill baton")?;
+    let output = child.wait_with_output().context("wait for baton")?;
+    let has_failed = ended.is_some_and(|status| !status.success());
+    Ok(has_failed.then(|| String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+}
+
+/// Saves all logs for investigating a failed crash test case.
+fn save_logs(world: &DynRunbookFixture, directory: &Path) -> Result<()> {
+    std::fs::create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
+    let cluster = world.cluster();
+    let coordinators = (0..cluster.coordinator_count())
+        .map(|number| (format!("c{}.log", number + 1), cluster.coordinator_log(number).to_owned()));
+    let agents =
+        cluster.agents().into_iter().map(|host| (format!("{host}.log"), cluster.agent_directory(&host).join("log")));
+    for (name, log) in coordinators.chain(agents) {
+        std::fs::copy(&log, directory.join(name)).with_context(|| format!("copy {}", log.display()))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mistimed_verdict() -> CrashTestVerdict {
+        CrashTestVerdict { missed: vec!["nobody was killed at any step".to_owned()], ..CrashTestVerdict::default() }
+    }
+
+    #[tokio::test]
+    async fn crash_test_case_is_retried_only_after_mistimed_kill() {
+        let green = CrashTestVerdict { struck: 3, ..CrashTestVerdict::default() };
+        let missed = mistimed_verdict();
+        let mismatches = CrashTestVerdict { red: vec!["epoch: \"3\", undisturbed \"2\"".to_owned()], ..missed.clone() };
+        let cases = [
+            (vec![&green], 1, true),
+            (vec![&missed, &green], 2, true),
+            (vec![&missed, &missed, &green], 3, true),
+            (vec![&missed, &missed, &missed, &green], 3, false),
+            (vec![&mismatches, &green], 1, false),
+            (vec![&missed, &mismatches, &green], 2, false),
+        ];
+        for (ends, tries, fine) in cases {
+            let attempt = async |number: usize, _: Vec<CrashTiming>| vec![ends[number - 1].clone()];
+            let verdict = retry_mistimed_kills(&[CrashTiming::During], attempt).await.remove(0);
+            assert_eq!((verdict.tries, verdict.is_green()), (tries, fine), "{ends:?}");
+            let before: Vec<_> = (1..tries).map(|number| format!("try {number}: {}", missed.missed[0])).collect();
+            assert_eq!(verdict.before, before);
+            assert_eq!((&verdict.red, &verdict.missed), (&ends[tries - 1].red, &ends[tries - 1].missed));
+        }
+    }
+
+    #[tokio::test]
+    async fn shared_run_retries_only_test_cases_with_mistimed_kills() {
+        let mut tried = Vec::new();
+        let verdicts = retry_mistimed_kills(&CrashTiming::ALL, async |number, moments| {
+            tried.push(moments.clone());
+            // Simulate a mistimed kill, so that the test case for the `During` moment needs two attempts.
+            let of = |moment: &CrashTiming| {
+                if *moment == CrashTiming::During && number == 1 {
+                    mistimed_verdict()
+                } else {
+                    CrashTestVerdict::default()
+                }
+            };
+            moments.iter().map(of).collect()
+        })
+        .await;
+        assert_eq!(tried, [CrashTiming::ALL.to_vec(), vec![CrashTiming::During]]);
+        assert_eq!(verdicts.iter().map(|verdict| verdict.tries).collect::<Vec<_>>(), [1, 2, 1, 1]);
+        assert!(verdicts.iter().all(CrashTestVerdict::is_green));
+    }
+}

@@ -1,0 +1,260 @@
+//! Executes several series of runs concurrently. Each has its own thread and runtime, because environments are built
+//! and queried with blocking calls.
+//!
+//! A failure affects only its own run. All others still execute.
+
+use std::{
+    any::Any,
+    collections::{BTreeMap, VecDeque},
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+    sync::{Condvar, Mutex, MutexGuard, PoisonError},
+    time::Instant,
+};
+
+use anyhow::{Context as _, Result, anyhow};
+use tokio::runtime::Runtime;
+
+use crate::{
+    cell::{BaselineRun, CrashTestCase, CrashTestVerdict},
+    gate::ConcurrencyLimiter,
+    procedure::{CrashTestBinaries, ShippedRunbook},
+    progress::CrashMatrixProgress,
+    results::CrashTestResultStore,
+    series::{self, CrashTestRun},
+    table::{CrashTestResultRow, RED},
+    trial::{self, CompletedRun},
+    world::CrashTestEnvironment,
+};
+
+/// A series of runs, executed in order and in one environment where possible.
+enum CrashTestWorkItem {
+    /// Fault-free baseline runs, which are queued before the crash tests of the same runbooks.
+    Baselines(Vec<ShippedRunbook>),
+    CrashRuns(Vec<CrashTestRun>),
+}
+
+/// The results of the fault-free baseline runs. Each crash test waits for its baseline before comparing final states.
+#[derive(Default)]
+struct BaselineRunStore {
+    known: Mutex<BTreeMap<ShippedRunbook, Result<BaselineRun, String>>>,
+    updated: Condvar,
+}
+
+impl BaselineRunStore {
+    fn put(&self, runbook: ShippedRunbook, baseline: Result<BaselineRun, String>) {
+        lock(&self.known).insert(runbook, baseline);
+        self.updated.notify_all();
+    }
+
+    /// Waits for the runbook's baseline run. Baselines are queued before their crash tests, so a worker has already
+    /// started it.
+    fn wait(&self, runbook: &ShippedRunbook) -> Result<BaselineRun> {
+        let known = self.updated.wait_while(lock(&self.known), |known| !known.contains_key(runbook));
+        let known = known.unwrap_or_else(PoisonError::into_inner);
+        known[runbook].clone().map_err(|error| baseline_error(&error))
+    }
+
+    /// Returns the error if the baseline run is already known to have failed.
+    fn failure(&self, runbook: &ShippedRunbook) -> Option<anyhow::Error> {
+        lock(&self.known).get(runbook)?.as_ref().err().map(|error| baseline_error(error))
+    }
+}
+
+fn baseline_error(error: &str) -> anyhow::Error {
+    anyhow!("the baseline run failed: {error}")
+}
+
+/// State shared by all workers.
+struct CrashTestWorkerContext<'a> {
+    programs: &'a CrashTestBinaries,
+    results: &'a CrashTestResultStore,
+    logs: Option<&'a Path>,
+    report: &'a (dyn Fn(&str) + Sync),
+    begun: Instant,
+    baselines: BaselineRunStore,
+    progress: Mutex<CrashMatrixProgress>,
+    rows: Mutex<BTreeMap<CrashTestCase, CrashTestResultRow>>,
+    /// The first error from saving a result.
+    failed: Mutex<Option<anyhow::Error>>,
+}
+
+/// Runs all crash test cases, and calls `report` as each finishes. Returns the result rows in the order of the test
+/// cases.
+pub fn run(
+    cells: &[CrashTestCase],
+    limiter: &ConcurrencyLimiter,
+    programs: &CrashTestBinaries,
+    results: &CrashTestResultStore,
+    logs: Option<&Path>,
+    report: impl Fn(&str) + Sync,
+) -> Result<Vec<CrashTestResultRow>> {
+    let is_open = |cell: &&CrashTestCase| cell.no_victim_reason().is_none() && results.verdict(cell).is_none();
+    let open: Vec<CrashTestCase> = cells.iter().filter(is_open).copied().collect();
+    let known = cells.iter().filter(|cell| !is_open(cell));
+    let context = CrashTestWorkerContext {
+        programs,
+        results,
+        logs,
+        report: &report,
+        begun: Instant::now(),
+        baselines: BaselineRunStore::default(),
+        progress: Mutex::new(CrashMatrixProgress::of(&open)),
+        rows: Mutex::new(
+            known.map(|cell| (*cell, CrashTestResultRow::of(cell, results.verdict(cell).cloned()))).collect(),
+        ),
+        failed: Mutex::default(),
+    };
+    let queue = Mutex::new(queue(&open, results, &context.baselines));
+    let work = || {
+        while let Some(_permit) = limiter.acquire(|| lock(&queue).is_empty()) {
+            // Another worker may have taken the last item.
+            let Some(work) = next(&queue) else { return };
+            match work {
+                CrashTestWorkItem::Baselines(runbooks) => context.run_baselines(&runbooks),
+                CrashTestWorkItem::CrashRuns(trials) => context.run_crash_series(&trials),
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        (0..limiter.limit()).for_each(|_| drop(scope.spawn(work)));
+    });
+    if let Some(error) = lock(&context.failed).take() {
+        return Err(error.context("save the results"));
+    }
+    let mut rows = lock(&context.rows);
+    Ok(cells.iter().filter_map(|cell| rows.remove(cell)).collect())
+}
+
+/// Queues the crash test cases that have no result yet, with each product's baseline runs first.
+fn queue(
+    cells: &[CrashTestCase],
+    results: &CrashTestResultStore,
+    baselines: &BaselineRunStore,
+) -> VecDeque<CrashTestWorkItem> {
+    let mut queue = VecDeque::new();
+    for cells in cells.chunk_by(|one, other| one.runbook.product == other.runbook.product) {
+        let mut runbooks: Vec<ShippedRunbook> = cells.iter().map(|cell| cell.runbook).collect();
+        runbooks.dedup();
+        runbooks.retain(|runbook| match results.baseline(&runbook.id()) {
+            Some(known) => {
+                baselines.put(*runbook, Ok(known.clone()));
+                false
+            }
+            None => true,
+        });
+        queue.extend(series::of_runbooks(runbooks).into_iter().map(CrashTestWorkItem::Baselines));
+        queue.extend(series::of_cells(cells).into_iter().map(CrashTestWorkItem::CrashRuns));
+    }
+    queue
+}
+
+fn next(queue: &Mutex<VecDeque<CrashTestWorkItem>>) -> Option<CrashTestWorkItem> {
+    lock(queue).pop_front()
+}
+
+impl CrashTestWorkerContext<'_> {
+    fn run_baselines(&self, runbooks: &[ShippedRunbook]) {
+        let (runtime, mut world) = (runtime(), None);
+        for (number, runbook) in runbooks.iter().enumerate() {
+            let made = block_on_catching_panics(&runtime, async {
+                let made = trial::run_baseline(runbook, world.take(), self.programs).await?;
+                anyhow::Ok(prepare_next(made, runbooks.get(number + 1)).await)
+            });
+            let made = made.map(|made| {
+                world = made.world;
+                made.outcome
+            });
+            let summary = match &made {
+                Ok(BaselineRun { steps, end_state, seconds, .. }) => {
+                    format!("{steps} steps, {} facts, {seconds:.1} s", end_state.fact_count())
+                }
+                Err(error) => format!("{RED} {error:#}"),
+            };
+            (self.report)(&format!("{} baseline: {summary}", runbook.id()));
+            if let Ok(made) = &made {
+                self.record_save_error(self.results.add_baseline(&runbook.id(), made));
+            }
+            self.baselines.put(*runbook, made.map_err(|error| format!("{error:#}")));
+        }
+    }
+
+    fn run_crash_series(&self, trials: &[CrashTestRun]) {
+        let (runtime, mut world) = (runtime(), None);
+        for (number, trial) in trials.iter().enumerate() {
+            let baseline = || self.baselines.wait(&trial.runbook);
+            let ended = if let Some(error) = self.baselines.failure(&trial.runbook) {
+                // Skip the run, because without a baseline it would take minutes and prove nothing. Discard the test
+                // environment, which was prepared for this runbook only.
+                world = None;
+                Err(error)
+            } else {
+                block_on_catching_panics(&runtime, async {
+                    let ended = trial::execute(trial, world.take(), self.programs, baseline, self.logs).await;
+                    anyhow::Ok(prepare_next(ended, trials.get(number + 1).map(|next| &next.runbook)).await)
+                })
+            };
+            let verdicts = match ended {
+                Ok(ended) => {
+                    world = ended.world;
+                    ended.outcome
+                }
+                Err(error) => {
+                    let broken = CrashTestVerdict { red: vec![format!("{error:#}")], ..CrashTestVerdict::default() };
+                    vec![broken; trial.moments.len()]
+                }
+            };
+            // Save the result only if a baseline was available, so that a test case without one runs again on resume.
+            let compared = baseline().is_ok();
+            for (cell, verdict) in trial.cells().zip(verdicts) {
+                if compared {
+                    self.record_save_error(self.results.add_cell(&cell, &verdict));
+                }
+                let row = CrashTestResultRow::of(&cell, Some(verdict));
+                let progress = {
+                    let mut progress = lock(&self.progress);
+                    progress.mark_finished(&cell);
+                    progress.format(self.begun.elapsed())
+                };
+                (self.report)(&format!("{} ({progress})", row.format()));
+                lock(&self.rows).insert(cell, row);
+            }
+        }
+    }
+
+    fn record_save_error(&self, result: Result<()>) {
+        if let Err(error) = result {
+            lock(&self.failed).get_or_insert(error);
+        }
+    }
+}
+
+/// Prepares the environment for the next runbook, or tears it down if there is none.
+async fn prepare_next<T>(performed: CompletedRun<T>, next: Option<&ShippedRunbook>) -> CompletedRun<T> {
+    let CompletedRun { outcome, world } = performed;
+    let world: Option<CrashTestEnvironment> = match (world, next) {
+        (Some(world), Some(next)) => world.advance_to(next).await,
+        _ => None,
+    };
+    CompletedRun { outcome, world }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn runtime() -> Result<Runtime> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    runtime.context("create a tokio runtime")
+}
+
+/// Runs the future, and converts a panic into an error of this run only.
+fn block_on_catching_panics<T>(runtime: &Result<Runtime>, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = runtime.as_ref().map_err(|error| anyhow!("{error:#}"))?;
+    let panic_message = |panic: Box<dyn Any + Send>| {
+        let text = panic.downcast_ref::<String>().cloned();
+        text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
+    };
+    let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(work)));
+    ended.unwrap_or_else(|panic| Err(anyhow!("the test panicked: {}", panic_message(panic))))
+}

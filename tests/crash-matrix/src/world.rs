@@ -1,0 +1,67 @@
+//! A test environment in a runbook's initial state, which can be advanced to the next runbook's.
+//!
+//! The caller must advance it only from the baseline end state. Otherwise the next run would start from a different
+//! state than its baseline.
+
+use std::{fs::Permissions, os::unix::fs::PermissionsExt as _, time::Instant};
+
+use anyhow::{Context as _, Result};
+use tempfile::TempDir;
+
+use crate::procedure::{CrashTestBinaries, DynRunbookFixture, ShippedRunbook};
+
+/// A runbook's fixture and its directory. On drop, kills all processes and then removes the directory.
+pub struct CrashTestEnvironment {
+    fixture: Box<DynRunbookFixture>,
+    runbook: ShippedRunbook,
+    /// The runbooks that have already run in this environment.
+    previous_runbooks: Vec<String>,
+    /// The setup time.
+    seconds: f64,
+    _directory: TempDir,
+}
+
+impl CrashTestEnvironment {
+    /// Builds a new environment in this runbook's initial state.
+    pub async fn build(runbook: &ShippedRunbook, programs: &CrashTestBinaries) -> Result<Self> {
+        let begun = Instant::now();
+        // The postgres user needs access to the directory.
+        let open = Permissions::from_mode(0o755);
+        let directory =
+            tempfile::Builder::new().prefix("baton-crashes-").permissions(open).tempdir_in(&programs.work_directory);
+        let directory =
+            directory.with_context(|| format!("create a directory in {}", programs.work_directory.display()))?;
+        let fixture = runbook.build(directory.path(), programs).await?;
+        let seconds = begun.elapsed().as_secs_f64();
+        Ok(Self { fixture, runbook: *runbook, previous_runbooks: Vec::new(), seconds, _directory: directory })
+    }
+
+    /// Advances to the next runbook's initial state. On failure, prints the error and returns `None`, so that the next
+    /// runbook gets a new environment.
+    pub async fn advance_to(mut self, next: &ShippedRunbook) -> Option<Self> {
+        let begun = Instant::now();
+        let prepared = self.fixture.prepare_next(next.name).await;
+        self.previous_runbooks.push(self.runbook.id());
+        if let Err(error) = prepared {
+            let previous = self.previous_runbooks.join(", ");
+            eprintln!(
+                "cannot run {} after {previous} in the same environment, building a new one: {error:#}",
+                next.id()
+            );
+            return None;
+        }
+        Some(Self { runbook: *next, seconds: begun.elapsed().as_secs_f64(), ..self })
+    }
+
+    pub fn fixture(&mut self) -> &mut DynRunbookFixture {
+        self.fixture.as_mut()
+    }
+
+    pub fn previous_runbooks(&self) -> &[String] {
+        &self.previous_runbooks
+    }
+
+    pub fn seconds(&self) -> f64 {
+        self.seconds
+    }
+}

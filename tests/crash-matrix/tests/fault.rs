@@ -1,0 +1,53 @@
+//! The matrix detects a planted bug: an agent that repeats an action whenever it restarts after a crash.
+//!
+//! The baseline run has no crashes, so the bug does not affect the result that cells are compared with.
+
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+    process::Command,
+};
+
+/// The binaries that a test environment needs, other than the agent.
+const PROGRAMS: [&str; 5] = ["baton-crashes", "baton-coordinator", "baton", "baton-lab", "baton-pwsh"];
+
+/// An agent wrapper that restarts a running POM if this host's agent has run before.
+const FAULTY_AGENT_SCRIPT: &str = r#"#!/bin/sh
+home=$(dirname "$2")
+scripts=$(sed -n 's/^init_scripts = "\(.*\)"$/\1/p' "$2")
+if [ -e "$home/lived" ] && [ -e "$scripts/POM" ] && "$scripts/POM" status; then
+    "$scripts/POM" restart
+fi </dev/null >/dev/null 2>&1
+touch "$home/lived"
+exec "$(dirname "$0")/baton-agent-itself" "$@"
+"#;
+
+#[test]
+fn crash_matrix_detects_agent_repeating_action_after_restart() {
+    let crashes = Path::new(env!("CARGO_BIN_EXE_baton-crashes"));
+    let built = crashes.parent().expect("the binary has a parent directory");
+    // On the same file system as the binaries, so that they can be hard-linked.
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let link = |program: &str, name: &str| {
+        fs::hard_link(built.join(program), directory.path().join(name))
+            .unwrap_or_else(|error| panic!("{program}: {error}"));
+    };
+    PROGRAMS.iter().for_each(|program| link(program, program));
+    link("baton-agent", "baton-agent-itself");
+    let faulty = directory.path().join("baton-agent");
+    fs::write(&faulty, FAULTY_AGENT_SCRIPT).expect("a script");
+    fs::set_permissions(&faulty, Permissions::from_mode(0o755)).expect("a program");
+
+    let selected = ["--only", "avaya-pom/start", "--party", "agent", "--moment", "after"];
+    let run = Command::new(directory.path().join("baton-crashes")).args(selected).args(["--jobs", "1"]).output();
+    let run = run.expect("it runs");
+    let (stderr, table) = (String::from_utf8_lossy(&run.stderr), String::from_utf8_lossy(&run.stdout));
+    assert_eq!(run.status.code(), Some(1), "{stderr}\n{table}");
+    assert!(stderr.contains("avaya-pom/start baseline: ") && !stderr.contains("baseline: RED"), "{stderr}");
+    assert!(table.contains("1 cells: 0 green, 1 red"), "{table}");
+    // The test must fail because the planted bug left an extra effect in Avaya POM's journal, or because the bug halted
+    // the run.
+    assert!(table.contains(" of POM on pom") || table.contains("the run halted"), "{table}");
+    assert!(table.contains("rerun: cargo crashes --only avaya-pom/start --party agent --moment after"), "{table}");
+}

@@ -1,0 +1,35 @@
+//! Reads the numbered procedures of the manual, so that tests run their commands as printed.
+
+use std::{fs, path::Path};
+
+/// One shell command from a numbered procedure in the manual.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DocumentedCommand {
+    pub text: String,
+    /// The machines named in the command's comment, such as `# on c1, c2`. Empty for a command on the operator's
+    /// machine.
+    pub machines: Vec<String>,
+}
+
+/// The commands of the numbered steps in a section of a page in `docs/`. A step that links to `#confirm-the-primary`
+/// expands to that section's commands.
+pub fn procedure(page: &str, heading: &str) -> Vec<DocumentedCommand> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
+    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let section = text.split("\n## ").find(|section| section.starts_with(&format!("{heading}\n")));
+    let section = section.unwrap_or_else(|| panic!("{page} has no section {heading:?}"));
+    let mut commands = Vec::new();
+    for line in section.lines() {
+        if line.starts_with(|c: char| c.is_ascii_digit()) && line.contains("(#confirm-the-primary)") {
+            commands.extend(procedure(page, "Confirm the primary"));
+        }
+        // Code blocks inside of a list item are indented by seven spaces.
+        if let Some(command) = line.strip_prefix("       ") {
+            let (text, machines) = command.split_once("# on ").unwrap_or((command, ""));
+            let machines = machines.split_terminator(", ").map(str::to_owned).collect();
+            commands.push(DocumentedCommand { text: text.trim().to_owned(), machines });
+        }
+    }
+    assert!(!commands.is_empty(), "{heading:?} has no commands");
+    commands
+}

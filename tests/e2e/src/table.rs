@@ -1,0 +1,26 @@
+//! Table-driven tests that generate one test per case.
+
+/// Declares a constant with the cases, and a module with one async test per case. Each calls a function with its case.
+#[macro_export]
+macro_rules! table_tests {
+    (
+        $(#[$doc:meta])*
+        const $table:ident: $case:ty;
+        mod $module:ident => $check:ident;
+        $($name:ident: $value:expr,)+
+    ) => {
+        $(#[$doc])*
+        const $table: &[$case] = &[$($value),+];
+
+        mod $module {
+            use super::*;
+
+            $(
+                #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+                async fn $name() {
+                    $check($value).await;
+                }
+            )+
+        }
+    };
+}

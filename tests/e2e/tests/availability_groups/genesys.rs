@@ -1,0 +1,256 @@
+//! Genesys Framework: unhealthy secondaries, a forced failover onto one, and the writes that a switchback discards.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::ensure;
+use baton_lab::{
+    cluster::{BatonBinaries, poll_until},
+    genesys::{
+        GenesysInstallation, GenesysSimulationSpeed, GenesysSite,
+        installation::{ACCEPT_DATA_LOSS, NAME},
+        site::{CONFIG, GROUP, MESSAGE, SCS},
+    },
+    horizon,
+    sqlserver::{SERVICE, SqlServerWriter, world::group::ClusterType, writer},
+};
+use baton_system_tests::table_tests;
+use serde_json::Value;
+
+use crate::{
+    faults::{ReplicaFault, SecondaryDatabase, refuse_next_failover, shorten_session_timeout},
+    operator::{GroupCliRunner, WAIT_TIMEOUT},
+};
+
+const FAILOVER: [&str; 3] = ["failover", NAME, ACCEPT_DATA_LOSS];
+const SWITCHBACK: [&str; 3] = ["run", NAME, "switchback"];
+const RESEED: [&str; 3] = ["run", NAME, "reseed"];
+
+table_tests! {
+    /// Each replica fault, with the suggested fix that is expected if the failover is refused even though data loss was
+    /// accepted.
+    const CASES: (ReplicaFault, Option<&str>);
+    mod forced_failover => check_forced_failover;
+    suspended: (ReplicaFault::Suspended, None),
+    send_stalled: (ReplicaFault::SendStalled, None),
+    disconnected: (ReplicaFault::Disconnected, None),
+    suspect: (ReplicaFault::Suspect, Some("SET HADR OFF")),
+    frozen: (ReplicaFault::Frozen, Some("restart it if it hangs")),
+    not_joined: (ReplicaFault::NotJoined, None),
+    stopped: (ReplicaFault::Stopped, Some("Start SQL Server")),
+}
+
+/// Installs Framework and starts it at site 1.
+async fn install(directory: &Path) -> GenesysInstallation {
+    let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
+    let binaries = BatonBinaries::locate().expect("the programs");
+    let lab = GenesysInstallation::build(directory, helper, binaries, GenesysSimulationSpeed::Quick, |_| {})
+        .await
+        .expect("an installation");
+    shorten_session_timeout(lab.world.instances.control());
+    operator(&lab).run_to(&["run", NAME, "start"], "succeeded");
+    lab
+}
+
+fn operator(lab: &GenesysInstallation) -> GroupCliRunner<'_> {
+    GroupCliRunner { cluster: &lab.cluster, group: NAME }
+}
+
+fn node2<'a>(lab: &'a GenesysInstallation, database: &'a str) -> SecondaryDatabase<'a> {
+    let (fleet, control) = (&lab.world.fleet, lab.world.instances.control());
+    SecondaryDatabase { fleet, control, machine: "node2", instance: "NODE2", primary: "NODE1", database }
+}
+
+fn assert_serving(lab: &GenesysInstallation, site: GenesysSite) {
+    assert_eq!(lab.world.instances.control().primaries(GROUP).expect("the primaries"), [site.instance()]);
+    for service in [CONFIG, SCS, MESSAGE] {
+        assert!(lab.world.fleet.is_running(&site.conf(), service), "{service} is down at {}", site.name());
+    }
+}
+
+/// Starts a switchback, and aborts it when the step whose name starts with `name` is running.
+fn abort_switchback_at(lab: &GenesysInstallation, name: &str) {
+    let run = operator(lab).start(&SWITCHBACK);
+    let running =
+        |step: &Value| step["state"] == "running" && step["name"].as_str().is_some_and(|own| own.starts_with(name));
+    let view = operator(lab).follow_until(&run, running);
+    assert_eq!(view["phase"], "running", "{}", baton_crashes::drive::summarize_run(&view));
+    operator(lab).abort(&run);
+}
+
+/// Installs Genesys Framework with a write load on the database `logs1`, and with thresholds that make a fault visible
+/// within seconds.
+async fn install_with_load(directory: &Path) -> GenesysInstallation {
+    let lab = install(directory).await;
+    lab.edit("group.yaml", "every: 1s", "every: 1s, max_lag: 4s").expect("a lower threshold");
+    lab.edit("group.yaml", "tls: trust", "tls: trust, connect_timeout: 3s").expect("a shorter timeout");
+    lab.world.instances.control().set_load("logs1", 5).expect("a load");
+    lab
+}
+
+/// Checks that the failover succeeds once data loss is accepted, or after the operator applies the fix suggested in the
+/// refusal.
+async fn check_forced_failover((fault, remedy): (ReplicaFault, Option<&str>)) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let lab = install_with_load(directory.path()).await;
+    let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
+    operator.wait_for_assessment("site2", "ready", "");
+    secondary.inject(fault);
+    let (assessment, reason) = fault.expected_status();
+    operator.wait_for_assessment("site2", assessment, reason);
+    lab.world.fleet.kill("node1", SERVICE).expect("killed");
+
+    if let Some(remedy) = remedy {
+        operator.assert_refused(&FAILOVER, remedy);
+        match fault {
+            ReplicaFault::Suspect => secondary.inject(ReplicaFault::NotJoined),
+            _ => secondary.repair(fault).await,
+        }
+        poll_until(WAIT_TIMEOUT, "plan without a refusal", || {
+            let warnings = lab.cluster.json(&["plan", NAME, "failover"])?["warnings"].to_string();
+            ensure!(!warnings.contains("BTN-0106"), "{warnings}");
+            Ok(())
+        })
+        .expect("the repair takes effect");
+    }
+    operator.run_to(&FAILOVER, "succeeded");
+    assert_serving(&lab, GenesysSite::Two);
+}
+
+/// The `switchback` runbook is Genesys Framework's only planned role change, and works in both directions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchback_to_unhealthy_secondary_stops_no_services() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let lab = install_with_load(directory.path()).await;
+    let (operator, secondary) = (operator(&lab), node2(&lab, "logs1"));
+    let stops = || lab.world.effects().expect("the journals").into_iter().filter(|effect| effect.2 == "stop").count();
+
+    for &(fault, _) in CASES {
+        eprintln!("{fault:?}");
+        operator.wait_for_assessment("site2", "ready", "");
+        secondary.inject(fault);
+        let (assessment, reason) = fault.expected_status();
+        operator.wait_for_assessment("site2", assessment, reason);
+        operator.wait_for_alert("standby/site2");
+        operator.assert_refused(&["failover", NAME], "BTN-0");
+        match fault {
+            ReplicaFault::SendStalled => abort_switchback_at(&lab, "Wait until Node 1 is Synchronized"),
+            ReplicaFault::Disconnected => abort_switchback_at(&lab, "Wait until Node 2 is Synchronized"),
+            ReplicaFault::Frozen => abort_switchback_at(&lab, "Check that Node 1 is Secondary"),
+            ReplicaFault::Suspect | ReplicaFault::NotJoined => {
+                operator.assert_refused(&SWITCHBACK, "baton run framework reseed")
+            }
+            // Test a failover instead of a switchback, because a switchback would start the stopped instance.
+            ReplicaFault::Stopped => operator.assert_refused(&FAILOVER, "Start SQL Server"),
+            // A suspended replica is tested separately below.
+            ReplicaFault::Suspended => {}
+            ReplicaFault::RedoStalled => unreachable!("not in this table"),
+        }
+        assert_eq!(stops(), 0);
+        assert_serving(&lab, GenesysSite::One);
+        match fault {
+            ReplicaFault::NotJoined => {
+                drop(operator.run_to(&[&RESEED[..], &["-i", "databases=logs1"]].concat(), "succeeded"))
+            }
+            _ => secondary.repair(fault).await,
+        }
+    }
+
+    // A switchback resumes a suspended copy before it stops anything.
+    operator.wait_for_assessment("site2", "ready", "");
+    secondary.inject(ReplicaFault::Suspended);
+    operator.wait_for_assessment("site2", "not_ready", "suspended");
+    refuse_next_failover(lab.world.instances.control(), "NODE2");
+    // The run ends as "aborted" rather than "rolled back", because resuming data movement and taking backups cannot be
+    // undone.
+    operator.run_to(&SWITCHBACK, "aborted");
+    assert_serving(&lab, GenesysSite::One);
+    operator.wait_for_alert("rollback");
+    operator.wait_for_assessment("site2", "ready", "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchback_after_abort_writes_new_backup_files() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let lab = install(directory.path()).await;
+    lab.world.instances.control().set_load("logs1", 5).expect("a load");
+    node2(&lab, "logs1").inject(ReplicaFault::SendStalled);
+    abort_switchback_at(&lab, "Wait until Node 1 is Synchronized");
+    node2(&lab, "logs1").repair(ReplicaFault::SendStalled).await;
+    operator(&lab).run_to(&SWITCHBACK, "succeeded");
+    assert_serving(&lab, GenesysSite::Two);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchback_discards_unreplicated_writes_only_if_loss_is_accepted() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let lab = install(directory.path()).await;
+    let (operator, control) = (operator(&lab), lab.world.instances.control());
+    let config = lab.world.database(GenesysSite::One, "config");
+    writer::prepare(&config).await.expect("a table");
+    node2(&lab, "config").inject(ReplicaFault::SendStalled);
+    let client = SqlServerWriter::start(vec![config], Duration::from_millis(25));
+    client.wait_for_writes(3, WAIT_TIMEOUT).await.expect("writes");
+    let acknowledged = client.stop().await.acknowledged;
+    lab.world.fleet.kill("node1", SERVICE).expect("killed");
+    operator.run_to(&FAILOVER, "succeeded");
+    control.heal().expect("healed");
+    lab.world.fleet.service("node1", SERVICE, "start").await.expect("started");
+
+    operator.assert_refused(&SWITCHBACK, "--accept-data-loss");
+    operator.assert_refused(&RESEED, "--accept-data-loss");
+    operator.wait_for_assessment("site1", "not_ready", "");
+    assert!(acknowledged.is_subset(&writer::hardened(control, "NODE1", "config").expect("the rows")));
+
+    operator.run_to(&[&SWITCHBACK[..], &[ACCEPT_DATA_LOSS]].concat(), "succeeded");
+    assert_serving(&lab, GenesysSite::One);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forced_failover_reports_database_missing_from_availability_group() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let lab = install(directory.path()).await;
+    node2(&lab, "logs1").inject(ReplicaFault::Suspended);
+    node2(&lab, "logs2").inject(ReplicaFault::NotJoined);
+    node2(&lab, "config").inject(ReplicaFault::Disconnected);
+    lab.world.fleet.kill("node1", SERVICE).expect("killed");
+
+    let view = operator(&lab).run_to(&FAILOVER, "succeeded");
+    assert!(view["steps"].to_string().contains("not joined, and so unavailable: logs2"), "{view}");
+    assert!(
+        view["accepted_loss"].to_string().contains("has not joined the availability group on the target"),
+        "{view}"
+    );
+    assert_serving(&lab, GenesysSite::Two);
+    poll_until(WAIT_TIMEOUT, "warning about logs2", || {
+        let members = operator(&lab).status()["members"].take();
+        ensure!(members[1]["replication"].to_string().contains("logs2"), "{members}");
+        Ok(())
+    })
+    .expect("status names the database");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forced_failover_halts_when_pacemaker_manages_availability_group() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let lab = install(directory.path()).await;
+    let set_cluster_type = |cluster: ClusterType| {
+        let changed = lab.world.instances.control().change(|world| {
+            world.groups.get_mut(GROUP).expect("the availability group").cluster = cluster;
+        });
+        changed.expect("the simulator's state");
+    };
+    lab.world.fleet.kill("node1", SERVICE).expect("killed");
+
+    set_cluster_type(ClusterType::External);
+    let view = operator(&lab).run_to(&FAILOVER, "halted");
+    assert!(baton_crashes::drive::summarize_run(&view).contains("cluster_type != 'EXTERNAL'"), "{}", view["why"]);
+    assert!(
+        lab.world.fleet.is_running("conf1", CONFIG)
+            && lab.world.instances.requests_containing("NODE2", "force_failover").is_empty()
+    );
+    operator(&lab).abort(view["id"].as_str().expect("the run's id"));
+
+    set_cluster_type(ClusterType::None);
+    operator(&lab).run_to(&FAILOVER, "succeeded");
+    assert_serving(&lab, GenesysSite::Two);
+}

@@ -1,0 +1,161 @@
+//! Avaya POM: an unhealthy secondary never causes an outage, and a failed switchover restarts POM.
+
+use std::path::Path;
+
+use anyhow::ensure;
+use baton_lab::{
+    cluster::{BatonBinaries, poll_until},
+    horizon,
+    pom::{AVAILABILITY_GROUP, AvayaPomLab, AvayaPomLabOptions, DATABASE, GROUP, POM_SERVERS, PORT},
+    sqlserver::{SERVICE, SqlServerEndpoint, world::SimulationTimings, writer},
+    story::pom::effects,
+};
+
+use crate::{
+    faults::{ReplicaFault, SecondaryDatabase, refuse_next_failover, shorten_session_timeout},
+    operator::{GroupCliRunner, WAIT_TIMEOUT},
+};
+
+const SWITCHOVER: [&str; 6] = ["switchover", GROUP, "--to", "db2", "--override", "window=a test"];
+const RESUME: [&str; 5] = ["run", GROUP, "resume-data-movement", "--override", "window=a test"];
+const STOP: [&str; 3] = ["run", GROUP, "stop"];
+
+async fn install(directory: &Path) -> AvayaPomLab {
+    let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
+    let binaries = BatonBinaries::locate().expect("the programs");
+    let setting =
+        AvayaPomLabOptions { timing: SimulationTimings::quick(), warm_up_ms: 5, ..AvayaPomLabOptions::default() };
+    let pom = AvayaPomLab::build(directory, helper, binaries, &setting, |_| {}).await.expect("an installation");
+    pom.edit("group.yaml", "every: 10s", "every: 1s").expect("a faster sample");
+    pom
+}
+
+fn db2(pom: &AvayaPomLab) -> SecondaryDatabase<'_> {
+    SecondaryDatabase {
+        fleet: &pom.fleet,
+        control: pom.instances.control(),
+        machine: "pomdb2",
+        instance: "POMDB2",
+        primary: "POMDB1",
+        database: DATABASE,
+    }
+}
+
+async fn assert_serving(pom: &AvayaPomLab, primary: &str) {
+    assert_eq!(pom.instances.control().primaries(AVAILABILITY_GROUP).expect("the primaries"), [primary]);
+    for (machine, _) in POM_SERVERS {
+        pom.fleet.wait_until_healthy(machine, PORT, WAIT_TIMEOUT).await.expect("POM runs");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unhealthy_secondary_shows_in_status_and_blocks_switchover() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pom = install(directory.path()).await;
+    pom.edit("group.yaml", "every: 1s", "every: 1s\n    max_lag: 4s").expect("a lower threshold");
+    pom.edit("group.yaml", "tls: trust", "tls: trust, connect_timeout: 3s").expect("a shorter timeout");
+    shorten_session_timeout(pom.instances.control());
+    pom.instances.control().set_load(DATABASE, 5).expect("a load");
+    let operator = GroupCliRunner { cluster: &pom.cluster, group: GROUP };
+    let starts_and_stops = effects(&pom).expect("POM's journals").len();
+    operator.wait_for_assessment("db3", "ready", "");
+
+    let mut previous = None;
+    for fault in [
+        ReplicaFault::Suspended,
+        ReplicaFault::RedoStalled,
+        ReplicaFault::Disconnected,
+        ReplicaFault::Suspect,
+        ReplicaFault::Stopped,
+        ReplicaFault::Frozen,
+        ReplicaFault::NotJoined,
+    ] {
+        eprintln!("{fault:?}");
+        if let Some(previous) = previous.replace(fault) {
+            db2(&pom).repair(previous).await;
+        }
+        operator.wait_for_assessment("db2", "ready", "");
+        db2(&pom).inject(fault);
+        let (assessment, reason) = fault.expected_status();
+        operator.wait_for_assessment("db2", assessment, reason);
+        operator.wait_for_alert("standby/db2");
+        operator.assert_refused(&SWITCHOVER, "BTN-0262");
+        assert_eq!(effects(&pom).expect("POM's journals").len(), starts_and_stops, "POM was stopped");
+        assert_serving(&pom, "POMDB1").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_switchover_restarts_avaya_pom() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pom = install(directory.path()).await;
+    let operator = GroupCliRunner { cluster: &pom.cluster, group: GROUP };
+    operator.wait_for_assessment("db2", "ready", "");
+
+    refuse_next_failover(pom.instances.control(), "POMDB2");
+    operator.run_to(&SWITCHOVER, "rolled back");
+    assert_serving(&pom, "POMDB1").await;
+    operator.wait_for_alert("rollback");
+
+    // A failure after the failover: moving the database back suspends the copy on db2.
+    let transfer = "  - role.transfer: {}\n";
+    let failing = "  - name: Fail after the failover\n    on: new.database\n    mssql.ag.role: \
+                   { group: POM, connection: \"${host.vars.connection}\", is: secondary }\n";
+    pom.edit("switchover.yaml", transfer, &format!("{failing}{transfer}")).expect("a failing step");
+    operator.run_to(&SWITCHOVER, "rolled back");
+    assert_serving(&pom, "POMDB1").await;
+    operator.wait_for_assessment("db2", "not_ready", "suspended");
+    operator.assert_refused(&SWITCHOVER, "BTN-0262");
+
+    operator.run_to(&STOP, "succeeded");
+    operator.run_to(&[&RESUME[..], &["-i", "member=db2"]].concat(), "succeeded");
+    operator.wait_for_assessment("db2", "ready", "");
+    assert_serving(&pom, "POMDB1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn diverged_replica_is_resumed_only_if_data_loss_accepted() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let pom = install(directory.path()).await;
+    let (operator, control) = (GroupCliRunner { cluster: &pom.cluster, group: GROUP }, pom.instances.control());
+
+    // An administrator forces a failover, without Baton, to a copy that lacks acknowledged writes.
+    db2(&pom).inject(ReplicaFault::Suspended);
+    let client = pom.start_writer();
+    client.wait_for_writes(5, WAIT_TIMEOUT).await.expect("writes");
+    let acknowledged = client.stop().await.acknowledged;
+    pom.fleet.kill("pomdb1", SERVICE).expect("killed");
+    let master = SqlServerEndpoint { database: "master".to_owned(), user: "baton".to_owned(), ..pom.database(1) };
+    let mut session = master.connect().await.expect("a session");
+    session.run("ALTER AVAILABILITY GROUP [POM] FORCE_FAILOVER_ALLOW_DATA_LOSS").await.expect("forced");
+    poll_until(WAIT_TIMEOUT, "new primary", || {
+        ensure!(control.world()?.accepts_writes("POMDB2", DATABASE));
+        Ok(())
+    })
+    .expect("POMDB2 is primary");
+    pom.fleet.service("pomdb1", SERVICE, "start").await.expect("started");
+    poll_until(WAIT_TIMEOUT, "suspended copy", || {
+        let world = control.world()?;
+        let copy = world.database("POMDB1", DATABASE).and_then(|database| database.hadr.as_ref());
+        ensure!(copy.is_some_and(|copy| copy.suspended.is_some()));
+        Ok(())
+    })
+    .expect("POMDB1 is a secondary");
+
+    operator.wait_for_alert("drift");
+
+    // A switchover updates Baton's record of the primary. It must not resume data movement on the diverged replica.
+    operator.run_to(&STOP, "succeeded");
+    let switchover = [&SWITCHOVER[..], &["-i", "pom_runs=false", "--override", "moved=a test"]].concat();
+    operator.assert_refused(&[&switchover[..], &["-i", "resume=true"]].concat(), "resume-data-movement");
+    operator.run_to(&switchover, "succeeded");
+    operator.run_to(&STOP, "succeeded");
+    let resume = [&RESUME[..], &["-i", "member=db1"]].concat();
+    operator.assert_refused(&resume, "--accept-data-loss");
+    operator.wait_for_assessment("db1", "not_ready", "discards writes");
+    assert!(acknowledged.is_subset(&writer::hardened(control, "POMDB1", DATABASE).expect("the rows")));
+
+    operator.run_to(&[&resume[..], &["--accept-data-loss=pom"]].concat(), "succeeded");
+    operator.wait_for_assessment("db1", "ready", "");
+    assert_serving(&pom, "POMDB2").await;
+}

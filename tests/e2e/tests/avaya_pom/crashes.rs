@@ -1,0 +1,454 @@
+//! Crash tests for the Avaya POM switchover and the subsequent resumption of data movement. At every step a process is
+//! killed: the leader, the executing agent, all of them, or either SQL Server instance. Both runs must always reach the
+//! same final state, with no effect repeated. Effects are counted from POM's journals and the requests to SQL Server.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_lab::{
+    cluster::poll_until,
+    pom::{AVAILABILITY_GROUP, AvayaPomLab, DATABASE, GROUP, POM_SERVERS, PORT, SERVERS, SERVICE},
+    sqlserver::{self, world::group::AvailabilityGroupListener},
+    story::{self, command},
+};
+
+use crate::driver::{
+    FirstStepDispatch, Orders, RUN_TIMEOUT, RunExecutionTrace, drive, instance, no_op, pom, restart_instance,
+    start_resume, start_switchover, stop, track_orders, try_to_drive,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum KillTarget {
+    NoProcess,
+    Leader,
+    Agent,
+    CoordinatorsAndAgent,
+    /// The instance that becomes primary, and that is primary while data movement is resumed.
+    NewPrimary,
+    /// The instance that was primary, and whose data movement is resumed.
+    OldPrimary,
+}
+
+impl KillTarget {
+    /// The machine whose instance is killed.
+    fn machine(self) -> Option<&'static str> {
+        match self {
+            KillTarget::NewPrimary => Some("pomdb2"),
+            KillTarget::OldPrimary => Some("pomdb1"),
+            KillTarget::NoProcess | KillTarget::Leader | KillTarget::Agent | KillTarget::CoordinatorsAndAgent => None,
+        }
+    }
+}
+
+/// The effects of a run, as recorded outside Baton.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct AvayaPomRunEffects {
+    /// The starts and stops by (server, verb), from POM's own journals.
+    pom: BTreeMap<(String, String), usize>,
+    failovers: usize,
+    /// The number of SET HADR RESUME statements sent.
+    resumes: usize,
+    forced: usize,
+    primaries: Vec<String>,
+    role: String,
+    epoch: u64,
+    /// The reason that the group gives for the old primary being detached.
+    detach_reason: String,
+    /// Whether the previous primary's data movement is suspended.
+    paused: bool,
+}
+
+async fn effects(pom: &AvayaPomLab) -> AvayaPomRunEffects {
+    let mut counted = BTreeMap::new();
+    for (machine, _) in POM_SERVERS {
+        pom.fleet.wait_until_healthy(machine, PORT, RUN_TIMEOUT).await.expect("POM works");
+        for effect in pom.fleet.effects(machine).expect("its journal") {
+            // Ignore no-ops on services that were already in the desired state.
+            if !effect.verb.ends_with("-again") {
+                *counted.entry((machine.to_owned(), effect.verb)).or_default() += 1;
+            }
+        }
+    }
+    let count_requests =
+        |expected: &str| SERVERS.iter().map(|server| pom.instances.requests_containing(server.1, expected).len()).sum();
+    let group = poll_until(RUN_TIMEOUT, "answer", || command::group(&pom.cluster, GROUP)).expect("status");
+    let member = group["members"].as_array().into_iter().flatten().find(|member| member["name"] == "db1").expect("db1");
+    AvayaPomRunEffects {
+        pom: counted,
+        failovers: count_requests("availability group [pom] failover"),
+        resumes: count_requests("set hadr resume"),
+        forced: count_requests("force_failover"),
+        primaries: pom.instances.control().primaries(AVAILABILITY_GROUP).expect("the simulator's state"),
+        role: group["primary"].as_str().unwrap_or_default().to_owned(),
+        epoch: group["epoch"].as_u64().unwrap_or_default(),
+        detach_reason: member["because"].as_str().unwrap_or_default().to_owned(),
+        paused: is_paused(pom, "pomdb1"),
+    }
+}
+
+/// Whether a server's data movement is suspended, according to SQL Server's real state.
+fn is_paused(pom: &AvayaPomLab, machine: &str) -> bool {
+    let world = pom.instances.control().world().expect("the simulator's state");
+    let hadr = world.database(instance(machine), DATABASE).and_then(|database| database.hadr.as_ref());
+    hadr.is_some_and(|hadr| hadr.suspended.is_some())
+}
+
+/// Pauses an instance's data movement, as an administrator would.
+fn pause(pom: &AvayaPomLab, instance: &str) {
+    let pause = |world: &mut sqlserver::world::SimulationState| world.suspend_movement(instance, DATABASE);
+    pom.instances.control().change(pause).expect("the simulator's state").expect("paused");
+}
+
+/// Kills the victim with SIGKILL and starts it again, as an init system would.
+async fn kill_and_restart(pom: &mut AvayaPomLab, victim: KillTarget, order: &FirstStepDispatch) {
+    let coordinators = match victim {
+        KillTarget::NoProcess | KillTarget::Agent | KillTarget::NewPrimary | KillTarget::OldPrimary => Vec::new(),
+        KillTarget::Leader => vec![order.coordinator],
+        KillTarget::CoordinatorsAndAgent => (0..pom.cluster.coordinator_count()).collect(),
+    };
+    for number in &coordinators {
+        pom.cluster.kill_coordinator(*number);
+    }
+    if matches!(victim, KillTarget::Agent | KillTarget::CoordinatorsAndAgent) {
+        pom.cluster.kill_agent(&order.host);
+        pom.cluster.start_agent(pom.fleet.registry(), &order.host).expect("start the agent again");
+    }
+    for number in coordinators {
+        pom.cluster.start_coordinator(pom.fleet.registry(), number).expect("start the coordinator again");
+    }
+    if let Some(machine) = victim.machine() {
+        pom.fleet.kill(machine, sqlserver::SERVICE).expect("kill the instance");
+        pom.fleet.service(machine, sqlserver::SERVICE, "start").await.expect("start the instance again");
+    }
+}
+
+/// The result of one run.
+struct CrashRunResult {
+    effects: AvayaPomRunEffects,
+    killed: BTreeSet<String>,
+    outcome: RunExecutionTrace,
+}
+
+fn is_precheck(step: &str) -> bool {
+    step.starts_with('p')
+}
+
+/// Drives a run to completion, and kills the target process when each step is first dispatched. Only one precheck gets
+/// a kill, because prechecks are read-only.
+async fn run_with_kills(
+    pom: &mut AvayaPomLab,
+    victim: KillTarget,
+    begin: impl FnOnce(&AvayaPomLab) -> String,
+) -> CrashRunResult {
+    let mut orders = track_orders(pom);
+    let run = begin(pom);
+    let mut killed: BTreeSet<String> = BTreeSet::new();
+    let outcome = drive(
+        pom,
+        &mut orders,
+        &run,
+        async |pom, order| {
+            if is_precheck(&order.step) && killed.iter().any(|step| is_precheck(step)) {
+                return;
+            }
+            killed.insert(order.step.clone());
+            kill_and_restart(pom, victim, order).await;
+        },
+        async |pom, reason| {
+            // Only a killed instance may halt the run, and the run must name it.
+            let machine = victim.machine().unwrap_or_else(|| panic!("{victim:?}: {reason}"));
+            assert!(reason.contains("POMDB"), "{victim:?}: {reason}");
+            restart_instance(pom, machine).await;
+        },
+    )
+    .await;
+    assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
+    eprintln!("{run}: {victim:?} killed at steps {killed:?}; halted: {:#?}", outcome.halts);
+    CrashRunResult { effects: effects(pom).await, killed, outcome }
+}
+
+/// Runs the switchover, and then the resumption while POM is stopped.
+async fn switch_over_and_resume(victim: KillTarget) -> [CrashRunResult; 2] {
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut pom = pom(directory.path(), true).await;
+    if victim.machine().is_some() {
+        pom.disable_rollback().expect("applied");
+    }
+    let switched = run_with_kills(&mut pom, victim, |pom| start_switchover(pom, "db2")).await;
+    stop(&pom);
+    if let Some(machine) = victim.machine() {
+        // Restart the instance, which may have been killed during the run's last step.
+        restart_instance(&pom, machine).await;
+    }
+    if !is_paused(&pom, "pomdb1") {
+        // Suspend data movement manually, because an instance that crashed as primary does not suspend it.
+        pause(&pom, "POMDB1");
+    }
+    let resumed = run_with_kills(&mut pom, victim, |pom| start_resume(pom, "db1")).await;
+    [switched, resumed]
+}
+
+/// How often each POM server was stopped and started.
+fn stop_start_counts(stops: usize, starts: usize) -> BTreeMap<(String, String), usize> {
+    let of = |server: &(&str, u8)| {
+        [("stop", stops), ("start", starts)].map(|(verb, count)| ((server.0.to_owned(), verb.to_owned()), count))
+    };
+    POM_SERVERS.iter().flat_map(of).collect()
+}
+
+async fn assert_survives_kills(victim: KillTarget) {
+    let [switched, resumed] = switch_over_and_resume(KillTarget::NoProcess).await.map(|leg| leg.effects);
+    let expected = AvayaPomRunEffects {
+        // The start count includes the initial start of every server during test setup.
+        pom: stop_start_counts(1, 2),
+        failovers: 1,
+        resumes: 0,
+        forced: 0,
+        primaries: vec!["POMDB2".to_owned()],
+        role: "db2".to_owned(),
+        epoch: 2,
+        detach_reason: "data movement paused on pomdb1".to_owned(),
+        paused: true,
+    };
+    assert_eq!(switched, expected);
+    let expected_then = AvayaPomRunEffects {
+        pom: stop_start_counts(2, 3),
+        resumes: 1,
+        detach_reason: String::new(),
+        paused: false,
+        ..expected.clone()
+    };
+    assert_eq!(resumed, expected_then);
+
+    let [mut switched, mut resumed] = switch_over_and_resume(victim).await;
+    for (leg, steps) in [(&switched, 9), (&resumed, 7)] {
+        let spared: Vec<&String> =
+            leg.outcome.ordered.difference(&leg.killed).filter(|step| !is_precheck(step)).collect();
+        assert!(spared.is_empty(), "no process was killed at dispatched steps {spared:?}");
+        assert!(leg.killed.len() >= steps, "too few steps had a kill: {:?}", leg.killed);
+    }
+    if victim.machine().is_some() {
+        // A statement interrupted by the instance's crash is resent. An instance that crashed as primary does not
+        // suspend data movement.
+        for (effects, expected) in [(&mut switched.effects, &expected), (&mut resumed.effects, &expected_then)] {
+            assert!(effects.failovers >= 1 && effects.resumes >= expected.resumes, "{effects:#?}");
+            (effects.failovers, effects.resumes) = (expected.failovers, expected.resumes);
+        }
+        let AvayaPomRunEffects { detach_reason: because, paused, .. } = &mut switched.effects;
+        // Paused data movement must be reported, and an unreachable instance must not be reported as healthy.
+        assert!(
+            !*paused || because.starts_with(&expected.detach_reason),
+            "data movement is paused, but the group reports {because:?}"
+        );
+        assert!(because.is_empty() || because.starts_with(&expected.detach_reason), "{because:?}");
+        (*because, *paused) = (expected.detach_reason.clone(), expected.paused);
+    }
+    assert_eq!(switched.effects, expected);
+    assert_eq!(resumed.effects, expected_then);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pom_switchover_survives_leader_crash_at_every_step() {
+    assert_survives_kills(KillTarget::Leader).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pom_switchover_survives_agent_crash_at_every_step() {
+    assert_survives_kills(KillTarget::Agent).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pom_switchover_survives_crash_of_all_coordinators_and_agent() {
+    assert_survives_kills(KillTarget::CoordinatorsAndAgent).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pom_switchover_survives_new_primary_crash_at_every_step() {
+    assert_survives_kills(KillTarget::NewPrimary).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pom_switchover_survives_old_primary_crash_at_every_step() {
+    assert_survives_kills(KillTarget::OldPrimary).await;
+}
+
+/// Kills an instance when a step is dispatched, and leaves it down until the run halts. The halt reason must contain
+/// all the given strings.
+async fn kill_instance_at_step(
+    pom: &mut AvayaPomLab,
+    run: &str,
+    orders: &mut Orders,
+    step: &str,
+    machine: &str,
+    expected: &[&str],
+) -> RunExecutionTrace {
+    let outcome = drive(
+        pom,
+        orders,
+        run,
+        async |pom, order| {
+            if order.step == step {
+                pom.fleet.kill(machine, sqlserver::SERVICE).expect("kill the instance");
+            }
+            no_op().await;
+        },
+        async |pom, reason| {
+            assert!(expected.iter().all(|word| reason.contains(word)), "expected all of {expected:?} in: {reason}");
+            let stopped = POM_SERVERS.iter().all(|server| !pom.fleet.is_running(server.0, SERVICE));
+            assert!(stopped, "POM must not start before its database has moved");
+            restart_instance(pom, machine).await;
+        },
+    )
+    .await;
+    assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
+    eprintln!("{run}: {machine} killed at step {step}; halted: {:#?}", outcome.halts);
+    outcome
+}
+
+/// The new primary's instance dies before the role moves and stays down. The run halts, names the instance, and
+/// continues once it is back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchover_halts_until_dead_target_instance_restarts() {
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut pom = pom(directory.path(), true).await;
+    pom.disable_rollback().expect("applied");
+    let mut orders = track_orders(&pom);
+    let run = start_switchover(&pom, "db2");
+    // Step 3 is the failover itself.
+    let outcome = kill_instance_at_step(&mut pom, &run, &mut orders, "3", "pomdb2", &["step 3", "POMDB2"]).await;
+    assert!(!outcome.halts.is_empty(), "{outcome:#?}");
+    let effects = effects(&pom).await;
+    assert_eq!((effects.forced, effects.role.as_str(), effects.primaries), (0, "db2", vec!["POMDB2".to_owned()]));
+}
+
+/// Crashes the old primary's instance at three points:
+///
+/// During the failover: the failover succeeds, and the group does not report the instance as healthy.
+///
+/// Just before data movement is resumed: the run halts until the instance is back.
+///
+/// While the run waits for the instance: the run names it and keeps waiting.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn crashed_old_primary_halts_resumption_of_data_movement() {
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut pom = pom(directory.path(), true).await;
+    pom.disable_rollback().expect("applied");
+    let mut orders = track_orders(&pom);
+    let run = start_switchover(&pom, "db2");
+    kill_instance_at_step(&mut pom, &run, &mut orders, "3", "pomdb1", &["step 3", "POMDB1"]).await;
+    let effects = effects(&pom).await;
+    assert_eq!((effects.forced, effects.role.as_str(), effects.primaries), (0, "db2", vec!["POMDB2".to_owned()]));
+    assert!(
+        effects.detach_reason.starts_with("data movement paused on pomdb1"),
+        "the old primary must not be reported as healthy: {:?}",
+        effects.detach_reason
+    );
+    restart_instance(&pom, "pomdb1").await;
+
+    stop(&pom);
+    pause(&pom, "POMDB1");
+    let mut orders = track_orders(&pom);
+    let run = start_resume(&pom, "db1");
+    let outcome = kill_instance_at_step(&mut pom, &run, &mut orders, "1", "pomdb1", &["step 1", "POMDB1"]).await;
+    assert!(!outcome.halts.is_empty(), "{outcome:#?}");
+    assert!(!is_paused(&pom, "pomdb1"));
+    assert_eq!(command::group(&pom.cluster, GROUP).expect("status")["limits"], serde_json::json!([]));
+
+    stop(&pom);
+    let mut orders = track_orders(&pom);
+    let run = start_resume(&pom, "db1");
+    let awaited = async |pom: &mut AvayaPomLab, order: &FirstStepDispatch| {
+        if order.step != "2" {
+            return;
+        }
+        pom.fleet.kill("pomdb1", sqlserver::SERVICE).expect("kill the instance");
+        poll_until(RUN_TIMEOUT, "task output naming the awaited instance", || {
+            let view = pom.cluster.json(&["show", &run])?;
+            let step = view["steps"].as_array().into_iter().flatten().find(|step| step["id"] == "2").cloned();
+            let tasks_text = step.unwrap_or_default()["tasks"].to_string();
+            anyhow::ensure!(tasks_text.contains("POMDB1"), "{tasks_text}");
+            Ok(())
+        })
+        .expect("it is named");
+        pom.fleet.service("pomdb1", sqlserver::SERVICE, "start").await.expect("the instance starts again");
+    };
+    let outcome =
+        drive(&mut pom, &mut orders, &run, awaited, async |_, reason| panic!("unexpected halt: {reason}")).await;
+    assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
+}
+
+/// The old primary's instance dies between the failover and the check of its state. The group reports that state as
+/// unknown.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unreachable_old_primary_restricts_switchovers_until_data_movement_resumes() {
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut pom = pom(directory.path(), true).await;
+    let mut orders = track_orders(&pom);
+    let run = start_switchover(&pom, "db2");
+    kill_instance_at_step(&mut pom, &run, &mut orders, "4", "pomdb1", &["step 4", "POMDB1"]).await;
+    let group = command::group(&pom.cluster, GROUP).expect("status");
+    assert_eq!(group["primary"], "db2");
+    let limits = group["limits"].to_string();
+    assert!(limits.contains("data movement paused on pomdb1, as far as is known: it could not be asked"), "{limits}");
+    restart_instance(&pom, "pomdb1").await;
+    stop(&pom);
+    let mut orders = track_orders(&pom);
+    let run = start_resume(&pom, "db1");
+    let outcome = drive(
+        &mut pom,
+        &mut orders,
+        &run,
+        async |_, _| no_op().await,
+        async |_, reason| panic!("unexpected halt: {reason}"),
+    )
+    .await;
+    assert_eq!(outcome.view["phase"], "succeeded", "{outcome:#?}");
+    assert!(!is_paused(&pom, "pomdb1"));
+    assert_eq!(command::group(&pom.cluster, GROUP).expect("status")["limits"], serde_json::json!([]));
+}
+
+/// Replaces the availability group's listener, and returns the previous one.
+fn exchange_listener(
+    pom: &AvayaPomLab,
+    listener: Option<AvailabilityGroupListener>,
+) -> Option<AvailabilityGroupListener> {
+    let exchange = |world: &mut sqlserver::world::SimulationState| {
+        let group = world.groups.get_mut(AVAILABILITY_GROUP).expect("its availability group");
+        std::mem::replace(&mut group.listener, listener)
+    };
+    pom.instances.control().change(exchange).expect("the simulator's state")
+}
+
+/// The run is aborted after the database has failed over but before the role has moved. The database fails back even
+/// though data movement to the old primary is paused, and POM follows it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchover_aborted_after_database_failover_rolls_back_fully() {
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut pom = pom(directory.path(), true).await;
+    let mut orders = track_orders(&pom);
+    let run = start_switchover(&pom, "db2");
+    // Remove the availability group listener, which makes the run wait before it transfers the primary role.
+    let mut listener = None;
+    let abort = async |pom: &mut AvayaPomLab, order: &FirstStepDispatch| {
+        match order.step.split('.').next() {
+            Some("2") if listener.is_none() => listener = exchange_listener(pom, None),
+            Some("5") => {
+                pom.cluster.json(&["abort", &run, "--reason", "a test"]).expect("aborted");
+                exchange_listener(pom, listener.take());
+            }
+            _ => {}
+        }
+        no_op().await;
+    };
+    let ended =
+        try_to_drive(&mut pom, &mut orders, &run, abort, async |_, reason| panic!("unexpected halt: {reason}")).await;
+    let message = format!("{:#}", ended.expect_err("it is aborted"));
+    assert!(message.contains("rolled back"), "{message}");
+    let effects = effects(&pom).await;
+    assert_eq!((effects.failovers, effects.forced, effects.primaries), (2, 0, vec!["POMDB1".to_owned()]));
+    assert_eq!((effects.role.as_str(), effects.epoch, effects.detach_reason.as_str()), ("db1", 1, ""));
+    assert_eq!(effects.pom, stop_start_counts(1, 2));
+    let starts =
+        story::pom::effects(&pom).expect("POM's journals").into_iter().filter(|(_, effect)| effect.verb == "start");
+    let last: Vec<String> = starts.map(|(machine, _)| machine).skip(POM_SERVERS.len()).collect();
+    assert_eq!(last.first().map(String::as_str), Some("pom1"), "the primary POM server first: {last:?}");
+}

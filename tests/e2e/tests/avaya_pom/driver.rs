@@ -1,0 +1,113 @@
+//! Builds an Avaya POM test environment with short timings and drives runs in it to completion. A test can act whenever
+//! a task order is sent.
+
+use std::{future::Future, path::Path, process::Output, time::Duration};
+
+use baton_crashes::first_orders::StepDispatchObserver;
+pub use baton_crashes::{drive::RunExecutionTrace, first_orders::FirstStepDispatch, news::ClusterLogReader as Orders};
+use baton_lab::{
+    cluster::{BatonBinaries, poll_until},
+    horizon,
+    pom::{AVAILABILITY_GROUP, AvayaPomLab, AvayaPomLabOptions, DATABASE, GROUP, POM_SERVERS, SERVERS, SERVICE},
+    sqlserver::{self, world},
+};
+
+/// Timeout for a run including its injected faults, on a loaded machine.
+pub const RUN_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Builds an Avaya POM test environment with short timings.
+pub async fn pom(directory: &Path, suspends: bool) -> AvayaPomLab {
+    let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
+    let binaries = BatonBinaries::locate().expect("the programs");
+    let setting =
+        AvayaPomLabOptions { suspends, timing: world::SimulationTimings::quick(), warm_up_ms: 5, window: None };
+    AvayaPomLab::build(directory, helper, binaries, &setting, |_| {}).await.expect("a world")
+}
+
+/// Starts a switchover and returns the run ID.
+pub fn start_switchover(pom: &AvayaPomLab, to: &str) -> String {
+    start_when_ready(pom, &["switchover", GROUP, "--to", to])
+}
+
+/// Starts resuming a member's data movement and returns the run ID.
+pub fn start_resume(pom: &AvayaPomLab, member: &str) -> String {
+    start_when_ready(pom, &["run", GROUP, "resume-data-movement", "-i", &format!("member={member}")])
+}
+
+fn start_when_ready(pom: &AvayaPomLab, args: &[&str]) -> String {
+    // A replica that has just restarted is not ready for a moment.
+    let output = poll_until(RUN_TIMEOUT, "ready target", || {
+        let output = request_run(pom, args);
+        let message = String::from_utf8_lossy(&output.stderr);
+        anyhow::ensure!(output.status.success() || !message.contains("BTN-0262"), "{message}");
+        Ok(output)
+    });
+    let output = output.expect("the target is ready");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
+}
+
+/// Requests a run with the maintenance window overridden, and returns the command's output.
+pub fn request_run(pom: &AvayaPomLab, args: &[&str]) -> Output {
+    let more = ["--yes", "--detach", "--reason", "a test", "--override", "window=a test"];
+    pom.cluster.baton(&[args, &more].concat()).expect("run baton")
+}
+
+/// Stops POM on all its servers, as for maintenance.
+pub fn stop(pom: &AvayaPomLab) {
+    let output = pom.cluster.baton(&["run", GROUP, "stop", "--yes", "--reason", "a test"]).expect("run baton");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(POM_SERVERS.iter().all(|server| !pom.fleet.is_running(server.0, SERVICE)), "POM is stopped");
+}
+
+/// Drives a run to completion. Confirms each `confirm` step, and after a halt calls `repair` and retries. `on_order` is
+/// called when each step is first dispatched, even while a CLI command is running.
+pub async fn drive(
+    pom: &mut AvayaPomLab,
+    orders: &mut Orders,
+    run: &str,
+    on_order: impl AsyncFnMut(&mut AvayaPomLab, &FirstStepDispatch),
+    repair: impl AsyncFnMut(&mut AvayaPomLab, &str),
+) -> RunExecutionTrace {
+    try_to_drive(pom, orders, run, on_order, repair).await.unwrap_or_else(|error| panic!("{error:#}"))
+}
+
+/// Like `drive`, for a run that may fail.
+pub async fn try_to_drive(
+    pom: &mut AvayaPomLab,
+    orders: &mut Orders,
+    run: &str,
+    on_order: impl AsyncFnMut(&mut AvayaPomLab, &FirstStepDispatch),
+    repair: impl AsyncFnMut(&mut AvayaPomLab, &str),
+) -> anyhow::Result<RunExecutionTrace> {
+    baton_crashes::drive::drive(pom, orders, run, RUN_TIMEOUT, &mut StepDispatchObserver::new(on_order, repair)).await
+}
+
+/// Tracks the task orders that coordinators log from now on.
+pub fn track_orders(pom: &AvayaPomLab) -> Orders {
+    Orders::of(&pom.cluster).expect("the logs")
+}
+
+/// Starts an instance again, and waits until it has recovered: it runs, and its replica is primary or receives data.
+pub async fn restart_instance(pom: &AvayaPomLab, machine: &str) {
+    pom.fleet.service(machine, sqlserver::SERVICE, "start").await.expect("the instance starts");
+    let instance = instance(machine);
+    poll_until(RUN_TIMEOUT, "instance that has recovered", || {
+        let world = pom.instances.control().world()?;
+        let primaries = pom.instances.control().primaries(AVAILABILITY_GROUP)?;
+        let hadr = world.database(instance, DATABASE).and_then(|database| database.hadr.as_ref());
+        let is_recovered = hadr.is_some_and(|hadr| hadr.suspended.is_some() || hadr.movement.is_receiving_log());
+        anyhow::ensure!(primaries.len() == 1 && (primaries[0] == instance || is_recovered), "{primaries:?}, {hadr:?}");
+        Ok(())
+    })
+    .expect("recovered");
+}
+
+pub fn instance(machine: &str) -> &'static str {
+    SERVERS.iter().find(|server| server.0 == machine).expect("a database server").1
+}
+
+/// A no-op callback.
+pub fn no_op() -> impl Future<Output = ()> {
+    std::future::ready(())
+}

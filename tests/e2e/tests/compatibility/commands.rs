@@ -1,0 +1,88 @@
+//! Command lines from users' scripts. The current binaries must accept all of them.
+
+use std::{collections::BTreeSet, process};
+
+use baton_cli::arguments::BatonCliArgs;
+use clap::{Command, CommandFactory as _, parser::ValueSource};
+
+use crate::RecordedRelease;
+
+/// A command line, split into arguments by a shell.
+pub struct CommandLine(pub Vec<String>);
+
+impl CommandLine {
+    /// Reads one command line from each line. `#` begins a comment.
+    pub fn all(text: &str) -> Vec<Self> {
+        let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        lines.map(Self::read).collect()
+    }
+
+    fn read(line: &str) -> Self {
+        let words = process::Command::new("sh").args(["-fc", &format!("printf '%s\\0' {line}")]).output().expect("sh");
+        assert!(words.status.success() && words.stderr.is_empty(), "no shell takes {line}: {words:?}");
+        let words = String::from_utf8(words.stdout).expect("text");
+        Self(words.split_terminator('\0').map(str::to_owned).collect())
+    }
+
+    fn program(&self) -> &str {
+        &self.0[0]
+    }
+
+    /// Returns the `baton` arguments of the recorded command lines that plan the release's shipped runbooks.
+    pub fn plans(lines: &[Self]) -> Vec<Vec<String>> {
+        let plans =
+            lines.iter().filter(|line| line.program() == "baton" && line.0.get(1).is_some_and(|word| word == "plan"));
+        plans.map(|line| line.0[1..].to_vec()).collect()
+    }
+}
+
+/// The `baton` commands and flags that no recorded line uses, and whose removal would therefore go unnoticed.
+pub fn uncovered_options(lines: &[CommandLine]) -> Vec<String> {
+    let mut known = BTreeSet::new();
+    collect_options("baton", &BatonCliArgs::command(), &mut known);
+    for line in lines.iter().filter(|line| line.program() == "baton") {
+        // clap treats `--help` and `--version` as errors.
+        let Ok(matches) = BatonCliArgs::command().try_get_matches_from(&line.0) else { continue };
+        let (mut command_path, mut matches) = ("baton".to_owned(), &matches);
+        loop {
+            for id in matches.ids().filter(|id| matches.value_source(id.as_str()) == Some(ValueSource::CommandLine)) {
+                known.remove(&format!("{command_path} --{id}"));
+                known.remove(&format!("baton --{id}"));
+            }
+            known.remove(&command_path);
+            let Some((name, subcommand)) = matches.subcommand() else { break };
+            (command_path, matches) = (format!("{command_path} {name}"), subcommand);
+        }
+    }
+    known.into_iter().collect()
+}
+
+fn collect_options(command_path: &str, command: &Command, known: &mut BTreeSet<String>) {
+    let flags = command.get_arguments().filter(|flag| !flag.is_hide_set());
+    known.extend(flags.map(|flag| format!("{command_path} --{}", flag.get_id())));
+    for subcommand in command.get_subcommands() {
+        let command_path = format!("{command_path} {}", subcommand.get_name());
+        collect_options(&command_path, subcommand, known);
+        if !subcommand.is_subcommand_required_set() {
+            known.insert(command_path);
+        }
+    }
+}
+
+#[test]
+fn command_lines_from_all_releases_still_parse() {
+    for release in RecordedRelease::recorded() {
+        let lines = release.commands();
+        let refused: Vec<String> = lines
+            .iter()
+            .filter(|line| line.program() == "baton")
+            .filter_map(|line| {
+                let error = <BatonCliArgs as clap::Parser>::try_parse_from(&line.0).err()?;
+                // clap reports `--help` and `--version` as errors with exit code 0. They are valid command lines.
+                (error.exit_code() != 0).then(|| format!("{}\n{error}", line.0.join(" ")))
+            })
+            .collect();
+        assert!(refused.is_empty(), "{} took these:\n{}", release.directory.display(), refused.join("\n"));
+        assert!(lines.len() >= 60, "only {} lines", lines.len());
+    }
+}

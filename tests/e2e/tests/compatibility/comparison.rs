@@ -1,0 +1,181 @@
+//! Compares a recorded response with the current one. The current response may add fields, but must not drop any or
+//! change their type.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+/// How a response is compared with the recorded one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResponseComparisonMode {
+    /// Each key exists and has the same type.
+    Type,
+    /// Like `Type`, for a mutating request, which is sent only once.
+    Mutation,
+    /// Each value is equal, except for volatile values and human-readable text.
+    Value,
+}
+
+/// JSON keys whose values are not compared because they vary, such as the leader, the time and the connected hosts. The
+/// audit trail varies too, because a later release adds an entry when it raises the feature level.
+const VOLATILE_KEYS: [&str; 13] = [
+    "level",
+    "audit",
+    "now",
+    "applied",
+    "term",
+    "generation",
+    "leader",
+    "matched",
+    "reached_by",
+    "not_reached_by",
+    "lease_left_ms",
+    "version",
+    "warnings",
+];
+/// Keys with human-readable text, which may be reworded.
+const TEXT_KEYS: [&str; 14] = [
+    "says",
+    "command",
+    "why",
+    "why_not",
+    "what",
+    "note",
+    "summary",
+    "message",
+    "remedy",
+    "because",
+    "error",
+    "waits_for",
+    "limits",
+    "consequence",
+];
+/// Keys whose values are a contract: exit codes, and HTTP and gRPC statuses.
+const CODES: [&str; 3] = ["exit", "status", "code"];
+
+/// Returns one line for each incompatible difference from the recorded response.
+pub fn incompatibilities(by: ResponseComparisonMode, recorded: &Value, today: &Value) -> Vec<String> {
+    let mut lines = Vec::new();
+    for code in CODES {
+        if recorded.get(code).is_some_and(|then| then.is_number()) && recorded.get(code) != today.get(code) {
+            lines.push(format!("{code}: {} then, {} now", recorded[code], today[code]));
+        }
+    }
+    let (then, now) = (types(recorded), types(today));
+    for (path, then) in &then {
+        match now.get(path) {
+            None => lines.push(format!("{path}: gone; it was {}", list(then))),
+            Some(now) if !then.is_empty() && (now.is_empty() || !now.is_subset(then)) => {
+                lines.push(format!("{path}: {} then, {} now", list(then), list(now)));
+            }
+            Some(_) => {}
+        }
+    }
+    if by == ResponseComparisonMode::Value && lines.is_empty() {
+        compare_values("", recorded, today, &mut lines);
+    }
+    lines
+}
+
+/// Returns the JSON types found at each path of the document, merging all elements of an array. A path whose value is
+/// always null has an empty set.
+fn types(document: &Value) -> BTreeMap<String, BTreeSet<&'static str>> {
+    fn walk(path: String, value: &Value, found: &mut BTreeMap<String, BTreeSet<&'static str>>) {
+        let kinds = found.entry(path.clone()).or_default();
+        let kind = match value {
+            Value::Null => return,
+            Value::Bool(_) => "a boolean",
+            Value::Number(_) => "a number",
+            Value::String(_) => "a string",
+            Value::Array(_) => "a list",
+            Value::Object(_) => "an object",
+        };
+        kinds.insert(kind);
+        match value {
+            Value::Array(list) => list.iter().for_each(|value| walk(format!("{path}[]"), value, found)),
+            Value::Object(fields) => {
+                fields.iter().for_each(|(key, value)| walk(format!("{path}.{key}"), value, found));
+            }
+            _ => {}
+        }
+    }
+    let mut found = BTreeMap::new();
+    walk(String::new(), document, &mut found);
+    found
+}
+
+fn list(kinds: &BTreeSet<&str>) -> String {
+    if kinds.is_empty() { "null".to_owned() } else { kinds.iter().copied().collect::<Vec<_>>().join(" or ") }
+}
+
+fn compare_values(path: &str, then: &Value, now: &Value, lines: &mut Vec<String>) {
+    match (then, now) {
+        (Value::Object(then), Value::Object(now)) => {
+            for (key, then) in then {
+                if !VOLATILE_KEYS.contains(&key.as_str()) && !TEXT_KEYS.contains(&key.as_str()) {
+                    compare_values(&format!("{path}.{key}"), then, now.get(key).unwrap_or(&Value::Null), lines);
+                }
+            }
+        }
+        (Value::Array(then), Value::Array(now)) => {
+            for (number, then) in then.iter().enumerate() {
+                // Alerts are matched by their key, because a later release may add others between them.
+                let now = match then.get("key") {
+                    // Skip warning alerts, because their keys are derived from their text, which may be reworded.
+                    Some(Value::String(key)) if key.contains("/warning/") => continue,
+                    Some(key) => now.iter().find(|now| now.get("key") == Some(key)),
+                    None => now.get(number),
+                };
+                compare_values(&format!("{path}[{number}]"), then, now.unwrap_or(&Value::Null), lines);
+            }
+        }
+        (then, now) if then != now => lines.push(format!("{path}: {then} then, {now} now")),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn response_comparison_rejects_removed_alerts() {
+        let alert = |key: &str, says: &str| json!({ "key": key, "grade": "warning", "says": says });
+        let then = json!({ "matters": [alert("shop/run", "halted")] });
+        let more = json!({ "matters": [alert("shop/standby/b", "paused"), alert("shop/run", "is halted")] });
+        assert_eq!(incompatibilities(ResponseComparisonMode::Value, &then, &more), Vec::<String>::new());
+        assert_eq!(
+            incompatibilities(
+                ResponseComparisonMode::Value,
+                &then,
+                &json!({ "matters": [alert("shop/standby/b", "paused")] })
+            )
+            .len(),
+            1
+        );
+    }
+
+    #[test]
+    fn response_comparison_rejects_removed_fields() {
+        let then =
+            json!({ "exit": 0, "stdout": [{ "name": "a", "since": null }, { "name": "b", "open": { "id": 1 } }] });
+        let more = json!({ "exit": 0, "stdout": [{ "name": "c", "since": 4, "open": { "id": 7, "new": true } }] });
+        assert_eq!(incompatibilities(ResponseComparisonMode::Type, &then, &more), Vec::<String>::new());
+        assert_eq!(incompatibilities(ResponseComparisonMode::Value, &then, &then), Vec::<String>::new());
+        assert_eq!(
+            incompatibilities(ResponseComparisonMode::Value, &then, &more)[0],
+            r#".stdout[0].name: "a" then, "c" now"#
+        );
+        let less = json!({ "exit": 5, "stdout": [{ "title": "a", "since": 4, "open": { "id": "1" } }] });
+        assert_eq!(
+            incompatibilities(ResponseComparisonMode::Type, &then, &less),
+            [
+                "exit: 0 then, 5 now",
+                ".stdout[].name: gone; it was a string",
+                ".stdout[].open.id: a number then, a string now"
+            ]
+        );
+    }
+}

@@ -1,0 +1,290 @@
+//! Records a release. Its binaries run a short scenario and are killed partway through, and their files are archived.
+//! Then they are restarted on these files, and their responses are saved.
+//!
+//! This is not a test. It is here because the tests repeat the same steps. See CONTRIBUTING.md, "A release".
+
+use std::{fs, path::Path, process::Command};
+
+use baton_lab::cluster::BatonBinaries;
+use baton_platform::tls::install_crypto_provider;
+use baton_system_tests::{CommandOutput, WAIT_TIMEOUT, eventually, fake_agent::FakeAgent};
+use prost_reflect::DescriptorPool;
+use serde_json::{Value, json};
+
+use crate::{
+    RecordedRelease, archive, calls,
+    commands::{self, CommandLine},
+    comparison::ResponseComparisonMode,
+    installation::{HEALTH_PORT, HOSTS, NETWORK, RecordedInstallation},
+    operations, recovery,
+    replay::{ResponseComparisonCallback, replay_requests},
+};
+
+/// The validity in days of the CA and of its certificates, which must outlast the recording. The second value is the
+/// longest that a 100-year CA can sign.
+const VALIDITY_DAYS: [&str; 2] = ["36500", "36499"];
+/// The hosts of an availability group. The recorder fakes their agents.
+const SERVERS: [&str; 3] = ["sql1", "sql2", "sql3"];
+
+#[test]
+#[ignore = "records a release: BATON_RELEASE is its commit or tag, BATON_PROGRAMS the folder with its programs"]
+fn record_a_release() {
+    let name = std::env::var("BATON_RELEASE").expect("BATON_RELEASE says which release is recorded");
+    let programs = std::env::var_os("BATON_PROGRAMS").expect("BATON_PROGRAMS names the folder with its programs");
+    let programs = BatonBinaries::in_directory(Path::new(&programs)).expect("BATON_PROGRAMS has all three programs");
+    let release = RecordedRelease::named(&name);
+    assert!(!release.archive().exists(), "{name} is recorded already, and a record is never replaced");
+    let lines = release.commands();
+    let uncovered = commands::uncovered_options(&lines);
+    assert!(uncovered.is_empty(), "{}/commands.txt does not have: {uncovered:#?}", release.directory.display());
+
+    install_crypto_provider();
+    let root = tempfile::tempdir().expect("a folder");
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let shipped = "git archive \"$0\" deploy | tar --extract --directory \"$1\"";
+    let shipped = Command::new("sh").args(["-c", shipped, &name]).arg(root.path()).current_dir(repository).status();
+    assert!(shipped.expect("a shell").success() && root.path().join("deploy").exists(), "the shipped files of {name}");
+    set_up(root.path(), &programs);
+    let mut installation = RecordedInstallation::open(root, programs.clone());
+    run_scenario(&mut installation);
+    recovery::record_restored_cluster(&mut installation);
+    for host in HOSTS {
+        // This path is specific to this machine, and is rewritten whenever the recording is opened.
+        fs::write(installation.cluster.agent_directory(host).join("secrets/folder"), "").expect("written");
+    }
+    let packed = release.archive();
+    archive::pack(installation.root(), &["installation", "groups", "deploy"], &["log"], &packed);
+    drop(installation);
+
+    // Record the release's responses after reopening the archive. Later releases get the same requests.
+    let mut installation = RecordedInstallation::open(release.unpacked(), programs);
+    installation.cluster.start_coordinator(&installation.registry, 0).expect("started");
+    let descriptors =
+        eventually("its descriptors", || calls::fetch_descriptors(&installation).map_err(|status| status.to_string()));
+    installation.cluster.kill_coordinator(0);
+    fs::write(release.descriptors(), &descriptors).expect("written");
+    let pool = DescriptorPool::decode(descriptors.as_slice()).expect("descriptors");
+    let mut answers = Vec::new();
+    let observe: ResponseComparisonCallback<'_> =
+        &mut |_: ResponseComparisonMode, query: String, send: &dyn Fn() -> Value| {
+            let answer = send();
+            answers.push(json!({ "question": query, "answer": answer }).to_string());
+        };
+    replay_requests(&mut installation, &pool, &CommandLine::plans(&lines), observe);
+    // One response per line.
+    fs::write(release.answers(), format!("[\n{}\n]\n", answers.join(",\n"))).expect("written");
+}
+
+/// Creates the CA, identities and configurations, using the release's own `baton`.
+fn set_up(root: &Path, programs: &BatonBinaries) {
+    let directory = root.join("installation");
+    fs::create_dir_all(directory.join("operators")).expect("a folder");
+    let ca = |args: &[&str]| {
+        let mut command = Command::new(&programs.baton);
+        let output =
+            CommandOutput::of(command.arg("ca").args(args).current_dir(&directory).output().expect("baton runs"));
+        assert_eq!(output.code, 0, "{args:?}: {output:?}");
+    };
+    let [ca_days, days] = VALIDITY_DAYS;
+    ca(&["init", "ca", "--name", "recorded", "--days", ca_days]);
+    ca(&["operator", "operator", "--role", "admin", "--out", "operators/operator", "--days", days]);
+    ca(&["operator", "second", "--role", "approver", "--out", "operators/second", "--days", days]);
+    for name in ["shift", "former"] {
+        ca(&["operator", name, "--role", "admin", "--out", &format!("operators/{name}"), "--days", days]);
+    }
+    let address = |number: usize| format!("127.{}.{}.{number}", NETWORK[0], NETWORK[1]);
+    let coordinators: Vec<String> = (1..=3).map(|number| format!("\"{}:7400\"", address(200 + number))).collect();
+    let coordinators = coordinators.join(", ");
+    fs::write(
+        directory.join("operators/config.toml"),
+        format!("coordinators = [{coordinators}]\nidentity = \"operator\"\n"),
+    )
+    .expect("written");
+
+    // Use the release's own sample configuration files, with their paths changed to this installation's.
+    let sample = |name: &str, changes: &[(&str, String)]| {
+        let mut text = fs::read_to_string(root.join("deploy/samples").join(name)).expect("a sample");
+        for (from, to) in changes {
+            assert!(text.contains(from), "{name} has no {from:?}");
+            text = text.replace(from, to);
+        }
+        text
+    };
+    // Vary the snapshot interval, so that one coordinator's Raft log has an old snapshot, one a newer snapshot, and one
+    // none.
+    for (number, snapshot_every) in [(1, 12), (2, 25), (3, 100_000)] {
+        let name = format!("c{number}");
+        let node_dir = directory.join(&name);
+        let identity = format!("{name}/identity");
+        ca(&["coordinator", &name, "--address", &address(200 + number), "--out", &identity, "--days", days]);
+        let text = sample(
+            "coordinator.toml",
+            &[
+                ("id = 1", format!("id = {number}")),
+                ("listen = \"0.0.0.0:7400\"", format!("listen = \"{}:7400\"", address(200 + number))),
+                ("# [http]", "[http]".to_owned()),
+                ("# listen = \"127.0.0.1:7410\"", format!("listen = \"{}:{HEALTH_PORT}\"", address(200 + number))),
+                ("\"/etc/baton/identity\"", "\"identity\"".to_owned()),
+                ("\"/var/lib/baton-coordinator\"", "\"data\"".to_owned()),
+                ("c1.example.org:7400", format!("{}:7400", address(201))),
+                ("c2.example.org:7400", format!("{}:7400", address(202))),
+                ("c3.example.org:7400", format!("{}:7400", address(203))),
+                ("# [notices]", "[notices]".to_owned()),
+                ("# programs = [\"/usr/local/bin/notify\"]", "programs = [\"/bin/sh\"]".to_owned()),
+                ("snapshot_every = 2000", format!("snapshot_every = {snapshot_every}")),
+            ],
+        );
+        fs::write(node_dir.join("coordinator.toml"), text).expect("written");
+    }
+    for (number, host) in HOSTS.iter().enumerate() {
+        let node_dir = directory.join(host);
+        ca(&["agent", host, "--out", &format!("{host}/identity"), "--days", days]);
+        fs::create_dir(node_dir.join("secrets")).expect("a folder");
+        let sites = "\"c1.example.org:7400\", \"c2.example.org:7400\", \"c3.example.org:7400\"";
+        let text = sample(
+            "agent.toml",
+            &[
+                (sites, coordinators.clone()),
+                ("# [http]", "[http]".to_owned()),
+                ("# listen = \"127.0.0.1:7410\"", format!("listen = \"{}:{HEALTH_PORT}\"", address(number + 1))),
+                ("\"/etc/baton/identity\"", "\"identity\"".to_owned()),
+                ("\"/var/lib/baton-agent\"", "\"state\"".to_owned()),
+                ("\"/etc/baton/policy.toml\"", "\"policy.toml\"".to_owned()),
+                ("\"/etc/baton/secrets\"", "\"secrets\"".to_owned()),
+                // Disable the watchdog, so that the agent cannot reset the machine that runs the test.
+                ("mode = \"auto\"", "mode = \"off\"".to_owned()),
+            ],
+        );
+        fs::write(node_dir.join("agent.toml"), text).expect("written");
+        let programs = "programs = [\"/bin/sh\", \"/bin/echo\", \"/usr/bin/seq\"]";
+        fs::write(node_dir.join("policy.toml"), format!("{programs}\nsecrets = [\"folder\"]\n")).expect("written");
+    }
+    for host in SERVERS {
+        ca(&["agent", host, "--out", &format!("{host}/identity"), "--days", days]);
+    }
+    let scenario_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/releases/story");
+    let groups = root.join("groups");
+    fs::create_dir(&groups).expect("a folder");
+    for file in fs::read_dir(scenario_dir).expect("the story's files").flatten() {
+        fs::copy(file.path(), groups.join(file.file_name())).expect("copied");
+    }
+}
+
+/// Runs the recorded scenario. Afterwards no process is running, and most were killed.
+fn run_scenario(installation: &mut RecordedInstallation) {
+    let done = |installation: &RecordedInstallation, exit: i32, args: &[&str]| {
+        let output = installation.baton(args);
+        assert_eq!(output.code, exit, "{args:?}: {output:?}");
+    };
+    let shop = |installation: &RecordedInstallation, description: &str, condition: &dyn Fn(&Value) -> bool| {
+        eventually(description, || {
+            let view = installation.document(&["status", "shop"])["stdout"].take();
+            if condition(&view) { Ok(()) } else { Err(view.to_string()) }
+        });
+    };
+    installation.start_coordinators();
+    for host in HOSTS {
+        installation.cluster.start_agent(&installation.registry, host).expect("started");
+    }
+    installation.cluster.wait_for_agents(&HOSTS, WAIT_TIMEOUT).expect("agents on the line");
+
+    // Record a group with a lease. Its service is also started manually on the standby, so that the agent there stops
+    // it.
+    fs::write(installation.file("db1", "serves"), "").expect("written");
+    done(installation, 0, &["apply", "../groups/shop.yaml", "-r", "the shop opens"]);
+    shop(installation, "db1 holds its lease", &|view| view["lease"]["holders"]["db1"].is_string());
+    fs::write(installation.file("db2", "serves"), "").expect("written");
+    shop(installation, "db2 has stopped it", &|view| view["alerts"].is_array());
+
+    // Record one switchover that uses every operator command for a run, and another that is aborted.
+    let switchover = ["switchover", "shop", "--yes", "-r", "the site is painted", "-i", "greeting=welcome", "--to"];
+    done(installation, 3, &[&switchover[..], &["b"]].concat());
+    done(installation, 3, &["confirm", "shop-1", "-r", "the shop is empty", "--watch"]);
+    done(installation, 0, &["--identity", "operators/second", "approve", "shop-1", "--watch"]);
+    shop(installation, "db2 holds its lease", &|view| view["lease"]["holders"]["db2"].is_string());
+    done(installation, 3, &[&switchover[..], &["a"]].concat());
+    done(installation, 1, &["abort", "shop-2", "-r", "the paint is wet", "--watch"]);
+    done(installation, 0, &["auto", "pause", "shop", "-r", "painters are in the house"]);
+
+    // Record a forced failover with accepted data loss, and a run that halts.
+    force_books_failover(installation);
+    done(installation, 3, &["run", "books", "print", "--yes", "-r", "the year is over"]);
+    done(installation, 3, &["retry", "books-2", "-r", "perhaps there is paper now", "--watch"]);
+
+    operations::record(installation);
+
+    // A run is aborted while a task is running.
+    done(installation, 0, &["apply", "../groups/yard.yaml", "-r", "a pond"]);
+    done(installation, 0, &["run", "yard", "dig", "--yes", "--detach"]);
+    wait_for_task_start(installation, "app1", "dig.begun");
+    done(installation, 1, &["abort", "yard-1", "-r", "it rains", "--watch"]);
+    done(installation, 0, &["auto", "rearm", "yard", "-r", "the hole is filled"]);
+
+    done(installation, 0, &["run", "shop", "tend", "--yes", "--detach", "-r", "every evening"]);
+    wait_for_task_start(installation, "app1", "sweep.begun");
+    wait_for_task_start(installation, "db1", "charge.begun");
+    operations::export_audit_trail(installation);
+    recovery::record_backup(installation);
+    HOSTS.iter().for_each(|host| installation.cluster.kill_agent(host));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(installation.cluster.stop_coordinator(0));
+    installation.cluster.kill_coordinator(1);
+    installation.cluster.kill_coordinator(2);
+
+    // Restart only the primary's agent. It gets no lease renewal and stops the service, but cannot report that to any
+    // coordinator yet.
+    installation.cluster.start_agent(&installation.registry, "db2").expect("started");
+    eventually("db2 has stopped what serves", || {
+        if installation.file("db2", "serves").exists() { Err("it serves".to_owned()) } else { Ok(()) }
+    });
+    runtime.block_on(installation.cluster.stop_agent("db2"));
+    for host in HOSTS {
+        // Simulate a power failure: wherever the recording is opened, the machine appears to have rebooted.
+        fs::write(installation.cluster.agent_directory(host).join("state/boot-id"), "another life of the machine\n")
+            .expect("written");
+    }
+}
+
+fn wait_for_task_start(installation: &RecordedInstallation, host: &str, file: &str) {
+    eventually(&format!("{host} is in the middle of something"), || match installation.lines(host, file) {
+        1 => Ok(()),
+        lines => Err(format!("{file} has {lines} lines")),
+    });
+}
+
+/// Defines the group `books` with fake SQL Server agents, and forces a failover with accepted data loss.
+fn force_books_failover(installation: &mut RecordedInstallation) {
+    let sample = |replica: &str, role: &str, log: u64, commit: &str| {
+        json!({ "taken_ms": 1, "replica": replica, "role": role, "databases": [{
+            "name": "ledger", "replica": replica, "is_local": true, "synchronization_state": "SYNCHRONIZING",
+            "is_failover_ready": false, "is_suspended": false, "end_of_log_lsn": log.to_string(),
+            "last_hardened_lsn": log.to_string(), "last_commit_time": format!("2026-11-21T02:59:{commit}"),
+            "recovery_lsn": null, "log_send_queue_kb": null,
+        }] })
+    };
+    let output = [
+        sample("SQL1", "PRIMARY", 900, "46.500"),
+        sample("SQL2", "SECONDARY", 800, "44"),
+        sample("SQL3", "SECONDARY", 700, "40"),
+    ];
+    let servers: Vec<FakeAgent> = SERVERS
+        .iter()
+        .zip(output)
+        .map(|(host, sample)| FakeAgent::start_in(&mut installation.cluster, host, sample))
+        .collect();
+    installation.cluster.wait_for_agents(&SERVERS, WAIT_TIMEOUT).unwrap_or_default();
+    let applied = installation.baton(&["apply", "../groups/books.yaml", "-r", "the books are kept"]);
+    assert_eq!(applied.code, 0, "{applied:?}");
+    eventually("every server has said what it has", || {
+        let view = installation.document(&["plan", "books", "failover", "--to", "y"]);
+        let estimate = &view["stdout"]["bill"]["databases"][0];
+        if estimate.is_object() && servers.iter().all(|server| server.sample_request_count() > 1) {
+            Ok(())
+        } else {
+            Err(view.to_string())
+        }
+    });
+    let args = ["failover", "books", "--to", "y", "--yes", "--accept-data-loss=books", "-r", "x burnt down"];
+    let output = installation.baton(&args);
+    assert_eq!(output.code, 0, "{output:?}");
+}

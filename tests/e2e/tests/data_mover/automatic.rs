@@ -1,0 +1,107 @@
+//! Tests which failures trigger an automatic Data Mover failover, and that no service keeps running on the inactive
+//! site.
+
+use std::time::Duration;
+
+use baton_lab::{
+    cluster::poll_until,
+    data_mover::{
+        DataMoverFault, DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker, installation::NAME,
+    },
+    story::{
+        RunOutputVerbosity, ScenarioReporter, command,
+        data_mover::{
+            check_failed_over, check_replication, configure_primary, switch_back, trigger_automatic_failover,
+        },
+    },
+};
+
+use crate::driver::{self, DataMoverGroupOptions};
+
+const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+async fn start_lab_with_client(
+    directory: &std::path::Path,
+    reporter: &mut ScenarioReporter,
+) -> (DataMoverInstallation, DataMoverJobClient) {
+    let lab = driver::build(directory, &DataMoverGroupOptions::default()).await;
+    configure_primary(&lab, reporter, RunOutputVerbosity::Quiet).await.expect("configured");
+    let client = lab.start_client().expect("a client");
+    client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
+    (lab, client)
+}
+
+/// Kills one component and checks that the other site takes over. Then moves the primary role back.
+async fn fails_over_and_back(fault: DataMoverFault) {
+    let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
+    let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
+    trigger_automatic_failover(&lab, &mut reporter, RunOutputVerbosity::Quiet, fault).expect("an automatic failover");
+    let lost = check_failed_over(&lab, &mut reporter, &client, 2).await.expect("dm2 serves");
+    if fault == DataMoverFault::Repository {
+        lab.world.start_repository(DataMoverSite::Primary).await.expect("somebody repairs it");
+    }
+    switch_back(&lab, &mut reporter, RunOutputVerbosity::Quiet, &client, &lost, 3).await.expect("dm1 serves");
+    check_replication(&lab, &mut reporter, &client, DataMoverSite::Primary)
+        .await
+        .expect("repositories are kept in synchronization");
+    assert!(reporter.finish(), "{}", reporter.record.table());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rest_service_crash_triggers_automatic_failover() {
+    fails_over_and_back(DataMoverFault::Rest).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repository_crash_triggers_automatic_failover() {
+    fails_over_and_back(DataMoverFault::Repository).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn message_broker_crash_triggers_automatic_failover() {
+    fails_over_and_back(DataMoverFault::Broker).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn automatic_failover_requires_all_data_mover_agents_down() {
+    let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
+    let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
+    let before = command::newest_run(&lab.cluster, NAME).expect("runs");
+    lab.world.inject_fault(DataMoverSite::Primary, DataMoverFault::OneAgent).expect("an agent died");
+    // Keep writing for several times the failover delay, to confirm that no failover starts.
+    client.wait_for_accepted_jobs("dm1", 300, EVENT_TIMEOUT).await.expect("dm1 serves on");
+    assert_eq!(
+        command::newest_run(&lab.cluster, NAME).expect("runs"),
+        before,
+        "losing one of three agents must not trigger a failover"
+    );
+    lab.world.fleet.service("dma1", "dmagent", "start").await.expect("somebody starts it");
+    trigger_automatic_failover(&lab, &mut reporter, RunOutputVerbosity::Quiet, DataMoverFault::AllAgents)
+        .expect("an automatic failover");
+    check_failed_over(&lab, &mut reporter, &client, 2).await.expect("dm2 serves");
+    assert!(reporter.finish(), "{}", reporter.record.table());
+}
+
+/// All services of the standby site are started manually while the other site is active, as after a reboot with all
+/// systemd units enabled.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn services_started_on_standby_site_are_stopped() {
+    let (directory, mut reporter) = (driver::temp_dir(), ScenarioReporter::new("teradata-data-mover"));
+    let (lab, client) = start_lab_with_client(directory.path(), &mut reporter).await;
+    lab.world.start(DataMoverSite::Secondary).await.expect("everything is started");
+    poll_until(EVENT_TIMEOUT, "stop of all secondary services", || {
+        let running = lab.world.running_on(DataMoverSite::Secondary);
+        anyhow::ensure!(running.is_empty(), "{running:?}");
+        Ok(())
+    })
+    .expect("their agents stop it");
+    client.wait_for_accepted_jobs("dm1", 20, EVENT_TIMEOUT).await.expect("dm1 serves on");
+    let record = client.stop().await.expect("a record");
+    let verdict = checker::check_single_active_side(&record.acknowledged);
+    assert_eq!(verdict.violations, [""; 0], "{}", verdict.summary());
+    assert_eq!(
+        command::newest_run(&lab.cluster, NAME).expect("runs").as_deref(),
+        Some("dm-1"),
+        "nothing else happened"
+    );
+}

@@ -1,0 +1,26 @@
+//! A component that a run has started may die before the run ends. The run must start it again before it
+//! succeeds.
+
+use baton_lab::data_mover::{DataMoverInstallation, side::DSA};
+
+use crate::driver::{self, DataMoverGroupOptions, FirstStepDispatch, drive};
+
+/// The last step before the final checks.
+const SYNCHRONIZATION: &str = "8";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn component_that_dies_mid_run_is_restarted_before_success() {
+    let directory = driver::temp_dir();
+    let mut lab = driver::build(directory.path(), &DataMoverGroupOptions::manual()).await;
+    let mut died = 0;
+    // Kill the bundled DSA service, which no step checks between its start and the final checks.
+    let at = async |lab: &mut DataMoverInstallation, order: &FirstStepDispatch| {
+        if died == 0 && order.step == SYNCHRONIZATION {
+            assert!(lab.world.fleet.kill("dm1", DSA).expect("a signal"));
+            died += 1;
+        }
+    };
+    drive(&mut lab, &["run", "dm", "configure"], at).await;
+    assert_eq!(died, 1);
+    assert!(lab.world.fleet.is_running("dm1", DSA));
+}

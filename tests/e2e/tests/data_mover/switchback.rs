@@ -1,0 +1,139 @@
+//! A switchback that fails at first: a mismatched copy does not move the role, saved dumps are retained, and the
+//! rollback restarts the active side. Also a power failure of a whole side.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use anyhow::ensure;
+use baton_lab::{
+    cluster::poll_until,
+    data_mover::{
+        DataMoverInstallation, DataMoverJobClient, DataMoverSite, checker,
+        installation::{ACCEPT_DATA_LOSS, NAME},
+        side::COPIES,
+    },
+    story::command,
+};
+use serde_json::Value;
+
+use crate::driver::{self, DataMoverGroupOptions, drive};
+
+const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Builds and configures a Data Mover test environment, and starts a client.
+async fn start_lab_with_client(
+    directory: &std::path::Path,
+    setting: &DataMoverGroupOptions,
+) -> (DataMoverInstallation, DataMoverJobClient) {
+    let mut lab = driver::build(directory, setting).await;
+    drive(&mut lab, &["run", NAME, "configure"], async |_, _| {}).await;
+    let client = lab.start_client().expect("a client");
+    client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
+    (lab, client)
+}
+
+/// Makes the old primary site accept jobs that are not replicated, so that they exist only on dm1.
+async fn write_unreplicated_jobs(lab: &DataMoverInstallation, client: &DataMoverJobClient) {
+    lab.world.cut_replication().await.expect("replication is cut");
+    client.wait_for_accepted_jobs("dm1", 10, EVENT_TIMEOUT).await.expect("dm1 serves");
+}
+
+async fn missing(lab: &DataMoverInstallation, client: &DataMoverJobClient, side: DataMoverSite) -> BTreeSet<i64> {
+    // Read the client's acknowledged jobs before the repository's. Otherwise a job accepted between the two reads would
+    // appear to be missing.
+    let acknowledged = client.record().acknowledged;
+    let jobs = lab.world.repository(side).jobs().await.expect("jobs");
+    let kept = checker::check_durability(&acknowledged, &jobs);
+    assert!(kept.altered.is_empty(), "{kept:?}");
+    kept.missing
+}
+
+/// Waits until a run has halted or ended.
+fn wait_for_run(lab: &DataMoverInstallation, run: &str) -> Value {
+    poll_until(EVENT_TIMEOUT, "end", || {
+        let view = lab.cluster.json(&["show", run])?;
+        ensure!(view["over"] == true || view["phase"] == "halted", "{}", view["phase"]);
+        Ok(view)
+    })
+    .expect("an end")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_switchback_keeps_every_database_dump() {
+    let directory = driver::temp_dir();
+    let (mut lab, client) = start_lab_with_client(directory.path(), &DataMoverGroupOptions::manual()).await;
+    write_unreplicated_jobs(&lab, &client).await;
+    drive(&mut lab, &["failover", NAME, ACCEPT_DATA_LOSS], async |_, _| {}).await;
+    // Restore the replication connection. The old repository's unreplicated jobs stay lost, because no subscription
+    // fetches them.
+    lab.world.restore_replication().await.expect("dm1 lets dm2 in");
+    client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
+    let lost = missing(&lab, &client, DataMoverSite::Secondary).await;
+    assert!(lost.len() >= 10, "{lost:?}");
+
+    // Create an extra table, which copying the database does not remove, so that the copy will not match its source.
+    let primary_db = lab.world.repository(DataMoverSite::Primary).endpoint();
+    primary_db
+        .run("add a table", "create table stranger(name text); insert into stranger values ('left by somebody')")
+        .await
+        .expect("a table");
+    let output =
+        lab.cluster.baton(&["run", NAME, "switchback", "--yes", "--detach", "--reason", "a test"]).expect("run baton");
+    let run = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    let view = wait_for_run(&lab, &run);
+    assert_eq!(view["phase"], "aborted", "the copy stays where it was put: {view:#}");
+    let failed = view["steps"].as_array().into_iter().flatten().find(|step| step["state"] == "failed");
+    assert_eq!(
+        failed.expect("a step")["name"],
+        "Verify that the original repository matches the active one",
+        "{view:#}"
+    );
+    let group = command::group(&lab.cluster, NAME).expect("status");
+    assert_eq!((&group["primary"], &group["epoch"]), (&"secondary".into(), &2.into()), "{group:#}");
+    client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves again");
+    assert_eq!(lab.world.running_on(DataMoverSite::Primary), [""; 0]);
+
+    // dm1's repository is now a copy of dm2's. The jobs that only dm1 had remain in the dump file.
+    let copy = lab.world.fleet.machine("dm1").path(COPIES).join("2-kept.dump");
+    let kept = std::fs::read(&copy).expect("a file");
+    primary_db.run("take it out", "drop table stranger").await.expect("no table");
+    drive(&mut lab, &["run", NAME, "switchback"], async |_, _| {}).await;
+    client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
+    assert_eq!(std::fs::read(&copy).expect("a file"), kept, "the saved dump is not overwritten");
+    assert!(copy.with_file_name("2-kept-again.dump").exists(), "the second run keeps its dump too");
+    assert_eq!(missing(&lab, &client, DataMoverSite::Primary).await, lost);
+    let verdict = checker::check_single_active_side(&client.stop().await.expect("a record").acknowledged);
+    assert_eq!(verdict.violations, [""; 0], "{}", verdict.summary());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn site_power_loss_allows_failover_and_later_switchback() {
+    let directory = driver::temp_dir();
+    // The failover waits until the unreachable site's lease is guaranteed to have expired.
+    let setting = DataMoverGroupOptions { lease_duration: "15s", ..DataMoverGroupOptions::manual() };
+    let (mut lab, client) = start_lab_with_client(directory.path(), &setting).await;
+    write_unreplicated_jobs(&lab, &client).await;
+    lab.crash(DataMoverSite::Primary).expect("the power cut");
+    // Hosts that cannot be reached are skipped.
+    poll_until(EVENT_TIMEOUT, "loss of contact with the primary side", || {
+        let hosts = lab.cluster.json(&["hosts"])?;
+        let is_cut_off = |host: &Value| {
+            !DataMoverSite::Primary.machines().contains(&host["name"].as_str().unwrap_or_default())
+                || host["reached_by"] == serde_json::json!([])
+        };
+        ensure!(hosts.as_array().is_some_and(|hosts| hosts.iter().all(is_cut_off)), "{hosts}");
+        Ok(())
+    })
+    .expect("the primary side is unreachable");
+    drive(&mut lab, &["failover", NAME, ACCEPT_DATA_LOSS], async |_, _| {}).await;
+    client.wait_for_accepted_jobs("dm2", 5, EVENT_TIMEOUT).await.expect("dm2 serves");
+    let lost = missing(&lab, &client, DataMoverSite::Secondary).await;
+    assert!(lost.len() >= 10, "{lost:?}");
+
+    lab.boot(DataMoverSite::Primary).await.expect("the power is back");
+    lab.world.restore_replication().await.expect("dm1 lets dm2 in");
+    drive(&mut lab, &["run", NAME, "switchback"], async |_, _| {}).await;
+    client.wait_for_accepted_jobs("dm1", 5, EVENT_TIMEOUT).await.expect("dm1 serves");
+    assert_eq!(missing(&lab, &client, DataMoverSite::Primary).await, lost);
+    let verdict = checker::check_single_active_side(&client.stop().await.expect("a record").acknowledged);
+    assert_eq!(verdict.violations, [""; 0], "{}", verdict.summary());
+}

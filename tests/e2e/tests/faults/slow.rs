@@ -1,0 +1,111 @@
+//! A coordinator is throttled to 1 % of its CPU time with SIGSTOP and SIGCONT. The other processes must not wait for
+//! it.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use baton_lab::processes::{PidWithStartTime, signal};
+use baton_system_tests::{WAIT_TIMEOUT, eventually, fault_target::TargetProcess};
+use rustix::process::Signal;
+
+use super::{assert_caught_up, assert_recovered, finish_run, follower, start_gated_run};
+
+/// Repeatedly suspends and resumes a process until dropped. The sleeps are the injected fault, not waits for a
+/// condition.
+struct ProcessThrottle {
+    stop: Arc<AtomicBool>,
+    rounds: Arc<AtomicU64>,
+    thread: Option<thread::JoinHandle<()>>,
+}
+
+impl ProcessThrottle {
+    fn start(process: PidWithStartTime, awake: Duration) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        let rounds = Arc::new(AtomicU64::new(0));
+        let (stop_flag, counted) = (stop.clone(), rounds.clone());
+        let thread = thread::spawn(move || {
+            while !stop_flag.load(Ordering::Relaxed) {
+                signal(process, Signal::STOP);
+                thread::sleep(awake * 99);
+                signal(process, Signal::CONT);
+                thread::sleep(awake);
+                counted.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        Self { stop, rounds, thread: Some(thread) }
+    }
+
+    /// Waits until the process has been stopped and continued a few times, so that the test begins with a slow process.
+    fn wait_until_throttled(&self) {
+        eventually("the process is throttled", || match self.rounds.load(Ordering::Relaxed) {
+            rounds @ 0..3 => Err(format!("{rounds} rounds")),
+            _ => Ok(()),
+        });
+    }
+
+    /// Lets the process run normally again.
+    fn end(mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+        self.thread.take().expect("once").join().expect("it does not panic");
+    }
+}
+
+impl Drop for ProcessThrottle {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// How long the throttled process runs between pauses, which last 99 times as long. With 15 ms its heartbeats are late.
+/// With 1 ms they are on time, but all its work takes a hundred times as long.
+const TIME_SLICES: [Duration; 2] = [Duration::from_millis(15), Duration::from_millis(1)];
+
+fn check_throttled_coordinator(is_leader: bool, awake: Duration) {
+    let (mut world, run) = start_gated_run();
+    let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+    let number = if is_leader { leader } else { follower(&world) };
+    let process = world.cluster.coordinator_process(number).expect("it runs");
+    let throttle = ProcessThrottle::start(process, awake);
+    throttle.wait_until_throttled();
+    // Operator commands are accepted, and the run continues.
+    let view = finish_run(&world, &run);
+    let history = view["history"].to_string();
+    let output = world.baton(&["status"]);
+    assert_eq!(output.code, 0, "{output:?}");
+    throttle.end();
+    eventually("the throttled coordinator is still running", || {
+        let target = TargetProcess::Coordinator(number);
+        if target.exit_status(&mut world).is_none() { Ok(()) } else { Err(target.log(&world)) }
+    });
+    assert_recovered(&mut world);
+    assert_caught_up(&world, number, &run, "succeeded");
+    let tasks =
+        view["steps"].as_array().expect("steps").iter().flat_map(|step| step["tasks"].as_array().expect("tasks"));
+    for task in tasks {
+        assert_eq!(task["attempt"], 1, "no task was retried: {history}");
+    }
+}
+
+#[test]
+fn slow_follower_does_not_block_run() {
+    TIME_SLICES.into_iter().for_each(|awake| check_throttled_coordinator(false, awake));
+}
+
+#[test]
+fn run_completes_when_slow_leader_misses_heartbeats() {
+    check_throttled_coordinator(true, TIME_SLICES[0]);
+}
+
+#[test]
+fn slow_leader_with_timely_heartbeats_does_not_block_run() {
+    check_throttled_coordinator(true, TIME_SLICES[1]);
+}

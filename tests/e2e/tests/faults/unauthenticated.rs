@@ -1,0 +1,140 @@
+//! A thousand clients without a certificate connect while a run is open. All are rejected, and authenticated clients
+//! are not blocked.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use baton_platform::identity::OperatorRole;
+use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, fault_target::TargetProcess};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject as _};
+
+use super::{assert_recovered, finish_run, start_gated_run};
+
+const UNAUTHENTICATED_CLIENTS: usize = 1000;
+/// The number of concurrent handshakes. All clients are connected throughout.
+const THREADS: usize = 25;
+
+/// The test needs a thousand open files, and so does the coordinator, which inherits this limit.
+fn raise_open_files() {
+    let now = getrlimit(Resource::Nofile);
+    let wanted = now.maximum.map_or(8192, |maximum| maximum.min(8192));
+    if now.current.is_some_and(|current| current < wanted) {
+        setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum: now.maximum }).expect("below the maximum");
+    }
+}
+
+fn anonymous(world: &TestInstallation) -> Arc<rustls::ClientConfig> {
+    let ca = world.cluster.operator("operator", OperatorRole::Admin).expect("an identity").join("ca.pem");
+    let mut roots = rustls::RootCertStore::empty();
+    for certificate in CertificateDer::pem_file_iter(&ca).expect("a file") {
+        roots.add(certificate.expect("a certificate")).expect("a root");
+    }
+    Arc::new(rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth())
+}
+
+/// Opens the connections without sending anything.
+fn open_idle_connections(world: &TestInstallation, number: usize) -> Vec<TcpStream> {
+    let address = world.cluster.coordinator_address(number);
+    let one = || {
+        let stream = TcpStream::connect(address).expect("it listens");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
+        stream
+    };
+    (0..UNAUTHENTICATED_CLIENTS).map(|_| one()).collect()
+}
+
+#[test]
+fn thousand_unauthenticated_clients_are_rejected_while_run_continues() {
+    raise_open_files();
+    let (mut world, run) = start_gated_run();
+    let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+    let target = TargetProcess::Coordinator(leader);
+    let (config, name) =
+        (anonymous(&world), ServerName::IpAddress(world.cluster.coordinator_address(leader).ip().into()));
+    let log = target.log(&world).len();
+    let streams = open_idle_connections(&world, leader);
+    let refused = AtomicUsize::new(0);
+    thread::scope(|scope| {
+        let mut parts: Vec<Vec<TcpStream>> = (0..THREADS).map(|_| Vec::new()).collect();
+        streams.into_iter().enumerate().for_each(|(number, stream)| parts[number % THREADS].push(stream));
+        for part in parts {
+            let (config, name, refused) = (&config, &name, &refused);
+            scope.spawn(move || {
+                for mut socket in part {
+                    let mut session = rustls::ClientConnection::new(config.clone(), name.clone()).expect("a client");
+                    let mut stream = rustls::Stream::new(&mut session, &mut socket);
+                    let answer =
+                        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").and_then(|()| stream.read(&mut [0; 64]));
+                    let error = answer.expect_err("nothing is answered").to_string();
+                    assert!(error.contains("CertificateRequired"), "{error}");
+                    refused.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        // Operators and agents open new connections meanwhile.
+        for gate in ["first", "second", "third"] {
+            let output = world.baton(&["status"]);
+            assert_eq!(output.code, 0, "{output:?}");
+            world.wait_for_gate(gate, 1);
+            world.release(gate);
+        }
+    });
+    assert_eq!(refused.load(Ordering::Relaxed), UNAUTHENTICATED_CLIENTS);
+    finish_run(&world, &run);
+    let log = target.log(&world)[log..].to_owned();
+    let logged = log.lines().filter(|line| line.contains("BTN-0301")).count();
+    assert!(logged > 0, "the log must give the reason for the rejections: {log}");
+    assert_recovered(&mut world);
+}
+
+/// Stops the clients' thread on drop, even if an assertion fails.
+struct StopFlagGuard<'a>(&'a AtomicBool);
+
+impl Drop for StopFlagGuard<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn thousand_idle_connections_do_not_block_other_clients() {
+    raise_open_files();
+    let (mut world, run) = start_gated_run();
+    let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+    let idle = Mutex::new(open_idle_connections(&world, leader));
+    let address = world.cluster.coordinator_address(leader);
+    let over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        // Reopen closed connections immediately, so that a thousand idle ones are always ahead of other clients.
+        scope.spawn(|| {
+            while !over.load(Ordering::Relaxed) {
+                for stream in idle.lock().expect("whole").iter_mut() {
+                    stream.set_nonblocking(true).expect("set");
+                    if matches!(stream.read(&mut [0; 1]), Ok(0)) {
+                        *stream = TcpStream::connect(address).expect("it listens");
+                    }
+                }
+                thread::sleep(Duration::from_millis(10));
+            }
+        });
+        let _over = StopFlagGuard(&over);
+        for gate in ["first", "second", "third"] {
+            let output = world.baton(&["--coordinator", &address.to_string(), "--timeout", "15s", "status"]);
+            assert_eq!(output.code, 0, "{output:?}");
+            world.wait_for_gate(gate, 1);
+            world.release(gate);
+        }
+    });
+    finish_run(&world, &run);
+    drop(idle);
+    assert_recovered(&mut world);
+}

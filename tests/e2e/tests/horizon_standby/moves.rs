@@ -1,0 +1,132 @@
+//! Regression tests for switchovers, failovers and rejoins that lost data, left the service down or raised false
+//! alerts.
+
+use std::process::Command;
+
+use anyhow::ensure;
+use baton_lab::cluster::poll_until;
+use serde_json::Value;
+
+use crate::lab::{HorizonTestEnvironment, PROVIDER, TENANT, WAIT_TIMEOUT};
+
+/// Returns the path of the database dump that the run's `slony.subscribe` step reports.
+fn saved_dump(run: &Value) -> String {
+    let text = run.to_string();
+    let (_, rest) = text.split_once("and backed up to ").unwrap_or_else(|| panic!("no dump: {run}"));
+    rest.split_inclusive(".dump").next().expect("a path").to_owned()
+}
+
+async fn create_table_outside_the_set(lab: &HorizonTestEnvironment) {
+    for appliance in ["sp-a", "sp-b"] {
+        lab.sql(appliance, "create table upgrade (id int primary key, note text)").await;
+    }
+    lab.sql("sp-a", "insert into upgrade select n, 'it''s row ' || n from generate_series(1, 50) n").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_outside_slony_set_survive_failover_and_rejoin() {
+    let mut lab = HorizonTestEnvironment::build(false).await;
+    create_table_outside_the_set(&lab).await;
+    lab.wait_for_standby(PROVIDER, "b", "not_ready", "table fdb.public.upgrade");
+    lab.assert_refused(&["switchover", PROVIDER]);
+
+    lab.crash("sp-a");
+    lab.assert_refused(&["failover", PROVIDER]);
+    lab.run(&["failover", PROVIDER, "--accept-data-loss=desktone-provider"]);
+    lab.assert_serves("sp-b").await;
+
+    // Boot the old primary, which still considers itself the Slony origin. The new primary has no Slony schema yet.
+    lab.boot("sp-a").await;
+    let alert = lab.wait_for_alert(PROVIDER, "drift");
+    assert!(alert.contains("TWO ACTIVE"), "{alert}");
+    lab.run(&["run", PROVIDER, "promote"]);
+    // The promotion has dropped the old primary's Slony log, so this row is not recorded for replication.
+    lab.sql("sp-a", "insert into canary values ('after the promotion')").await;
+
+    let rejoin = lab.run(&["run", PROVIDER, "rejoin", "-i", "member=a"]);
+    assert_eq!(lab.count("sp-a", "upgrade").await, 0, "the subscription has replaced the rows");
+    let listed = lab.installation.cluster.baton(&["lost-rows", &rejoin, "--format", "sql"]).expect("baton starts");
+    lab.sql("sp-b", &String::from_utf8_lossy(&listed.stdout)).await;
+    assert_eq!(lab.count("sp-b", "upgrade where note = 'it''s row ' || id").await, 50);
+    assert_eq!(lab.count("sp-b", "canary where id = 'after the promotion'").await, 1);
+    let dump = saved_dump(&lab.newest_run(PROVIDER));
+    let restored = Command::new("pg_restore").args(["-a", "-t", "upgrade", "-f", "-", &dump]).output();
+    assert_eq!(String::from_utf8_lossy(&restored.expect("pg_restore starts").stdout).matches("it's row").count(), 50);
+    lab.wait_for_standby(PROVIDER, "a", "ready", "replicating");
+    lab.wait_for_no_alerts(PROVIDER);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_switchover_leaves_service_running() {
+    let lab = HorizonTestEnvironment::build(false).await;
+
+    // The initial replication health check can be bypassed by an override or by a group file without a replication
+    // sample. The runbook's precheck must still stop the run.
+    create_table_outside_the_set(&lab).await;
+    let (_, output) = lab.attempt(&["switchover", PROVIDER, "--override", "standby=test", "--anyway"]);
+    assert!(output.contains("BTN-0791") && output.contains("table fdb.public.upgrade"), "{output}");
+    assert_eq!(lab.service_stops(), 0);
+    lab.abort_halted_run(PROVIDER);
+    for appliance in ["sp-a", "sp-b"] {
+        lab.sql(appliance, "drop table upgrade").await;
+    }
+
+    // An open write transaction makes LOCK SET fail, after the services have stopped.
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    let writer = lab.connect("sp-a").await;
+    writer.batch_execute("begin; insert into canary values ('open')").await.expect("a transaction");
+    let (_, output) = lab.attempt(&["switchover", PROVIDER]);
+    lab.wait_for_alert(PROVIDER, "rollback");
+    assert!(lab.service_stops() > 0, "{output}");
+    lab.assert_serves("sp-a").await;
+    writer.batch_execute("commit; insert into canary values ('afterwards')").await.expect("the set is unlocked");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn switchover_prechecks_pass_on_healthy_pair_under_write_load() {
+    let lab = HorizonTestEnvironment::build(false).await;
+    let writers = lab.installation.start_writers();
+    // Request a plan, which performs the same dry run as the periodic runbook readiness check.
+    let plan = poll_until(WAIT_TIMEOUT, "plan with changes in transit", || {
+        let plan = lab.installation.cluster.json(&["plan", PROVIDER, "switchover"])?.to_string();
+        ensure!(plan.contains("changes are in transit") || plan.contains("sp-b is missing"), "no change is pending");
+        Ok(plan)
+    });
+    assert!(!plan.expect("a plan").contains("sp-b is missing"), "changes in transit fail the precheck");
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    lab.wait_for_no_alerts(PROVIDER);
+    for (_, writer) in writers {
+        writer.stop().await.expect("stopped");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tenant_promotion_requires_current_service_provider_primary() {
+    let mut lab = HorizonTestEnvironment::build(true).await;
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    lab.wait_for_standby(TENANT, "b", "ready", "replicating");
+    // After this switchover, the `appliance` table still names sp-a as the primary.
+    lab.run(&["switchover", PROVIDER]);
+    lab.crash("ta-a");
+    for wrong in ["provider=sp-a", "provider=ta-b"] {
+        let refusal = lab.assert_refused(&["failover", TENANT, "-i", "permanent=true", "-i", wrong]);
+        assert!(refusal.contains("current primary"), "{refusal}");
+    }
+    lab.run(&["failover", TENANT]);
+    let refusal = lab.assert_refused(&["run", TENANT, "promote", "-i", "provider=sp-a"]);
+    assert!(refusal.contains("current primary"), "{refusal}");
+    lab.run(&["run", TENANT, "promote", "-i", "provider=sp-b"]);
+    assert_eq!(lab.count("sp-b", "appliance where name = 'ta-b' and capabilities & 192 = 192").await, 1);
+
+    // After a failover of the service provider, its former primary returns as a second Slony origin.
+    lab.wait_for_standby(PROVIDER, "a", "ready", "replicating");
+    lab.crash("sp-b");
+    lab.run(&["failover", PROVIDER, "-i", "permanent=true"]);
+    lab.boot("sp-b").await;
+    lab.wait_for_alert(PROVIDER, "drift");
+    let stops = lab.service_stops();
+    let (_, output) = lab.attempt(&["run", TENANT, "promote", "-i", "provider=sp-b"]);
+    assert_eq!(lab.service_stops(), stops, "{output}");
+    lab.abort_halted_run(TENANT);
+    lab.run(&["run", TENANT, "promote", "-i", "provider=sp-a"]);
+}

@@ -1,0 +1,233 @@
+//! Faults of a Slony subscriber. Horizon DaaS has no automatic failover.
+
+use std::fs;
+
+use baton_lab::{
+    horizon::HorizonOrganization,
+    processes::{ProcessInfo, kill_until_gone, signal},
+};
+use baton_system_tests::table_tests;
+use rustix::process::Signal;
+
+use crate::lab::{HorizonTestEnvironment, PROVIDER, WAIT_TIMEOUT};
+
+const PRIMARY: &str = "sp-a";
+const STANDBY: &str = "sp-b";
+
+#[derive(Debug, Clone, Copy)]
+enum SlonySubscriberFault {
+    /// The appliances, the SQL that causes the fault, and the SQL that reverts it.
+    Sql(&'static [&'static str], &'static str, &'static str),
+    SlonStopped(&'static str),
+    SlonFrozen,
+    /// A session on the standby locks a table that has changes to apply.
+    TableLocked,
+    /// The standby has a row whose key the primary then inserts.
+    ConflictingRow,
+    ServerStopped,
+    /// Statements on the standby whose effect only a rejoin repairs.
+    NeedsRejoin(&'static str),
+}
+
+const NEW_TABLE: &str = "create table upgrade (id int primary key)";
+
+table_tests! {
+    /// Each case holds the injected fault, the expected replication assessment, and a substring of the expected status.
+    const CASES: (SlonySubscriberFault, &str, &str);
+    mod forced_failover => check_forced_failover;
+    standby_slon_stopped: (SlonySubscriberFault::SlonStopped(STANDBY), "not_ready", "no slon is running for fdb"),
+    origin_slon_stopped:
+        (SlonySubscriberFault::SlonStopped(PRIMARY), "not_ready", "while the primary was up: the origin's slon is not connected"),
+    slon_frozen: (SlonySubscriberFault::SlonFrozen, "lagging", ""),
+    table_locked: (SlonySubscriberFault::TableLocked, "lagging", ""),
+    conflicting_row: (SlonySubscriberFault::ConflictingRow, "lagging", ""),
+    new_table_on_primary:
+        (SlonySubscriberFault::Sql(&[PRIMARY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
+    new_table_on_standby:
+        (SlonySubscriberFault::Sql(&[STANDBY], NEW_TABLE, "drop table upgrade"), "not_ready", "table fdb.public.upgrade"),
+    new_sequence:
+        (SlonySubscriberFault::Sql(&[PRIMARY, STANDBY], "create sequence s", "drop sequence s"), "not_ready", "sequence fdb.public.s"),
+    keyless_table:
+        (SlonySubscriberFault::Sql(&[PRIMARY], "create table keyless as select 1", "drop table keyless"), "not_ready", "public.keyless"),
+    log_trigger_disabled: (
+        SlonySubscriberFault::Sql(
+            &[PRIMARY],
+            "alter table session disable trigger _slony_logtrigger",
+            "alter table session enable trigger _slony_logtrigger",
+        ),
+        "not_ready",
+        "table fdb.public.session",
+    ),
+    new_column: (
+        SlonySubscriberFault::Sql(&[PRIMARY], "alter table session add note text", "alter table session drop note"),
+        "not_ready",
+        "a schema change in fdb",
+    ),
+    missing_table: (
+        SlonySubscriberFault::Sql(&[STANDBY], "alter table session rename to gone", "alter table gone rename to session"),
+        "not_ready",
+        "fdb is missing public.session",
+    ),
+    writable_standby: (
+        SlonySubscriberFault::Sql(
+            &[STANDBY],
+            "alter table session disable trigger _slony_denyaccess",
+            "alter table session enable trigger _slony_denyaccess",
+        ),
+        "not_ready",
+        "may have diverged",
+    ),
+    inactive_subscription: (
+        SlonySubscriberFault::Sql(
+            &[STANDBY],
+            "update _slony.sl_subscribe set sub_active = false",
+            "update _slony.sl_subscribe set sub_active = true",
+        ),
+        "not_ready",
+        "subscription of fdb is not active",
+    ),
+    server_stopped: (SlonySubscriberFault::ServerStopped, "unknown", ""),
+    schema_dropped: (SlonySubscriberFault::NeedsRejoin("drop schema _slony cascade"), "not_ready", "fdb has no Slony schema"),
+}
+
+fn processes(
+    lab: &HorizonTestEnvironment,
+    appliance: &str,
+    is_wanted: impl Fn(&ProcessInfo) -> bool,
+) -> Vec<ProcessInfo> {
+    let running = lab.installation.world.running_on(&lab.appliance(appliance)).expect("its processes");
+    running.into_iter().filter(is_wanted).collect()
+}
+
+fn signal_standby_slons(lab: &HorizonTestEnvironment, which: Signal) {
+    for slon in processes(lab, STANDBY, |process| process.name == "slon") {
+        signal(slon.id, which);
+    }
+}
+
+/// Restarts the slons, because after an error a slon waits ten seconds or more before it retries.
+async fn restart_slons(lab: &HorizonTestEnvironment, appliance: &str) {
+    let (world, appliance) = (&lab.installation.world, lab.appliance(appliance));
+    world.stop_slons(&appliance).expect("stopped");
+    world.start_slons(&appliance).await.expect("started");
+}
+
+impl SlonySubscriberFault {
+    /// Returns the session that maintains the fault, if it needs one.
+    async fn inject(self, lab: &HorizonTestEnvironment) -> Option<tokio_postgres::Client> {
+        let world = &lab.installation.world;
+        match self {
+            Self::Sql(appliances, statements, _) => {
+                for appliance in appliances {
+                    lab.sql(appliance, statements).await;
+                }
+            }
+            Self::SlonStopped(appliance) => drop(world.stop_slons(&lab.appliance(appliance)).expect("stopped")),
+            Self::SlonFrozen => signal_standby_slons(lab, Signal::STOP),
+            Self::TableLocked => {
+                let session = lab.connect(STANDBY).await;
+                session.batch_execute("begin; lock table canary").await.expect("locked");
+                lab.sql(PRIMARY, "insert into canary values ('blocked')").await;
+                return Some(session);
+            }
+            Self::ConflictingRow => {
+                lab.sql(STANDBY, "set session_replication_role = replica; insert into canary values ('twice')").await;
+                lab.sql(PRIMARY, "insert into canary values ('twice')").await;
+            }
+            Self::ServerStopped => world.server(&lab.appliance(STANDBY)).stop().await.expect("stopped"),
+            Self::NeedsRejoin(statements) => {
+                world.stop_slons(&lab.appliance(STANDBY)).expect("stopped");
+                world.stop_slons(&lab.appliance(PRIMARY)).expect("stopped");
+                lab.sql(STANDBY, statements).await;
+            }
+        }
+        None
+    }
+
+    async fn repair(self, lab: &HorizonTestEnvironment) {
+        match self {
+            Self::Sql(appliances, _, statements) => {
+                for appliance in appliances {
+                    lab.sql(appliance, statements).await;
+                }
+            }
+            Self::SlonStopped(appliance) => restart_slons(lab, appliance).await,
+            Self::SlonFrozen => signal_standby_slons(lab, Signal::CONT),
+            Self::TableLocked => {}
+            Self::ConflictingRow => {
+                lab.sql(STANDBY, "set session_replication_role = replica; delete from canary where id = 'twice'").await;
+                restart_slons(lab, STANDBY).await;
+            }
+            Self::ServerStopped => {
+                lab.installation.world.server(&lab.appliance(STANDBY)).start().await.expect("started");
+                restart_slons(lab, STANDBY).await;
+                restart_slons(lab, PRIMARY).await;
+            }
+            Self::NeedsRejoin(_) => drop(lab.run(&["run", PROVIDER, "rejoin", "-i", "member=b"])),
+        }
+    }
+}
+
+async fn build_lab() -> HorizonTestEnvironment {
+    let lab = HorizonTestEnvironment::build(false).await;
+    let file = lab.installation.group_file(HorizonOrganization::Provider);
+    let group = fs::read_to_string(&file).expect("the group");
+    fs::write(&file, group.replace("    every: 2s\n", "    every: 1s\n    max_lag: 3s\n")).expect("written");
+    lab.installation.cluster.json(&["apply", &file.display().to_string(), "--reason", "test"]).expect("applied");
+    // The watchdogs would restart a stopped slon.
+    for appliance in [PRIMARY, STANDBY] {
+        let is_watchdog = |process: &ProcessInfo| process.command.iter().any(|word| word.ends_with("/slon_watchdog"));
+        kill_until_gone(|| processes(&lab, appliance, is_watchdog), WAIT_TIMEOUT).expect("killed");
+    }
+    lab
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unhealthy_standby_is_reported_and_not_promoted() {
+    let lab = build_lab().await;
+    for &(fault, assessment, text) in CASES {
+        eprintln!("{fault:?}");
+        lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+        let session = fault.inject(&lab).await;
+        lab.wait_for_standby(PROVIDER, "b", assessment, text);
+        let is_writable = matches!(fault, SlonySubscriberFault::NeedsRejoin(_));
+        lab.wait_for_alert(PROVIDER, "standby/b");
+        let refusal = lab.assert_refused(&["switchover", PROVIDER]);
+        assert!(refusal.contains("BTN-0262") && refusal.contains(text), "{refusal}");
+        let refusal = lab.assert_refused(&["failover", PROVIDER]);
+        let remedy = if is_writable { "--override standby" } else { "--accept-data-loss" };
+        assert!(refusal.contains(remedy), "{refusal}");
+        drop(session);
+        fault.repair(&lab).await;
+    }
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    lab.assert_serves(PRIMARY).await;
+}
+
+/// Checks that the failover succeeds once data loss is accepted, or after the operator applies the fix suggested in the
+/// refusal.
+async fn check_forced_failover((fault, assessment, text): (SlonySubscriberFault, &str, &str)) {
+    let mut lab = build_lab().await;
+    lab.wait_for_standby(PROVIDER, "b", "ready", "replicating");
+    let _session = fault.inject(&lab).await;
+    lab.wait_for_standby(PROVIDER, "b", assessment, text);
+    lab.crash(PRIMARY);
+
+    let mut failover = vec!["failover", PROVIDER, "--accept-data-loss=desktone-provider"];
+    match fault {
+        SlonySubscriberFault::ServerStopped => {
+            let refusal = lab.assert_refused(&failover);
+            assert!(refusal.contains("Start PostgreSQL on sp-b"), "{refusal}");
+            lab.installation.world.server(&lab.appliance(STANDBY)).start().await.expect("started");
+        }
+        SlonySubscriberFault::NeedsRejoin(_) => {
+            let refusal = lab.assert_refused(&failover);
+            assert!(refusal.contains("--override standby"), "{refusal}");
+            failover.extend(["--override", "standby=test"]);
+        }
+        _ => {}
+    }
+    lab.run(&failover);
+    lab.assert_serves(STANDBY).await;
+    lab.sql(STANDBY, "insert into canary values ('after the failover')").await;
+}

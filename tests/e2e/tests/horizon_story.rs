@@ -1,0 +1,34 @@
+//! Runs the `cargo lab horizon-daas` scenario with all its checks, three times on the same appliances.
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use baton_lab::{
+    cluster::BatonBinaries,
+    horizon,
+    installation::{HorizonInstallation, HorizonLabSize},
+    packages,
+    story::{self, ScenarioReporter, horizon::RunOutputVerbosity},
+};
+
+/// The scenario is repeated, because state left behind by a failover, promotion or rejoin causes failures only in later
+/// rounds.
+const ROUNDS: u64 = 3;
+/// The number of runs in one round, for the provider and the tenant.
+const RUNS: usize = 7;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn horizon_scenario_passes_three_consecutive_rounds() {
+    let open = std::fs::Permissions::from_mode(0o755);
+    let directory = tempfile::Builder::new().prefix("baton-system-").permissions(open).tempdir().expect("a folder");
+    let programs = packages::ensure(&packages::HORIZON, |line| eprintln!("{line}")).await.expect("packages");
+    let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
+    let binaries = BatonBinaries::locate().expect("the programs");
+    let size = HorizonLabSize { tenant: true, thousands: 1 };
+    let mut reporter = ScenarioReporter::new("horizon-daas");
+    let mut installation =
+        HorizonInstallation::build(directory.path(), programs, helper, binaries, size, |_| {}).await.expect("a world");
+    let result = story::horizon::run_rounds(&mut installation, &mut reporter, RunOutputVerbosity::Quiet, ROUNDS).await;
+    result.expect("the scenario completes");
+    assert!(reporter.finish(), "{}", reporter.record.table());
+    assert_eq!(reporter.record.runs.len(), RUNS * ROUNDS as usize, "{}", reporter.record.table());
+}

@@ -1,0 +1,58 @@
+//! Network partition tests for one component with automatic failover. It must never run on two hosts at once. This is
+//! checked against the records of the component and its clients, which share one clock.
+
+use baton_lab::namespaces::{
+    NamespaceLabOptions, NetworkNamespaceLab, group::GroupFailoverTimings, world::DEFAULT_TIMINGS,
+};
+use baton_system_tests::namespaces::{UnwrapWithErrorChain, build_namespace_lab};
+
+mod clocks;
+mod faults;
+mod one_coordinator;
+mod one_way;
+mod in_flight_order;
+mod health_endpoints;
+mod primary_cut;
+mod stopped_agent;
+
+/// Builds the network namespace test environment with the settings that most tests need.
+fn world() -> NetworkNamespaceLab {
+    build_namespace_lab(&NamespaceLabOptions::default())
+}
+
+/// Returns options that keep an unreachable host's session open for 7.5 s instead of 1.5 s, so that a task order can
+/// still be sent to it. `holds` is how long a failure must persist to trigger a failover.
+fn long_sessions(holds: &str) -> NamespaceLabOptions {
+    let pace = GroupFailoverTimings {
+        lease: "{ lasts: 15s, stop_within: 1s }".to_owned(),
+        automatic: format!("for: {holds}, grace: 1s, cooldown: 1s"),
+        ..GroupFailoverTimings::default()
+    };
+    NamespaceLabOptions {
+        pace,
+        times: Some(DEFAULT_TIMINGS.replace("heartbeat_ms = 300", "heartbeat_ms = 1500")),
+        ..NamespaceLabOptions::default()
+    }
+}
+
+/// Reads a number from an environment variable, with a default.
+fn env_count(variable: &str, otherwise: usize) -> usize {
+    std::env::var(variable).map_or(otherwise, |text| text.parse().expect("a number"))
+}
+
+/// Returns the other one of the two hosts.
+fn other(host: &str) -> &'static str {
+    if host == "h1" { "h2" } else { "h1" }
+}
+
+/// Returns the name of the group member that the host belongs to.
+fn member(host: &str) -> &'static str {
+    if host == "h1" { "a" } else { "b" }
+}
+
+/// Whether any coordinator's log shows that it sent the order for this task.
+fn was_ordered(world: &NetworkNamespaceLab, task: &str) -> bool {
+    let word = format!("order dispatched task={task} ");
+    let logs = (0..world.cluster.coordinator_count()).map(|number| world.cluster.coordinator_log(number));
+    logs.into_iter().any(|log| std::fs::read_to_string(log).is_ok_and(|text| text.contains(&word)))
+}

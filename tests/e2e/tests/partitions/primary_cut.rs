@@ -1,0 +1,84 @@
+//! The primary's host is partitioned from all coordinators. It fences itself, and only then does the standby start.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use baton_lab::namespaces::{network::COORDINATORS, world::until};
+
+use crate::{UnwrapWithErrorChain, env_count, member, other, world};
+
+#[test]
+fn isolated_primary_stops_before_standby_starts() {
+    let mut world = world();
+    let runs = env_count("BATON_RUNS", 2);
+    let mut primary = "h1";
+    let mut epoch = world.until_active(primary).or_panic();
+    let mut gaps = Vec::new();
+    for run in 0..runs {
+        for coordinator in COORDINATORS {
+            world.network.cut(primary, coordinator).or_panic();
+        }
+        let next = other(primary);
+        let new_epoch = world.until_taken_over(next, epoch).or_panic();
+        assert_eq!(new_epoch, epoch + 1, "exactly one failover");
+        gaps.push(*world.check_invariants().or_panic().gaps.last().expect("it moved"));
+        world.network.heal().or_panic();
+        let status = world.until_settled().or_panic();
+        assert!(status["automatic"]["limited"].is_object(), "{status}");
+        // Alternate between switching back and re-arming automatic failover on the new primary.
+        if run % 2 == 0 {
+            world.run("switchback", &["--to", member(primary)]).or_panic();
+        } else {
+            world.run_baton(&["auto", "rearm", "svc", "--reason", "the next one"]).or_panic();
+            primary = next;
+        }
+        epoch = world.until_active(primary).or_panic();
+        world.until_acknowledged(primary, epoch, 20).or_panic();
+        world.check_invariants().or_panic();
+    }
+    let verdict = world.check_invariants().or_panic();
+    gaps.sort();
+    println!(
+        "{runs} partitions: gap from the old primary's last write to the new primary's first: min {:?}, \
+         median {:?}, max {:?}; {} role changes in total, smallest gap {:?}",
+        gaps[0],
+        gaps[runs / 2],
+        gaps[runs - 1],
+        verdict.gaps.len(),
+        verdict.smallest_gap().expect("it moved"),
+    );
+}
+
+#[test]
+fn isolated_new_primary_stops_without_second_automatic_failover() {
+    let mut world = world();
+    let epoch = world.until_active("h1").or_panic();
+    for coordinator in COORDINATORS {
+        world.network.cut("h1", coordinator).or_panic();
+    }
+    let new_epoch = world.until_taken_over("h2", epoch).or_panic();
+    world.network.heal().or_panic();
+    world.until_settled().or_panic();
+    world.until_served("h2", new_epoch, Duration::from_secs(2)).or_panic();
+    for coordinator in COORDINATORS {
+        world.network.cut("h2", coordinator).or_panic();
+    }
+    world.until_reached_by("h2", &[]).or_panic();
+    until("no component is active", || {
+        ensure!(world.active().is_empty(), "{:?}", world.active());
+        Ok(())
+    })
+    .or_panic();
+    // Watch for 1.5 times the duration of a failover, to confirm that none starts.
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_secs(9) {
+        assert_eq!((world.active(), world.epoch()), (Vec::new(), new_epoch), "{}", world.diagnostics());
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    world.network.heal().or_panic();
+    let status = world.until_settled().or_panic();
+    assert_eq!(status["epoch"], new_epoch, "{status}");
+    world.run("start", &[]).or_panic();
+    assert_eq!(world.until_active("h2").or_panic(), new_epoch);
+    world.check_invariants().or_panic();
+}

@@ -1,0 +1,98 @@
+//! The primary's agent is paused for longer than its lease, and then resumes.
+//!
+//! Guaranteed: after the pause the agent executes no stale order. The standby starts only when the lease has certainly
+//! expired and the component has stopped, which needs a running agent or a watchdog. Not guaranteed: if a host has no
+//! watchdog and its agent is paused, its component keeps serving, and nothing on the host notices the lease expiry.
+//! Only the component itself could then reject an old epoch. These tests check only the guarantees.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use baton_lab::namespaces::{NamespaceLabOptions, group::GroupFailoverTimings, world::until};
+use rustix::process::Signal;
+
+use crate::{UnwrapWithErrorChain, build_namespace_lab, long_sessions, was_ordered};
+
+#[test]
+fn watchdog_resets_host_with_hung_agent_before_standby_starts() {
+    let mut world = build_namespace_lab(&NamespaceLabOptions { watchdogs: true, ..NamespaceLabOptions::default() });
+    let epoch = world.until_active("h1").or_panic();
+    world.until_served("h1", epoch, Duration::from_secs(3)).or_panic();
+    assert_eq!(world.watchdogs["h1"].resets(), 0, "a healthy host is not reset");
+    assert!(world.cluster.signal_agent("h1", Signal::STOP));
+    let new_epoch = world.until_taken_over("h2", epoch).or_panic();
+    assert_eq!((new_epoch, world.watchdogs["h1"].resets()), (epoch + 1, 1));
+    let gap = world.check_invariants().or_panic().smallest_gap();
+    world.cluster.start_agent(&world.registry, "h1").or_panic();
+    world.until_settled().or_panic();
+    world.until_served("h2", new_epoch, Duration::from_secs(3)).or_panic();
+    world.check_invariants().or_panic();
+    println!("gap {gap:?}");
+}
+
+#[test]
+fn resumed_agent_drops_stale_task_order_after_failover() {
+    let world = build_namespace_lab(&long_sessions("3s"));
+    let epoch = world.until_active("h1").or_panic();
+    // Wait out the grace period that suppresses automatic failover after the run that started the component.
+    world.until_served("h1", epoch, Duration::from_secs(2)).or_panic();
+    // Kill the component and let the agent report it. Then pause the agent, so that the failover's first task order
+    // stays queued in its connection.
+    assert!(world.kill_component("h1"));
+    until("the component is reported as failed", || {
+        let status = world.status()?;
+        let components = status["components"].as_array().into_iter().flatten();
+        let mut here = components.filter(|component| component["host"] == "h1");
+        ensure!(here.all(|component| component["health"] == "failed"), "{status}");
+        Ok(())
+    })
+    .or_panic();
+    assert!(world.cluster.signal_agent("h1", Signal::STOP));
+    let new_epoch = world.until_taken_over("h2", epoch).or_panic();
+    assert_eq!(new_epoch, epoch + 1);
+    assert!(was_ordered(&world, "svc-2/1@h1#1"), "the order was never sent, so the test proves nothing");
+    assert!(world.cluster.signal_agent("h1", Signal::CONT));
+    world.until_settled().or_panic();
+    world.until_served("h2", new_epoch, Duration::from_secs(4)).or_panic();
+    let farewells = std::fs::read_to_string(world.component_dir("h1").join("farewells")).unwrap_or_default();
+    assert_eq!(farewells, "", "the stale order was executed");
+    let verdict = world.check_invariants().or_panic();
+    assert_eq!(verdict.run_periods.len(), 2, "{verdict:?}");
+}
+
+#[test]
+fn order_sent_to_paused_agent_runs_once_after_resend() {
+    let slow = GroupFailoverTimings {
+        automatic: "for: 10m, grace: 1s, cooldown: 1s".to_owned(),
+        ..GroupFailoverTimings::default()
+    };
+    let world = build_namespace_lab(&NamespaceLabOptions { pace: slow, ..NamespaceLabOptions::default() });
+    let epoch = world.until_active("h1").or_panic();
+    assert!(world.cluster.signal_agent("h1", Signal::STOP));
+    let run = world.cluster.baton(&["run", "svc", "note", "--yes", "--detach", "--reason", "a test"]).expect("baton");
+    assert!(run.status.success(), "{run:?}");
+    // This wait lasts longer than the lease. The component keeps running, because the paused agent cannot stop it.
+    world.until_reached_by("h1", &[]).or_panic();
+    world.until_served("h1", epoch, Duration::from_secs(5)).or_panic();
+    assert!(world.cluster.signal_agent("h1", Signal::CONT));
+    world.until_settled().or_panic();
+    until("the note", || {
+        ensure!(world.notes("h1") > 0, "none");
+        Ok(())
+    })
+    .or_panic();
+    // The lease had expired, so the resumed agent stops the component: another host might have taken over. In this test
+    // none has.
+    until("the component is stopped", || {
+        ensure!(world.active().is_empty(), "{:?}", world.active());
+        Ok(())
+    })
+    .or_panic();
+    let log = std::fs::read_to_string(world.cluster.agent_directory("h1").join("log")).expect("a log");
+    assert_eq!(world.notes("h1"), 1, "{log}");
+    world.run("start", &[]).or_panic();
+    let epoch = world.until_active("h1").or_panic();
+    world.until_served("h1", epoch, Duration::from_secs(2)).or_panic();
+    assert_eq!(world.notes("h1"), 1);
+    world.check_invariants().or_panic();
+}

@@ -1,0 +1,169 @@
+//! Runs the `cargo lab persistent-chat` scenario with all checks. Also covers an unavailable share and aborts in the
+//! middle of both runbooks.
+
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use anyhow::bail;
+use baton_lab::{
+    cluster::{BatonBinaries, poll_until},
+    horizon,
+    persistent_chat::{DATABASE, GROUP, PersistentChatLab, PersistentChatSite},
+    sqlserver::{
+        SqlServerWriter,
+        control::{StatementFault, StatementFaultKind},
+    },
+    story::{
+        self, RunOutputVerbosity, ScenarioReporter,
+        persistent_chat::{first_failure, follow, start_run},
+    },
+};
+use serde_json::Value;
+
+#[path = "persistent_chat_story/standby_health.rs"]
+mod standby_health;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+
+async fn build(directory: &Path, standby: bool) -> PersistentChatLab {
+    let helper = horizon::find_lab_binary().expect("cargo builds baton-lab before this test");
+    let binaries = BatonBinaries::locate().expect("the programs");
+    PersistentChatLab::build(directory, helper, binaries, standby, |_| {}).await.expect("a world")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn persistent_chat_scenario_passes_all_checks() {
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut chat = build(directory.path(), true).await;
+    let mut reporter = ScenarioReporter::new("persistent-chat");
+    story::persistent_chat::run_scenario(&mut chat, &mut reporter, RunOutputVerbosity::Quiet)
+        .await
+        .expect("the scenario completes");
+    assert!(reporter.finish(), "{}", reporter.record.table());
+    assert_eq!(reporter.record.runs.len(), 3, "{}", reporter.record.table());
+}
+
+/// Follows a run until a confirmation prompt contains the given text. Confirms all other prompts.
+fn wait_for_prompt(chat: &PersistentChatLab, run: &str, expected: &str) -> Value {
+    let started = Instant::now();
+    loop {
+        let view = chat.cluster.json(&["show", run]).expect("a view");
+        let waiting_step = view["steps"].as_array().into_iter().flatten().find(|step| step["state"] == "waiting");
+        match waiting_step.and_then(|step| step["question"].as_str()) {
+            Some(question) if question.contains(expected) => return view,
+            Some(_) => drop(chat.cluster.baton(&["confirm", run, "--reason", "seen"])),
+            None => {}
+        }
+        assert!(started.elapsed() < TIMEOUT && view["over"] != true, "no prompt contained {expected:?}: {view}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Aborts the run and waits for the rollback. `phase` is the expected final phase.
+fn abort(chat: &PersistentChatLab, run: &str, phase: &str) {
+    chat.cluster.json(&["abort", run, "--reason", "not like this"]).expect("aborted");
+    let view = poll_until(TIMEOUT, "end", || {
+        let view = chat.cluster.json(&["show", run])?;
+        if view["over"] == true { Ok(view) } else { bail!("{}", view["phase"]) }
+    });
+    let view = view.expect("an end");
+    assert_eq!(view["phase"], phase, "{}", view["why"]);
+}
+
+fn assert_succeeds(chat: &PersistentChatLab, reporter: &ScenarioReporter, run: &str) -> Value {
+    let view = follow(chat, reporter, RunOutputVerbosity::Quiet, run).expect("an end");
+    assert_eq!(view["phase"], "succeeded", "{} {}", view["why"], first_failure(&view));
+    view
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn persistent_chat_failover_and_failback_roll_back_midway() {
+    let (dead, new) = (PersistentChatSite::Atlanta, PersistentChatSite::Dallas);
+    let directory = tempfile::tempdir().expect("a folder");
+    let mut chat = build(directory.path(), false).await;
+    let reporter = ScenarioReporter::new("persistent-chat");
+    let writer = SqlServerWriter::start(vec![chat.endpoint(dead)], WRITE_INTERVAL);
+    let (_, covered) = chat.take_five_uncopied_backups(&writer).await.expect("five log backups");
+    let record = writer.stop().await;
+    let last = record.acknowledged.iter().chain(&record.unknown).max().copied().expect("rows");
+    let shipped = chat.shipped_to(new).expect("msdb");
+    let [one, two] = dead.chat();
+    chat.crash(&[dead.database(), one, two]).expect("the power cut");
+
+    // A site with a low-latency connection can also be active, if the group says so.
+    let files = chat.fleet.directory().join("files");
+    let text = fs::read_to_string(files.join("group.yaml")).expect("the group");
+    let apply = |name: &str, text: &str| {
+        fs::write(files.join(name), text).expect("written");
+        let path = files.join(name).display().to_string();
+        chat.cluster.json(&["apply", &path, "--reason", "a test"]).expect("applied");
+    };
+    let servers = format!("active_servers={},{}", new.chat()[0], dead.chat()[0]);
+    let plan = || chat.cluster.baton(&["plan", GROUP, "failover", "-i", &servers]).expect("run baton");
+    let refused = plan();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("BTN-0139"), "Atlanta is not near: {refused:?}");
+    apply("near.yaml", &text.replace("vars:\n  pool", "vars:\n  near: { dallas: [atlanta] }\n  pool"));
+    let planned = plan();
+    assert!(
+        String::from_utf8_lossy(&planned.stdout).contains("Set the active servers"),
+        "Atlanta is near: {planned:?}"
+    );
+    apply("group.yaml", &text);
+
+    // Make the backup file share unavailable, as if it was lost with its site. The operator must see which backups are
+    // missing and decide before anything changes.
+    let (share, away) = (chat.share(), chat.fleet.directory().join("away"));
+    fs::rename(&share, &away).expect("the share goes");
+    let failover = ["failover", GROUP, "--reason", "Atlanta is lost"];
+    let run = start_run(&chat, &reporter, &failover).expect("a run");
+    let view = wait_for_prompt(&chat, &run, "cannot be read");
+    assert!(view.to_string().contains("nothing was copied"), "{view}");
+    assert_eq!(chat.shipped_to(new).expect("msdb"), shipped, "log shipping is there by then");
+    abort(&chat, &run, "aborted");
+    fs::rename(&away, &share).expect("the share is back");
+
+    // A log backup cannot be restored. Log shipping has been removed by then, so the abort sets it up again.
+    let refuse = |instance: String, statement: &str| StatementFault {
+        instance: Some(instance),
+        statement: statement.to_owned(),
+        times: None,
+        what: StatementFaultKind::Refuse { number: 3201, text: None },
+    };
+    chat.control().add_fault(refuse(new.instance(), "RESTORE LOG")).expect("a fault");
+    let run = start_run(&chat, &reporter, &failover).expect("a run");
+    let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &run).expect("a halt");
+    assert_eq!(view["phase"], "halted", "{}", view["why"]);
+    assert!(chat.shipped_to(new).expect("msdb").is_none(), "log shipping is removed by then");
+    abort(&chat, &run, "aborted");
+    assert_eq!(chat.shipped_to(new).expect("msdb"), shipped, "log shipping is as it was");
+    chat.control().heal().expect("healed");
+    let run = start_run(&chat, &reporter, &failover).expect("a run");
+    assert_succeeds(&chat, &reporter, &run);
+    assert!(covered.is_subset(&chat.rows(new).expect("rows")));
+
+    // The failback fails before the role has moved.
+    chat.boot(dead).await.expect("Atlanta is back");
+    let writer = SqlServerWriter::start_after(vec![chat.endpoint(new)], WRITE_INTERVAL, last);
+    writer.wait_for_writes(10, TIMEOUT).await.expect("writes");
+    chat.control().add_fault(refuse(dead.instance(), "RESTORE LOG")).expect("a fault");
+    let run = start_run(&chat, &reporter, &["run", GROUP, "failback", "--reason", "home"]).expect("a run");
+    let view = follow(&chat, &reporter, RunOutputVerbosity::Quiet, &run).expect("a rollback");
+    assert_eq!(view["phase"], "aborted", "{}", view["why"]);
+    assert_eq!(chat.topology().active().expect("the topology"), new.chat());
+    writer.wait_for_writes(10, TIMEOUT).await.expect("Dallas' mgc is open again");
+    chat.control().heal().expect("healed");
+    let again = ["run", GROUP, "failback", "-i", "attempt=2", "--reason", "home"];
+    let run = start_run(&chat, &reporter, &again).expect("a run");
+    assert_succeeds(&chat, &reporter, &run);
+    let record = writer.stop().await;
+    assert_eq!(record.acknowledged.difference(&chat.rows(dead).expect("rows")).count(), 0, "nothing is lost");
+    assert_eq!(
+        chat.restore_history(new, DATABASE).expect("msdb").last().map(|one| one.kind),
+        Some('L'),
+        "shipping works"
+    );
+}

@@ -1,0 +1,231 @@
+//! Short tests of unhealthy standbys, hung primaries and rollbacks, and their shared cluster fixture.
+
+use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::{
+    cluster::{BatonBinaries, poll_until},
+    packages,
+    postgresql::{NAME, PostgresLabInstallation, PostgresServer, PostgresTestServers},
+    story::command,
+};
+use serde_json::Value;
+use tokio::{runtime::Runtime, task::JoinHandle};
+
+mod failover;
+mod pgbouncer;
+mod rollback;
+mod topology;
+mod unfit_standby;
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const ACCEPT_DATA_LOSS: &str = "--accept-data-loss=orders";
+const REPORT_QUERY: &str = "SELECT pg_sleep(3600) AS long_report FROM orders";
+
+/// PostgreSQL servers with Baton and a table `orders`. Server 0 is member `a1` on host `pg1`, and is primary at first.
+struct TestCluster {
+    lab: PostgresLabInstallation,
+    runtime: Runtime,
+    directory: tempfile::TempDir,
+}
+
+/// The exit code of `baton`, and all of its output.
+#[derive(Debug)]
+struct CommandResult {
+    code: Option<i32>,
+    text: String,
+}
+
+impl CommandResult {
+    fn expect(self, code: i32, expected: &[&str]) -> Result<()> {
+        let matches = self.code == Some(code) && expected.iter().all(|word| self.text.contains(word));
+        ensure!(matches, "expected exit code {code} and {expected:?}, got {:?}:\n{}", self.code, self.text);
+        Ok(())
+    }
+}
+
+fn member(server: usize) -> String {
+    format!("a{}", server + 1)
+}
+
+/// Replaces `from` with `to`. Panics if `from` is absent.
+fn replace(text: &str, from: &str, to: &str) -> String {
+    assert!(text.contains(from), "{from:?} is not in:\n{text}");
+    text.replace(from, to)
+}
+
+/// Runs a test on a new cluster, and prints the cluster's state if it fails.
+fn with_cluster(standbys: u8, test: impl FnOnce(&mut TestCluster) -> Result<()>) {
+    if !rustix::process::geteuid().is_root() {
+        assert!(std::env::var_os("CI").is_none(), "starting PostgreSQL as the user postgres needs root");
+        eprintln!("NOT TRIED: starting PostgreSQL as the user postgres needs root");
+        return;
+    }
+    let mut cluster = TestCluster::start(standbys).unwrap_or_else(|error| panic!("{error:#}"));
+    if let Err(error) = test(&mut cluster) {
+        eprintln!("{}", cluster.lab.world.log_tails());
+        let run = cluster.newest_run().ok().flatten().unwrap_or_default();
+        for args in [["status", NAME], ["show", &run]] {
+            eprintln!("{}", cluster.baton(&args).map(|result| result.text).unwrap_or_default());
+        }
+        panic!("{error:#}");
+    }
+}
+
+impl TestCluster {
+    fn start(standbys: u8) -> Result<Self> {
+        baton_platform::tls::install_crypto_provider();
+        let runtime = Runtime::new()?;
+        // The postgres user needs access to the directory.
+        let open = fs::Permissions::from_mode(0o755);
+        let directory = tempfile::Builder::new().prefix("baton-pg-").permissions(open).tempdir()?;
+        let world = runtime.block_on(async {
+            let programs = packages::ensure(&packages::POSTGRESQL, |line| println!("{line}")).await?;
+            PostgresTestServers::build_with_standbys(directory.path(), &programs, standbys).await
+        })?;
+        let lab = PostgresLabInstallation::take_over(world, directory.path(), BatonBinaries::locate()?, |_| {})?;
+        let cluster = Self { lab, runtime, directory };
+        cluster.apply("observe", |_, text| text)?;
+        cluster.sql(0, "CREATE TABLE orders (id serial); INSERT INTO orders DEFAULT VALUES")?;
+        for server in 0..=usize::from(standbys) {
+            // Recovery conflicts last until the test ends them.
+            cluster.set(server, "max_standby_streaming_delay", "-1")?;
+        }
+        cluster.wait_for_replay(0, standbys.into())?;
+        Ok(cluster)
+    }
+
+    /// Applies the shipped files with frequent samples, and with a lease that survives a busy machine.
+    fn apply(&self, mode: &str, edit: impl Fn(&str, String) -> String) -> Result<()> {
+        self.lab.apply_edited(mode, "test", |file, mut text| {
+            if file == "group.yaml" {
+                text = replace(&text, "  replication:\n", "  replication:\n    every: 1s\n    max_lag: 3s\n");
+                text = replace(&text, "lasts: 3s", "lasts: 10s");
+                text = replace(&text, "grace: 3s", "grace: 2500ms");
+            }
+            edit(file, text)
+        })
+    }
+
+    fn server(&self, server: usize) -> &PostgresServer {
+        &self.lab.world.servers[server]
+    }
+
+    fn sql(&self, server: usize, sql: &str) -> Result<()> {
+        let limited = async { tokio::time::timeout(TIMEOUT, self.server(server).run(sql)).await };
+        self.runtime.block_on(limited).with_context(|| format!("{sql} hangs"))?
+    }
+
+    /// The value of an SQL expression, as text.
+    fn query(&self, server: usize, expression: &str) -> Result<String> {
+        self.runtime.block_on(async {
+            let client = self.server(server).client().await?;
+            Ok(client.query_one(&format!("SELECT ({expression})::text"), &[]).await?.try_get(0)?)
+        })
+    }
+
+    fn wait_for_sql(&self, server: usize, condition: &str) -> Result<()> {
+        poll_until(TIMEOUT, condition, || {
+            ensure!(self.query(server, condition)? == "true");
+            Ok(())
+        })
+    }
+
+    fn set(&self, server: usize, setting: &str, value: &str) -> Result<()> {
+        self.sql(server, &format!("ALTER SYSTEM SET {setting} = '{value}'"))?;
+        self.sql(server, "SELECT pg_reload_conf()")?;
+        self.wait_for_sql(server, &format!("current_setting('{setting}') = '{value}'"))
+    }
+
+    /// Commits a row, which fails unless the server is a running primary.
+    fn insert(&self, server: usize) -> Result<()> {
+        self.sql(server, "INSERT INTO orders DEFAULT VALUES")
+    }
+
+    fn count_rows(&self, server: usize) -> Result<String> {
+        self.query(server, "SELECT count(*) FROM orders")
+    }
+
+    fn wait_for_replay(&self, primary: usize, standbys: i64) -> Result<()> {
+        self.runtime.block_on(self.server(primary).wait_for_standbys(standbys))
+    }
+
+    /// Blocks WAL replay on the standby with a long query. The returned task ends when that query does.
+    fn block_replay(&self, primary: usize, standby: usize) -> Result<JoinHandle<Result<()>>> {
+        let server = self.server(standby).clone();
+        let report = self.runtime.spawn(async move { server.run(REPORT_QUERY).await });
+        self.wait_for_sql(standby, "EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')")?;
+        self.sql(primary, "ALTER TABLE orders ALTER id SET NOT NULL; INSERT INTO orders DEFAULT VALUES")?;
+        self.wait_for_sql(standby, "EXISTS (SELECT FROM pg_locks WHERE NOT granted)")?;
+        Ok(report)
+    }
+
+    fn baton(&self, args: &[&str]) -> Result<CommandResult> {
+        let output = self.lab.cluster.baton(args)?;
+        let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
+        // Messages are wrapped, so ignore line breaks.
+        let text = text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
+        Ok(CommandResult { code: output.status.code(), text })
+    }
+
+    /// Starts a runbook, and follows the run until it ends or halts.
+    fn run(&self, runbook: &str, arguments: &[&str]) -> Result<CommandResult> {
+        self.baton(&[&["run", NAME, runbook, "--yes", "--reason", "test"], arguments].concat())
+    }
+
+    fn rejoin(&self, server: usize, arguments: &[&str]) -> Result<()> {
+        let input = format!("member={}", member(server));
+        self.run("rejoin", &[&["-i", &input], arguments].concat())?.expect(0, &[])
+    }
+
+    fn newest_run(&self) -> Result<Option<String>> {
+        command::newest_run(&self.lab.cluster, NAME)
+    }
+
+    /// Waits until `check` accepts the group's status.
+    fn wait_for_status(&self, description: &str, check: impl Fn(&Value) -> bool) -> Result<()> {
+        poll_until(TIMEOUT, description, || {
+            let group = command::group(&self.lab.cluster, NAME)?;
+            ensure!(check(&group), "members: {}", group["members"]);
+            Ok(())
+        })
+    }
+
+    /// Waits until `check` accepts the replication status of a member.
+    fn wait_for_member(&self, server: usize, description: &str, check: impl Fn(&Value) -> bool) -> Result<()> {
+        self.wait_for_status(description, |group| {
+            let mut members = group["members"].as_array().into_iter().flatten();
+            members.any(|view| view["name"] == member(server) && check(&view["replication"]))
+        })
+    }
+
+    fn wait_until_ready(&self, standby: usize) -> Result<()> {
+        self.wait_for_member(standby, "ready standby", |replication| replication["assessment"] == "ready")
+    }
+
+    fn wait_until_primary(&self, server: usize) -> Result<()> {
+        self.wait_for_status("new primary", |group| group["primary"] == member(server) && group["open_run"].is_null())
+    }
+
+    /// Waits until the alert `orders/KEY` is open, or until it is not.
+    fn wait_for_alert(&self, key: &str, is_open: bool) -> Result<()> {
+        let key = format!("\"{NAME}/{key}\"");
+        poll_until(TIMEOUT, &format!("alert {key} with open = {is_open}"), || {
+            let status = self.lab.cluster.baton(&["status", NAME, "-o", "json"])?;
+            let alerts = serde_json::from_slice::<Value>(&status.stdout)?["matters"].to_string();
+            ensure!(alerts.contains(&key) == is_open, "alerts: {alerts}");
+            Ok(())
+        })
+    }
+
+    /// Waits until the run after `previous` has ended or halted, and returns it.
+    fn wait_for_run_after(&self, previous: Option<&str>) -> Result<Value> {
+        poll_until(TIMEOUT, "end of the run", || {
+            let run = self.newest_run()?.filter(|run| Some(run.as_str()) != previous).context("no run has started")?;
+            let view = self.lab.cluster.json(&["show", &run])?;
+            let is_halted = view["phase"].as_str().is_some_and(|phase| phase.ends_with("halted"));
+            ensure!(view["over"] == true || is_halted, "{run} is {}", view["phase"]);
+            Ok(view)
+        })
+    }
+}

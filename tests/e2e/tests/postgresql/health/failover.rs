@@ -1,0 +1,113 @@
+//! Automatic failover from a hung primary, and after synchronous replication was turned off outside Baton.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::{cluster::poll_until, postgresql::NAME};
+use serde_json::Value;
+
+use super::{TIMEOUT, TestCluster, replace, with_cluster};
+
+fn replace_hung_primary(cluster: &TestCluster, old: usize, new: usize) -> Result<()> {
+    cluster.wait_until_ready(new)?;
+    cluster.insert(old)?;
+    let (rows, previous) = (cluster.count_rows(old)?, cluster.newest_run()?);
+    cluster.server(old).freeze_postmaster()?;
+    let run = cluster.wait_for_run_after(previous.as_deref())?;
+    ensure!(run["phase"] == "succeeded", "the failover is {}: {}", run["phase"], run["why"]);
+    ensure!(cluster.server(old).postmaster().is_none(), "the hung postmaster is still there");
+    ensure!(cluster.count_rows(new)? == rows, "commits were lost");
+    cluster.insert(new)?;
+    cluster.rejoin(old, &[])
+}
+
+#[test]
+fn hung_primary_is_killed_and_replaced() {
+    with_cluster(1, |cluster| {
+        cluster.apply("on", |file, text| match file {
+            "group.yaml" => replace(&replace(&text, "every: 2s", "every: 200ms"), "-t, \"3\"", "-t, \"2\""),
+            _ => text,
+        })?;
+        replace_hung_primary(cluster, 0, 1)?;
+        cluster.run("synchronous", &[])?.expect(0, &[])?;
+        replace_hung_primary(cluster, 1, 0)
+    });
+}
+
+#[test]
+fn hung_primary_raises_outage_alert() {
+    with_cluster(1, |cluster| {
+        cluster.wait_until_ready(1)?;
+        cluster.server(0).freeze_postmaster()?;
+        let alert = poll_until(TIMEOUT, "alert about the hung server", || {
+            let status = cluster.lab.cluster.baton(&["status", NAME, "-o", "json"])?;
+            let alerts = serde_json::from_slice::<Value>(&status.stdout)?["matters"].take();
+            let alert = alerts.as_array().into_iter().flatten().find(|alert| alert["key"] == "orders/serving/answers");
+            alert.cloned().with_context(|| alerts.to_string())
+        });
+        cluster.server(0).thaw();
+        let alert = alert?;
+        ensure!(alert["grade"] == "critical", "{alert}");
+        cluster.wait_for_alert("serving/answers", false)
+    });
+}
+
+#[test]
+fn failover_fetches_missing_wal_from_hung_or_stopped_primary() {
+    with_cluster(1, |cluster| {
+        for (old, new, is_hung) in [(0, 1, true), (1, 0, false)] {
+            cluster.wait_until_ready(new)?;
+            cluster.server(new).run_init_script("stop")?;
+            cluster.wait_for_member(new, "stopped standby", |replication| replication["role"] == "down")?;
+            cluster.insert(old)?;
+            let rows = cluster.count_rows(old)?;
+            // Wait for a new replication sample of the primary. The standby counts as stale only if the primary is seen
+            // running after the standby went down.
+            let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
+            cluster.wait_for_member(old, "newer sample", |replication| {
+                replication["seen"].as_u64().is_some_and(|seen| u128::from(seen) > now)
+            })?;
+            if is_hung {
+                cluster.server(old).freeze_postmaster()?;
+            } else {
+                cluster.server(old).run_init_script("stop")?;
+            }
+            cluster.wait_for_member(old, "failed primary", |replication| replication["role"] != "primary")?;
+            cluster.server(new).boot()?;
+            cluster.wait_for_member(new, "stale standby", |replication| replication["problem"] == "stale")?;
+            cluster.run("failover", &[])?.expect(0, &[])?;
+            ensure!(cluster.count_rows(new)? == rows, "commits were lost");
+            cluster.rejoin(old, &[])?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn failover_refuses_promotion_after_synchronous_replication_was_disabled() {
+    with_cluster(1, |cluster| {
+        cluster.run("synchronous", &[])?.expect(0, &[])?;
+        cluster.server(1).run_init_script("stop")?;
+        cluster.wait_for_alert("commits-blocked", true)?;
+        cluster.set(0, "synchronous_standby_names", "")?;
+        cluster.insert(0)?;
+        cluster.wait_for_alert("synchronous", true)?;
+        cluster.wait_for_alert("commits-blocked", false)?;
+
+        cluster.apply("on", |_, text| text)?;
+        cluster.lab.crash(0)?;
+        cluster.server(1).boot()?;
+        cluster.wait_for_member(1, "running standby", |replication| replication["role"] == "standby")?;
+        // The override lets a manual failover start, unless an automatic one is already running. Either run must fail,
+        // because there is no proof that no data would be lost.
+        poll_until(TIMEOUT, "failover without a proof", || {
+            let result = cluster.run("failover", &["--override", "standby=test"])?;
+            let run = cluster.lab.cluster.json(&["show", &cluster.newest_run()?.unwrap_or_default()])?;
+            let has_ended = run["over"] == true && run.to_string().contains("BTN-0833");
+            ensure!(has_ended || cluster.query(1, "pg_is_in_recovery()")? == "false", "{}", result.text);
+            Ok(())
+        })?;
+        ensure!(cluster.query(1, "pg_is_in_recovery()")? == "true", "the standby was promoted without the last commit");
+        Ok(())
+    });
+}

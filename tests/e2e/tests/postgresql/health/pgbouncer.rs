@@ -1,0 +1,114 @@
+//! Runs the manual's PgBouncer recipe. Only its paths, addresses and ports are changed.
+
+use std::{
+    fs,
+    process::Command,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::{
+    cluster::{TestAgentConfig, poll_until},
+    postgresql::servers::chown_to_postgres,
+    processes::TestChildProcess,
+};
+use tokio_postgres::{Config, NoTls};
+
+use super::{TIMEOUT, TestCluster, replace, with_cluster};
+
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/postgresql.md");
+
+/// The code blocks of the manual's section on PgBouncer.
+fn recipe(manual: &str) -> Vec<&str> {
+    let section = manual.split("\n### PgBouncer\n").nth(1).expect("the manual has this section");
+    let section = section.split("\n##").next().unwrap_or(section);
+    let blocks = section.split("```").skip(1).step_by(2);
+    blocks.map(|block| block.split_once('\n').map_or(block, |(_language, code)| code)).collect()
+}
+
+/// Starts PgBouncer and its agent, and adds the recipe to the runbooks. Returns how clients connect.
+fn install(cluster: &mut TestCluster) -> Result<(TestChildProcess, Config)> {
+    let home = cluster.directory.path().canonicalize()?.join("pgbouncer");
+    let (primary, directory) = (cluster.server(0).clone(), home.display().to_string());
+    let localize = |text: &&str| {
+        let text = text.replace("/etc/pgbouncer", &directory).replace("/var/run/postgresql", &directory);
+        let text = text.replace("10.0.0.11", &primary.address).replace("10.0.0.12", &cluster.server(1).address);
+        text.replace("port=5432", &format!("port={}", primary.port))
+    };
+    let blocks: Vec<String> = recipe(&fs::read_to_string(MANUAL)?).iter().map(localize).collect();
+    let [settings, policy, role, pause, resume] = blocks.try_into().ok().context("the recipe has five blocks")?;
+
+    fs::create_dir(&home)?;
+    chown_to_postgres(&home)?;
+    let (file, users) = (home.join("pgbouncer.ini"), home.join("userlist.txt"));
+    let own = format!("unix_socket_dir = {directory}\nauth_type = md5\nauth_file = {}\n", users.display());
+    fs::write(&file, settings + &own)?;
+    fs::write(&users, "\"postgres\" \"test\"\n")?;
+    cluster.sql(0, "CREATE DATABASE orders")?;
+    let mut command = Command::new("/usr/sbin/pgbouncer");
+    command.args(["-u", "postgres"]).arg(&file);
+    let registry = &cluster.lab.world.registry;
+    let daemon = TestChildProcess::start(registry, "pgbouncer", None, command, &home.join("log"))?;
+
+    cluster.lab.cluster.add_agent(registry, "pool1", &TestAgentConfig { policy, ..TestAgentConfig::default() })?;
+    cluster.lab.cluster.wait_for_agents(&["pool1"], TIMEOUT)?;
+    let indent = |steps: &str| steps.lines().map(|line| format!("  {line}\n")).collect::<String>();
+    cluster.apply("observe", |file, text| match file {
+        "group.yaml" => replace(&text, "\nhosts:\n", &format!("\n{role}")),
+        "switchover.yaml" | "failover.yaml" => {
+            let text = replace(&text, "\nsteps:\n", &format!("\nsteps:\n{}", indent(&pause)));
+            let promoted = "    keep: waited\n";
+            text.replacen(promoted, &format!("{promoted}{}", indent(&resume)), 1)
+        }
+        _ => text,
+    })?;
+    let mut config = Config::new();
+    config.host_path(&home).port(6432).user("postgres").password("test").dbname("orders");
+    Ok((daemon, config))
+}
+
+/// One transaction through PgBouncer, on a new connection.
+async fn execute(config: &Config, sql: &str) -> Result<()> {
+    let (client, connection) = config.connect(NoTls).await?;
+    tokio::spawn(connection);
+    Ok(tokio::time::timeout(TIMEOUT, client.batch_execute(sql)).await.context("PgBouncer is still paused")??)
+}
+
+#[test]
+fn pgbouncer_recipe_sends_writes_only_to_the_primary() {
+    const INSERT: &str = "INSERT INTO pooled DEFAULT VALUES";
+    with_cluster(1, |cluster| {
+        let (_pgbouncer, config) = install(cluster)?;
+        let create = "CREATE TABLE IF NOT EXISTS pooled (id serial)";
+        poll_until(TIMEOUT, "connection through PgBouncer", || cluster.runtime.block_on(execute(&config, create)))?;
+
+        let is_done = Arc::new(AtomicBool::new(false));
+        let start_client = |_| {
+            let (config, is_done) = (config.clone(), Arc::clone(&is_done));
+            cluster.runtime.spawn(async move {
+                while !is_done.load(Ordering::Relaxed) {
+                    execute(&config, INSERT).await?;
+                    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+                }
+                execute(&config, INSERT).await
+            })
+        };
+        let clients: Vec<_> = (0..3).map(start_client).collect();
+        cluster.run("switchover", &[])?.expect(0, &[])?;
+        is_done.store(true, Ordering::Relaxed);
+        for client in clients {
+            cluster.runtime.block_on(client)?.context("a client saw an error during the switchover")?;
+        }
+
+        cluster.wait_until_ready(0)?;
+        cluster.server(1).power_off()?;
+        cluster.run("failover", &[])?.expect(0, &[])?;
+        cluster.wait_until_primary(0)?;
+        cluster.runtime.block_on(execute(&config, INSERT))?;
+        ensure!(cluster.query(0, "pg_is_in_recovery()")? == "false");
+        Ok(())
+    });
+}

@@ -1,0 +1,90 @@
+//! The standby becomes unhealthy after a run was admitted. The old primary must end up accepting writes.
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::cluster::poll_until;
+
+use super::{TIMEOUT, TestCluster, replace, with_cluster};
+
+/// Makes runs wait for a confirmation, so that a test can inject its fault after all checks have passed.
+fn apply_with_breakpoints(cluster: &TestCluster) -> Result<()> {
+    cluster.apply("observe", |file, text| {
+        let break_before = |step: &str| replace(&text, step, &format!("  - confirm: Continue\n{step}"));
+        match file {
+            "switchover.yaml" => break_before("  - name: Stop the old primary").replace("timeout: 10s", "timeout: 3s"),
+            "failover.yaml" => break_before("  - name: Stop the old primary"),
+            "patch.yaml" => break_before("  - name: Read the WAL position").replace("timeout: 30s", "timeout: 3s"),
+            "group.yaml" => {
+                // An automatic failover cannot wait for a confirmation.
+                let automatic = text.find("\nautomatic:").zip(text.find("\nrunbooks:")).expect("both keys");
+                let text = [&text[..automatic.0], &text[automatic.1..]].concat();
+                let install = "/usr/bin/apt-get, install, -y, --only-upgrade, postgresql-15";
+                replace(&text, install, "/usr/lib/postgresql/15/bin/pg_isready, --version")
+            }
+            _ => text,
+        }
+    })
+}
+
+/// Runs a runbook with a fault at its breakpoint. The run must fail for `reason`, and be rolled back.
+fn expect_rollback(
+    cluster: &TestCluster,
+    runbook: &str,
+    reason: &str,
+    fault: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    cluster.wait_for_replay(0, 1)?;
+    cluster.wait_until_ready(1)?;
+    let previous = cluster.newest_run()?;
+    cluster.run(runbook, &["--detach"])?.expect(0, &[])?;
+    let id = cluster.newest_run()?.context("no run has started")?;
+    poll_until(TIMEOUT, "breakpoint", || {
+        let view = cluster.lab.cluster.json(&["show", &id])?;
+        ensure!(view["steps"].as_array().into_iter().flatten().any(|step| step["state"] == "waiting"));
+        Ok(())
+    })?;
+    fault()?;
+    cluster.lab.cluster.json(&["confirm", &id, "--reason", "test"])?;
+    let run = cluster.wait_for_run_after(previous.as_deref())?;
+    // A run ends as "aborted" instead of "rolled back" if it leaves changes behind, such as the packages that the
+    // `patch` runbook installed.
+    let phase = if runbook == "patch" { "aborted" } else { "rolled back" };
+    ensure!(run["phase"] == phase, "{runbook} is {}: {}", run["phase"], run["why"]);
+    ensure!(run.to_string().contains(reason), "{runbook} does not mention {reason:?}");
+    // Commit locally, because the synchronous standby may still be unhealthy and would block the write.
+    cluster.sql(0, "SET synchronous_commit = local; INSERT INTO orders DEFAULT VALUES")?;
+    cluster.wait_for_alert("rollback", true)
+}
+
+#[test]
+fn switchover_rolls_back_when_wal_replay_is_blocked() {
+    with_cluster(1, |cluster| {
+        apply_with_breakpoints(cluster)?;
+        expect_rollback(cluster, "switchover", "long_report", || cluster.block_replay(0, 1).map(drop))?;
+        cluster.sql(1, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")?;
+
+        let postmaster = cluster.server(0).postmaster();
+        expect_rollback(cluster, "patch", "long_report", || cluster.block_replay(0, 1).map(drop))?;
+        ensure!(cluster.server(0).postmaster() == postmaster, "patch stopped the primary");
+        Ok(())
+    });
+}
+
+#[test]
+fn failover_that_could_lose_data_rolls_back_to_old_primary() {
+    with_cluster(1, |cluster| {
+        apply_with_breakpoints(cluster)?;
+        expect_rollback(cluster, "failover", "BTN-0835", || cluster.server(1).run_init_script("stop"))?;
+        cluster.server(1).boot()?;
+        cluster.wait_for_replay(0, 1)?;
+
+        // A crashed primary is started as a standby to send its WAL, so the rollback has to promote it.
+        cluster.run("synchronous", &[])?.expect(0, &[])?;
+        expect_rollback(cluster, "failover", "paused", || {
+            cluster.sql(1, "SELECT pg_wal_replay_pause()")?;
+            cluster.server(0).power_off()
+        })?;
+        let setting = cluster.query(0, "current_setting('synchronous_standby_names')")?;
+        ensure!(setting.contains("pg2"), "the rollback turned synchronous replication off");
+        Ok(())
+    });
+}

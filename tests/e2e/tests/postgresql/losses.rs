@@ -1,0 +1,209 @@
+//! Failovers with asynchronous replication, where the primary's last writes were never sent.
+//!
+//! If its host is up, they are fetched and nothing is lost. If the host is lost, no standby is promoted until an
+//! operator accepts the loss. Only writes that the standby had not received are then lost, and no more than the plan's
+//! data-loss estimate. The same holds if replication was synchronous until both hosts lost power.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    time::{Duration, Instant, SystemTime},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::{
+    cluster::poll_until,
+    postgresql::{HOSTS, MEMBERS, NAME, PostgresServer, PostgresWriteClients},
+    story::command,
+};
+use baton_model::data_loss::DataLossEstimate;
+
+use crate::{
+    failovers::GRACE,
+    pair::{PostgresPairFixture, RoleChangeRound, round_count, run_scenario},
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum AsynchronousPrimaryFault {
+    /// The server is killed, but its host stays up.
+    Killed,
+    /// The primary's host is lost. `was_sampled` says whether Baton took another replication sample of the primary
+    /// after the unsent writes.
+    HostLost { was_sampled: bool },
+}
+
+/// How long clients write while the standby receives nothing.
+const UNSENT_WRITE_PERIOD: Duration = Duration::from_millis(500);
+/// Queries a standby's replay LSN.
+const REPLAY_LSN_SQL: &str = "SELECT pg_last_wal_replay_lsn()::text";
+/// Reads a primary's timeline history. The last line has the LSN at which it forked from the previous primary.
+const TIMELINE_HISTORY_SQL: &str =
+    "SELECT pg_read_file('pg_wal/' || left(pg_walfile_name(pg_current_wal_lsn()), 8) || '.history')";
+
+/// Lets clients write while the standby receives nothing. Returns the earlier writes, which the standby has.
+async fn write_unsent(
+    pair: &PostgresPairFixture,
+    writer: &PostgresWriteClients,
+    RoleChangeRound { old, new, .. }: RoleChangeRound,
+) -> Result<BTreeSet<i64>> {
+    let sent = writer.acknowledged_by(old);
+    let last = sent.last().context("clients write")?;
+    pair.wait_for_sql(new, &format!("SELECT coalesce(max(number), 0) >= {last} FROM writes")).await?;
+    pair.servers()[old].pause_wal_senders();
+    tokio::time::sleep(UNSENT_WRITE_PERIOD).await;
+    Ok(sent)
+}
+
+async fn query_text(server: &PostgresServer, sql: &str) -> Result<String> {
+    Ok(server.client().await?.query_one(sql, &[]).await?.get(0))
+}
+
+/// Converts an LSN to a byte offset.
+fn parse_lsn(position: &str) -> Result<u64> {
+    let (upper, lower) = position.split_once('/').with_context(|| format!("invalid LSN {position:?}"))?;
+    Ok((u64::from_str_radix(upper, 16)? << 32) + u64::from_str_radix(lower, 16)?)
+}
+
+/// Makes the coordinators take fresh replication samples, by requesting a plan that includes a data-loss estimate.
+fn refresh_samples(pair: &PostgresPairFixture) -> Result<()> {
+    pair.lab.cluster.json(&["plan", NAME, "force"]).map(drop)
+}
+
+/// Crashes the old primary's host and accepts the plan's data-loss estimate. Fails if more WAL is lost. Returns the
+/// time after which commits may be lost according to the estimate.
+async fn lose_host(
+    pair: &mut PostgresPairFixture,
+    RoleChangeRound { old, new, .. }: RoleChangeRound,
+    was_sampled: bool,
+) -> Result<Instant> {
+    if was_sampled {
+        refresh_samples(pair)?;
+    }
+    let received = parse_lsn(&query_text(&pair.servers()[new], REPLAY_LSN_SQL).await?)?;
+    pair.lab.crash(old)?;
+    let view = pair.lab.cluster.json(&["plan", NAME, "force"])?;
+    let estimate: DataLossEstimate =
+        serde_json::from_value(view["bill"].clone()).context("the plan has no data-loss estimate")?;
+    let at_most = estimate
+        .max_loss()
+        .with_context(|| format!("the data-loss estimate has no upper bound: {}", estimate.verdict()))?;
+    let made = SystemTime::UNIX_EPOCH + Duration::from_millis(estimate.made.0);
+    let safe_until = Instant::now() - made.elapsed()? - at_most.to_std();
+    println!("  {}", estimate.verdict());
+    let line = &estimate.databases[0];
+    ensure!(!was_sampled || line.unsent_kb.value().is_some_and(|kb| *kb > 0), "nothing was unsent: {line:?}");
+    let shown = u64::try_from(line.target.log.value().context("the data-loss estimate has no LSN for the target")?.0)?;
+    ensure!(shown >= received, "{} has WAL up to {received}, but the estimate shows {shown}", HOSTS[new]);
+    let accepted = format!("--accept-data-loss={NAME}");
+    let force = ["run", NAME, "force", "--yes", &accepted, "--reason", "the host is lost"];
+    pair.wait_for_primary(new, Some(&force))?;
+    let history = query_text(&pair.servers()[new], TIMELINE_HISTORY_SQL).await?;
+    let end = history.lines().rev().find_map(|line| line.split_whitespace().nth(1));
+    let fork_lsn = parse_lsn(end.context("the timeline history has no fork point")?)?;
+    ensure!(fork_lsn >= shown, "WAL is lost from {fork_lsn}, but the estimate showed {shown}");
+    Ok(safe_until)
+}
+
+async fn run_round(pair: &mut PostgresPairFixture, fault: AsynchronousPrimaryFault) -> Result<String> {
+    // Disable automatic failover when the host will be lost. Otherwise an automatic run would start, lack proof that no
+    // data is lost, and block the operator's forced failover.
+    pair.lab.apply(if fault == AsynchronousPrimaryFault::Killed { "on" } else { "observe" }, "the long test")?;
+    let (round, writer) = pair.begin_round().await?;
+    let RoleChangeRound { old, new, .. } = round;
+    tokio::time::sleep(GRACE).await;
+    // The primary's last sample may predate its promotion, which would make the data loss unknown.
+    refresh_samples(pair)?;
+    let sent = write_unsent(pair, &writer, round).await?;
+    let safe_until = match fault {
+        AsynchronousPrimaryFault::Killed => {
+            pair.servers()[old].kill()?;
+            pair.wait_for_primary(new, None)?;
+            None
+        }
+        AsynchronousPrimaryFault::HostLost { was_sampled } => Some(lose_host(pair, round, was_sampled).await?),
+    };
+    writer.wait_for_ack(new, round.begun, GRACE * 10).await?;
+    let lost: BTreeSet<i64> = writer.lost(new).await?.into_iter().collect();
+    let beyond: Vec<&i64> = lost.intersection(&sent).collect();
+    ensure!(beyond.is_empty(), "lost {} writes that the standby had received: {beyond:?}", beyond.len());
+    match safe_until {
+        None => ensure!(lost.is_empty(), "lost {} writes although the host is up", lost.len()),
+        Some(safe_until) => {
+            let first = writer.first_of(&lost).context("nothing is lost, although writes were held back")?;
+            ensure!(first >= safe_until, "lost writes begin {:?} earlier than estimated", safe_until - first);
+            pair.lab.boot(old)?;
+        }
+    }
+    pair.rejoin(old)?;
+    pair.ensure_streaming(old).await?;
+    let took = pair.verify_round(round, writer, &lost).await?;
+    Ok(format!("{} ms of downtime; {} writes lost", took.as_millis(), lost.len()))
+}
+
+#[test]
+fn asynchronous_failover_loses_only_unsent_writes_of_lost_host() {
+    run_scenario(async |pair: &mut PostgresPairFixture| {
+        let all = [
+            AsynchronousPrimaryFault::Killed,
+            AsynchronousPrimaryFault::HostLost { was_sampled: true },
+            AsynchronousPrimaryFault::HostLost { was_sampled: false },
+        ];
+        let rounds = pair.choose_faults(all, round_count("BATON_FAILOVERS").div_ceil(4).max(all.len()));
+        for (index, fault) in rounds.into_iter().enumerate() {
+            let summary = run_round(pair, fault).await.with_context(|| format!("failover {}: {fault:?}", index + 1))?;
+            println!("failover {}: {fault:?}: {summary}", index + 1);
+        }
+        anyhow::Ok(())
+    });
+}
+
+/// Both hosts lose power with synchronous replication on. The primary returns alone, is promoted and accepts writes
+/// asynchronously. Then its host is lost again.
+async fn lose_both_hosts(pair: &mut PostgresPairFixture) -> Result<()> {
+    pair.set_synchronous(true)?;
+    let (round, writer) = pair.begin_round().await?;
+    let RoleChangeRound { old, new, .. } = round;
+    pair.lab.crash(old)?;
+    pair.lab.crash(new)?;
+    // Create `standby.signal`, so that the rebooted server is read-only until a run promotes it.
+    fs::write(pair.servers()[old].data().join("standby.signal"), "")?;
+    pair.servers()[old].boot()?;
+    pair.lab.boot(old)?;
+    let alone = Instant::now();
+    pair.run_until_success(&["run", NAME, "start"])?;
+    writer.wait_for_ack(old, alone, GRACE * 10).await?;
+    tokio::time::sleep(UNSENT_WRITE_PERIOD).await;
+    pair.lab.crash(old)?;
+    pair.servers()[new].boot()?;
+    pair.lab.boot(new)?;
+    // The override lets the run start, but the runbook still requires proof that no data is lost.
+    let failover = ["failover", NAME, "--yes", "--override", "standby=test", "--reason", "the host is lost again"];
+    let mut output = String::new();
+    poll_until(GRACE * 30, "failover that is rolled back without a proof", || {
+        let group = command::group(&pair.lab.cluster, NAME)?;
+        ensure!(group["primary"] == MEMBERS[old], "{} is primary; {output}", group["primary"]);
+        // Repeat the failover command while no run is open, because it may be refused at first.
+        if group["open_run"].is_null() {
+            output = pair.run_cli(&failover)?.1;
+        }
+        let run = command::newest_run(&pair.lab.cluster, NAME)?.context("there is no run")?;
+        let view = pair.lab.cluster.json(&["show", &run])?;
+        ensure!(view["over"] == true && view.to_string().contains("BTN-0833"), "{}; {output}", view["why"]);
+        Ok(())
+    })?;
+    ensure!(!pair.servers()[new].is_writable().await?, "{} accepts writes although it lacks commits", HOSTS[new]);
+    pair.lab.boot(old)?;
+    pair.run_until_success(&["run", NAME, "start"])?;
+    pair.ensure_streaming(new).await?;
+    let back = ["switchover", NAME, "--to", MEMBERS[new], "--yes", "--reason", "the long test"];
+    pair.wait_for_primary(new, Some(&back))?;
+    pair.ensure_streaming(old).await?;
+    let took = pair.verify_round(round, writer, &BTreeSet::new()).await?;
+    println!("both hosts lost power: {} ms of downtime", took.as_millis());
+    Ok(())
+}
+
+#[test]
+fn promotion_invalidates_earlier_proof_of_synchronous_replication() {
+    run_scenario(async |pair: &mut PostgresPairFixture| lose_both_hosts(pair).await.context("both hosts lost power"));
+}

@@ -1,0 +1,303 @@
+//! Two servers managed by Baton, each on its own disk, and a simulated operator.
+//!
+//! Only the clients' records decide whether a round passed, not Baton's reports. The operator follows the manual: fix
+//! the cause, retry or abort a halted run, and repeat a refused command.
+
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    env, fs,
+    os::unix::fs::PermissionsExt as _,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use baton_lab::{
+    cluster::{BatonBinaries, poll_until},
+    packages::{self, DatabaseBinaries},
+    postgresql::{
+        HOSTS, MEMBERS, NAME, PostgresLabInstallation, PostgresServer, PostgresTestServers, PostgresWriteClients,
+    },
+    story::command,
+};
+use baton_system_tests::{
+    seed,
+    small_disk::{self, SizeLimitedTmpfs},
+};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use serde_json::Value;
+
+/// The timeout for every wait. A failover from a lost host takes ten seconds, and a base backup less.
+const TIMEOUT: Duration = Duration::from_secs(240);
+const REASON: &str = "the long test";
+/// The size of each server's disk. Data and WAL need a third of it, and a base backup another third.
+const DISK_SIZE_MIB: u32 = 1_536;
+/// How long clients write before a fault is injected.
+const WARM_UP: Duration = Duration::from_millis(300);
+/// A standby that is not streaming within this time is rejoined.
+const STREAMING_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a halted run is retried before it is aborted.
+const RETRIES: u32 = 3;
+/// How many lines of a command's output an error message includes.
+const OUTPUT_TAIL_LINES: usize = 6;
+
+/// A primary and a standby managed by Baton, with the simulated operator's state.
+pub struct PostgresPairFixture {
+    // Drop order matters: first the processes, then their disks.
+    pub lab: PostgresLabInstallation,
+    pub disks: [SizeLimitedTmpfs; 2],
+    _directory: tempfile::TempDir,
+    /// All acknowledged writes, except those whose loss was accepted.
+    acknowledged: BTreeSet<i64>,
+    /// Seeded from `BATON_SEED`, so that a run can be replayed.
+    pub rng: StdRng,
+    /// How often the open run was retried.
+    retried: Cell<u32>,
+}
+
+/// One role change: the old primary, the new primary and the start time.
+#[derive(Debug, Clone, Copy)]
+pub struct RoleChangeRound {
+    pub old: usize,
+    pub new: usize,
+    pub begun: Instant,
+}
+
+/// Reads the number of rounds from an environment variable. Defaults to 3.
+pub fn round_count(variable: &str) -> usize {
+    env::var(variable).map_or(3, |text| text.parse().expect("a number"))
+}
+
+/// Runs a scenario on a new pair, and prints diagnostics if it fails. Does nothing without root.
+pub fn run_scenario(scenario: impl AsyncFnOnce(&mut PostgresPairFixture) -> Result<()>) {
+    if !small_disk::can_mount() {
+        return;
+    }
+    // This thread creates the runtime's threads, so they see the same mounts.
+    let runtime = tokio::runtime::Runtime::new().expect("this machine has threads");
+    runtime.block_on(async {
+        let programs = packages::ensure(&packages::POSTGRESQL, |line| println!("{line}")).await;
+        let programs = programs.unwrap_or_else(|error| panic!("{error:#}"));
+        let mut pair = PostgresPairFixture::build(&programs).await.unwrap_or_else(|error| panic!("{error:#}"));
+        let mut result = scenario(&mut pair).await;
+        if result.is_ok() {
+            result = pair.verify_all_writes().await;
+        }
+        if let Err(error) = result {
+            eprintln!("{}", pair.diagnostics());
+            panic!("{error:#}");
+        }
+    });
+}
+
+impl PostgresPairFixture {
+    /// Builds a pair of PostgreSQL servers from these binaries, and installs Baton.
+    pub async fn build(programs: &DatabaseBinaries) -> Result<Self> {
+        baton_platform::tls::install_crypto_provider();
+        // The postgres user needs access to the directory.
+        let open = fs::Permissions::from_mode(0o755);
+        let directory = tempfile::Builder::new().prefix("baton-pair-").permissions(open).tempdir()?;
+        let [one, other] = HOSTS.map(|host| directory.path().join(host));
+        fs::create_dir(&one)?;
+        fs::create_dir(&other)?;
+        let disks = [SizeLimitedTmpfs::over(&one, DISK_SIZE_MIB), SizeLimitedTmpfs::over(&other, DISK_SIZE_MIB)];
+        let world = PostgresTestServers::build(directory.path(), programs).await?;
+        let say = |line: &str| println!("{line}");
+        let lab = PostgresLabInstallation::take_over(world, directory.path(), BatonBinaries::locate()?, say)?;
+        let seed = seed::seed();
+        println!("BATON_SEED={seed}");
+        let chance = StdRng::seed_from_u64(seed);
+        Ok(Self {
+            lab,
+            disks,
+            _directory: directory,
+            acknowledged: BTreeSet::new(),
+            rng: chance,
+            retried: Cell::new(0),
+        })
+    }
+
+    /// Chooses the faults for `count` rounds: each fault once, then random ones.
+    pub fn choose_faults<T: Copy, const N: usize>(&mut self, all: [T; N], count: usize) -> Vec<T> {
+        let random_choices = std::iter::repeat_with(|| all[self.rng.random_range(0..N)]);
+        all.into_iter().chain(random_choices).take(count).collect()
+    }
+
+    pub fn servers(&self) -> &[PostgresServer] {
+        &self.lab.world.servers
+    }
+
+    /// Waits until the standby is streaming, starts the clients and begins the next round.
+    pub async fn begin_round(&self) -> Result<(RoleChangeRound, PostgresWriteClients)> {
+        let servers = self.servers();
+        let old = usize::from(!servers[0].is_writable().await.unwrap_or(false));
+        servers[old].wait_for_standbys(1).await?;
+        let writer = PostgresWriteClients::start(servers, old).await?;
+        tokio::time::sleep(WARM_UP).await;
+        Ok((RoleChangeRound { old, new: 1 - old, begun: Instant::now() }, writer))
+    }
+
+    /// Runs `baton` with these arguments. Returns whether it succeeded, and the end of its output.
+    pub fn run_cli(&self, args: &[&str]) -> Result<(bool, String)> {
+        let output = self.lab.cluster.baton(args)?;
+        let text = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
+        let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+        let last = lines[lines.len().saturating_sub(OUTPUT_TAIL_LINES)..].join(" | ");
+        Ok((output.status.success(), format!("baton {}: {}: {last}", args.join(" "), output.status)))
+    }
+
+    /// Returns the group's status if it has no open run. A halted run is retried, and aborted if that does not help.
+    fn idle_group(&self) -> Result<Value> {
+        let group = command::group(&self.lab.cluster, NAME)?;
+        let open = &group["open_run"];
+        let Some(run) = open["id"].as_str() else {
+            self.retried.set(0);
+            return Ok(group);
+        };
+        let mut output = String::new();
+        if open["phase"].as_str().is_some_and(|phase| phase.ends_with("halted")) {
+            let retried = self.retried.replace(self.retried.get() + 1);
+            let subcommand = if retried < RETRIES { "retry" } else { "abort" };
+            output = self.run_cli(&[subcommand, run, "--reason", REASON])?.1;
+        }
+        bail!("{run} is {}: {} {output}", open["phase"], open["why"])
+    }
+
+    pub fn wait_until_idle(&self) -> Result<()> {
+        poll_until(TIMEOUT, "end of the open run", || self.idle_group().map(drop))
+    }
+
+    /// Polls a server until the query returns true.
+    pub async fn wait_for_sql(&self, server: usize, sql: &str) -> Result<()> {
+        let client = self.servers()[server].client().await?;
+        let end = Instant::now() + TIMEOUT;
+        while !client.query_one(sql, &[]).await?.get::<_, bool>(0) {
+            ensure!(Instant::now() < end, "timed out on {} waiting for: {sql}", HOSTS[server]);
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until `new` is primary and no run is open. `args` is the command that moves the role, unless the failover
+    /// is automatic.
+    pub fn wait_for_primary(&self, new: usize, args: Option<&[&str]>) -> Result<()> {
+        let is_there = || self.idle_group().map(|group| group["primary"] == MEMBERS[new]);
+        poll_until(TIMEOUT, &format!("primary on {}", HOSTS[new]), || {
+            if is_there()? {
+                return Ok(());
+            }
+            let Some(args) = args else { bail!("no failover has begun") };
+            let (_, output) = self.run_cli(args)?;
+            ensure!(is_there()?, "{output}");
+            Ok(())
+        })
+    }
+
+    /// Repeats a command until it succeeds.
+    pub fn run_until_success(&self, args: &[&str]) -> Result<()> {
+        let args = [args, &["--yes", "--reason", REASON][..]].concat();
+        poll_until(TIMEOUT, &format!("success of baton {}", args.join(" ")), || {
+            self.idle_group()?;
+            let (succeeded, output) = self.run_cli(&args)?;
+            ensure!(succeeded, "{output}");
+            Ok(())
+        })
+    }
+
+    pub fn rejoin(&self, server: usize) -> Result<()> {
+        // After a forced failover, the old primary may hold commits that pg_rewind discards, so accept the data loss.
+        let (member, accepted) = (format!("member={}", MEMBERS[server]), format!("--accept-data-loss={NAME}"));
+        self.run_until_success(&["run", NAME, "rejoin", "-i", &member, &accepted])
+    }
+
+    /// Turns synchronous replication on or off.
+    pub fn set_synchronous(&self, on: bool) -> Result<()> {
+        self.run_until_success(&["run", NAME, "synchronous", "-i", &format!("on={on}")])
+    }
+
+    /// Waits until `standby` streams from the other server. Runs `rejoin` if it does not reconnect automatically.
+    pub async fn ensure_streaming(&self, standby: usize) -> Result<()> {
+        let primary = &self.servers()[1 - standby];
+        if primary.wait_for_standbys_within(STREAMING_TIMEOUT, 1).await.is_err() {
+            self.rejoin(standby)?;
+        }
+        primary.wait_for_standbys(1).await
+    }
+
+    /// Ends a round and returns its downtime. Fails on split brain, or if the new primary lacks an acknowledged write.
+    /// `accepted_losses` are the writes whose loss the operator accepted.
+    pub async fn verify_round(
+        &mut self,
+        round: RoleChangeRound,
+        writer: PostgresWriteClients,
+        accepted_losses: &BTreeSet<i64>,
+    ) -> Result<Duration> {
+        let RoleChangeRound { old, new, begun } = round;
+        writer.wait_for_ack(new, begun, TIMEOUT).await?;
+        self.servers()[new].wait_for_standbys(1).await?;
+        ensure!(!self.servers()[old].is_writable().await?, "split brain: {} still accepts writes", HOSTS[old]);
+        let outage = writer.outage(old, new, begun)?;
+        ensure!(
+            outage.overlapping == 0,
+            "split brain: the old primary accepted {} writes after the new one took over",
+            outage.overlapping
+        );
+        let taken = [old, new].map(|server| writer.acknowledged_by(server));
+        // Clients have stopped, so each acknowledged write is either present or lost.
+        drop(writer);
+        let first = taken.iter().flatten().min().copied().unwrap_or_default();
+        self.acknowledged.extend(taken.iter().flatten().filter(|number| !accepted_losses.contains(*number)));
+        self.verify_writes_from(new, first).await?;
+        self.remove_old_data_directories()?;
+        // Switch to a new WAL segment so that the disk does not fill up. Each promotion copies the current segment, and
+        // the copies are kept until that segment is recycled, which these clients write too little to cause.
+        self.servers()[new].run("SELECT pg_switch_wal()").await?;
+        Ok(outage.duration)
+    }
+
+    /// Fails unless this server has all acknowledged writes from this number on.
+    async fn verify_writes_from(&self, server: usize, first: i64) -> Result<()> {
+        let client = self.servers()[server].client().await?;
+        let rows = client.query("SELECT number FROM writes WHERE number >= $1", &[&first]).await?;
+        let present: BTreeSet<i64> = rows.iter().map(|row| row.get(0)).collect();
+        let lost: Vec<&i64> = self.acknowledged.range(first..).filter(|number| !present.contains(*number)).collect();
+        ensure!(lost.is_empty(), "{} acknowledged writes are lost: {:?}", lost.len(), &lost[..lost.len().min(5)]);
+        Ok(())
+    }
+
+    /// Checks at the end of a scenario that no later round has lost writes of an earlier one.
+    async fn verify_all_writes(&self) -> Result<()> {
+        // With zero rounds, the table was never created.
+        if self.acknowledged.is_empty() {
+            return Ok(());
+        }
+        let primary = usize::from(!self.servers()[0].is_writable().await?);
+        self.verify_writes_from(primary, 0).await?;
+        println!("all {} acknowledged writes are present", self.acknowledged.len());
+        Ok(())
+    }
+
+    /// Removes the old data directories that a new base backup leaves behind, as an operator must.
+    fn remove_old_data_directories(&self) -> Result<()> {
+        for server in self.servers() {
+            for entry in fs::read_dir(&server.home)?.flatten() {
+                if entry.file_name().to_string_lossy().starts_with("data.") && entry.path().is_dir() {
+                    fs::remove_dir_all(entry.path()).with_context(|| format!("remove {}", entry.path().display()))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the server logs, the group's status and its latest run, for a failed scenario.
+    pub fn diagnostics(&self) -> String {
+        let mut text = self.lab.world.log_tails();
+        let newest = command::newest_run(&self.lab.cluster, NAME).ok().flatten().unwrap_or_default();
+        for args in [["status", NAME], ["show", newest.as_str()]] {
+            let output =
+                self.lab.cluster.baton(&args).map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
+            text += &format!("\n$ baton {}\n{}", args.join(" "), output.unwrap_or_default());
+        }
+        text
+    }
+}

@@ -1,0 +1,56 @@
+//! A host with an agent, installed as `docs/start.md` says.
+
+use std::path::Path;
+
+use anyhow::{Result, anyhow};
+use baton_lab::{
+    cluster::{PORT, TestBatonCluster},
+    namespaces::{
+        NamespaceNetwork,
+        network::{COORDINATORS, address},
+    },
+    virtual_host::VirtualHost,
+};
+use baton_platform::{
+    ca::{CertificateAuthority, CertificateOptions},
+    clock::SystemClock,
+    identity::IdentityName,
+};
+
+const UNIT: &str = include_str!("../../../../deploy/systemd/baton-agent.service");
+pub const AGENT: &str = "baton-agent.service";
+pub const LOG: &str = "/var/log/baton-agent.log";
+
+/// Creates a powered-off host that starts its agent at boot. The agent's policy allows `services`.
+pub fn install(
+    name: &str,
+    network: &NamespaceNetwork,
+    cluster: &TestBatonCluster,
+    program: &Path,
+    services: &[&str],
+) -> Result<VirtualHost> {
+    let mut host = VirtualHost::make(Some(network.file(name)))?;
+    host.write("/etc/hostname", &format!("{name}\n"))?;
+    host.write("/etc/hosts", &format!("127.0.0.1 localhost {name}\n"))?;
+    // The machine may have PostgreSQL servers of its own, which must not appear here.
+    host.create_opaque_dir("/etc/postgresql")?;
+    host.create_opaque_dir("/var/lib/postgresql")?;
+    host.share(program, "/usr/bin/baton-agent")?;
+    host.write(&format!("/etc/systemd/system/{AGENT}"), UNIT)?;
+    let coordinators = COORDINATORS.map(|place| format!("{}:{PORT}", address(place)));
+    // The watchdog device belongs to the real machine, so it is not used.
+    let configuration = format!(
+        "identity = \"/etc/baton/identity\"\ncoordinators = {coordinators:?}\nstate = \"/var/lib/baton-agent\"\n\
+         policy = \"/etc/baton/policy.toml\"\n[log]\nfile = \"{LOG}\"\n[watchdog]\nmode = \"off\"\n"
+    );
+    host.write("/etc/baton/agent.toml", &configuration)?;
+    // Enabled units start at boot. The agent adds a start condition to each.
+    let policy = format!("services = {services:?}\nstart_conditions = {services:?}\n");
+    host.write("/etc/baton/policy.toml", &policy)?;
+    let authority = CertificateAuthority::open(&cluster.directory().join("ca"))?;
+    let subject = name.parse::<IdentityName>().map_err(|error| anyhow!("{error}"))?;
+    let identity = authority.issue_agent(&subject, &CertificateOptions::default(), &SystemClock::new())?;
+    identity.write(&host.path("/etc/baton/identity"))?;
+    host.enable(&[AGENT])?;
+    Ok(host)
+}

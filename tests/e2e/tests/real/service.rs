@@ -1,0 +1,91 @@
+//! The packaged services under test, and how a client writes to each.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::{Ipv4Addr, SocketAddr, TcpStream},
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use baton_lab::namespaces::component::now_ns;
+use tokio::time::{sleep, timeout};
+use tokio_postgres::NoTls;
+
+/// The pause between two writes of one client.
+pub const WRITE_INTERVAL: Duration = Duration::from_millis(50);
+/// A write with no response within this time counts as not accepted.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Copy)]
+pub struct PackagedService {
+    /// The name of the group and of its only component.
+    pub name: &'static str,
+    /// The name of the systemd unit, as an administrator would type it.
+    pub unit: &'static str,
+    pub protocol: ClientWriteProtocol,
+}
+
+/// How a client writes.
+#[derive(Debug, Clone, Copy)]
+pub enum ClientWriteProtocol {
+    /// Over a connection that stays open as long as the server allows.
+    PostgreSql,
+    /// With Debian's own client, which is started for each write.
+    MariaDb,
+    /// Sends a request on a new connection. A successful response begins with `success_prefix`.
+    Text { port: u16, request: &'static str, success_prefix: &'static str },
+}
+
+impl ClientWriteProtocol {
+    /// Makes one write, or as many as succeed on one connection. `on_acknowledged` receives each write's start time and
+    /// returns whether to continue.
+    pub fn write(self, address: Ipv4Addr, on_acknowledged: &dyn Fn(u64) -> bool) -> Result<()> {
+        match self {
+            ClientWriteProtocol::PostgreSql => {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+                runtime.block_on(write_rows(address, on_acknowledged))
+            }
+            ClientWriteProtocol::MariaDb => {
+                let begun_ns = now_ns();
+                let mut client = Command::new("timeout");
+                client.args(["5", "mariadb", "--no-defaults", "--user=trial", "--connect-timeout=2"]);
+                client.arg(format!("--host={address}")).arg("--execute=insert into trial.written values (1)");
+                let status = client.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status()?;
+                ensure!(status.success(), "mariadb: {status}");
+                on_acknowledged(begun_ns);
+                Ok(())
+            }
+            ClientWriteProtocol::Text { port, request: question, success_prefix: served } => {
+                let begun_ns = now_ns();
+                let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, port)), WRITE_TIMEOUT)?;
+                stream.set_read_timeout(Some(WRITE_TIMEOUT))?;
+                stream.write_all(question.as_bytes())?;
+                let mut response = [0; 64];
+                let length = stream.read(&mut response)?;
+                let response = String::from_utf8_lossy(&response[..length]);
+                ensure!(response.starts_with(served), "{response}");
+                on_acknowledged(begun_ns);
+                Ok(())
+            }
+        }
+    }
+}
+
+async fn write_rows(address: Ipv4Addr, on_acknowledged: &dyn Fn(u64) -> bool) -> Result<()> {
+    let mut server = tokio_postgres::Config::new();
+    server.host(address.to_string()).port(5432).user("postgres").dbname("postgres");
+    let (client, connection) = timeout(WRITE_TIMEOUT, server.connect(NoTls)).await.context("no connection")??;
+    // This task ends when the client is dropped or the server goes away. In the second case the client gets the error.
+    tokio::spawn(connection);
+    let run = async |sql: &str| Ok::<_, anyhow::Error>(timeout(WRITE_TIMEOUT, client.batch_execute(sql)).await??);
+    run("create table if not exists written (at bigint)").await?;
+    loop {
+        let begun_ns = now_ns();
+        run(&format!("insert into written values ({begun_ns})")).await?;
+        if !on_acknowledged(begun_ns) {
+            return Ok(());
+        }
+        sleep(WRITE_INTERVAL).await;
+    }
+}

@@ -1,0 +1,65 @@
+//! The audit trail survives the coordinators that wrote it.
+
+use std::{fs, process::Command};
+
+use baton_lab::cluster::BatonBinaries;
+use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, eventually};
+
+/// Repeats a command until it succeeds, and returns its output.
+fn retry_until_success(world: &TestInstallation, args: &[&str]) -> String {
+    eventually(&args.join(" "), || {
+        let output = world.baton(args);
+        if output.code == 0 { Ok(output.stdout) } else { Err(output.stderr) }
+    })
+}
+
+/// Takes a backup, loses every coordinator's disk, and restores the backup on c1. Returns the trail before the backup.
+fn restore_on_first_coordinator(world: &mut TestInstallation) -> String {
+    let group = "group: shop\nprimary: a\nmembers:\n  a: { hosts: { database: db1 } }\n  b: { hosts: { database: db2 } }\n\
+                 hosts: { db1: { address: 127.0.0.1 }, db2: { address: 127.0.0.1 } }\n";
+    retry_until_success(world, &["audit", "head"]);
+    world.write("shop.yaml", group);
+    world.apply("shop");
+    let trail = retry_until_success(world, &["audit", "export"]);
+    assert!(trail.contains("define group shop"), "{trail}");
+    let backup = world.path("backup.baton");
+    retry_until_success(world, &["cluster", "backup", backup.to_str().expect("UTF-8")]);
+    for number in 0..3 {
+        world.cluster.kill_coordinator(number);
+        fs::remove_dir_all(world.cluster.coordinator_directory(number).join("data")).expect("removed");
+    }
+    let mut restore = Command::new(BatonBinaries::locate().expect("the programs are built").coordinator);
+    restore.arg("--config").arg(world.cluster.coordinator_directory(0).join("coordinator.toml"));
+    let restored = restore.arg("--restore").arg(backup).output().expect("it runs");
+    assert!(restored.status.success(), "{restored:?}");
+    world.cluster.start_coordinator(&world.registry, 0).expect("started");
+    world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+    trail
+}
+
+#[test]
+fn restored_backup_contains_audit_trail() {
+    let mut world = TestInstallation::start(&[]);
+    let before = restore_on_first_coordinator(&mut world);
+    let after = retry_until_success(&world, &["audit", "export"]);
+    assert!(after.starts_with(&before) && after.contains("begin anew"), "before:\n{before}after:\n{after}");
+}
+
+/// After a restore the log begins with a snapshot, so a new coordinator never applies the earlier entries.
+#[test]
+fn new_coordinator_fetches_audit_entries_older_than_snapshot() {
+    let mut world = TestInstallation::start(&[]);
+    restore_on_first_coordinator(&mut world);
+    let before = retry_until_success(&world, &["audit", "export"]);
+    for number in [1, 2] {
+        world.cluster.start_coordinator(&world.registry, number).expect("started");
+    }
+    retry_until_success(&world, &["cluster", "add", "c2", "c3", "--yes", "--reason", "new disks"]);
+    eventually("c2 leads", || {
+        world.baton(&["cluster", "transfer", "--to", "c2"]);
+        let leader = world.cluster.leader().map_err(|error| format!("{error:#}"))?;
+        if leader == 1 { Ok(()) } else { Err(format!("coordinator {leader} leads")) }
+    });
+    let after = retry_until_success(&world, &["audit", "export"]);
+    assert!(after.starts_with(&before), "before:\n{before}after:\n{after}");
+}

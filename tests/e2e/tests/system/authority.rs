@@ -1,0 +1,175 @@
+//! CA rotation and certificate alerts.
+
+use std::{fs, path::Path, process::Command, time::Duration};
+
+use baton_lab::cluster::BatonBinaries;
+use baton_platform::{
+    ca::{CertificateAuthority, CertificateOptions},
+    clock::{Clock as _, ManualClock, SystemClock},
+    identity::OperatorRole,
+    tls::TlsMaterial,
+};
+use baton_system_tests::{TestInstallation, eventually, procedure::define, world::CommandOutput};
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::clocks::make_leader;
+
+const MOVE: (&str, &str) = ("move", "runbook: move\nsteps:\n  - role.transfer: {}\n");
+/// Each process's identity directory, and the name under which `baton ca` writes its replacement.
+const IDENTITIES: [(&str, &str); 5] = [
+    ("c1/identity", "coordinator-c1"),
+    ("c2/identity", "coordinator-c2"),
+    ("c3/identity", "coordinator-c3"),
+    ("db1/identity", "agent-db1"),
+    ("operators/operator", "operator-ana"),
+];
+
+/// The commands of the manual's procedure for a lost key.
+fn documented_commands() -> Vec<String> {
+    let manual = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/disaster.md"));
+    let manual = manual.expect("the manual");
+    let section = manual.split("\n## ").find(|section| section.starts_with("The authority's key is lost"));
+    let commands = section.expect("the section").lines().filter_map(|line| line.strip_prefix("       "));
+    commands.map(str::to_owned).collect()
+}
+
+/// Runs a shell command on the CA host.
+fn shell(world: &TestInstallation, line: &str) {
+    let baton = BatonBinaries::locate().expect("the programs are built").baton;
+    let line = line.replace("~/.config/baton/identity", "operators/operator");
+    let mut command = Command::new("/bin/sh");
+    command.arg("-c").arg(format!("baton() {{ '{}' \"$@\"; }}; {line}", baton.display()));
+    let output = command.current_dir(world.cluster.directory()).envs(world.cluster.environment()).output();
+    let result = CommandOutput::of(output.expect("a shell"));
+    assert_eq!(result.code, 0, "{line}: {result:?}");
+}
+
+/// Does what `systemctl reload` does on every machine, and waits until it has taken effect.
+fn reload_all(world: &TestInstallation) {
+    let reloads = || {
+        let log = |name: &str| fs::read_to_string(world.cluster.directory().join(name).join("log")).expect("a log");
+        ["c1", "c2", "c3", "db1"].map(|name| log(name).matches("certificate reloaded").count())
+    };
+    let before = reloads();
+    assert!((0..3).all(|number| world.cluster.signal_coordinator(number, Signal::HUP)));
+    assert!(world.cluster.signal_agent("db1", Signal::HUP));
+    eventually("every process has reloaded", || {
+        let now = reloads();
+        if now.iter().zip(before).all(|(now, before)| *now > before) { Ok(()) } else { Err(format!("{now:?}")) }
+    });
+}
+
+/// Stops a coordinator, checks that the two others have a leader, and starts it again.
+fn restart(world: &mut TestInstallation, number: usize) {
+    assert!(world.cluster.signal_coordinator(number, Signal::TERM));
+    eventually("it has stopped", || world.cluster.coordinator_exit_status(number).ok_or_else(String::new));
+    world.cluster.kill_coordinator(number);
+    define(world, &[MOVE]);
+    world.cluster.start_coordinator(&world.registry, number).expect("it starts");
+    world.wait_for_agents(&["db1"]);
+}
+
+fn alert(world: &TestInstallation, key: &str) -> Option<Value> {
+    world.json(&["status"])["matters"].as_array()?.iter().find(|alert| alert["key"] == key).cloned()
+}
+
+#[test]
+fn lost_ca_key_recovery_keeps_cluster_available() {
+    let mut world = TestInstallation::start(&["db1"]);
+    let cluster_directory = world.cluster.directory().to_owned();
+    let old_identity = world.cluster.operator("former", OperatorRole::Admin).expect("an identity");
+    fs::remove_file(cluster_directory.join("ca/ca-key.pem")).expect("removed");
+    let commands = documented_commands();
+    let [create @ .., coordinator, agent, operator] = &commands[..] else { panic!("{commands:?}") };
+    let distribute = |world: &TestInstallation, file: &str| {
+        IDENTITIES.iter().for_each(|(directory, _)| shell(world, &format!("cp {file} {directory}/ca.pem")));
+        reload_all(world);
+    };
+
+    // Follow steps 1 and 2 of the manual's procedure for a lost CA key.
+    create.iter().for_each(|line| shell(&world, line));
+    distribute(&world, "ca/ca.pem");
+    // Follow step 3 of the procedure. The leader is stopped when only one follower has its new identity.
+    for number in 0..3 {
+        let address = world.cluster.coordinator_address(number).ip().to_string();
+        shell(&world, &coordinator.replace("c1.example.org", &address).replace("c1", &format!("c{}", number + 1)));
+    }
+    shell(&world, agent);
+    shell(&world, operator);
+    make_leader(&world, 1);
+    for (done, (directory, new)) in IDENTITIES.into_iter().enumerate() {
+        shell(&world, &format!("cp {new}/* {directory}"));
+        reload_all(&world);
+        if done == 0 {
+            assert_eq!(alert(&world, "coordinators/authorities"), None);
+            restart(&mut world, 1);
+        }
+    }
+    // Follow steps 4 and 5 of the manual's procedure for a lost CA key.
+    shell(&world, "cp new.pem ca/ca.pem");
+    distribute(&world, "new.pem");
+    (0..3).for_each(|number| restart(&mut world, number));
+
+    let leader = world.cluster.leader().expect("a leader");
+    restart(&mut world, leader);
+    assert_eq!(alert(&world, "coordinators/authorities"), None);
+    shell(&world, "cat new.pem >> operators/former/ca.pem");
+    assert_ne!(world.baton_with(&old_identity, &["runs", "--timeout", "1s"]).code, 0, "the old authority is trusted");
+}
+
+#[test]
+fn coordinator_with_untrusted_certificate_is_reported() {
+    let world = TestInstallation::start(&["db1"]);
+    make_leader(&world, 0);
+    // Wait for the connections first, because only existing connections hide the untrusted certificate. Without them,
+    // c3 would be reported as unreachable.
+    world.wait_for_agents(&["db1"]);
+    let address = world.cluster.coordinator_address(2).ip();
+    shell(&world, "baton ca init other");
+    shell(&world, &format!("baton ca coordinator c3 --address {address} --ca other --out c3/identity --replace"));
+    reload_all(&world);
+    let alert = alert(&world, "coordinators/authorities").expect("an alert");
+    assert_eq!(alert["grade"], "critical");
+    assert!(alert["says"].as_str().is_some_and(|says| says.contains("c3 is not trusted by c1, c2")), "{alert}");
+}
+
+#[test]
+fn ca_rotation_survives_coordinator_restarts() {
+    let mut world = TestInstallation::start(&["db1"]);
+    world.cluster.kill_agent("db1");
+    shell(&world, "baton ca replace ca new; test $? = 3");
+    for number in 0..3 {
+        world.cluster.kill_coordinator(number);
+        world.cluster.start_coordinator(&world.registry, number).expect("it starts");
+    }
+    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    eventually("the host trusts both CAs", || {
+        let material = TlsMaterial::load(&world.cluster.agent_identity("db1")).map_err(|error| error.to_string())?;
+        if material.authorities().len() == 2 { Ok(()) } else { Err(format!("{:?}", material.authorities())) }
+    });
+}
+
+#[test]
+fn expired_agent_certificate_keeps_critical_alert_open() {
+    let mut world = TestInstallation::start(&["db1"]);
+    define(&world, &[MOVE]);
+    world.cluster.kill_agent("db1");
+    // The minimum certificate validity is one minute. This certificate has only 15 seconds of it left.
+    let authority = CertificateAuthority::open(&world.cluster.directory().join("ca")).expect("an authority");
+    let earlier = ManualClock::at_unix_ms(SystemClock::new().now_unix_ms() - 45_000);
+    let options = CertificateOptions { validity: Duration::from_secs(60) };
+    let issued = authority.issue_agent(&"db1".parse().expect("a name"), &options, &earlier).expect("issued");
+    issued.replace(&world.cluster.agent_identity("db1")).expect("written");
+    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.wait_for_agents(&["db1"]);
+    let host = eventually("its session ends", || {
+        let hosts = world.json(&["hosts"]);
+        let host = hosts.as_array().into_iter().flatten().find(|host| host["name"] == "db1").expect("listed");
+        if host["reached_by"][0].is_null() { Ok(host.clone()) } else { Err(host.to_string()) }
+    });
+    assert!(host["certificate_ends"].is_u64(), "{host}");
+    let alert = alert(&world, "shop/certificates").expect("an alert");
+    assert_eq!(alert["grade"], "critical");
+    assert!(alert["says"].as_str().is_some_and(|says| says.contains("certificate of db1 expired")), "{alert}");
+}

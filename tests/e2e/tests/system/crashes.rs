@@ -1,0 +1,277 @@
+//! Kills processes at every kind of step. Each time the run must resume automatically and reach the same result, and no
+//! effect may be applied twice.
+//!
+//! The runbook's commands block midway until the test releases them, so the kill happens at that point.
+
+use baton_system_tests::{
+    TestInstallation, WAIT_TIMEOUT,
+    procedure::{HOSTS, define, gate},
+    world::format_run,
+};
+use serde_json::Value;
+
+/// The processes to kill.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum KillTarget {
+    Leader,
+    /// The agent is killed during a task and restarted immediately. The command that it started is still blocked.
+    Agent,
+    /// The agent is killed during a task. The command takes effect before the agent is restarted.
+    AgentLate,
+    Everything,
+}
+
+/// The point of the run at which the kill happens, in runbook order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum KillPoint {
+    /// Step 1: midway through `exec.run` on the old database host.
+    Program,
+    /// Step 1 has just been released. Step 2, `file.line`, is being dispatched, executed or reported.
+    File,
+    /// Step 3 waits for confirmation.
+    Confirm,
+    /// Step 4: midway through two parallel steps on two hosts.
+    Together,
+    /// Step 4 has just been released. The role moves at about this time.
+    Transfer,
+    /// Midway through step 6 on the new database host, after the role has moved.
+    AfterTransfer,
+    /// Step 7 waits until a host that never connects counts as unreachable.
+    Unreachable,
+}
+
+fn runbook() -> String {
+    format!(
+        "runbook: switchover
+inputs: {{ tag: {{ type: string, required: true }}, ghost: {{ type: boolean, default: false }} }}
+steps:
+  - name: Stop the old one
+    {}  - name: Enter the list
+    on: app
+    file.line: {{ path: \"${{vars.files}}/list\", line: \"${{input.tag}}\" }}
+  - confirm: Is everybody out?
+  - together:
+      - name: Application
+        {}      - name: New database
+        {}  - role.transfer: {{}}
+  - name: Start the new one
+    {}  - name: Tell the ghost
+    when: input.ghost
+    on: ghosts
+    unreachable: skip
+    exec.run: {{ argv: [/bin/sh, -c, 'exit 1'] }}
+",
+        gate("old.database", "${input.tag}.1"),
+        gate("app", "${input.tag}.4a").replace("\n    ", "\n        "),
+        gate("new.database", "${input.tag}.4n").replace("\n    ", "\n        "),
+        gate("new.database", "${input.tag}.6"),
+    )
+}
+
+/// Returns the step on the host that never connects.
+fn unreachable_step(view: &Value) -> &Value {
+    let steps = view["steps"].as_array().expect("steps");
+    steps.iter().find(|step| step["id"] == "7").expect("a step")
+}
+
+/// One run with one kill.
+struct KillTestRun<'a> {
+    world: &'a mut TestInstallation,
+    tag: String,
+    target: KillTarget,
+    at: KillPoint,
+    /// The database hosts of the old and of the new primary.
+    old: &'static str,
+    new: &'static str,
+    killed_leader: Option<usize>,
+}
+
+impl KillTestRun<'_> {
+    fn gate(&self, step: &str) -> String {
+        format!("{}.{step}", self.tag)
+    }
+
+    /// Waits until the run reaches the given blocking steps, kills the target process if `at` is the chosen kill point,
+    /// and then releases the steps.
+    fn pass_gates(&mut self, at: KillPoint, gates: &[(&str, &str)]) {
+        let names: Vec<String> = gates.iter().map(|(step, _)| self.gate(step)).collect();
+        names.iter().for_each(|gate| self.world.wait_for_gate(gate, 1));
+        if at != self.at {
+            names.iter().for_each(|gate| self.world.release(gate));
+            return;
+        }
+        let hosts: Vec<&str> = gates.iter().map(|(_, host)| *host).collect();
+        match self.target {
+            KillTarget::Leader => self.kill_and_restart(&hosts),
+            KillTarget::Agent => {
+                self.kill_and_restart(&hosts);
+                // The interrupted commands are killed and restarted from the beginning.
+                names.iter().for_each(|gate| self.world.wait_for_gate(gate, 2));
+            }
+            KillTarget::AgentLate | KillTarget::Everything => {
+                self.kill(&hosts);
+                names.iter().for_each(|gate| self.world.release(gate));
+                let world = &*self.world;
+                for gate in &names {
+                    baton_system_tests::eventually("the orphaned command takes effect", || match world.effects(gate) {
+                        0 => Err(format!("none of {gate}")),
+                        _ => Ok(()),
+                    });
+                }
+                self.restart(&hosts);
+            }
+        }
+        names.iter().for_each(|gate| self.world.release(gate));
+    }
+
+    /// Kills the target process if `at` is the chosen kill point. Used at points where no command is blocked.
+    fn kill_if_at(&mut self, at: KillPoint, host: &str) {
+        if at == self.at {
+            self.kill_and_restart(&[host]);
+        }
+    }
+
+    fn kill_and_restart(&mut self, hosts: &[&str]) {
+        self.kill(hosts);
+        self.restart(hosts);
+    }
+
+    fn kill(&mut self, hosts: &[&str]) {
+        let cluster = &mut self.world.cluster;
+        match self.target {
+            KillTarget::Leader => {
+                let leader = cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+                cluster.kill_coordinator(leader);
+                self.killed_leader = Some(leader);
+            }
+            KillTarget::Agent | KillTarget::AgentLate => hosts.iter().for_each(|host| cluster.kill_agent(host)),
+            KillTarget::Everything => {
+                (0..cluster.coordinator_count()).for_each(|number| cluster.kill_coordinator(number));
+                HOSTS.iter().for_each(|host| cluster.kill_agent(host));
+            }
+        }
+    }
+
+    /// A killed leader is not restarted until the run has ended, because two of three coordinators are enough.
+    fn restart(&mut self, hosts: &[&str]) {
+        let world = &mut *self.world;
+        let (cluster, registry) = (&mut world.cluster, &world.registry);
+        match self.target {
+            KillTarget::Leader => {}
+            KillTarget::Agent | KillTarget::AgentLate => {
+                hosts.iter().for_each(|host| cluster.start_agent(registry, host).expect("started"));
+            }
+            KillTarget::Everything => {
+                for number in 0..cluster.coordinator_count() {
+                    cluster.start_coordinator(registry, number).expect("started");
+                }
+                HOSTS.iter().for_each(|host| cluster.start_agent(registry, host).expect("started"));
+            }
+        }
+    }
+
+    fn run(mut self) {
+        let (old, new) = (self.old, self.new);
+        let to = if new == "db2" { "b" } else { "a" };
+        let epoch = self.world.json(&["status"])["groups"][0]["epoch"].as_u64().expect("an epoch");
+        let ghost = self.at == KillPoint::Unreachable;
+        let (tag, ghost_input) = (format!("tag={}", self.tag), format!("ghost={ghost}"));
+        let run = self.world.start_run(&["switchover", "shop", "--to", to, "-i", &tag, "-i", &ghost_input]);
+
+        self.pass_gates(KillPoint::Program, &[("1", old)]);
+        self.kill_if_at(KillPoint::File, "app1");
+        self.world.until(&run, "waits for confirmation", |view| view["steps"][2]["state"] == "waiting");
+        self.kill_if_at(KillPoint::Confirm, "app1");
+        let output = self.world.baton(&["confirm", &run]);
+        assert_eq!(output.code, 0, "{output:?}");
+        self.pass_gates(KillPoint::Together, &[("4a", "app1"), ("4n", new)]);
+        self.kill_if_at(KillPoint::Transfer, new);
+        self.pass_gates(KillPoint::AfterTransfer, &[("6", new)]);
+        if ghost {
+            self.world
+                .until(&run, "waits for the unreachable host", |view| unreachable_step(view)["state"] == "running");
+        }
+        self.kill_if_at(KillPoint::Unreachable, "app1");
+
+        let view = self.world.wait_for_end(&run, "succeeded");
+        self.verify(&view, to, epoch);
+        self.restore_cluster();
+    }
+
+    fn verify(&self, view: &Value, to: &str, epoch: u64) {
+        let case = format!("{:?} at {:?}: {}", self.target, self.at, format_run(view));
+        for step in ["1", "4a", "4n", "6"] {
+            assert_eq!(self.world.effects(&self.gate(step)), 1, "effects of {step}; {case}");
+        }
+        let list = self.world.read("list");
+        assert_eq!(list.lines().filter(|line| **line == self.tag).count(), 1, "{list:?}; {case}");
+        let group = &self.world.json(&["status"])["groups"][0];
+        assert_eq!((&group["primary"], group["epoch"].as_u64()), (&to.into(), Some(epoch + 1)), "{case}");
+        let tasks =
+            view["steps"].as_array().expect("steps").iter().flat_map(|step| step["tasks"].as_array().expect("tasks"));
+        for task in tasks {
+            let skipped = task["state"] == "skipped";
+            assert!(skipped || task["attempt"] == 1, "expected the first attempt, not a retry; {case}");
+        }
+        if self.at == KillPoint::Unreachable {
+            let note = unreachable_step(view)["tasks"][0]["summary"].as_str().expect("a summary");
+            assert!(note.contains("no session with"), "{note}; {case}");
+        }
+    }
+
+    fn restore_cluster(self) {
+        let world = self.world;
+        if let Some(number) = self.killed_leader {
+            world.cluster.start_coordinator(&world.registry, number).expect("started");
+        }
+        world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+        world.wait_for_agents(&HOSTS);
+    }
+}
+
+fn kill_at_each_point(target: KillTarget, points: &[KillPoint]) {
+    let mut world = TestInstallation::start(&HOSTS);
+    define(&world, &[("switchover", &runbook())]);
+    world.write("list", "");
+    for (number, at) in points.iter().enumerate() {
+        let (old, new) = if number % 2 == 0 { ("db1", "db2") } else { ("db2", "db1") };
+        let tag = format!("{target:?}-{at:?}");
+        KillTestRun { world: &mut world, tag, target, at: *at, old, new, killed_leader: None }.run();
+    }
+}
+
+const BEFORE_TRANSFER: &[KillPoint] = &[KillPoint::Program, KillPoint::File, KillPoint::Confirm, KillPoint::Together];
+const FROM_TRANSFER_ON: &[KillPoint] = &[KillPoint::Transfer, KillPoint::AfterTransfer, KillPoint::Unreachable];
+
+#[test]
+fn switchover_survives_leader_crash_before_role_transfer() {
+    kill_at_each_point(KillTarget::Leader, BEFORE_TRANSFER);
+}
+
+#[test]
+fn switchover_survives_leader_crash_during_and_after_role_transfer() {
+    kill_at_each_point(KillTarget::Leader, FROM_TRANSFER_ON);
+}
+
+#[test]
+fn switchover_survives_agent_crash_with_immediate_restart() {
+    kill_at_each_point(
+        KillTarget::Agent,
+        &[KillPoint::Program, KillPoint::File, KillPoint::Together, KillPoint::Transfer, KillPoint::AfterTransfer],
+    );
+}
+
+#[test]
+fn switchover_survives_agent_crash_while_its_command_completes() {
+    kill_at_each_point(KillTarget::AgentLate, &[KillPoint::Program, KillPoint::Together, KillPoint::AfterTransfer]);
+}
+
+#[test]
+fn switchover_survives_full_cluster_crash_before_role_transfer() {
+    kill_at_each_point(KillTarget::Everything, BEFORE_TRANSFER);
+}
+
+#[test]
+fn switchover_survives_full_cluster_crash_during_and_after_role_transfer() {
+    kill_at_each_point(KillTarget::Everything, FROM_TRANSFER_ON);
+}

@@ -1,0 +1,161 @@
+//! Missing or corrupt data and invalid configuration. Each is reported clearly, and no process acts on a guess.
+
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf};
+
+use baton_system_tests::{
+    TestInstallation, WAIT_TIMEOUT, eventually,
+    procedure::{HOSTS, define, gate},
+};
+
+fn work() -> String {
+    format!("runbook: work\nsteps:\n  - name: First\n    {}", gate("app", "first"))
+}
+
+/// Waits until a process exits with an error. Returns the end of its log.
+fn wait_for_failure_log(log: PathBuf, mut exit_status: impl FnMut() -> Option<std::process::ExitStatus>) -> String {
+    let status = eventually("the process exits", || exit_status().ok_or_else(|| "it runs".to_owned()));
+    let text = fs::read_to_string(log).expect("a log");
+    assert!(!status.success(), "{status:?}: {text}");
+    text.lines().rev().take(8).collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join("\n")
+}
+
+fn agent_startup_error(world: &mut TestInstallation, host: &str) -> String {
+    let log = world.cluster.agent_directory(host).join("log");
+    fs::write(&log, "").expect("emptied");
+    world.cluster.start_agent(&world.registry, host).expect("started");
+    let cluster = &mut world.cluster;
+    wait_for_failure_log(log, || cluster.agent_exit_status(host))
+}
+
+fn coordinator_startup_error(world: &mut TestInstallation, number: usize) -> String {
+    let log = world.cluster.coordinator_directory(number).join("log");
+    fs::write(&log, "").expect("emptied");
+    world.cluster.start_coordinator(&world.registry, number).expect("started");
+    let cluster = &mut world.cluster;
+    wait_for_failure_log(log, || cluster.coordinator_exit_status(number))
+}
+
+#[test]
+fn agent_with_lost_journal_does_not_repeat_completed_task() {
+    let mut world = TestInstallation::start(&HOSTS);
+    define(&world, &[("work", &work())]);
+    let run = world.start_run(&["run", "shop", "work"]);
+    world.wait_for_gate("first", 1);
+    world.cluster.kill_agent("app1");
+    // The command that the agent started keeps running and takes effect, but the journal that recorded it is lost.
+    world.release("first");
+    eventually("the orphaned command takes effect", || {
+        if world.effects("first") == 1 { Ok(()) } else { Err(String::new()) }
+    });
+    fs::remove_dir_all(world.cluster.agent_directory("app1").join("state")).expect("removed");
+    world.cluster.start_agent(&world.registry, "app1").expect("started");
+    let view = world.wait_for_end(&run, "succeeded");
+    let task = &view["steps"][0]["tasks"][0];
+    assert_eq!((&task["state"], &task["attempt"]), (&"unchanged".into(), &1.into()), "{view}");
+    assert_eq!(world.effects("first"), 1);
+}
+
+#[test]
+fn agent_exits_with_error_on_invalid_journal_or_configuration() {
+    let mut world = TestInstallation::start(&["app1"]);
+    let directory = world.cluster.agent_directory("app1");
+    world.cluster.kill_agent("app1");
+
+    let journal = directory.join("state/journal.redb");
+    let good = fs::read(&journal).expect("a journal");
+    fs::write(&journal, b"this is no journal").expect("written");
+    let output = agent_startup_error(&mut world, "app1");
+    assert!(output.contains("BTN-0") && output.contains("journal.redb"), "{output}");
+    fs::write(&journal, good).expect("written");
+
+    let config = directory.join("agent.toml");
+    let text = fs::read_to_string(&config).expect("a configuration");
+    fs::write(&config, text.replace("coordinators =", "coordinator =")).expect("written");
+    let output = agent_startup_error(&mut world, "app1");
+    assert!(
+        output.contains("agent.toml") && output.contains("coordinators"),
+        "the closest valid key must be suggested: {output}"
+    );
+    fs::write(&config, &text).expect("written");
+
+    let policy = directory.join("policy.toml");
+    let allowed = fs::read_to_string(&policy).expect("a policy");
+    fs::write(&policy, "program = ['/bin/sh']\n").expect("written");
+    let output = agent_startup_error(&mut world, "app1");
+    assert!(output.contains("BTN-0409") && output.contains("policy.toml") && output.contains("programs"), "{output}");
+    fs::write(&policy, allowed).expect("written");
+
+    // An agent cannot use an operator's certificate.
+    let operator = world.cluster.environment().into_iter().find(|(name, _)| name == "BATON_IDENTITY").expect("set").1;
+    let identity = directory.join("identity").display().to_string();
+    fs::write(&config, text.replace(&identity, &operator)).expect("written");
+    let output = agent_startup_error(&mut world, "app1");
+    assert!(output.contains("not to an agent") && output.contains("baton://operator/operator"), "{output}");
+    fs::write(&config, &text).expect("written");
+
+    // Two agents with one journal would both perform the same task.
+    world.cluster.start_agent(&world.registry, "app1").expect("started");
+    world.wait_for_agents(&["app1"]);
+    let mut second = std::process::Command::new(baton_lab::cluster::BatonBinaries::locate().expect("built").agent);
+    let second = second.arg("--config").arg(&config).output().expect("started");
+    let output = String::from_utf8_lossy(&second.stderr).into_owned();
+    assert!(!second.status.success() && output.contains("journal"), "{output}");
+}
+
+#[test]
+fn coordinator_exits_with_error_on_wrong_identity_or_configuration() {
+    let mut world = TestInstallation::start(&[]);
+    let leader = world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+    let (one, two) = ((leader + 1) % 3, (leader + 2) % 3);
+    world.cluster.kill_coordinator(one);
+    let table = world.baton(&["cluster", "members"]).stdout;
+    let unreachable_row = table.lines().find(|line| line.contains("unreachable")).expect("one is gone");
+    assert!(unreachable_row.starts_with(&format!("c{}", one + 1)), "{table}");
+    let directory = world.cluster.coordinator_directory(one);
+    let config = directory.join("coordinator.toml");
+    let text = fs::read_to_string(&config).expect("a configuration");
+    let mine = directory.join("identity").display().to_string();
+    let of = |number: usize| world.cluster.coordinator_directory(number).join("identity").display().to_string();
+    let (others, operator) = (of(two), world.cluster.environment()[1].1.clone());
+
+    fs::write(&config, text.replace(&mine, &others)).expect("written");
+    let output = coordinator_startup_error(&mut world, one);
+    let (expected_name, actual_name) = (format!("named c{}", one + 1), format!("certificate is for c{}", two + 1));
+    assert!(
+        output.contains("BTN-0160") && output.contains(&expected_name) && output.contains(&actual_name),
+        "{output}"
+    );
+
+    fs::write(&config, text.replace(&mine, &operator)).expect("written");
+    let output = coordinator_startup_error(&mut world, one);
+    assert!(output.contains("BTN-0304") && output.contains("baton ca"), "{output}");
+
+    fs::write(&config, text.replace("listen =", "lisen =")).expect("written");
+    let output = coordinator_startup_error(&mut world, one);
+    assert!(output.contains("coordinator.toml") && output.contains("listen"), "{output}");
+
+    // Give the coordinator another coordinator's data directory. It must refuse it, because the Raft votes stored there
+    // are not its own.
+    let (number, other) = (format!("id = {}\n", one + 1), format!("id = {}\n", two + 1));
+    fs::write(&config, text.replacen(&number, &other, 1).replace(&mine, &others)).expect("written");
+    let output = coordinator_startup_error(&mut world, one);
+    assert!(output.contains("BTN-0") || output.contains("node"), "{output}");
+    assert!(!output.contains("panicked"), "{output}");
+
+    fs::write(&config, &text).expect("written");
+    let data = directory.join("data/log.redb");
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o600)).expect("set");
+    let good = fs::read(&data).expect("a log");
+    fs::write(&data, b"this is no log").expect("written");
+    let output = coordinator_startup_error(&mut world, one);
+    assert!(output.contains("log.redb") && !output.contains("panicked"), "{output}");
+    fs::write(&data, good).expect("written");
+
+    // With its own disk the coordinator is accepted again.
+    world.cluster.start_coordinator(&world.registry, one).expect("started");
+    eventually("the coordinator has rejoined the cluster", || {
+        let address = world.cluster.coordinator_address(one).to_string();
+        let output = world.baton(&["--coordinator", &address, "--timeout", "2s", "status"]);
+        if output.code == 0 { Ok(()) } else { Err(output.stderr) }
+    });
+}

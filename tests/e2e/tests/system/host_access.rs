@@ -1,0 +1,144 @@
+//! An access file that limits an admin to some groups also keeps that admin off the hosts of other groups.
+
+use std::{fs, time::SystemTime};
+
+use baton_model::time::Moment;
+use baton_platform::identity::OperatorRole;
+use baton_system_tests::{TestInstallation, eventually, procedure::gate, world::CommandOutput};
+
+const TEAM: &str = r#"team: { role: admin, groups: ["test-*"] }, ci: { role: operator, groups: ["test-*"] }"#;
+
+/// Writes a group on one host, with a precheck, and a step that creates the file `GROUP.ran`.
+fn group_file(world: &TestInstallation, group: &str, host: &str) -> String {
+    let files = world.path("").display().to_string();
+    let runbook = format!(
+        "runbook: work\nprechecks:\n  - {{ name: Check, on: app, exec.check: {{ argv: [/bin/sh, -c, 'exit 0'] }} }}\n\
+         steps:\n  - {{ on: app, exec.run: {{ argv: [/bin/sh, -c, 'touch \"$0\"', '{files}{group}.ran'], repeatable: true }} }}\n"
+    );
+    world.write(&format!("{group}-work.yaml"), &runbook);
+    let text = format!(
+        "group: {group}\nprimary: a\nmembers:\n  a: {{ hosts: {{ database: {host} }} }}\n  b: {{ hosts: {{ database: {group}-b }} }}\n\
+         roles: {{ app: {host} }}\nhosts: {{ {host}: {{ address: 127.0.0.1 }}, {group}-b: {{ address: 127.0.0.1 }} }}\n\
+         vars: {{ files: '{}' }}\nrunbooks: {{ work: {group}-work.yaml }}\n",
+        files.trim_end_matches('/'),
+    );
+    world.write(&format!("{group}.yaml"), &text).display().to_string()
+}
+
+fn set_access(world: &TestInstallation, permissions: &str) {
+    world.write("access.yaml", &format!("access: {{ {permissions} }}\n"));
+    world.apply("access");
+}
+
+fn run_as(world: &TestInstallation, identity: &str, arguments: &[&str]) -> CommandOutput {
+    world.baton_as(identity, OperatorRole::Admin, &[arguments, &["--reason", "a test"]].concat())
+}
+
+#[track_caller]
+fn assert_succeeds(output: CommandOutput) {
+    assert_eq!(output.code, 0, "{output:?}");
+}
+
+#[test]
+fn restricted_admin_cannot_use_hosts_of_other_groups() {
+    let world = TestInstallation::start(&["db1", "lab1"]);
+    assert_succeeds(run_as(&world, "ana", &["apply", &group_file(&world, "shop", "db1")]));
+    set_access(&world, TEAM);
+    let copy = group_file(&world, "test-shop", "db1");
+    for arguments in [&["apply", &copy][..], &["apply", &copy, "--dry-run"]] {
+        run_as(&world, "team", arguments).assert_refused("BTN-0341", &["team may not use host db1"]);
+    }
+    assert_succeeds(run_as(&world, "team", &["apply", &group_file(&world, "test-shop", "lab1")]));
+    assert_succeeds(run_as(&world, "team", &["run", "test-shop", "work", "--yes"]));
+    let edited = group_file(&world, "test-shop", "db1");
+    run_as(&world, "team", &["apply", &edited]).assert_refused("BTN-0341", &["db1"]);
+
+    set_access(&world, r#"team: { role: admin, groups: ["test-*"], hosts: [db1, "test-*"] }"#);
+    assert_succeeds(run_as(&world, "team", &["apply", &edited]));
+    assert_succeeds(run_as(&world, "team", &["run", "test-shop", "work", "--yes"]));
+    let unlisted = group_file(&world, "test-new", "unused1");
+    run_as(&world, "team", &["apply", &unlisted]).assert_refused("BTN-0341", &["unused1", "does not list it"]);
+}
+
+#[test]
+fn host_used_by_restricted_admin_cannot_be_added_elsewhere() {
+    let world = TestInstallation::start(&["db1"]);
+    set_access(&world, TEAM);
+    assert_succeeds(run_as(&world, "team", &["apply", &group_file(&world, "test-shop", "db1")]));
+    let shop = group_file(&world, "shop", "db1");
+    run_as(&world, "ana", &["apply", &shop]).assert_refused("BTN-0342", &["db1", "group test-shop", "team"]);
+    assert_succeeds(run_as(&world, "ana", &["remove", "test-shop", "--yes"]));
+    assert_succeeds(run_as(&world, "ana", &["apply", &shop]));
+}
+
+#[test]
+fn host_shared_between_groups_blocks_only_restricted_users() {
+    let world = TestInstallation::start(&["db1"]);
+    let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(&world, group, "db1"));
+    assert_succeeds(run_as(&world, "ana", &["apply", &shop, &copy]));
+    set_access(&world, &format!("{TEAM}, shift: {{ role: operator, groups: [shop] }}"));
+    let plan = |identity| {
+        world.baton_as(identity, OperatorRole::Admin, &["plan", "test-shop", "work", "-o", "json"]).document()
+    };
+    assert_ne!(plan("ana")["observations"], plan("team")["observations"], "no host is asked for team");
+    let tomorrow = SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 86_400;
+    let tomorrow = Moment(tomorrow * 1000).utc();
+    let run = ["run", "test-shop", "work", "--yes"];
+    let schedule = [&run[..], &["--at", tomorrow.trim_end_matches(" UTC")]].concat();
+    for identity in ["team", "ci"] {
+        for arguments in [&run[..], &schedule, &["auto", "resume", "test-shop"]] {
+            run_as(&world, identity, arguments).assert_refused("BTN-0341", &["db1"]);
+        }
+    }
+    assert!(!world.path("test-shop.ran").exists());
+    let status = world.baton(&["status"]).stdout;
+    assert!(status.contains("does not grant host db1 to team"), "{status}");
+
+    assert_succeeds(run_as(&world, "team", &["apply", &copy]));
+    assert_succeeds(run_as(&world, "shift", &["run", "shop", "work", "--yes"]));
+    assert_succeeds(run_as(&world, "ana", &run));
+    fs::write(&copy, format!("description: edited\n{}", world.read("test-shop.yaml"))).expect("written");
+    run_as(&world, "team", &["apply", &copy]).assert_refused("BTN-0341", &["db1"]);
+    assert_succeeds(run_as(&world, "team", &["remove", "test-shop", "--yes"]));
+}
+
+#[test]
+fn run_commands_denied_by_access_file_are_refused() {
+    let world = TestInstallation::start(&["db1"]);
+    let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(&world, group, "db1"));
+    world.write("test-shop-work.yaml", &format!("runbook: work\nsteps:\n  - name: Wait\n    {}", gate("app", "wait")));
+    assert_succeeds(run_as(&world, "ana", &["apply", &shop, &copy]));
+    set_access(&world, &format!("{TEAM}, guest: {{ role: viewer }}"));
+    let run = world.start_run(&["run", "test-shop", "work"]);
+    world.wait_for_gate("wait", 1);
+    let abort = |identity| {
+        world.baton_as(identity, OperatorRole::Admin, &["show", &run, "-o", "json"]).document()["words"][0].clone()
+    };
+    assert!(abort("guest")["refused"].as_str().is_some_and(|reason| reason.contains("viewer")), "{}", abort("guest"));
+    assert!(abort("ana")["verb"] == "abort" && abort("ana")["refused"].is_null(), "{}", abort("ana"));
+    run_as(&world, "team", &["abort", &run]).assert_refused("BTN-0341", &["db1"]);
+    world.release("wait");
+    world.wait_for_end(&run, "succeeded");
+}
+
+/// Runs can be scheduled only to the minute, so the test moves every clock ahead instead of waiting.
+#[test]
+fn scheduled_run_is_dropped_when_host_access_is_revoked() {
+    let mut world = TestInstallation::start(&["db1"]);
+    let [shop, copy] = ["shop", "test-shop"].map(|group| group_file(&world, group, "db1"));
+    assert_succeeds(run_as(&world, "ana", &["apply", &shop, &copy]));
+    let at = Moment((SystemTime::UNIX_EPOCH.elapsed().expect("after 1970").as_secs() + 600) * 1000).utc();
+    let mut schedule =
+        world.cluster.command(&["run", "test-shop", "work", "--yes", "--at", at.trim_end_matches(" UTC")]);
+    let team = world.cluster.operator("team", OperatorRole::Admin).expect("an identity");
+    assert_succeeds(CommandOutput::of(
+        schedule.env("TZ", "UTC").env("BATON_IDENTITY", team).output().expect("baton runs"),
+    ));
+    set_access(&world, TEAM);
+    let _leftovers = [0, 1, 2].map(|number| crate::clocks::restart_with_clock(&mut world, number, "+600"));
+    eventually("the scheduled run is dropped", || {
+        assert!(!world.path("test-shop.ran").exists(), "the run has started");
+        let bookings = world.baton(&["bookings", "-o", "json"]).stdout;
+        if bookings.contains("team may not use host db1") { Ok(()) } else { Err(bookings) }
+    });
+}

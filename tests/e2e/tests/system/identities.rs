@@ -1,0 +1,82 @@
+//! The life cycle of a host certificate, from invitation to revocation.
+
+use std::{fs, process::Command};
+
+use baton_lab::cluster::BatonBinaries;
+use baton_platform::tls::TlsMaterial;
+use baton_system_tests::{TestInstallation, eventually, world::in_background};
+
+#[test]
+fn revoking_enrolled_host_certificate_closes_its_session() {
+    let mut world = TestInstallation::start(&["db1"]);
+    let directory = world.cluster.agent_directory("db1");
+    world.cluster.kill_agent("db1");
+    fs::remove_dir_all(world.cluster.agent_identity("db1")).expect("it had one");
+
+    let ca = world.cluster.directory().join("ca").display().to_string();
+    let invitation = world.json(&["ca", "invite", "agent", "db1", "--ca", &ca]);
+    let mut join = Command::new(BatonBinaries::locate().expect("the programs are built").agent);
+    join.arg("--config").arg(directory.join("agent.toml")).args(["join", invitation["line"].as_str().expect("a line")]);
+    let mut joining = in_background(join, &world.path("join"));
+    eventually("its request is signed", || {
+        let output = world.baton(&["ca", "sign", "--ca", &ca]);
+        if output.stdout == "signed baton://agent/db1\n" { Ok(()) } else { Err(format!("{output:?}")) }
+    });
+    assert!(joining.wait().expect("it ends").success(), "{}", world.read("join"));
+    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.wait_for_agents(&["db1"]);
+
+    let output = world.baton(&["revoke", "agent/db1", "--reason", "its disk was sold"]);
+    assert_eq!(output.code, 0, "{output:?}");
+    eventually("the agent logs why its session was refused", || {
+        let log = fs::read_to_string(directory.join("log")).expect("a log");
+        if log.contains("BTN-0335") { Ok(()) } else { Err(log) }
+    });
+    eventually("no coordinator is connected to the agent", || {
+        let hosts = world.json(&["hosts"]);
+        let is_reached = |host: &serde_json::Value| host["reached_by"].as_array().is_some_and(|by| !by.is_empty());
+        if hosts.as_array().is_some_and(|hosts| !hosts.iter().any(is_reached)) {
+            Ok(())
+        } else {
+            Err(hosts.to_string())
+        }
+    });
+}
+
+/// Slow and mostly idle: processes poll for CA changes at intervals of up to a minute.
+#[test]
+fn ca_rotation_completes_without_interrupting_cluster() {
+    let mut world = TestInstallation::start(&["db1"]);
+    let directory = world.cluster.directory().to_owned();
+    let [old, new] = ["ca", "new"].map(|name| directory.join(name).display().to_string());
+    let authorities = |owner: &str| {
+        let material = TlsMaterial::load(&directory.join(owner).join("identity")).expect("an identity");
+        material.authorities().to_vec()
+    };
+    let before = authorities("db1");
+    let wait = |description: &str, owner: &[&str], condition: &dyn Fn(Vec<String>) -> bool| {
+        eventually(description, || {
+            let late: Vec<&&str> = owner.iter().filter(|owner_name| !condition(authorities(owner_name))).collect();
+            if late.is_empty() { Ok(()) } else { Err(format!("not {late:?}")) }
+        });
+    };
+    let replace = |more: &[&str]| {
+        let mut arguments = vec!["ca", "replace", old.as_str(), new.as_str()];
+        arguments.extend(more);
+        let output = world.baton(&arguments);
+        if output.code == 0 { Ok(()) } else { Err(format!("{output:?}")) }
+    };
+
+    replace(&[]).expect_err("no process trusts the new CA yet");
+    wait("all processes trust both CAs", &["db1", "c1", "c2", "c3"], &|now| now.len() == 2);
+    eventually("db1 has a certificate from the new CA", || replace(&[]));
+    assert_ne!(authorities("db1")[0], before[0]);
+    replace(&["--finish"]).expect_err("coordinators come last");
+    wait("the coordinators have certificates from the new CA", &["c1", "c2", "c3"], &|now| now[0] != before[0]);
+    eventually("the old CA is retired", || replace(&["--finish"]));
+    wait("no process trusts the old CA", &["db1", "c1", "c2", "c3"], &|now| now.len() == 1 && now != before);
+
+    world.cluster.kill_agent("db1");
+    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.wait_for_agents(&["db1"]);
+}

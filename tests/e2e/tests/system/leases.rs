@@ -1,0 +1,103 @@
+//! Leases and automatic failover as an operator sees them: refusals and status output.
+
+use baton_system_tests::{
+    TestInstallation, eventually,
+    procedure::{HOSTS, define, gate, write},
+};
+
+const COMPONENTS: &str =
+    "components:\n  worker: { on: database, probe: { process: { program: baton-no-such-worker } }, exclusive: true }\n";
+const NOTE: &str = "runbook: note\nsteps:\n  - on: app\n    file.line: { path: \"${vars.files}/notes\", line: x }\n";
+
+#[test]
+fn lease_shorter_than_leader_election_time_is_rejected() {
+    let world = TestInstallation::start(&HOSTS);
+    write(&world, &format!("{COMPONENTS}lease: 1s\n"), &[("note", NOTE)]);
+    let refused = world.baton(&["apply", &world.path("shop.yaml").display().to_string()]);
+    assert_eq!(refused.code, 5, "{refused:?}");
+    assert!(refused.stderr.contains("BTN-0187") && refused.stderr.contains("x 5/4 ="), "{refused:?}");
+    assert_eq!(world.json(&["status"])["groups"], serde_json::json!([]), "nothing is defined");
+    write(&world, &format!("{COMPONENTS}lease: 5s\n"), &[("note", NOTE)]);
+    world.apply("shop");
+    let status = world.json(&["status", "shop"]);
+    assert_eq!(status["lease"]["lasts"], "5s", "{status}");
+    let worker = &status["components"][0];
+    assert_eq!((&worker["component"], &worker["exclusive"]), (&"worker".into(), &true.into()), "{status}");
+}
+
+#[test]
+fn pausing_automatic_failover_requires_and_records_reason() {
+    let world = TestInstallation::start(&HOSTS);
+    define(&world, &[("note", NOTE)]);
+    assert_eq!(world.baton(&["auto", "pause", "shop"]).code, 2, "a reason is asked for");
+    let refused = world.baton(&["auto", "pause", "shop", "-r", " "]);
+    assert!(refused.code == 5 && refused.stderr.contains("BTN-0122"), "{refused:?}");
+    assert_eq!(world.baton(&["auto", "pause", "shop", "-r", "a disk is replaced"]).code, 0);
+    let status = world.json(&["status", "shop"]);
+    assert_eq!(status["automatic"]["paused"]["why"], "a disk is replaced", "{status}");
+    let table = world.baton(&["status", "shop"]);
+    assert!(
+        table.stdout.contains("failover is paused by ") && table.stdout.contains("a disk is replaced"),
+        "{table:?}"
+    );
+    assert_eq!(world.baton(&["auto", "resume", "shop"]).code, 0);
+    assert!(world.json(&["status", "shop"])["automatic"]["paused"].is_null());
+    assert_eq!(world.baton(&["auto", "rearm", "nobody", "-r", "x"]).code, 4, "there is no such group");
+}
+
+#[test]
+fn enabling_automatic_failover_requires_fencing() {
+    let world = TestInstallation::start(&HOSTS);
+    let apply = |settings: &str| {
+        let components = COMPONENTS.replace(", exclusive: true", "");
+        // Use a one-hour failure threshold, so that the stopped worker does not trigger a failover during the test.
+        let automatic = format!("automatic: {{ any: [worker], for: 1h, runbook: move, {settings} }}\n");
+        let runbook = "runbook: move\nsteps:\n  - role.transfer: {}\n";
+        write(&world, &format!("{components}{automatic}"), &[("move", runbook)]);
+        world.baton(&["apply", &world.path("shop.yaml").display().to_string()])
+    };
+    apply("mode: on").assert_error(2, "BTN-0099", &["BTN-0012", "add a lease", "two_primaries: accepted"]);
+    assert_eq!(world.json(&["status"])["groups"], serde_json::json!([]), "nothing is defined");
+    let applied = apply("mode: on, to: a, two_primaries: accepted");
+    assert_eq!(applied.code, 0, "{applied:?}");
+    let warnings = world.json(&["status", "shop"])["warnings"].to_string();
+    let reason = "its target a is already the primary";
+    assert!(warnings.contains(&format!("automatic failover is on, but blocked: {reason}")), "{warnings}");
+    let armed = world.baton(&["auto", "rearm", "shop", "-r", "looked into it"]);
+    assert!(armed.code == 0 && armed.stdout.contains(reason), "{armed:?}");
+}
+
+#[test]
+fn marking_reachable_standby_as_lost_requires_override_flag() {
+    let world = TestInstallation::start(&HOSTS);
+    define(&world, &[("note", NOTE)]);
+    world.wait_for_agents(&HOSTS);
+    let lost = ["lost", "shop", "b", "--reason", "its disks are sold"];
+    let standing = || world.json(&["status", "shop"])["members"][1]["standing"].clone();
+    world.baton(&lost).assert_refused("BTN-0176", &["db2", "--anyway"]);
+    assert_eq!(standing(), "standby");
+    let output = world.baton(&[&lost[..], &["--anyway"]].concat());
+    assert_eq!((output.code, standing()), (0, "lost".into()), "{output:?}");
+}
+
+/// Regression test: if the group has a lease, a restarted agent does not start task orders received before the restart.
+/// The leader did not resend the order, so the step waited until its timeout.
+#[test]
+fn restarted_agent_resumes_task_of_halted_run() {
+    let mut world = TestInstallation::start(&HOSTS);
+    let runbook = format!(
+        "runbook: work\nsteps:\n  - together:\n      - name: Long\n        {}      - name: Wrong\n        on: app\n\
+         \x20       exec.run: {{ argv: [/bin/sh, -c, 'exit 1'] }}\n",
+        gate("host:db1", "long").replace("\n    ", "\n        ")
+    );
+    write(&world, &format!("{COMPONENTS}lease: 5s\n"), &[("work", &runbook)]);
+    world.apply("shop");
+    let run = world.start_run(&["run", "shop", "work"]);
+    world.wait_for_gate("long", 1);
+    world.until(&run, "is halted", |view| view["phase"] == "halted");
+    world.cluster.kill_agent("db1");
+    world.cluster.start_agent(&world.registry, "db1").expect("started");
+    world.wait_for_gate("long", 2);
+    world.release("long");
+    eventually("its effect", || if world.effects("long") == 1 { Ok(()) } else { Err(world.read("begun.long")) });
+}

@@ -1,0 +1,32 @@
+//! End-to-end tests that run real coordinators, agents and the `baton` CLI as processes.
+
+mod admission;
+mod audit_trail;
+mod authority;
+mod clocks;
+mod crashes;
+mod damage;
+mod first_step;
+mod handover;
+mod host_access;
+mod identities;
+mod left_out;
+mod leases;
+mod limited;
+mod loss;
+mod members;
+mod misuse;
+mod mixed;
+mod moved_plans;
+mod newer_entry;
+mod notices;
+mod quorum;
+mod real_loss;
+mod recovery;
+mod revocation;
+mod rolling;
+mod secrets;
+mod stale_orders;
+mod unreachable;
+mod windows;
+mod words;

@@ -1,0 +1,95 @@
+//! Replacing coordinators while the cluster keeps working.
+
+use std::fs;
+
+use baton_system_tests::{
+    TestInstallation, eventually,
+    procedure::{HOSTS, define, gate},
+};
+use serde_json::Value;
+
+/// Repeats a command until it is accepted, because a coordinator that was just started takes a
+/// moment to announce itself.
+fn change_membership(world: &TestInstallation, args: &[&str]) -> String {
+    let all = [&["cluster"][..], args, &["--yes", "--reason", "a test"]].concat();
+    eventually(&args.join(" "), || {
+        let output = world.baton(&all);
+        if output.code == 0 { Ok(output.stderr) } else { Err(output.stderr) }
+    })
+}
+
+/// Returns the names of the voters.
+fn voters(world: &TestInstallation) -> Vec<String> {
+    let view = world.json(&["cluster", "members"]);
+    let members = view["members"].as_array().expect("members").iter();
+    let voters = members.filter(|member| member["spare"] != true && member["apart"] == Value::Null);
+    voters.map(|member| member["name"].as_str().expect("a name").to_owned()).collect()
+}
+
+/// Applies a new group, as a change that stays visible.
+fn apply_numbered_group(world: &TestInstallation, number: usize) {
+    let text = format!(
+        "group: g{number}\nprimary: a\nmembers:\n  a: {{ hosts: {{ database: db1 }} }}\n  b: {{ hosts: {{ database: db2 }} }}\n\
+         hosts: {{ db1: {{ address: 127.0.0.1 }}, db2: {{ address: 127.0.0.1 }} }}\n"
+    );
+    world.write(&format!("g{number}.yaml"), &text);
+    world.apply(&format!("g{number}"));
+}
+
+#[test]
+fn coordinator_with_lost_disk_can_be_replaced() {
+    let mut world = TestInstallation::start(&["app1"]);
+    apply_numbered_group(&world, 1);
+    // The first coordinator is always started with --bootstrap.
+    eventually("c2 is the leader", || {
+        world.baton(&["cluster", "transfer", "--to", "c2"]);
+        let leader = world.cluster.leader().map_err(|error| format!("{error:#}"))?;
+        if leader == 1 { Ok(()) } else { Err(format!("{leader}")) }
+    });
+    world.cluster.kill_coordinator(0);
+    fs::remove_dir_all(world.cluster.coordinator_directory(0).join("data")).expect("removed");
+    world.cluster.start_coordinator(&world.registry, 0).expect("started");
+    eventually("c1 is quarantined for its lost disk", || {
+        let view = world.json(&["cluster", "members"]);
+        if view["members"][0]["apart"] == "disk" { Ok(()) } else { Err(view.to_string()) }
+    });
+    let replace_healthy = ["cluster", "replace", "c3", "--yes", "--reason", "a test"];
+    world
+        .baton(&replace_healthy)
+        .assert_refused("BTN-0198", &["cannot replace c3: it is still a voter with its original disk"]);
+    let plan = change_membership(&world, &["replace", "c1"]);
+    assert!(plan.contains("c1 is removed.") && plan.contains("c1 becomes a voter."), "{plan}");
+    assert_eq!(voters(&world), ["c1", "c2", "c3"]);
+    // The new coordinator votes: without it there would be no majority now.
+    world.cluster.kill_coordinator(2);
+    apply_numbered_group(&world, 2);
+}
+
+#[test]
+fn run_continues_while_all_coordinators_are_replaced() {
+    let mut world = TestInstallation::start(&HOSTS);
+    define(&world, &[("work", &format!("runbook: work\nsteps:\n  - name: First\n    {}", gate("app", "first")))]);
+    let run = world.start_run(&["run", "shop", "work"]);
+    world.wait_for_gate("first", 1);
+    for old in 0..3 {
+        let new = world.cluster.add_coordinator(&world.registry).expect("one more");
+        let names = [old, new].map(|number| format!("c{}", number + 1));
+        change_membership(&world, &["replace", &names[0], &names[1]]);
+        world.cluster.kill_coordinator(old);
+        apply_numbered_group(&world, old);
+    }
+    assert_eq!(voters(&world), ["c4", "c5", "c6"]);
+    for _ in 0..2 {
+        world.cluster.add_coordinator(&world.registry).expect("one more");
+    }
+    change_membership(&world, &["add", "c7", "c8"]);
+    assert_eq!(voters(&world).len(), 5);
+    change_membership(&world, &["remove", "c7", "c8", "--down-to", "3"]);
+    assert_eq!(voters(&world), ["c4", "c5", "c6"]);
+    world.release("first");
+    world.wait_for_end(&run, "succeeded");
+    assert_eq!(world.effects("first"), 1);
+    let status = world.json(&["status"]);
+    let groups = status["groups"].as_array().expect("groups").iter().filter_map(|group| group["name"].as_str());
+    assert_eq!(groups.collect::<Vec<_>>(), ["g0", "g1", "g2", "shop"]);
+}

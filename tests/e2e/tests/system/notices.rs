@@ -1,0 +1,170 @@
+//! Notifications still arrive when the leader that sends them crashes. None is lost, and duplicates can be recognised.
+//! The receivers belong to this test and listen on loopback.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::OpenOptions,
+    io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::{TcpListener, TcpStream},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+};
+
+use baton_system_tests::{TestInstallation, WAIT_TIMEOUT, eventually, procedure::define};
+use serde_json::Value;
+
+const WORK: &str = "runbook: work\nsteps:\n  - confirm: Is everybody out?\n";
+
+/// The messages that a receiver got, in order.
+type ReceivedMessages<T> = Arc<Mutex<Vec<T>>>;
+
+/// Serves each connection on a thread of its own. Returns the port.
+fn listen(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> u16 {
+    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let serve = serve.clone();
+            thread::spawn(move || serve(stream));
+        }
+    });
+    port
+}
+
+/// Starts a webhook server and returns its port. While `responds` is false it records notifications without replying,
+/// so the sender cannot tell that they arrived.
+fn webhook_server(received: ReceivedMessages<Value>, responds: Arc<AtomicBool>) -> u16 {
+    listen(move |mut stream| {
+        let mut reader = BufReader::new(stream.try_clone().expect("a second handle"));
+        let (mut line, mut length) = (String::new(), 0);
+        while reader.read_line(&mut line).is_ok_and(|bytes| bytes > 2) {
+            length =
+                line.strip_prefix("content-length: ").map_or(length, |value| value.trim().parse().expect("a number"));
+            line.clear();
+        }
+        let mut body = vec![0; length];
+        if reader.read_exact(&mut body).is_err() {
+            return;
+        }
+        received.lock().expect("the mutex is not poisoned").push(serde_json::from_slice(&body).expect("a notice"));
+        if responds.load(Ordering::SeqCst) {
+            let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n");
+        } else {
+            // Waits until the sender has gone.
+            let _ = stream.read(&mut [0]);
+        }
+    })
+}
+
+/// Receives mail.
+fn mail_server(received: ReceivedMessages<String>) -> u16 {
+    listen(move |mut stream| {
+        let reader = BufReader::new(stream.try_clone().expect("a second handle"));
+        let (mut message, mut in_data) = (String::new(), false);
+        let _ = stream.write_all(b"220 here\r\n");
+        for line in reader.lines().map_while(Result::ok) {
+            let reply = match line.as_str() {
+                "." => {
+                    received.lock().expect("the mutex is not poisoned").push(std::mem::take(&mut message));
+                    "250 taken"
+                }
+                line if in_data => {
+                    message.push_str(line);
+                    message.push('\n');
+                    continue;
+                }
+                "DATA" => "354 go on",
+                "QUIT" => "221 bye",
+                _ => "250 well",
+            };
+            in_data = line == "DATA";
+            if stream.write_all(format!("{reply}\r\n").as_bytes()).is_err() {
+                return;
+            }
+        }
+    })
+}
+
+/// Allows notification commands in each coordinator's configuration file, which is the only place where they can be
+/// allowed.
+fn allow_programs(world: &mut TestInstallation) {
+    for number in 0..3 {
+        let path = world.cluster.coordinator_directory(number).join("coordinator.toml");
+        let mut file = OpenOptions::new().append(true).open(path).expect("its file");
+        file.write_all(b"\n[notices]\nprograms = [\"/bin/sh\"]\n").expect("written");
+        world.cluster.kill_coordinator(number);
+    }
+    for number in 0..3 {
+        world.cluster.start_coordinator(&world.registry, number).expect("started");
+    }
+    world.cluster.wait_for_leader(WAIT_TIMEOUT).expect("a leader");
+}
+
+/// Groups the notification ids by message text.
+fn ids(notifications: &[Value]) -> BTreeMap<String, BTreeSet<String>> {
+    let mut ids: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for notification in notifications {
+        let field = |key: &str| notification[key].as_str().expect("text").to_owned();
+        ids.entry(field("says")).or_default().insert(field("id"));
+    }
+    ids
+}
+
+#[test]
+fn notifications_reach_every_channel_despite_leader_crash() {
+    let mut world = TestInstallation::start(&[]);
+    allow_programs(&mut world);
+    define(&world, &[("work", WORK)]);
+    let (posted, mailed, responds) =
+        (ReceivedMessages::default(), ReceivedMessages::default(), Arc::new(AtomicBool::new(false)));
+    let (page, mail) = (webhook_server(posted.clone(), responds.clone()), mail_server(mailed.clone()));
+    let file = world.path("told").display().to_string();
+    let channels = format!(
+        "notices: test\nchannels:\n  page: {{ webhook: \"http://127.0.0.1:{page}/\", from: info }}\n  \
+         own: {{ program: [/bin/sh, -c, 'cat >> \"$0\"', {file:?}], from: info }}\n  \
+         mail: {{ mail: [ops@example.org], via: \"127.0.0.1:{mail}\", from: info }}\n"
+    );
+    world.write("notices.yaml", &channels);
+    world.apply("notices");
+
+    let run = world.start_run(&["run", "shop", "work"]);
+    let posts = || posted.lock().expect("the mutex is not poisoned").clone();
+    eventually("the run's start notification is sent", || {
+        if posts().is_empty() { Err("nothing".to_owned()) } else { Ok(()) }
+    });
+    // The notification has arrived, but the leader does not know that.
+    let leader = world.cluster.leader().expect("a leader");
+    world.cluster.kill_coordinator(leader);
+    let before = posts().len();
+    responds.store(true, Ordering::SeqCst);
+    eventually("the next leader sends it again", || {
+        if posts().len() > before { Ok(()) } else { Err(format!("{before}")) }
+    });
+    let output = world.baton(&["confirm", &run, "--reason", "they are"]);
+    assert_eq!(output.code, 0, "{output:?}");
+
+    let events = ["started", "has succeeded"].map(|label| format!("{run} (work) {label}"));
+    let has_all = |label: &str, delivered: String| {
+        let missing = events.iter().find(|event| !delivered.contains(*event));
+        missing.map_or(Ok(()), |event| Err(format!("{label} was not notified that {event}: {delivered}")))
+    };
+    eventually("all channels have received both notifications", || {
+        has_all("the page", format!("{:?}", posts()))?;
+        has_all("the program", world.read("told"))?;
+        has_all("the mail server", mailed.lock().expect("the mutex is not poisoned").concat())
+    });
+    let own: Vec<Value> =
+        world.read("told").lines().map(|line| serde_json::from_str(line).expect("a notice")).collect();
+    for delivered in [ids(&posts()), ids(&own)] {
+        assert!(delivered.values().all(|ids| ids.len() == 1), "duplicates must have the same id: {delivered:#?}");
+    }
+    eventually("all deliveries are recorded", || {
+        let view = world.cluster.json(&["notices"]).map_err(|error| format!("{error:#}"))?;
+        let channels = view["channels"].as_array().cloned().unwrap_or_default();
+        let is_delivered = |channel: &Value| channel["owed"] == 0 && channel["heard"]["says"].is_string();
+        if channels.len() == 3 && channels.iter().all(is_delivered) { Ok(()) } else { Err(view.to_string()) }
+    });
+}

@@ -1,0 +1,263 @@
+//! The procedures in `docs/disaster.md`, alone and in sequence.
+
+use std::{fs, net::Ipv4Addr, process::Command};
+
+use baton_system_tests::{eventually, manual::procedure};
+
+use self::site::RecoveryTestCluster;
+
+mod site;
+
+const ALL: [&str; 3] = ["c1", "c2", "c3"];
+
+#[test]
+fn switchover_is_preserved_when_last_surviving_coordinator_is_replaced() {
+    let mut site = RecoveryTestCluster::start();
+    site.switch_over();
+    site.lose_disks(&["c1", "c2"]);
+    site.follow_manual_section("The majority is gone");
+    site.assert_healthy_on_b();
+
+    // The snapshot that new members receive names c3 as the only voter.
+    site.operator("baton switchover shop --reason test");
+    site.switch_over();
+    site.lose_disks(&["c3"]);
+    site.start_coordinators(&["c3"]);
+    site.operator("timeout 30 baton cluster replace c3 --reason test --yes");
+    site.assert_healthy_on_b();
+    site.kill(&["c1"]);
+    site.operator("baton switchover shop --reason test");
+    assert_eq!(site.serving(), ["db1"]);
+}
+
+#[test]
+fn restored_cluster_advances_counters_past_values_known_to_agents() {
+    let mut site = RecoveryTestCluster::start();
+    site.operator("baton cluster backup last.baton");
+    site.switch_over();
+    site.lose_disks(&ALL);
+    site.follow_manual_section("Restore a backup");
+    site.assert_healthy_on_b();
+    let generation = site.world.json(&["cluster", "members"])["generation"].as_u64();
+    assert!(generation < Some(100), "all agents reported, so the clock plays no part: {generation:?}");
+
+    site.follow_manual_section("A coordinator's disk is lost");
+    site.assert_healthy_on_b();
+}
+
+#[test]
+fn cluster_rebuilt_without_backup_reports_conflict_with_agents() {
+    let mut site = RecoveryTestCluster::start();
+    site.switch_over();
+    site.lose_disks(&ALL);
+    site.start_coordinators(&ALL);
+    let alert = site.wait_for_alert("coordinators/outdated");
+    assert_eq!(alert["grade"], "critical");
+
+    site.lose_disks(&ALL);
+    site.follow_manual_section("There is no backup");
+    site.assert_healthy_on_b();
+}
+
+#[test]
+fn coordinators_reverted_to_old_snapshot_refuse_runs_until_recovery() {
+    let mut site = RecoveryTestCluster::start();
+    site.snapshot(&ALL);
+    site.start_coordinators(&ALL);
+    site.switch_over();
+    site.revert(&ALL);
+    site.start_coordinators(&ALL);
+
+    let alert = site.wait_for_alert("shop/unsettled");
+    assert!(alert["says"].to_string().contains("has seen epoch 2 of shop"), "{alert}");
+    assert_eq!(alert["command"], "baton cluster recover --reason …");
+    assert!(site.operator("baton status").stdout.contains("a (unconfirmed)"));
+    site.try_operator("baton run shop start").assert_refused("BTN-0293", &["cluster recover"]);
+    site.try_operator("baton cluster confirm-primary shop b -r test").assert_refused("BTN-0203", &["cluster recover"]);
+
+    site.follow_manual_section("The coordinators were rolled back");
+    site.assert_healthy_on_b();
+    let again = site.operator("baton cluster recover --reason test");
+    assert!(again.stderr.contains("Nothing to recover"), "{again:?}");
+    site.assert_healthy_on_b();
+}
+
+#[test]
+fn confirm_primary_command_rejects_member_that_agents_contradict() {
+    let mut site = RecoveryTestCluster::start();
+    site.operator("baton cluster backup last.baton");
+    site.switch_over();
+    site.lose_disks(&ALL);
+    eventually("the lease ends", || if site.serving().is_empty() { Ok(()) } else { Err("it serves".to_owned()) });
+    site.on_coordinator("c1", "sudo -u baton baton-coordinator --restore last.baton");
+    site.start_coordinators(&["c1"]);
+    site.wait_for_status("the service is seen as stopped", |status| {
+        let components = status["groups"][0]["components"].as_array();
+        components.is_some_and(|components| components.iter().all(|component| component["health"] == "stopped"))
+    });
+    let refused = site.try_operator("baton cluster confirm-primary shop a --reason test");
+    refused.assert_refused("BTN-0294", &["b was the last primary"]);
+
+    site.world.cluster.kill_agent("db2");
+    eventually("the former primary's own agent contradicts it", || {
+        let refused = site.try_operator("baton cluster confirm-primary shop a --reason test");
+        assert_eq!(refused.code, 5, "{refused:?}");
+        if refused.stderr.contains("a was not the primary in epoch 2") { Ok(()) } else { Err(refused.stderr) }
+    });
+}
+
+#[test]
+fn restored_coordinator_requires_manual_recovery_after_seeing_another_cluster() {
+    let mut site = RecoveryTestCluster::start();
+    site.operator("baton cluster backup last.baton");
+    site.switch_over();
+    site.kill(&["c2", "c3"]);
+    site.lose_disks(&["c1"]);
+    site.on_coordinator("c1", "sudo -u baton baton-coordinator --restore last.baton");
+    site.start_coordinators(&["c2", "c3", "c1"]);
+    let restored = format!("baton --coordinator {}", site.world.cluster.coordinator_address(0));
+    eventually("the restored coordinator has seen the others", || {
+        let status = site.operator(&format!("{restored} -o json status")).document();
+        if status["groups"][0]["disputed"].is_string() { Ok(()) } else { Err(status.to_string()) }
+    });
+
+    site.kill(&["c2", "c3"]);
+    // The reachability check passes once the other coordinators are considered gone. The deliberately wrong name then
+    // stops the recovery.
+    eventually("the other coordinators are unreachable", || {
+        let output = site.try_operator(&format!("{restored} cluster recover --reason test --cluster wrong"));
+        if output.stderr.contains("BTN-0299") { Ok(()) } else { Err(output.stderr) }
+    });
+    let refused = site.try_operator("baton cluster confirm-primary shop b --anyway --reason test");
+    refused.assert_refused("BTN-0295", &["another cluster was running"]);
+    site.operator("baton cluster recover --reason test");
+    site.operator("baton cluster confirm-primary shop b --reason test");
+}
+
+#[test]
+fn restored_coordinator_does_not_take_over_from_healthy_quorum() {
+    let mut site = RecoveryTestCluster::start();
+    site.operator("baton cluster backup last.baton");
+    site.switch_over();
+    // The configuration of c1 names only c2 and c3, which are replaced.
+    for (old, new) in [("c2", "c4"), ("c3", "c5")] {
+        site.world.cluster.add_coordinator(&site.world.registry).expect("one more");
+        site.operator(&format!("baton cluster replace {old} {new} --reason test"));
+        site.kill(&[old]);
+    }
+    site.operator("baton cluster transfer --to c4");
+    site.lose_disks(&["c1"]);
+    site.on_coordinator("c1", "sudo -u baton baton-coordinator --restore last.baton");
+    site.start_coordinators(&["c1"]);
+
+    let [restored, majority] = [0, 3].map(|number| site.world.cluster.coordinator_address(number));
+    let refused =
+        site.try_operator(&format!("baton --coordinator {restored} cluster confirm-primary shop a --anyway -r test"));
+    assert!(refused.code == 5 && refused.stderr.contains("has not taken over"), "{refused:?}");
+    let members = site.operator(&format!("baton --coordinator {majority} -o json cluster members")).document();
+    assert_eq!((&members["generation"], &members["members"][0]["apart"]), (&0.into(), &"disk".into()), "{members}");
+    assert_eq!(site.serving(), ["db2"]);
+
+    site.lose_disks(&["c1"]);
+    site.start_coordinators(&["c1"]);
+    site.operator(&format!("baton --coordinator {majority} cluster replace c1 --yes --reason test"));
+    assert_eq!(site.serving(), ["db2"]);
+}
+
+/// c1 and c2 commit a switchover. Then c2's disk is reverted, and c2 and c3 elect a leader in the same term. Raft
+/// cannot detect that the two logs have diverged.
+#[test]
+fn coordinator_with_diverged_raft_log_raises_alert() {
+    let mut site = RecoveryTestCluster::start();
+    let term = |site: &RecoveryTestCluster| site.operator("baton -o json cluster members").document()["term"].clone();
+    site.operator("baton cluster transfer --to c1");
+    site.wait_for_replication();
+    site.snapshot(&["c3"]);
+    site.snapshot(&["c2"]);
+    site.kill(&["c1"]);
+    site.start_coordinators(&["c1", "c2"]);
+    site.switch_over();
+    let lost_term = term(&site).as_u64();
+    site.kill(&["c1"]);
+    // Retry until the same Raft term is reused, because an election can take more than one term.
+    eventually("the term is used twice", || {
+        site.revert(&["c2", "c3"]);
+        site.start_coordinators(&["c2", "c3"]);
+        while term(&site).as_u64() < lost_term {
+            site.operator("baton cluster transfer");
+        }
+        if term(&site).as_u64() == lost_term { Ok(()) } else { Err(term(&site).to_string()) }
+    });
+    site.wait_for_alert("shop/unsettled");
+    site.start_coordinators(&["c1"]);
+    let status = site.wait_for_status("a diverged coordinator", |status| {
+        status["matters"].as_array().into_iter().flatten().any(|alert| alert["key"].to_string().contains("/diverged"))
+    });
+    assert!(status["matters"].to_string().contains("baton cluster replace"), "{status}");
+}
+
+#[test]
+fn lost_primary_site_fails_over_and_rejoins() {
+    let mut site = RecoveryTestCluster::start();
+    site.kill(&["c1"]);
+    site.world.cluster.kill_agent("db1");
+    fs::remove_file(site.world.path("serves.db1")).expect("the service loses power");
+
+    let mut failover = procedure("disaster.md", "The site of the primary is gone");
+    let rejoin = failover.split_off(2);
+    site.run_commands(failover);
+    assert_eq!(site.serving(), ["db2"]);
+
+    site.start_coordinators(&["c1"]);
+    site.world.cluster.start_agent(&site.world.registry, "db1").expect("started");
+    site.run_commands(rejoin);
+    site.assert_healthy_on_b();
+    site.operator("baton switchover shop --reason test");
+    assert_eq!(site.serving(), ["db1"]);
+}
+
+#[test]
+fn primary_keeps_serving_after_agent_journal_loss() {
+    let mut site = RecoveryTestCluster::start();
+    site.switch_over();
+    site.follow_manual_section("An agent's journal is lost");
+    site.assert_healthy_on_b();
+    site.operator("baton switchover shop --reason test");
+    assert_eq!(site.serving(), ["db1"]);
+}
+
+#[test]
+fn coordinator_remains_voter_after_address_change() {
+    let mut site = RecoveryTestCluster::start();
+    site.switch_over();
+    let old = site.world.cluster.coordinator_address(1).ip().to_string();
+    let [a, b, c, _] = old.parse::<Ipv4Addr>().expect("an IPv4 address").octets();
+    let new = Ipv4Addr::new(a, b, c, 212).to_string();
+    std::os::unix::fs::symlink(site.world.cluster.directory().join("ca"), site.world.path("ca")).expect("linked");
+
+    let mut commands = procedure("disaster.md", "A coordinator's address has changed");
+    for command in &mut commands {
+        command.text = command.text.replace("192.0.2.12", &new).replace("192.0.2.2", &old);
+    }
+    site.run_commands(commands);
+    site.wait_for_status("the new address", |status| status["cluster"]["members"][1].to_string().contains(&new));
+    site.assert_healthy_on_b();
+    site.kill(&["c1"]);
+    site.operator("baton switchover shop --reason test");
+    assert_eq!(site.serving(), ["db1"]);
+}
+
+#[test]
+fn corrected_clock_clears_skew_alert_without_restart() {
+    let mut site = RecoveryTestCluster::start();
+    let mut template = Command::new("env");
+    site.clocks().set("c3", "+600").expect("the clock is set");
+    site.clocks().apply("c3", &mut template);
+    let _leftovers = crate::clocks::restart_with_environment(&mut site.world, 2, &template);
+    site.wait_for_alert("coordinators/clock/c3");
+
+    site.follow_manual_section("A coordinator's clock is wrong");
+    site.wait_for_status("the alert ends", |status| !status["matters"].to_string().contains("coordinators/clock"));
+    site.switch_over();
+    site.assert_healthy_on_b();
+}

@@ -1,0 +1,233 @@
+//! `baton revoke` rejects certificates issued earlier and accepts later ones, regardless of clock skew.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use baton_lab::{cluster::BatonBinaries, namespaces::clocks::FaketimeCleanupGuard};
+use baton_model::time::Moment;
+use baton_platform::{
+    ca::{CertificateAuthority, CertificateOptions},
+    clock::{Clock as _, ManualClock, SystemClock},
+    identity::OperatorRole,
+};
+use baton_system_tests::{
+    TestInstallation, eventually,
+    world::{CommandOutput, in_background},
+};
+
+use crate::clocks::{faketime_environment, make_leader, restart_with_clock};
+
+/// Builds a `baton` command that runs in the directory containing the CA.
+fn ca_command(world: &TestInstallation, arguments: &[&str]) -> Command {
+    let mut command = world.cluster.command(arguments);
+    command.current_dir(world.cluster.directory());
+    command
+}
+
+#[track_caller]
+fn assert_succeeds(command: &mut Command) -> CommandOutput {
+    let output = CommandOutput::of(command.output().expect("it runs"));
+    assert_eq!(output.code, 0, "{output:?}");
+    output
+}
+
+/// Issues a certificate for the operator `eva`, with the CA's clock shifted or set according to `offset`.
+fn issue(world: &TestInstallation, out: &str, offset: &str) -> PathBuf {
+    assert_succeeds(
+        ca_command(world, &["ca", "operator", "eva", "--role", "admin", "--out", out])
+            .envs(faketime_environment(offset))
+            .env("TZ", "UTC"),
+    );
+    world.cluster.directory().join(out)
+}
+
+/// Revokes the subject's certificates and returns the revocation's ID.
+fn revoke(world: &TestInstallation, subject: &str) -> String {
+    world.json(&["revoke", subject, "--reason", "stolen"])["id"].as_str().unwrap_or_default().to_owned()
+}
+
+fn revoke_again(world: &TestInstallation, subject: &str, more: &[&str]) -> CommandOutput {
+    world.baton(&[&["revoke", subject, "--reason", "again"], more].concat())
+}
+
+/// Waits until the identity is accepted. A follower may not have applied the latest revocation yet.
+fn expect_accepted(world: &TestInstallation, identity: &Path) {
+    eventually("the certificate is accepted", || {
+        let output = world.baton_with(identity, &["runs"]);
+        if output.code == 0 { Ok(()) } else { Err(output.stderr) }
+    });
+}
+
+#[track_caller]
+fn expect_revoked(world: &TestInstallation, identity: &Path) {
+    let output = world.baton_with(identity, &["runs"]);
+    assert!(output.code != 0 && output.stderr.contains("BTN-0335"), "{output:?}");
+}
+
+#[test]
+fn certificate_revocation_works_when_leader_clock_is_behind() {
+    let mut world = TestInstallation::start(&[]);
+    let _leftovers = restart_with_clock(&mut world, 1, "-10m");
+    make_leader(&world, 1);
+    // The Raft log's time never goes back, so the certificate must be clearly newer than the last entry.
+    let stolen = issue(&world, "stolen", "+1m");
+    expect_accepted(&world, &stolen);
+    revoke(&world, "operator/eva");
+    expect_revoked(&world, &stolen);
+}
+
+#[test]
+fn certificate_revocation_is_independent_of_ca_clock() {
+    let (world, _leftovers) = (TestInstallation::start(&[]), FaketimeCleanupGuard);
+    // Issue the certificate as released versions do, without contacting a coordinator.
+    let authority = CertificateAuthority::open(&world.cluster.directory().join("ca")).expect("an authority");
+    let ahead = ManualClock::at_unix_ms(SystemClock::new().now_unix_ms() + 20 * 60_000);
+    let issued = authority.issue_operator(
+        &"eva".parse().expect("a name"),
+        OperatorRole::Admin,
+        &CertificateOptions::default(),
+        &ahead,
+    );
+    let first = world.root().join("first");
+    issued.expect("issued").write(&first).expect("written");
+    revoke(&world, "operator/eva");
+    expect_revoked(&world, &first);
+
+    let [behind, ahead] = [("behind", "-20m"), ("ahead", "+20m")].map(|(out, offset)| issue(&world, out, offset));
+    expect_accepted(&world, &behind);
+    expect_accepted(&world, &ahead);
+    revoke(&world, "operator/eva");
+    expect_revoked(&world, &behind);
+    expect_revoked(&world, &ahead);
+}
+
+#[test]
+fn certificate_issued_right_after_revocation_is_accepted() {
+    let (world, _leftovers) = (TestInstallation::start(&[]), FaketimeCleanupGuard);
+    revoke(&world, "operator/eva");
+    // The CA's clock is frozen at the second of the revocation.
+    let revoked = world.json(&["cluster", "members"])["revoked"]["operator/eva"].as_u64().expect("a time");
+    let second = Moment(revoked).rfc3339()[..19].replace('T', " ");
+    expect_accepted(&world, &issue(&world, "new", &second));
+}
+
+#[test]
+fn offline_ca_needs_revocation_id_to_reissue_certificate() {
+    let world = TestInstallation::start(&[]);
+    let id = revoke(&world, "operator/eva");
+    let identity = world.cluster.directory().join("operator-eva");
+    let issue_offline = |more: &[&str]| {
+        let arguments = [&["ca", "operator", "eva", "--role", "admin", "--replace"], more].concat();
+        assert_succeeds(ca_command(&world, &arguments).env("BATON_IDENTITY", world.root().join("missing")));
+    };
+    issue_offline(&[]);
+    let refused = world.baton_with(&identity, &["runs"]);
+    assert!(refused.stderr.contains(&format!("--after-revocation {id}")), "{refused:?}");
+    issue_offline(&["--after-revocation", &id]);
+    expect_accepted(&world, &identity);
+    // A renewed certificate keeps the revocation ID of the one that it replaces.
+    issue_offline(&[]);
+    expect_accepted(&world, &identity);
+}
+
+#[test]
+fn revoked_host_and_coordinator_rejoin_with_new_certificates() {
+    let (mut world, _leftovers) = (TestInstallation::start(&["db1"]), FaketimeCleanupGuard);
+    make_leader(&world, 0);
+    revoke(&world, "agent/db1");
+    revoke(&world, "coordinator/c3");
+    world.cluster.kill_coordinator(2);
+    let address = world.cluster.coordinator_address(2).ip().to_string();
+    let reissue = ["ca", "coordinator", "c3", "--address", &address, "--out", "c3/identity", "--replace"];
+    assert_succeeds(ca_command(&world, &reissue).envs(faketime_environment("-20m")));
+    world.cluster.start_coordinator(&world.registry, 2).expect("it starts");
+
+    let line = assert_succeeds(&mut ca_command(&world, &["ca", "invite", "agent", "db1"])).stdout;
+    world.cluster.kill_agent("db1");
+    let mut join = Command::new(BatonBinaries::locate().expect("the programs are built").agent);
+    join.arg("--config").arg(world.cluster.agent_directory("db1").join("agent.toml")).args(["join", line.trim()]);
+    let mut joining = in_background(join, &world.path("join"));
+    eventually("its request is signed", || {
+        let output = assert_succeeds(&mut ca_command(&world, &["ca", "sign"]));
+        if output.stdout == "signed baton://agent/db1\n" { Ok(()) } else { Err(world.read("join")) }
+    });
+    assert!(joining.wait().expect("it ends").success(), "{}", world.read("join"));
+    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    make_leader(&world, 2);
+    world.wait_for_agents(&["db1"]);
+}
+
+#[test]
+fn running_agent_reconnects_with_replacement_certificate() {
+    let world = TestInstallation::start(&["db1"]);
+    revoke(&world, "agent/db1");
+    eventually("every coordinator has refused the old certificate", || {
+        let log = std::fs::read_to_string(world.cluster.agent_directory("db1").join("log")).unwrap_or_default();
+        let refused_by = |number| {
+            let address = world.cluster.coordinator_address(number).to_string();
+            log.lines().any(|line| line.contains("BTN-0335") && line.contains(&address))
+        };
+        if (0..3).all(refused_by) { Ok(()) } else { Err(log) }
+    });
+    let identity = world.cluster.agent_identity("db1").display().to_string();
+    assert_succeeds(&mut ca_command(&world, &["ca", "agent", "db1", "--out", &identity, "--replace"]));
+    world.wait_for_agents(&["db1"]);
+}
+
+#[test]
+fn repeating_superseded_certificate_revocation_is_rejected() {
+    let world = TestInstallation::start(&["db1"]);
+    let [first, _] = [(); 2].map(|()| revoke(&world, "operator/eva"));
+    world.baton(&["revoke", "operator/eva", "--id", &first, "--reason", "again"]).assert_refused("BTN-0345", &[&first]);
+}
+
+#[test]
+fn replacement_certificate_stays_valid_when_revocation_repeats_after_restore() {
+    let mut world = TestInstallation::start(&["db1"]);
+    let backup = world.path("backup.baton").display().to_string();
+    assert_succeeds(&mut world.cluster.command(&["cluster", "backup", &backup]));
+    let stolen = world.cluster.operator("eva", OperatorRole::Admin).expect("an identity");
+    let [eva_id, host_id] = ["operator/eva", "agent/db1"].map(|subject| revoke(&world, subject));
+    let replacement = world.cluster.directory().join("operator-eva");
+    assert_succeeds(&mut ca_command(&world, &["ca", "operator", "eva", "--role", "admin"]));
+    assert_succeeds(&mut ca_command(&world, &["ca", "agent", "db1", "--out", "db1/identity", "--replace"]));
+    world.cluster.kill_agent("db1");
+
+    (0..3).for_each(|number| world.cluster.kill_coordinator(number));
+    let directory = world.cluster.coordinator_directory(1);
+    fs::remove_dir_all(directory.join("data")).expect("removed");
+    let mut restore = Command::new(BatonBinaries::locate().expect("the programs are built").coordinator);
+    assert_succeeds(restore.arg("--config").arg(directory.join("coordinator.toml")).args(["--restore", &backup]));
+    world.cluster.start_coordinator(&world.registry, 1).expect("it starts");
+    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.wait_for_agents(&["db1"]);
+
+    revoke_again(&world, "agent/db1", &[]).assert_refused("BTN-0343", &[&format!("--id {host_id}")]);
+    assert_eq!(revoke_again(&world, "agent/db1", &["--id", &host_id]).code, 0);
+    world.cluster.kill_agent("db1");
+    world.cluster.start_agent(&world.registry, "db1").expect("it starts");
+    world.wait_for_agents(&["db1"]);
+
+    // The restored coordinator has not seen eva's new certificate, so it can only warn.
+    let warned = revoke_again(&world, "operator/eva", &[]);
+    assert!(warned.code == 0 && warned.stderr.contains("--id"), "{warned:?}");
+    let shown = assert_succeeds(&mut ca_command(&world, &["ca", "show", "operator-eva"])).stdout;
+    assert!(shown.contains(&format!("issued after revocation {eva_id}")), "{shown}");
+    assert_eq!(revoke_again(&world, "operator/eva", &["--id", &eva_id]).code, 0);
+    expect_accepted(&world, &replacement);
+    expect_revoked(&world, &stolen);
+
+    // Bob's replacement is stolen too.
+    assert_succeeds(&mut ca_command(
+        &world,
+        &["ca", "operator", "bob", "--role", "admin", "--after-revocation", "0000000a"],
+    ));
+    let bob = world.cluster.directory().join("operator-bob");
+    expect_accepted(&world, &bob);
+    revoke_again(&world, "operator/bob", &[]).assert_refused("BTN-0343", &["--anyway"]);
+    assert_eq!(revoke_again(&world, "operator/bob", &["--anyway"]).code, 0);
+    expect_revoked(&world, &bob);
+}

@@ -1,0 +1,80 @@
+//! The coordinators verify over real sockets that a service is unreachable, including while one coordinator is down.
+
+use std::net::TcpListener;
+
+use baton_system_tests::{
+    TestInstallation,
+    procedure::{HOSTS, gate, write},
+    world::format_run,
+};
+
+fn define(world: &TestInstallation, port: u16, from: u32) {
+    let runbook = format!(
+        "runbook: work\nprechecks:\n  - name: The chat is gone\n    on: app\n    coordinators.unreachable: {{ tcp: [\"${{host.address}}:{port}\"], from: {from} }}\n    guard: alive\nsteps:\n  - name: Work\n    {}",
+        gate("app", "work")
+    );
+    write(world, "", &[("work", &runbook)]);
+    world.apply("shop");
+}
+
+#[test]
+fn unreachability_precheck_passes_only_when_enough_coordinators_agree() {
+    let mut world = TestInstallation::start(&HOSTS);
+    world.release("work");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    define(&world, port, 2);
+
+    let output = world.baton(&["run", "shop", "work", "--yes"]);
+    assert_eq!((output.code, world.lines("begun.work")), (3, 0), "{output:?}");
+    let view = world.show("shop-1");
+    let reason = view["why"].as_str().expect("why");
+    assert!(
+        reason.contains(&format!("an endpoint is still reachable: c1 connects to 127.0.0.1:{port}; c2 connects")),
+        "{reason}"
+    );
+    assert_eq!(view["steps"][0]["state"], "failed", "{}", format_run(&view));
+
+    // The service stops, and so does a coordinator. The responses of the remaining two are enough.
+    drop(listener);
+    let leader = world.cluster.leader().expect("a leader");
+    world.cluster.kill_coordinator(leader);
+    assert_eq!(world.baton(&["retry", "shop-1", "--watch"]).code, 0);
+    let view = world.wait_for_end("shop-1", "succeeded");
+    let note = view["steps"][0]["note"].as_str().expect("a note");
+    assert!(note.starts_with("2 of 3 coordinators could not connect to any endpoint. Results: c"), "{note}");
+    assert!(
+        note.contains(&format!("127.0.0.1:{port} unreachable (refused)"))
+            && !note.contains(&format!("c{}:", leader + 1)),
+        "{note}"
+    );
+    let lines = view["history"].as_array().into_iter().flatten().filter_map(|line| line["what"].as_str());
+    let lines: Vec<&str> = lines.filter(|what| what.starts_with("step p1: ")).collect();
+    assert_eq!(lines.len(), 2, "both results must be in the history: {lines:?}");
+
+    // Test two failing cases: three coordinators must agree while only two are running, and more must agree than exist.
+    // Overriding the check needs no responses.
+    define(&world, port, 3);
+    let output = world.baton(&["run", "shop", "work", "--yes"]);
+    assert_eq!(output.code, 3, "{output:?}");
+    let reason = world.show("shop-2")["why"].to_string();
+    assert!(reason.contains("requires 3 coordinators, but only 2 of 3 had a conclusive result"), "{reason}");
+    assert_eq!(world.baton(&["abort", "shop-2", "--reason", "a test", "--watch"]).code, 1);
+    define(&world, port, 4);
+    let warnings = world.json(&["plan", "shop", "work"])["warnings"].to_string();
+    assert!(
+        warnings.contains("would fail: it needs confirmation from 4 coordinators, but the cluster has 3"),
+        "{warnings}"
+    );
+    let output = world.baton(&["run", "shop", "work", "--yes"]);
+    assert_eq!(output.code, 3, "{output:?}");
+    let reason = world.show("shop-3")["why"].to_string();
+    assert!(reason.contains("the check requires 4 coordinators, but the cluster has 3"), "{reason}");
+    assert_eq!(world.baton(&["abort", "shop-3", "--reason", "a test", "--watch"]).code, 1);
+    let over = ["run", "shop", "work", "--yes", "--override", "alive=seen by eye"];
+    assert_eq!(world.baton(&over).code, 0);
+    let view = world.wait_for_end("shop-4", "succeeded");
+    let step = &view["steps"][0];
+    assert_eq!((&step["state"], &step["note"]), (&"skipped".into(), &"alive is overridden: seen by eye".into()));
+    assert_eq!(world.effects("work"), 1, "the step takes effect once, and is unchanged afterwards");
+}

@@ -1,0 +1,198 @@
+//! Operator commands on a run: halt, retry, skip, resume, abort, confirm and approve. Also tasks with an unknown
+//! outcome.
+
+use baton_platform::identity::OperatorRole;
+use baton_system_tests::{
+    TestInstallation, eventually,
+    procedure::{HOSTS, define, gate},
+    world::format_run,
+};
+
+/// A runbook step that fails until the file `good` exists, and counts how often it runs.
+const FLAKY: &str =
+    "exec.run: { argv: [/bin/sh, -c, 'echo x >> \"$0/tries\"; test -e \"$0/good\"', \"${vars.files}\"] }";
+
+fn append_step(on: &str, line: &str, undo: &str) -> String {
+    format!(
+        "on: {on}\n    exec.run: {{ argv: [/bin/sh, -c, 'echo {line} >> \"$0/order\"', \"${{vars.files}}\"], unless: {{ argv: [/bin/sh, -c, 'grep -qx {line} \"$0/order\"', \"${{vars.files}}\"] }} }}\n    undo: {{ exec.run: {{ argv: [/bin/sh, -c, 'echo {undo} >> \"$0/order\"', \"${{vars.files}}\"] }} }}\n"
+    )
+}
+
+#[test]
+fn halted_run_can_be_retried_or_skipped_with_reason() {
+    let world = TestInstallation::start(&HOSTS);
+    let runbook = format!(
+        "runbook: work\nsteps:\n  - name: Flaky\n    on: app\n    {FLAKY}\n  - name: After\n    {}",
+        gate("app", "after")
+    );
+    define(&world, &[("work", &runbook)]);
+    world.release("after");
+
+    let output = world.baton(&["run", "shop", "work", "--yes"]);
+    assert_eq!((output.code, world.lines("tries"), world.effects("after")), (3, 1, 0), "{output:?}");
+    world.baton(&["resume", "shop-1"]).assert_refused("BTN-0123", &["step 1", "BTN-0533", "baton retry shop-1"]);
+    world.baton(&["skip", "shop-1"]).assert_refused("BTN-0122", &["--reason"]);
+    world.baton(&["retry", "shop-1", "2"]).assert_refused("BTN-0119", &["1 on app1"]);
+    assert_eq!(world.baton(&["retry", "shop-1", "--watch"]).code, 3);
+    assert_eq!((world.lines("tries"), world.effects("after")), (2, 0));
+    world.write("good", "");
+    assert_eq!(world.baton(&["retry", "shop-1", "1", "--host", "app1", "--watch"]).code, 0);
+    let view = world.wait_for_end("shop-1", "succeeded");
+    assert_eq!(view["steps"][0]["tasks"][0]["attempt"], 3, "{view}");
+    assert_eq!((world.lines("tries"), world.effects("after")), (3, 1));
+    world.baton(&["retry", "shop-1"]).assert_refused("BTN-01", &["succeeded"]);
+
+    std::fs::remove_file(world.path("good")).expect("removed");
+    assert_eq!(world.baton(&["run", "shop", "work", "--yes"]).code, 3);
+    assert_eq!(world.baton(&["skip", "shop-2", "1", "--reason", "done by hand", "--watch"]).code, 0);
+    let view = world.wait_for_end("shop-2", "succeeded");
+    let task = &view["steps"][0]["tasks"][0];
+    assert_eq!(task["state"], "skipped", "{view}");
+    assert!(task["summary"].as_str().expect("why").contains("operator: done by hand"), "who and why: {view}");
+}
+
+#[test]
+fn abort_undoes_completed_steps_in_reverse_order() {
+    let world = TestInstallation::start(&HOSTS);
+    let runbook = format!(
+        "runbook: switchover\nsteps:\n  - name: One\n    {}  - name: Two\n    {}  - name: Flaky\n    on: app\n    {FLAKY}\n  - role.transfer: {{}}\n",
+        append_step("old.database", "one", "undo-one"),
+        append_step("app", "two", "undo-two"),
+    );
+    let after = format!(
+        "runbook: after\nsteps:\n  - name: One\n    {}  - role.transfer: {{}}\n  - name: Flaky\n    on: app\n    {FLAKY}\n",
+        append_step("old.database", "three", "undo-three"),
+    );
+    define(&world, &[("switchover", &runbook), ("after", &after)]);
+    assert_eq!(world.baton(&["switchover", "shop", "--to", "b", "--yes"]).code, 3);
+    assert_eq!(world.read("order"), "one\ntwo\n");
+    let output = world.baton(&["abort", "shop-1", "--reason", "changed my mind", "--watch"]);
+    assert_eq!(output.code, 1, "{output:?}");
+    assert_eq!(world.read("order"), "one\ntwo\nundo-two\nundo-one\n");
+    let view = world.wait_for_end("shop-1", "rolled back");
+    assert_eq!(view["transferred"], false);
+    assert_eq!(world.json(&["status"])["groups"][0]["primary"], "a");
+
+    assert_eq!(world.baton(&["run", "shop", "after", "--to", "b", "--yes"]).code, 3);
+    let output = world.baton(&["abort", "shop-2", "--reason", "changed my mind", "--watch"]);
+    assert_eq!(output.code, 1, "{output:?}");
+    let view = world.wait_for_end("shop-2", "aborted");
+    let reason = view["why"].as_str().expect("why");
+    assert!(
+        reason.contains("b is primary") && reason.contains("switch back to a"),
+        "it says so instead of guessing: {reason}"
+    );
+    assert_eq!(world.read("order"), "one\ntwo\nundo-two\nundo-one\nthree\n", "nothing is undone after the role moved");
+    let group = &world.json(&["status"])["groups"][0];
+    assert_eq!((&group["primary"], &group["epoch"]), (&"b".into(), &2.into()));
+}
+
+#[test]
+fn failed_undo_halts_abort_until_operator_retries() {
+    let world = TestInstallation::start(&HOSTS);
+    let undo = FLAKY.replace("tries", "undone");
+    let runbook = format!(
+        "runbook: work\nsteps:\n  - name: One\n    on: app\n    exec.run: {{ argv: [/bin/sh, -c, 'exit 0'] }}\n    undo: {{ {undo} }}\n  - name: Flaky\n    on: app\n    {FLAKY}\n"
+    );
+    define(&world, &[("work", &runbook)]);
+    assert_eq!(world.baton(&["run", "shop", "work", "--yes"]).code, 3);
+    let output = world.baton(&["abort", "shop-1", "--reason", "a test", "--watch"]);
+    assert_eq!(output.code, 3, "{output:?}");
+    let view = world.show("shop-1");
+    assert_eq!(view["phase"], "abort halted", "{}", format_run(&view));
+    world.write("good", "");
+    assert_eq!(world.baton(&["retry", "shop-1", "--watch"]).code, 1);
+    world.wait_for_end("shop-1", "rolled back");
+    assert_eq!((world.lines("tries"), world.lines("undone")), (1, 2));
+}
+
+#[test]
+fn approval_step_requires_second_operator() {
+    let world = TestInstallation::start(&HOSTS);
+    let runbook = format!(
+        "runbook: work\nprechecks:\n  - confirm: Is the shop closed?\nsteps:\n  - name: Sign\n    approval: May ${{vars.files}} be changed?\n  - name: Work\n    {}",
+        gate("app", "work")
+    );
+    define(&world, &[("work", &runbook)]);
+    world.release("work");
+    let output = world.baton_as("otto", OperatorRole::Approver, &["run", "shop", "work", "--yes"]);
+    assert_eq!(output.code, 3, "{output:?}");
+    let view = world.show("shop-1");
+    assert_eq!((&view["waiting"], &view["phase"]), (&true.into(), &"running".into()), "{view}");
+    assert_eq!(view["steps"][0]["question"], "Is the shop closed?", "{view}");
+    assert_eq!(world.baton_as("otto", OperatorRole::Approver, &["confirm", "shop-1"]).code, 0);
+    let waits = |view: &serde_json::Value| view["steps"][1]["state"] == "waiting";
+    world.until("shop-1", "waits for an approval", waits);
+    world
+        .baton_as("otto", OperatorRole::Approver, &["confirm", "shop-1"])
+        .assert_refused("BTN-0151", &["baton approve"]);
+    world.baton_as("otto", OperatorRole::Approver, &["approve", "shop-1"]).assert_refused("BTN-0117", &["otto"]);
+    world
+        .baton_as("otto", OperatorRole::Approver, &["skip", "shop-1", "1", "-r", "x"])
+        .assert_refused("BTN-0117", &["otto"]);
+    world
+        .baton_as("anna", OperatorRole::Operator, &["approve", "shop-1"])
+        .assert_refused("BTN-0305", &["requires approver"]);
+    assert_eq!(world.effects("work"), 0);
+    assert_eq!(world.baton_as("anne", OperatorRole::Approver, &["approve", "shop-1"]).code, 0);
+    let view = world.wait_for_end("shop-1", "succeeded");
+    assert!(view["steps"][1]["note"].as_str().expect("a note").contains("approved by"), "{view}");
+    assert_eq!(world.effects("work"), 1);
+    world.baton(&["confirm", "shop-1"]).assert_refused("BTN-01", &["shop-1"]);
+}
+
+#[test]
+fn task_outcome_is_unknown_until_crashed_agent_returns() {
+    let mut world = TestInstallation::start(&HOSTS);
+    // Without `creates`, the agent cannot check whether the command has run.
+    let blind = gate("app", "work").split(", creates").next().expect("a step").to_owned() + " }\n    timeout: 10s\n";
+    define(&world, &[("work", &format!("runbook: work\nsteps:\n  - name: Blind\n    {blind}"))]);
+    let run = world.start_run(&["run", "shop", "work"]);
+    world.wait_for_gate("work", 1);
+    world.cluster.kill_agent("app1");
+    // The run halts after the task's ten-second timeout plus the leader's thirty-second grace period.
+    let view = world.until(&run, "halts", |view| view["phase"] == "halted");
+    let task = &view["steps"][0]["tasks"][0];
+    assert_eq!((&task["state"], &task["fault"]["code"]), (&"unknown".into(), &"BTN-0121".into()), "{view}");
+    assert!(task["fault"]["remedy"].as_str().expect("a remedy").contains(&format!("baton retry {run}")), "{view}");
+    assert_eq!(world.baton(&["watch", &run]).code, 3);
+    // The restarted agent does not rerun the task automatically. It first checks the host's state.
+    world.cluster.start_agent(&world.registry, "app1").expect("started");
+    world.wait_for_agents(&["app1"]);
+    let skipped = world.baton(&["skip", &run, "--reason", "looked: not done"]);
+    assert_eq!(skipped.code, 0, "{skipped:?}");
+    world.wait_for_end(&run, "succeeded");
+    world.release("work");
+    assert_eq!(
+        (world.lines("begun.work"), world.effects("work")),
+        (1, 0),
+        "the command must be stopped and not restarted"
+    );
+}
+
+#[test]
+fn unreachable_host_is_skipped_when_step_allows() {
+    let mut world = TestInstallation::start(&HOSTS);
+    let runbook = format!(
+        "runbook: work\nsteps:\n  - name: Tell everybody\n    on: [app, old.database]\n    unreachable: skip\n    exec.run: {{ argv: [/bin/sh, -c, 'echo told >> \"$0/told\"', \"${{vars.files}}\"] }}\n  - name: Work\n    {}",
+        gate("old.database", "work")
+    );
+    define(&world, &[("work", &runbook)]);
+    world.release("work");
+    world.cluster.kill_agent("app1");
+    eventually("app1 is disconnected", || {
+        let hosts = world.json(&["hosts"]);
+        let app = hosts.as_array().into_iter().flatten().find(|host| host["name"] == "app1").cloned();
+        let reached = app.map(|host| host["reached_by"].to_string()).unwrap_or_default();
+        if reached == "[]" { Ok(()) } else { Err(reached) }
+    });
+    let plan = world.json(&["plan", "shop", "work"]);
+    assert!(plan["warnings"].to_string().contains("would be skipped on app1"), "{plan}");
+    assert_eq!(world.baton(&["run", "shop", "work", "--yes"]).code, 0);
+    let view = world.show("shop-1");
+    let tasks = view["steps"][0]["tasks"].as_array().expect("tasks");
+    let of = |host: &str| tasks.iter().find(|task| task["host"] == host).expect("a task");
+    assert_eq!((&of("app1")["state"], &of("db1")["state"]), (&"skipped".into(), &"changed".into()), "{view}");
+    assert!(of("app1")["summary"].as_str().expect("why").contains("of 3 coordinators"), "the evidence: {view}");
+    assert_eq!((world.lines("told"), world.effects("work")), (1, 1));
+}

@@ -1,0 +1,467 @@
+//! Control interface for tests and labs: creates simulations, injects faults, and reads the internal state.
+//!
+//! Clients see only what SQL Server would show them. The internal state is available only here, and no instance process
+//! uses this module.
+
+use crate::directory::{SimulationStateDirectory, StateDirectoryError};
+use crate::interface::SqlValue;
+use crate::world::cluster::WsfcCluster;
+use crate::world::database::{HadrMembership, ReplicationTimestamps, SynchronizationState};
+use crate::world::fault::{ClientConnectionMode, InjectedStatementFault};
+use crate::world::group::{
+    AvailabilityGroup, AvailabilityGroupConfig, AvailabilityGroupListener, AvailabilityMode, AvailabilityReplica,
+    ClusterType, FailoverMode, ReplicaConfig, ReplicaOperationalState, ReplicaRole,
+};
+use crate::world::server::{ServerInstance, SqlLoginAccount};
+use crate::world::{ProcessState, ProcessStates, SimulationState, SimulationTimings, UnconfirmedSqlServerBehavior};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+mod shipping;
+pub mod in_process;
+
+pub use crate::world::fault::{InjectedStatementFault as StatementFault, StatementFaultKind};
+pub use crate::world::server::ServerPermission;
+pub use shipping::{LogShippingJobSelector, LogShippingSpec, run_job};
+
+/// The initial state of a simulation. Also the format of the file that `--create` reads.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SimulationBuilder {
+    pub seed: u64,
+    pub options: SimulationTimings,
+    pub doubts: UnconfirmedSqlServerBehavior,
+    pub instances: Vec<SqlServerInstanceSpec>,
+    pub groups: Vec<AvailabilityGroupSpec>,
+    pub shipping: Vec<LogShippingSpec>,
+}
+
+impl Default for SimulationBuilder {
+    fn default() -> SimulationBuilder {
+        SimulationBuilder {
+            seed: 1,
+            options: SimulationTimings::default(),
+            doubts: UnconfirmedSqlServerBehavior::default(),
+            instances: Vec::new(),
+            groups: Vec::new(),
+            shipping: Vec::new(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SqlServerInstanceSpec {
+    pub name: String,
+    /// The instance's listen address, as `host:port`.
+    pub address: String,
+    pub version: u16,
+    pub force_encryption: bool,
+    pub agent_running: bool,
+    /// Databases that are not in an availability group.
+    pub databases: Vec<String>,
+    pub logins: Vec<SqlLoginAccount>,
+}
+
+impl Default for SqlServerInstanceSpec {
+    fn default() -> SqlServerInstanceSpec {
+        SqlServerInstanceSpec {
+            name: String::new(),
+            address: String::new(),
+            version: 16,
+            force_encryption: false,
+            agent_running: true,
+            databases: Vec::new(),
+            logins: Vec::new(),
+        }
+    }
+}
+
+/// An availability group. Its first replica starts as the primary.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AvailabilityGroupSpec {
+    pub name: String,
+    pub cluster: ClusterType,
+    pub databases: Vec<String>,
+    pub replicas: Vec<AvailabilityReplicaSpec>,
+    #[serde(default)]
+    pub listener: Option<AvailabilityGroupListener>,
+    #[serde(default)]
+    pub required_synchronized: i32,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AvailabilityReplicaSpec {
+    pub instance: String,
+    pub availability: AvailabilityMode,
+    pub failover: FailoverMode,
+    /// Connections allowed as a secondary: 0 none, 1 read-intent only, 2 all.
+    pub secondary_allow: u8,
+    pub session_timeout_seconds: i32,
+    pub routing_list: Vec<String>,
+}
+
+impl AvailabilityReplicaSpec {
+    pub fn new(instance: &str, availability: AvailabilityMode, failover: FailoverMode) -> AvailabilityReplicaSpec {
+        AvailabilityReplicaSpec {
+            instance: instance.to_owned(),
+            availability,
+            failover,
+            secondary_allow: 2,
+            session_timeout_seconds: 10,
+            routing_list: Vec::new(),
+        }
+    }
+
+    pub fn synchronous(instance: &str) -> AvailabilityReplicaSpec {
+        AvailabilityReplicaSpec::new(instance, AvailabilityMode::Synchronous, FailoverMode::Manual)
+    }
+
+    pub fn automatic(instance: &str) -> AvailabilityReplicaSpec {
+        AvailabilityReplicaSpec::new(instance, AvailabilityMode::Synchronous, FailoverMode::Automatic)
+    }
+
+    pub fn asynchronous(instance: &str) -> AvailabilityReplicaSpec {
+        AvailabilityReplicaSpec::new(instance, AvailabilityMode::Asynchronous, FailoverMode::Manual)
+    }
+}
+
+impl SimulationBuilder {
+    pub fn new() -> SimulationBuilder {
+        SimulationBuilder::default()
+    }
+
+    #[must_use]
+    pub fn seed(mut self, seed: u64) -> SimulationBuilder {
+        self.seed = seed;
+        self
+    }
+
+    #[must_use]
+    pub fn options(mut self, options: SimulationTimings) -> SimulationBuilder {
+        self.options = options;
+        self
+    }
+
+    #[must_use]
+    pub fn doubts(mut self, doubts: UnconfirmedSqlServerBehavior) -> SimulationBuilder {
+        self.doubts = doubts;
+        self
+    }
+
+    /// An instance with the login `sa`.
+    #[must_use]
+    pub fn instance(self, name: &str, address: &str, password: &str) -> SimulationBuilder {
+        self.instance_with(SqlServerInstanceSpec {
+            name: name.to_owned(),
+            address: address.to_owned(),
+            logins: vec![SqlLoginAccount::administrator("sa", password)],
+            ..SqlServerInstanceSpec::default()
+        })
+    }
+
+    #[must_use]
+    pub fn instance_with(mut self, instance: SqlServerInstanceSpec) -> SimulationBuilder {
+        self.instances.push(instance);
+        self
+    }
+
+    /// Adds a login to every instance defined so far.
+    #[must_use]
+    pub fn login(mut self, account: &SqlLoginAccount) -> SimulationBuilder {
+        for instance in &mut self.instances {
+            instance.logins.push(account.clone());
+        }
+        self
+    }
+
+    #[must_use]
+    pub fn group(mut self, group: AvailabilityGroupSpec) -> SimulationBuilder {
+        self.groups.push(group);
+        self
+    }
+
+    #[must_use]
+    pub fn shipping(mut self, shipping: LogShippingSpec) -> SimulationBuilder {
+        self.shipping.push(shipping);
+        self
+    }
+
+    /// Builds the simulation at time `now`, with all instances running and synchronized where possible.
+    pub fn build(&self, now: i64) -> SimulationState {
+        let begin = now - 60_000;
+        let mut world = SimulationState::new(self.seed, begin);
+        world.options = self.options.clone();
+        world.doubts = self.doubts.clone();
+        for plan in &self.instances {
+            let mut server = ServerInstance::new(&plan.name, &plan.address, begin);
+            server.version = plan.version;
+            server.force_encryption = plan.force_encryption;
+            server.agent_running = plan.agent_running;
+            server.logins = plan.logins.iter().map(|account| (account.name.to_lowercase(), account.clone())).collect();
+            world.servers.insert(plan.name.clone(), server);
+            for database in
+                ["master", "tempdb", "model", "msdb"].into_iter().chain(plan.databases.iter().map(String::as_str))
+            {
+                world.create_database(&plan.name, database);
+            }
+        }
+        if self.groups.iter().any(|group| group.cluster == ClusterType::Wsfc) {
+            let mut nodes: Vec<&str> = world.servers.values().map(|server| server.node.as_str()).collect();
+            nodes.dedup();
+            world.cluster = Some(WsfcCluster::of_nodes("cluster", nodes.into_iter()));
+        }
+        for group in &self.groups {
+            add_group(&mut world, group);
+        }
+        let alive: ProcessStates = world.servers.keys().map(|name| (name.clone(), ProcessState::Running)).collect();
+        let mut at = begin;
+        while at < now {
+            at = (at + 1000).min(now);
+            world.advance(at, &alive);
+        }
+        for shipping in &self.shipping {
+            shipping::establish(&mut world, shipping);
+        }
+        world
+    }
+
+    /// Writes the simulation state to a directory, from which the instance processes can then start.
+    pub fn create(&self, directory: &Path, now: i64) -> Result<SqlServerSimulationController, StateDirectoryError> {
+        let control = SqlServerSimulationController { directory: SimulationStateDirectory::new(directory) };
+        control.directory.create(&self.build(now))?;
+        Ok(control)
+    }
+}
+
+fn add_group(world: &mut SimulationState, plan: &AvailabilityGroupSpec) {
+    let at = world.clock;
+    let id = world.guid();
+    let mut config = AvailabilityGroupConfig {
+        sequence: 1 << 32 | 1,
+        required_synchronized: plan.required_synchronized,
+        health_check_timeout_ms: 30_000,
+        failure_condition_level: 3,
+        backup_preference: 2,
+        ..AvailabilityGroupConfig::default()
+    };
+    for (number, replica) in (1..).zip(&plan.replicas) {
+        let server = &world.servers[&replica.instance];
+        let host = server.address.split(':').next().unwrap_or("127.0.0.1").to_owned();
+        let routing_url = Some(format!("TCP://{}", server.address));
+        let member = ReplicaConfig {
+            id: world.guid(),
+            metadata_id: 65_535 + number,
+            endpoint: format!("TCP://{host}:5022"),
+            availability: replica.availability,
+            failover: replica.failover,
+            session_timeout_seconds: replica.session_timeout_seconds,
+            primary_allow: 2,
+            secondary_allow: replica.secondary_allow,
+            created: at,
+            modified: at,
+            backup_priority: 50,
+            routing_url,
+            routing_list: replica.routing_list.clone(),
+            seeding_manual: true,
+        };
+        config.members.insert(replica.instance.clone(), member);
+    }
+    let primary = plan.replicas[0].instance.clone();
+    for name in &plan.databases {
+        let database_id = world.guid();
+        config.databases.insert(name.clone(), database_id);
+        if world.database(&primary, name).is_none() {
+            world.create_database(&primary, name);
+        }
+        let database = world.database_mut(&primary, name).expect("the database was just created");
+        database.last_full_backup = Some(database.end);
+        database.log_backed_up_to = Some(database.end);
+        database.hadr = Some(HadrMembership {
+            group: plan.name.clone(),
+            database: database_id,
+            movement: SynchronizationState::NotSynchronizing,
+            suspended: None,
+            recovery: database.end,
+            times: ReplicationTimestamps::default(),
+        });
+        let source = database.clone();
+        for replica in &plan.replicas[1..] {
+            let server = world.servers.get_mut(&replica.instance).expect("every replica is on a defined instance");
+            let mut copy = source.clone();
+            copy.id = server.next_database_id();
+            server.databases.insert(name.to_lowercase(), copy);
+        }
+    }
+    let mut replicas = BTreeMap::new();
+    for replica in &plan.replicas {
+        let mut created = AvailabilityReplica::new(config.clone());
+        created.primary = Some(primary.clone());
+        if replica.instance == primary {
+            created.role = ReplicaRole::Primary;
+            created.operational = ReplicaOperationalState::Online;
+        }
+        replicas.insert(replica.instance.clone(), created);
+    }
+    let group = AvailabilityGroup {
+        id,
+        name: plan.name.clone(),
+        cluster: plan.cluster,
+        replicas,
+        owner: (plan.cluster == ClusterType::Wsfc).then_some(primary),
+        store: config,
+        leaderless_since: None,
+        listener: plan.listener.clone(),
+    };
+    world.groups.insert(plan.name.clone(), group);
+}
+
+/// External access to an existing simulation.
+#[derive(Debug, Clone)]
+pub struct SqlServerSimulationController {
+    directory: SimulationStateDirectory,
+}
+
+/// A request that an instance received.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceivedSqlRequest {
+    pub at: i64,
+    pub spid: u16,
+    pub login: String,
+    pub application: String,
+    pub text: String,
+    /// The request's parameter values. The first value is the parameter declaration list.
+    pub values: Vec<String>,
+}
+
+impl SqlServerSimulationController {
+    pub fn open(directory: &Path) -> SqlServerSimulationController {
+        SqlServerSimulationController { directory: SimulationStateDirectory::new(directory) }
+    }
+
+    /// The last saved simulation state.
+    pub fn world(&self) -> Result<SimulationState, StateDirectoryError> {
+        let _lock = self.directory.lock()?;
+        Ok(self.directory.load()?.1)
+    }
+
+    /// Modifies the simulation state without advancing time.
+    pub fn change<T>(&self, change: impl FnOnce(&mut SimulationState) -> T) -> Result<T, StateDirectoryError> {
+        let _lock = self.directory.lock()?;
+        let (_, mut world) = self.directory.load()?;
+        let result = change(&mut world);
+        self.directory.save(&world)?;
+        Ok(result)
+    }
+
+    pub fn add_fault(&self, fault: InjectedStatementFault) -> Result<(), StateDirectoryError> {
+        self.change(|world| world.faults.push(fault))
+    }
+
+    /// Clears all injected faults: statement faults, cut links, client faults, quorum loss, rate limits and start
+    /// failures.
+    pub fn heal(&self) -> Result<(), StateDirectoryError> {
+        self.change(|world| {
+            world.faults.clear();
+            world.cut.clear();
+            world.clients.clear();
+            world.no_start.clear();
+            world.send_limit.clear();
+            world.redo_limit.clear();
+            if let Some(cluster) = &mut world.cluster {
+                cluster.lost = false;
+                for member in &mut cluster.members {
+                    member.up = true;
+                }
+            }
+        })
+    }
+
+    pub fn cut_link(&self, one: &str, other: &str) -> Result<(), StateDirectoryError> {
+        self.change(|world| world.cut_link(one, other))
+    }
+
+    pub fn restore_link(&self, one: &str, other: &str) -> Result<(), StateDirectoryError> {
+        self.change(|world| world.restore_link(one, other))
+    }
+
+    pub fn set_clients(&self, instance: &str, clients: ClientConnectionMode) -> Result<(), StateDirectoryError> {
+        self.change(|world| {
+            world.clients.insert(instance.to_owned(), clients);
+        })
+    }
+
+    pub fn set_quorum_lost(&self, lost: bool) -> Result<(), StateDirectoryError> {
+        self.change(|world| {
+            if let Some(cluster) = &mut world.cluster {
+                cluster.lost = lost;
+            }
+        })
+    }
+
+    /// Limits log transfer from the primary to this instance, in KB per second. `None` means unlimited.
+    pub fn set_send_limit(&self, instance: &str, limit: Option<u32>) -> Result<(), StateDirectoryError> {
+        self.change(|world| match limit {
+            Some(limit) => world.send_limit.insert(instance.to_owned(), limit),
+            None => world.send_limit.remove(instance),
+        })
+        .map(|_| ())
+    }
+
+    pub fn set_redo_limit(&self, instance: &str, limit: Option<u32>) -> Result<(), StateDirectoryError> {
+        self.change(|world| match limit {
+            Some(limit) => world.redo_limit.insert(instance.to_owned(), limit),
+            None => world.redo_limit.remove(instance),
+        })
+        .map(|_| ())
+    }
+
+    /// Sets the rate of log records written to a database on every instance where it is writable.
+    pub fn set_load(&self, database: &str, records_per_second: u32) -> Result<(), StateDirectoryError> {
+        self.change(|world| {
+            world.options.load.insert(database.to_owned(), records_per_second);
+        })
+    }
+
+    /// Makes the instance fail to start with this reason. `None` clears the fault.
+    pub fn set_no_start(&self, instance: &str, reason: Option<&str>) -> Result<(), StateDirectoryError> {
+        self.change(|world| match reason {
+            Some(reason) => world.no_start.insert(instance.to_owned(), reason.to_owned()),
+            None => world.no_start.remove(instance),
+        })
+        .map(|_| ())
+    }
+
+    /// All running instances that consider themselves primary.
+    pub fn primaries(&self, group: &str) -> Result<Vec<String>, StateDirectoryError> {
+        let world = self.world()?;
+        let alive = self.directory.alive(&world, None);
+        let found = world.groups.get(group).map(|group| &group.replicas);
+        Ok(found
+            .into_iter()
+            .flatten()
+            .filter(|(name, replica)| replica.is_primary() && world.is_running(&alive, name))
+            .map(|(name, _)| name.clone())
+            .collect())
+    }
+
+    /// The hardened rows in an instance's copy of a table, whether or not they have been redone.
+    pub fn rows(&self, instance: &str, database: &str, table: &str) -> Result<Vec<Vec<SqlValue>>, StateDirectoryError> {
+        let world = self.world()?;
+        let Some(copy) = world.database(instance, database) else { return Ok(Vec::new()) };
+        let tables = world.log_of(copy).tables(copy.fork, copy.end);
+        Ok(tables.get(&table.to_lowercase()).map(|table| table.rows.values().cloned().collect()).unwrap_or_default())
+    }
+
+    /// The requests that an instance received, in order.
+    pub fn received(&self, instance: &str) -> Vec<ReceivedSqlRequest> {
+        let text = std::fs::read_to_string(self.directory.statement_log(instance)).unwrap_or_default();
+        text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
+    }
+
+    /// The whole simulation state as human-readable text.
+    pub fn dump(&self) -> Result<String, StateDirectoryError> {
+        Ok(format!("{:#?}", self.world()?))
+    }
+}

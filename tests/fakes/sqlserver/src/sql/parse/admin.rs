@@ -1,0 +1,262 @@
+//! Parses ALTER AVAILABILITY GROUP, ALTER DATABASE and ALTER ENDPOINT.
+
+use super::SqlParser;
+use crate::sql::syntax::{AlterAvailabilityGroupAction, AlterDatabaseAction, SqlStatementKind};
+use crate::sql::token::SqlTokenKind;
+use crate::world::SqlError;
+use crate::world::configure::{AvailabilityGroupOption, ReplicaOption};
+use crate::world::database::{RecoveryModel, UserAccessMode};
+use crate::world::group::{AvailabilityMode, FailoverMode};
+
+impl SqlParser<'_> {
+    pub(super) fn alter(&mut self) -> Result<SqlStatementKind, SqlError> {
+        self.at += 1;
+        if self.eat_keywords(&["AVAILABILITY", "GROUP"]) {
+            let group = self.name()?;
+            return Ok(SqlStatementKind::AlterGroup { group, action: self.group_action()? });
+        }
+        if self.eat_keyword("DATABASE") {
+            let database = self.name()?;
+            return Ok(SqlStatementKind::AlterDatabase { database, action: self.database_action()? });
+        }
+        if self.eat_keyword("ENDPOINT") {
+            self.name()?;
+            self.expect("STATE")?;
+            self.expect_symbol("=")?;
+            let started = self.eat_keyword("STARTED");
+            if !started {
+                self.expect("STOPPED")?;
+            }
+            return Ok(SqlStatementKind::AlterEndpoint { started });
+        }
+        Err(self.unexpected())
+    }
+
+    fn group_action(&mut self) -> Result<AlterAvailabilityGroupAction, SqlError> {
+        if self.eat_keyword("FAILOVER") {
+            return Ok(AlterAvailabilityGroupAction::FailOver);
+        }
+        if self.eat_keyword("FORCE_FAILOVER_ALLOW_DATA_LOSS") {
+            return Ok(AlterAvailabilityGroupAction::Force);
+        }
+        if self.eat_keyword("OFFLINE") {
+            return Ok(AlterAvailabilityGroupAction::Offline);
+        }
+        if self.eat_keyword("JOIN") {
+            if self.eat_keyword("WITH") {
+                self.expect_symbol("(")?;
+                self.expect("CLUSTER_TYPE")?;
+                self.expect_symbol("=")?;
+                self.name()?;
+                self.expect_symbol(")")?;
+            }
+            return Ok(AlterAvailabilityGroupAction::Join);
+        }
+        if self.eat_keywords(&["ADD", "DATABASE"]) {
+            return Ok(AlterAvailabilityGroupAction::AddDatabases(self.list(SqlParser::name)?));
+        }
+        if self.eat_keywords(&["REMOVE", "DATABASE"]) {
+            return Ok(AlterAvailabilityGroupAction::RemoveDatabases(self.list(SqlParser::name)?));
+        }
+        if self.eat_keywords(&["REMOVE", "REPLICA", "ON"]) {
+            return Ok(AlterAvailabilityGroupAction::RemoveReplica(self.text()?));
+        }
+        if self.eat_keywords(&["MODIFY", "REPLICA", "ON"]) {
+            let replica = self.text()?;
+            self.expect("WITH")?;
+            self.expect_symbol("(")?;
+            let options = self.list(SqlParser::replica_option)?;
+            self.expect_symbol(")")?;
+            return Ok(AlterAvailabilityGroupAction::Modify { replica, options });
+        }
+        if self.eat_keyword("SET") {
+            self.expect_symbol("(")?;
+            let action = if self.eat_keyword("ROLE") {
+                self.expect_symbol("=")?;
+                self.expect("SECONDARY")?;
+                AlterAvailabilityGroupAction::RoleSecondary
+            } else if self.eat_keyword("WRITE_LEASE_VALIDITY") {
+                self.expect_symbol("=")?;
+                self.integer()?;
+                AlterAvailabilityGroupAction::WriteLease
+            } else {
+                AlterAvailabilityGroupAction::Set(self.list(SqlParser::group_option)?)
+            };
+            self.expect_symbol(")")?;
+            return Ok(action);
+        }
+        Err(self.unexpected())
+    }
+
+    fn number_i32(&mut self) -> Result<i32, SqlError> {
+        i32::try_from(self.integer()?).map_err(|_| self.unexpected())
+    }
+
+    /// Parses one of several keywords and returns its associated value.
+    fn one_of<T: Copy>(&mut self, words: &[(&str, T)]) -> Result<T, SqlError> {
+        for (word, meaning) in words {
+            if self.eat_keyword(word) {
+                return Ok(*meaning);
+            }
+        }
+        Err(self.unexpected())
+    }
+
+    fn group_option(&mut self) -> Result<AvailabilityGroupOption, SqlError> {
+        let name = self.name()?.to_uppercase();
+        self.expect_symbol("=")?;
+        Ok(match name.as_str() {
+            "REQUIRED_SYNCHRONIZED_SECONDARIES_TO_COMMIT" => {
+                AvailabilityGroupOption::RequiredSynchronized(self.number_i32()?)
+            }
+            "FAILURE_CONDITION_LEVEL" => AvailabilityGroupOption::FailureConditionLevel(self.number_i32()?),
+            "HEALTH_CHECK_TIMEOUT" => AvailabilityGroupOption::HealthCheckTimeout(self.number_i32()?),
+            "DB_FAILOVER" => AvailabilityGroupOption::DatabaseFailover(self.one_of(&[("ON", true), ("OFF", false)])?),
+            "AUTOMATED_BACKUP_PREFERENCE" => AvailabilityGroupOption::BackupPreference(self.one_of(&[
+                ("PRIMARY", 0),
+                ("SECONDARY_ONLY", 1),
+                ("SECONDARY", 2),
+                ("NONE", 3),
+            ])?),
+            _ => return Err(SqlError::syntax(&name)),
+        })
+    }
+
+    fn replica_option(&mut self) -> Result<ReplicaOption, SqlError> {
+        let name = self.name()?.to_uppercase();
+        if matches!(name.as_str(), "PRIMARY_ROLE" | "SECONDARY_ROLE") {
+            self.expect_symbol("(")?;
+            let option = self.role_option(name == "PRIMARY_ROLE")?;
+            self.expect_symbol(")")?;
+            return Ok(option);
+        }
+        self.expect_symbol("=")?;
+        Ok(match name.as_str() {
+            "AVAILABILITY_MODE" => ReplicaOption::Availability(self.one_of(&[
+                ("SYNCHRONOUS_COMMIT", AvailabilityMode::Synchronous),
+                ("ASYNCHRONOUS_COMMIT", AvailabilityMode::Asynchronous),
+                ("CONFIGURATION_ONLY", AvailabilityMode::ConfigurationOnly),
+            ])?),
+            "FAILOVER_MODE" => ReplicaOption::Failover(self.one_of(&[
+                ("AUTOMATIC", FailoverMode::Automatic),
+                ("MANUAL", FailoverMode::Manual),
+                ("EXTERNAL", FailoverMode::External),
+            ])?),
+            "SESSION_TIMEOUT" => ReplicaOption::SessionTimeout(self.number_i32()?),
+            "BACKUP_PRIORITY" => ReplicaOption::BackupPriority(self.number_i32()?),
+            "SEEDING_MODE" => ReplicaOption::SeedingManual(self.one_of(&[("MANUAL", true), ("AUTOMATIC", false)])?),
+            "ENDPOINT_URL" => ReplicaOption::Endpoint(self.text()?),
+            _ => return Err(SqlError::syntax(&name)),
+        })
+    }
+
+    fn role_option(&mut self, primary: bool) -> Result<ReplicaOption, SqlError> {
+        let name = self.name()?.to_uppercase();
+        self.expect_symbol("=")?;
+        Ok(match (name.as_str(), primary) {
+            ("ALLOW_CONNECTIONS", true) => ReplicaOption::PrimaryAllow(self.one_of(&[("ALL", 2), ("READ_WRITE", 3)])?),
+            ("ALLOW_CONNECTIONS", false) => {
+                ReplicaOption::SecondaryAllow(self.one_of(&[("NO", 0), ("READ_ONLY", 1), ("ALL", 2)])?)
+            }
+            ("READ_ONLY_ROUTING_URL", false) => ReplicaOption::RoutingUrl(self.text()?),
+            ("READ_ONLY_ROUTING_LIST", true) => {
+                if self.eat_keyword("NONE") {
+                    return Ok(ReplicaOption::RoutingList(Vec::new()));
+                }
+                self.expect_symbol("(")?;
+                let list = self.list(SqlParser::text)?;
+                self.expect_symbol(")")?;
+                ReplicaOption::RoutingList(list)
+            }
+            _ => return Err(SqlError::syntax(&name)),
+        })
+    }
+
+    fn database_action(&mut self) -> Result<AlterDatabaseAction, SqlError> {
+        if self.eat_keywords(&["MODIFY", "NAME"]) {
+            self.expect_symbol("=")?;
+            return Ok(AlterDatabaseAction::Rename(self.name()?));
+        }
+        self.expect("SET")?;
+        if self.eat_keyword("HADR") {
+            if self.eat_keyword("SUSPEND") {
+                return Ok(AlterDatabaseAction::Suspend);
+            }
+            if self.eat_keyword("RESUME") {
+                return Ok(AlterDatabaseAction::Resume);
+            }
+            if self.eat_keyword("OFF") {
+                return Ok(AlterDatabaseAction::Leave);
+            }
+            self.expect("AVAILABILITY")?;
+            self.expect("GROUP")?;
+            self.expect_symbol("=")?;
+            return Ok(AlterDatabaseAction::Join(self.name()?));
+        }
+        let access = [
+            ("SINGLE_USER", UserAccessMode::Single),
+            ("MULTI_USER", UserAccessMode::Multi),
+            ("RESTRICTED_USER", UserAccessMode::Restricted),
+        ];
+        for (word, access) in access {
+            if self.eat_keyword(word) {
+                return Ok(AlterDatabaseAction::Access { access, rollback: self.rollback_after()? });
+            }
+        }
+        if self.eat_keyword("RECOVERY") {
+            return Ok(AlterDatabaseAction::Recovery(self.one_of(&[
+                ("FULL", RecoveryModel::Full),
+                ("SIMPLE", RecoveryModel::Simple),
+                ("BULK_LOGGED", RecoveryModel::BulkLogged),
+            ])?));
+        }
+        let states = [
+            ("READ_ONLY", AlterDatabaseAction::ReadOnly(true)),
+            ("READ_WRITE", AlterDatabaseAction::ReadOnly(false)),
+            ("ONLINE", AlterDatabaseAction::Online(true)),
+            ("OFFLINE", AlterDatabaseAction::Online(false)),
+        ];
+        for (word, action) in states {
+            if self.eat_keyword(word) {
+                self.rollback_after()?;
+                return Ok(action);
+            }
+        }
+        for word in [
+            "PAGE_VERIFY",
+            "ALLOW_SNAPSHOT_ISOLATION",
+            "READ_COMMITTED_SNAPSHOT",
+            "AUTO_CLOSE",
+            "AUTO_SHRINK",
+            "TRUSTWORTHY",
+        ] {
+            if self.eat_keyword(word) {
+                self.name()?;
+                self.rollback_after()?;
+                return Ok(AlterDatabaseAction::IgnoredOption);
+            }
+        }
+        Err(self.unexpected())
+    }
+
+    /// Parses `WITH ROLLBACK IMMEDIATE`, `WITH ROLLBACK AFTER n` or `WITH NO_WAIT`.
+    fn rollback_after(&mut self) -> Result<bool, SqlError> {
+        if !self.is_word("WITH")
+            || !matches!(self.peek_at(1), SqlTokenKind::Word(word) if ["rollback", "no_wait"].contains(&word.to_lowercase().as_str()))
+        {
+            return Ok(false);
+        }
+        self.at += 1;
+        if self.eat_keyword("NO_WAIT") {
+            return Ok(false);
+        }
+        self.at += 1;
+        if self.eat_keyword("AFTER") {
+            self.integer()?;
+            self.eat_keyword("SECONDS");
+        } else {
+            self.expect("IMMEDIATE")?;
+        }
+        Ok(true)
+    }
+}

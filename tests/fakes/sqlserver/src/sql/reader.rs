@@ -1,0 +1,74 @@
+//! Read-only access to the simulation state at one point in time, as one session sees it.
+
+use super::session::{ClientSession, SessionTable};
+use crate::interface::{Spid, SqlType, SqlValue};
+use crate::world::access::DatabaseAccessIntent;
+use crate::world::log::{UserTables, apply};
+use crate::world::server::{ServerInstance, ServerPermission, SqlLoginAccount};
+use crate::world::{ProcessStates, SimulationState, SqlError};
+use std::collections::BTreeMap;
+
+pub type VariableScope = BTreeMap<String, (SqlType, SqlValue)>;
+
+#[derive(Clone)]
+pub struct SqlQueryContext<'a> {
+    pub world: &'a SimulationState,
+    pub sessions: &'a SessionTable,
+    pub alive: &'a ProcessStates,
+    pub instance: &'a str,
+    pub spid: Spid,
+    pub variables: &'a VariableScope,
+}
+
+impl SqlQueryContext<'_> {
+    pub fn server(&self) -> &ServerInstance {
+        &self.world.servers[self.instance]
+    }
+
+    pub fn session(&self) -> &ClientSession {
+        &self.sessions.all[&self.spid]
+    }
+
+    pub fn account(&self) -> Option<&SqlLoginAccount> {
+        self.server().logins.get(&self.session().user.to_lowercase())
+    }
+
+    pub fn has_permission(&self, right: ServerPermission) -> bool {
+        self.account().is_some_and(|account| account.has_permission(right))
+    }
+
+    /// Whether catalog views show databases to this login. If not, the rows are omitted without an error.
+    pub fn can_view_databases(&self) -> bool {
+        self.has_permission(ServerPermission::AlterAnyDatabase)
+            || self.account().is_some_and(|account| !account.sees_no_databases)
+    }
+
+    /// Fails with errors 300 and 297, as a DMV does, if the login lacks VIEW SERVER STATE.
+    pub fn require_view_server_state(&self) -> Result<(), SqlError> {
+        if self.has_permission(ServerPermission::ViewServerState) {
+            return Ok(());
+        }
+        let (right, version) = (ServerPermission::ViewServerState.sql_name(), self.server().version);
+        let right = if version >= 16 { "VIEW SERVER PERFORMANCE STATE" } else { right };
+        Err(SqlError::new(300, &[right, "server", "master"]).then(SqlError::new(297, &[])))
+    }
+
+    pub fn variable(&self, name: &str) -> Result<&(SqlType, SqlValue), SqlError> {
+        self.variables.get(&name.to_lowercase()).ok_or_else(|| SqlError::new(137, &[name]))
+    }
+
+    /// The tables of a database as this session sees them: committed rows plus its own uncommitted changes.
+    pub fn tables(&self, database: &str) -> Result<UserTables, SqlError> {
+        let session = self.session();
+        let intent =
+            if session.read_only_intent { DatabaseAccessIntent::ReadOnlyIntent } else { DatabaseAccessIntent::Read };
+        let found = self.world.check_access(self.instance, database, intent)?;
+        let mut tables = self.world.log_of(found).tables(found.fork, found.redone);
+        let own =
+            session.transaction.iter().filter_map(|transaction| transaction.changes.get(&database.to_lowercase()));
+        for change in own.flatten() {
+            apply(&mut tables, change);
+        }
+        Ok(tables)
+    }
+}

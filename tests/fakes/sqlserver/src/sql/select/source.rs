@@ -1,0 +1,129 @@
+//! Evaluates the FROM clause: tables, views, subqueries and joins.
+
+use super::super::evaluate::{QualifiedColumn, RowEvaluationScope};
+use super::super::reader::SqlQueryContext;
+use super::super::rows::ResultSet;
+use super::super::syntax::{JoinKind, SqlExpression, TableSource};
+use super::super::value::wider;
+use super::super::view;
+use super::{bind_columns, renamed};
+use crate::interface::{ResultColumn, SqlValue};
+use crate::world::SqlError;
+
+/// The rows of a FROM source, with each column qualified by its table name.
+pub(super) struct FromClauseRows {
+    pub columns: Vec<QualifiedColumn>,
+    pub rows: Vec<Vec<SqlValue>>,
+}
+
+/// Limit on intermediate rows in a query. Exceeding it indicates a bug in the test.
+const ROWS_MAX: usize = 1_000_000;
+
+impl SqlQueryContext<'_> {
+    pub(super) fn source(
+        &self,
+        source: &TableSource,
+        outer: Option<&RowEvaluationScope<'_>>,
+    ) -> Result<FromClauseRows, SqlError> {
+        match source {
+            TableSource::Object { name, arguments, alias } => {
+                let rows = self.object(name, arguments.as_deref(), outer)?;
+                let table_name = alias.as_deref().or(name.last().map(String::as_str)).unwrap_or("");
+                Ok(FromClauseRows { columns: bind_columns(table_name, &rows.columns), rows: rows.rows })
+            }
+            TableSource::Derived { query, alias, columns } => {
+                let rows = renamed(self.query(query, outer)?, columns)?;
+                Ok(FromClauseRows { columns: bind_columns(alias, &rows.columns), rows: rows.rows })
+            }
+            TableSource::Values { rows, alias, columns } => {
+                let mut result = ResultSet::default();
+                for row in rows {
+                    let empty = RowEvaluationScope::EMPTY;
+                    let scope = outer.unwrap_or(&empty);
+                    let kinds = row.iter().map(|item| self.infer_type(item, scope)).collect::<Result<Vec<_>, _>>()?;
+                    if result.columns.is_empty() {
+                        let column = |kind| ResultColumn { name: String::new(), kind, nullable: true };
+                        result.columns = kinds.iter().copied().map(column).collect();
+                    }
+                    if kinds.len() != result.columns.len() {
+                        return Err(SqlError::new(213, &[]));
+                    }
+                    for (column, kind) in result.columns.iter_mut().zip(kinds) {
+                        column.kind = wider(column.kind, kind);
+                    }
+                    result.rows.push(row.iter().map(|item| self.value(item, scope)).collect::<Result<Vec<_>, _>>()?);
+                }
+                let result = renamed(result, columns)?;
+                Ok(FromClauseRows { columns: bind_columns(alias, &result.columns), rows: result.rows })
+            }
+            TableSource::Join { kind, left, right, on } => self.join(*kind, left, right, on.as_ref(), outer),
+        }
+    }
+
+    fn object(
+        &self,
+        name: &[String],
+        arguments: Option<&[SqlExpression]>,
+        outer: Option<&RowEvaluationScope<'_>>,
+    ) -> Result<ResultSet, SqlError> {
+        let values = match arguments {
+            Some(arguments) => {
+                let empty = RowEvaluationScope::EMPTY;
+                let scope = outer.unwrap_or(&empty);
+                Some(arguments.iter().map(|item| self.value(item, scope)).collect::<Result<Vec<_>, _>>()?)
+            }
+            None => None,
+        };
+        view::rows(self, name, values.as_deref())
+    }
+
+    fn join(
+        &self,
+        kind: JoinKind,
+        left: &TableSource,
+        right: &TableSource,
+        on: Option<&SqlExpression>,
+        outer: Option<&RowEvaluationScope<'_>>,
+    ) -> Result<FromClauseRows, SqlError> {
+        let left = self.source(left, outer)?;
+        let right = self.source(right, outer)?;
+        let columns: Vec<QualifiedColumn> = left.columns.iter().chain(&right.columns).cloned().collect();
+        if let Some(on) = on {
+            self.check_names(on, &RowEvaluationScope { columns: &columns, row: &[], group: None, outer })?;
+        }
+        let mut rows = Vec::new();
+        let mut right_matched = vec![false; right.rows.len()];
+        for item in &left.rows {
+            let mut matched = false;
+            for (at, other) in right.rows.iter().enumerate() {
+                let row: Vec<SqlValue> = item.iter().chain(other).cloned().collect();
+                let is_match = match on {
+                    Some(on) => {
+                        self.evaluate_condition(
+                            on,
+                            &RowEvaluationScope { columns: &columns, row: &row, group: None, outer },
+                        )? == Some(true)
+                    }
+                    None => true,
+                };
+                if is_match {
+                    matched = true;
+                    right_matched[at] = true;
+                    rows.push(row);
+                }
+                if rows.len() > ROWS_MAX {
+                    return Err(SqlError::unsupported("a join of a million rows"));
+                }
+            }
+            if !matched && matches!(kind, JoinKind::Left | JoinKind::Full) {
+                rows.push(item.iter().cloned().chain(vec![SqlValue::Null; right.columns.len()]).collect());
+            }
+        }
+        if matches!(kind, JoinKind::Right | JoinKind::Full) {
+            for (other, _) in right.rows.iter().zip(&right_matched).filter(|(_, right_matched)| !**right_matched) {
+                rows.push(vec![SqlValue::Null; left.columns.len()].into_iter().chain(other.iter().cloned()).collect());
+            }
+        }
+        Ok(FromClauseRows { columns, rows })
+    }
+}

@@ -1,0 +1,361 @@
+//! The T-SQL syntax tree. It contains only constructs that the simulator can evaluate, so unsupported syntax fails at
+//! parse time.
+
+use crate::interface::{SqlType, SqlValue};
+use crate::world::configure::{AvailabilityGroupOption, ReplicaOption};
+use crate::world::database::RecoveryModel;
+use crate::world::log::TableColumn;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct SqlStatement {
+    pub kind: SqlStatementKind,
+    pub line: i32,
+    /// The original text, for matching injected faults and for the statement log.
+    pub text: String,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum SqlStatementKind {
+    Select(SelectQuery),
+    Insert(InsertStatement),
+    Update {
+        table: Vec<String>,
+        assignments: Vec<(String, SqlExpression)>,
+        filter: Option<SqlExpression>,
+    },
+    Delete {
+        table: Vec<String>,
+        filter: Option<SqlExpression>,
+    },
+    CreateTable {
+        table: Vec<String>,
+        columns: Vec<TableColumn>,
+    },
+    DropTable {
+        table: Vec<String>,
+        if_exists: bool,
+    },
+    TruncateTable {
+        table: Vec<String>,
+    },
+    CreateDatabase(String),
+    DropDatabase {
+        names: Vec<String>,
+        if_exists: bool,
+    },
+    Use(String),
+    /// A session option such as `SET NOCOUNT ON`.
+    SetOption {
+        name: String,
+        value: String,
+    },
+    Declare(Vec<(String, SqlType, Option<SqlExpression>)>),
+    Assign {
+        variable: String,
+        value: SqlExpression,
+    },
+    Print(SqlExpression),
+    Raise {
+        message: SqlExpression,
+        severity: SqlExpression,
+        state: SqlExpression,
+        values: Vec<SqlExpression>,
+    },
+    Throw {
+        number: SqlExpression,
+        message: SqlExpression,
+        state: SqlExpression,
+    },
+    WaitFor {
+        ms: i64,
+    },
+    If {
+        condition: SqlExpression,
+        then: Box<SqlStatement>,
+        otherwise: Option<Box<SqlStatement>>,
+    },
+    Block(Vec<SqlStatement>),
+    BeginTransaction,
+    Commit,
+    Rollback,
+    SaveTransaction,
+    Kill {
+        spid: i64,
+        status_only: bool,
+    },
+    Execute(ExecuteStatement),
+    Checkpoint,
+    Return,
+    AlterGroup {
+        group: String,
+        action: AlterAvailabilityGroupAction,
+    },
+    DropGroup(String),
+    AlterDatabase {
+        database: String,
+        action: AlterDatabaseAction,
+    },
+    Backup(BackupStatement),
+    Restore(RestoreStatement),
+    CreateLogin {
+        name: String,
+        password: String,
+    },
+    DropLogin(String),
+    /// `ALTER ENDPOINT`. The simulator models only that an endpoint exists, not its settings.
+    AlterEndpoint {
+        started: bool,
+    },
+    Empty,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct InsertStatement {
+    pub table: Vec<String>,
+    pub columns: Vec<String>,
+    pub source: InsertSource,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum InsertSource {
+    Rows(Vec<Vec<SqlExpression>>),
+    Query(Box<SelectQuery>),
+    Defaults,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct ExecuteStatement {
+    pub into: Option<String>,
+    pub procedure: Vec<String>,
+    pub arguments: Vec<ProcedureArgument>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct ProcedureArgument {
+    /// The parameter name, including the leading `@`. Empty for a positional argument.
+    pub name: String,
+    pub value: SqlExpression,
+    pub output: bool,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum AlterAvailabilityGroupAction {
+    FailOver,
+    Force,
+    RoleSecondary,
+    Offline,
+    Modify {
+        replica: String,
+        options: Vec<ReplicaOption>,
+    },
+    Set(Vec<AvailabilityGroupOption>),
+    /// The write lease that an external cluster manager renews. It has no effect here.
+    WriteLease,
+    AddDatabases(Vec<String>),
+    RemoveDatabases(Vec<String>),
+    RemoveReplica(String),
+    Join,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum AlterDatabaseAction {
+    Suspend,
+    Resume,
+    Join(String),
+    Leave,
+    Access {
+        access: crate::world::database::UserAccessMode,
+        rollback: bool,
+    },
+    Recovery(RecoveryModel),
+    ReadOnly(bool),
+    Online(bool),
+    /// Options that have no effect in the simulator, such as PAGE_VERIFY.
+    IgnoredOption,
+    Rename(String),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct BackupStatement {
+    pub database: SqlNameOrVariable,
+    pub log: bool,
+    pub device: SqlExpression,
+    pub copy_only: bool,
+    pub differential: bool,
+    pub no_recovery: bool,
+    pub standby: Option<String>,
+    pub no_truncate: bool,
+    pub init: bool,
+    pub stats: bool,
+    pub name: Option<String>,
+}
+
+/// A literal name, or a variable that contains the name.
+#[derive(Debug, Clone, PartialEq)]
+pub enum SqlNameOrVariable {
+    Plain(String),
+    Variable(String),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct RestoreStatement {
+    pub kind: RestoreKind,
+    pub database: Option<SqlNameOrVariable>,
+    pub device: Option<SqlExpression>,
+    pub file: Option<i64>,
+    pub recovery: RestoreRecoveryOption,
+    pub replace: bool,
+    pub stats: bool,
+    /// The MOVE clauses: logical file name and target path.
+    pub moves: Vec<(String, SqlExpression)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreKind {
+    Database,
+    Log,
+    HeaderOnly,
+    FileListOnly,
+    VerifyOnly,
+    LabelOnly,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum RestoreRecoveryOption {
+    Recovery,
+    NoRecovery,
+    Standby(SqlExpression),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct SelectQuery {
+    pub body: SelectQueryBody,
+    pub order: Vec<(SqlExpression, bool)>,
+    pub offset: Option<SqlExpression>,
+    pub fetch: Option<SqlExpression>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum SelectQueryBody {
+    Select(Box<SelectClause>),
+    Union { left: Box<SelectQueryBody>, right: Box<SelectQueryBody>, all: bool },
+    Nested(Box<SelectQuery>),
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct SelectClause {
+    pub distinct: bool,
+    pub top: Option<SqlExpression>,
+    pub items: Vec<SelectListItem>,
+    pub from: Option<TableSource>,
+    pub filter: Option<SqlExpression>,
+    pub group: Vec<SqlExpression>,
+    pub having: Option<SqlExpression>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum SelectListItem {
+    All(Option<String>),
+    Expression { value: SqlExpression, alias: Option<String> },
+    Assign { variable: String, value: SqlExpression },
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum TableSource {
+    Object { name: Vec<String>, arguments: Option<Vec<SqlExpression>>, alias: Option<String> },
+    Derived { query: Box<SelectQuery>, alias: String, columns: Vec<String> },
+    Values { rows: Vec<Vec<SqlExpression>>, alias: String, columns: Vec<String> },
+    Join { kind: JoinKind, left: Box<TableSource>, right: Box<TableSource>, on: Option<SqlExpression> },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JoinKind {
+    Inner,
+    Left,
+    Right,
+    Full,
+    Cross,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum SqlExpression {
+    Literal(SqlValue, SqlType),
+    Column {
+        table: Option<String>,
+        name: String,
+    },
+    Variable(String),
+    Global(String),
+    Negate(Box<SqlExpression>),
+    Not(Box<SqlExpression>),
+    Binary {
+        operator: BinaryOperator,
+        left: Box<SqlExpression>,
+        right: Box<SqlExpression>,
+    },
+    IsNull {
+        value: Box<SqlExpression>,
+        negated: bool,
+    },
+    In {
+        value: Box<SqlExpression>,
+        list: Vec<SqlExpression>,
+        negated: bool,
+    },
+    InQuery {
+        value: Box<SqlExpression>,
+        query: Box<SelectQuery>,
+        negated: bool,
+    },
+    Between {
+        value: Box<SqlExpression>,
+        low: Box<SqlExpression>,
+        high: Box<SqlExpression>,
+        negated: bool,
+    },
+    Like {
+        value: Box<SqlExpression>,
+        pattern: Box<SqlExpression>,
+        escape: Option<char>,
+        negated: bool,
+    },
+    Case {
+        operand: Option<Box<SqlExpression>>,
+        whens: Vec<(SqlExpression, SqlExpression)>,
+        otherwise: Option<Box<SqlExpression>>,
+    },
+    Cast {
+        value: Box<SqlExpression>,
+        kind: SqlType,
+        try_only: bool,
+        style: Option<Box<SqlExpression>>,
+    },
+    Call {
+        name: Vec<String>,
+        arguments: Vec<SqlExpression>,
+        distinct: bool,
+    },
+    /// The aggregate expression `COUNT(*)`.
+    CountAll,
+    Exists(Box<SelectQuery>),
+    Scalar(Box<SelectQuery>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BinaryOperator {
+    Equal,
+    Unequal,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Modulo,
+    BitAnd,
+    BitOr,
+    And,
+    Or,
+}

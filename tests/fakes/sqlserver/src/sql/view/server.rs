@@ -1,0 +1,301 @@
+//! Instance-level views: databases, files, logins, services and endpoints.
+
+use super::{GUID, LSN, SYSNAME, nvarchar};
+use crate::interface::{SqlType, SqlValue};
+use crate::sql::reader::SqlQueryContext;
+use crate::sql::rows::{ResultSet, nullable, text};
+use crate::world::SqlError;
+use crate::world::server::ServerPermission;
+
+pub fn databases(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    let mut rows = ResultSet::of(&[
+        ("name", SYSNAME),
+        ("database_id", SqlType::Int),
+        ("source_database_id", SqlType::Int),
+        ("owner_sid", SqlType::VarBinary { length: 85 }),
+        ("create_date", SqlType::DateTime),
+        ("compatibility_level", SqlType::TinyInt),
+        ("collation_name", SYSNAME),
+        ("user_access", SqlType::TinyInt),
+        ("user_access_desc", nvarchar(60)),
+        ("is_read_only", SqlType::Bit),
+        ("is_auto_close_on", SqlType::Bit),
+        ("state", SqlType::TinyInt),
+        ("state_desc", nvarchar(60)),
+        ("is_in_standby", SqlType::Bit),
+        ("is_cleanly_shutdown", SqlType::Bit),
+        ("recovery_model", SqlType::TinyInt),
+        ("recovery_model_desc", nvarchar(60)),
+        ("log_reuse_wait", SqlType::TinyInt),
+        ("log_reuse_wait_desc", nvarchar(60)),
+        ("replica_id", GUID),
+        ("group_database_id", GUID),
+    ]);
+    for database in reader.server().databases.values() {
+        // Only database ids above 2 need the permission, because every login can see master (1) and tempdb (2).
+        if database.id > 2 && !reader.can_view_databases() {
+            continue;
+        }
+        let hadr = database.hadr.as_ref();
+        let member = hadr
+            .and_then(|hadr| reader.world.replica(reader.instance, &hadr.group))
+            .and_then(|replica| replica.known.members.get(reader.instance));
+        let standby = database.standby.is_some();
+        rows.push(vec![
+            text(&database.name),
+            SqlValue::Int(database.id),
+            SqlValue::Null,
+            SqlValue::Binary(vec![1]),
+            SqlValue::DateTime(database.created),
+            SqlValue::TinyInt(u8::try_from(reader.server().version * 10).unwrap_or(160)),
+            text("SQL_Latin1_General_CP1_CI_AS"),
+            SqlValue::TinyInt(database.access.code()),
+            text(database.access.sql_name()),
+            SqlValue::Bit(standby || database.read_only),
+            SqlValue::Bit(false),
+            SqlValue::TinyInt(database.state.code()),
+            text(database.state.sql_name()),
+            SqlValue::Bit(standby),
+            SqlValue::Bit(false),
+            SqlValue::TinyInt(database.recovery.code()),
+            text(database.recovery.sql_name()),
+            SqlValue::TinyInt(0),
+            text("NOTHING"),
+            nullable(member, |member| SqlValue::Guid(member.id)),
+            nullable(hadr, |hadr| SqlValue::Guid(hadr.database)),
+        ]);
+    }
+    Ok(rows)
+}
+
+pub fn files(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    let mut rows = ResultSet::of(&[
+        ("database_id", SqlType::Int),
+        ("file_id", SqlType::Int),
+        ("type", SqlType::TinyInt),
+        ("type_desc", nvarchar(60)),
+        ("name", SYSNAME),
+        ("physical_name", nvarchar(260)),
+        ("state", SqlType::TinyInt),
+        ("state_desc", nvarchar(60)),
+        ("size", SqlType::Int),
+    ]);
+    for database in reader.server().databases.values() {
+        let name = &database.name;
+        let first = [(0, "ROWS", name.clone(), "mdf"), (1, "LOG", format!("{name}_log"), "ldf")];
+        let added = database.added.iter().map(|file| (0, "ROWS", file.clone(), "ndf"));
+        for (id, (kind, description, logical, extension)) in (1..).zip(first.into_iter().chain(added)) {
+            let path = format!("{}/{logical}.{extension}", reader.server().data_directory);
+            rows.push(vec![
+                SqlValue::Int(database.id),
+                SqlValue::Int(id),
+                SqlValue::TinyInt(kind),
+                text(description),
+                text(logical),
+                text(path),
+                SqlValue::TinyInt(database.state.code()),
+                text(database.state.sql_name()),
+                SqlValue::Int(1024),
+            ]);
+        }
+    }
+    Ok(rows)
+}
+
+pub fn recovery_status(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    let mut rows = ResultSet::of(&[
+        ("database_id", SqlType::Int),
+        ("database_guid", GUID),
+        ("family_guid", GUID),
+        ("last_log_backup_lsn", LSN),
+        ("recovery_fork_guid", GUID),
+        ("first_recovery_fork_guid", GUID),
+        ("fork_point_lsn", LSN),
+    ]);
+    for database in reader.server().databases.values() {
+        let log = reader.world.log_of(database);
+        let fork = &log.forks[database.fork];
+        let first = fork.parent.map_or(fork.id, |(parent, _)| log.forks[parent].id);
+        rows.push(vec![
+            SqlValue::Int(database.id),
+            SqlValue::Guid(database.family),
+            SqlValue::Guid(database.family),
+            nullable(database.log_backed_up_to, |lsn| SqlValue::Numeric(lsn.block())),
+            SqlValue::Guid(fork.id),
+            SqlValue::Guid(first),
+            nullable(fork.parent, |(_, at)| SqlValue::Numeric(at.block())),
+        ]);
+    }
+    Ok(rows)
+}
+
+/// Returns the database mirroring view. The simulator does not model mirroring, so the view shows every database as not
+/// mirrored.
+pub fn mirroring(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    let mut rows = ResultSet::of(&[
+        ("database_id", SqlType::Int),
+        ("mirroring_guid", GUID),
+        ("mirroring_state", SqlType::TinyInt),
+        ("mirroring_state_desc", nvarchar(60)),
+        ("mirroring_role", SqlType::TinyInt),
+        ("mirroring_role_desc", nvarchar(60)),
+        ("mirroring_partner_name", SYSNAME),
+    ]);
+    for database in reader.server().databases.values() {
+        let mut row = vec![SqlValue::Int(database.id)];
+        row.resize(rows.columns.len(), SqlValue::Null);
+        rows.push(row);
+    }
+    Ok(rows)
+}
+
+pub fn principals(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    let mut rows = ResultSet::of(&[
+        ("name", SYSNAME),
+        ("principal_id", SqlType::Int),
+        ("sid", SqlType::VarBinary { length: 85 }),
+        ("type", SqlType::Char { length: 1 }),
+        ("type_desc", nvarchar(60)),
+        ("is_disabled", SqlType::Bit),
+        ("default_database_name", SYSNAME),
+    ]);
+    let all = reader.has_permission(ServerPermission::ViewAnyDefinition);
+    let own = reader.session().user.to_lowercase();
+    for (at, (key, account)) in reader.server().logins.iter().enumerate() {
+        if !all && *key != own {
+            continue;
+        }
+        rows.push(vec![
+            text(&account.name),
+            SqlValue::Int(i32::try_from(256 + at).unwrap_or(i32::MAX)),
+            SqlValue::Binary(account.name.as_bytes().to_vec()),
+            text("S"),
+            text("SQL_LOGIN"),
+            SqlValue::Bit(account.disabled),
+            text(&account.default_database),
+        ]);
+    }
+    Ok(rows)
+}
+
+pub fn services(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    reader.require_view_server_state()?;
+    let mut rows = ResultSet::of(&[
+        ("servicename", nvarchar(256)),
+        ("startup_type", SqlType::Int),
+        ("startup_type_desc", nvarchar(256)),
+        ("status", SqlType::Int),
+        ("status_desc", nvarchar(256)),
+        ("process_id", SqlType::Int),
+        ("last_startup_time", SqlType::DateTime),
+        ("service_account", nvarchar(256)),
+        ("filename", nvarchar(256)),
+        ("is_clustered", nvarchar(1)),
+    ]);
+    let instance = reader.instance.split_once('\\').map_or("MSSQLSERVER", |(_, name)| name);
+    let all = [("SQL Server", true), ("SQL Server Agent", reader.server().agent_running)];
+    for (service, running) in all {
+        rows.push(vec![
+            text(format!("{service} ({instance})")),
+            SqlValue::Int(2),
+            text("Automatic"),
+            SqlValue::Int(if running { 4 } else { 1 }),
+            text(if running { "Running" } else { "Stopped" }),
+            SqlValue::Null,
+            if running { SqlValue::DateTime(reader.server().started_at) } else { SqlValue::Null },
+            text(format!("NT Service\\{instance}")),
+            SqlValue::Null,
+            text("N"),
+        ]);
+    }
+    Ok(rows)
+}
+
+pub fn system(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    reader.require_view_server_state()?;
+    let mut rows = ResultSet::of(&[("sqlserver_start_time", SqlType::DateTime), ("cpu_count", SqlType::Int)]);
+    rows.push(vec![SqlValue::DateTime(reader.server().started_at), SqlValue::Int(2)]);
+    Ok(rows)
+}
+
+pub fn endpoints(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    let mut rows = ResultSet::of(&[
+        ("name", SYSNAME),
+        ("endpoint_id", SqlType::Int),
+        ("protocol", SqlType::TinyInt),
+        ("protocol_desc", nvarchar(60)),
+        ("type", SqlType::TinyInt),
+        ("type_desc", nvarchar(60)),
+        ("state", SqlType::TinyInt),
+        ("state_desc", nvarchar(60)),
+    ]);
+    rows.push(vec![
+        text("TSQL Default TCP"),
+        SqlValue::Int(4),
+        SqlValue::TinyInt(2),
+        text("TCP"),
+        SqlValue::TinyInt(2),
+        text("TSQL"),
+        SqlValue::TinyInt(0),
+        text("STARTED"),
+    ]);
+    if reader.server().hadr_enabled {
+        rows.push(mirroring_endpoint());
+    }
+    Ok(rows)
+}
+
+fn mirroring_endpoint() -> Vec<SqlValue> {
+    vec![
+        text("Hadr_endpoint"),
+        SqlValue::Int(65536),
+        SqlValue::TinyInt(2),
+        text("TCP"),
+        SqlValue::TinyInt(4),
+        text("DATABASE_MIRRORING"),
+        SqlValue::TinyInt(0),
+        text("STARTED"),
+    ]
+}
+
+pub fn mirroring_endpoints(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    let mut rows = endpoints(reader)?;
+    rows.rows.retain(|row| row[4] == SqlValue::TinyInt(4));
+    rows.columns.extend(ResultSet::of(&[("role", SqlType::TinyInt), ("role_desc", nvarchar(60))]).columns);
+    for row in &mut rows.rows {
+        row.extend([SqlValue::TinyInt(3), text("ALL")]);
+    }
+    Ok(rows)
+}
+
+pub fn tables(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    let mut rows = ResultSet::of(&[
+        ("name", SYSNAME),
+        ("object_id", SqlType::Int),
+        ("type", SqlType::Char { length: 2 }),
+        ("type_desc", nvarchar(60)),
+    ]);
+    for (at, table) in reader.tables(&reader.session().database.clone())?.values().enumerate() {
+        rows.push(vec![
+            text(&table.name),
+            SqlValue::Int(1_000_000 + i32::try_from(at).unwrap_or(0)),
+            text("U"),
+            text("USER_TABLE"),
+        ]);
+    }
+    Ok(rows)
+}
+
+pub fn information_tables(reader: &SqlQueryContext<'_>) -> Result<ResultSet, SqlError> {
+    let mut rows = ResultSet::of(&[
+        ("TABLE_CATALOG", SYSNAME),
+        ("TABLE_SCHEMA", SYSNAME),
+        ("TABLE_NAME", SYSNAME),
+        ("TABLE_TYPE", SqlType::VarChar { length: 10 }),
+    ]);
+    let database = reader.session().database.clone();
+    for table in reader.tables(&database)?.values() {
+        rows.push(vec![text(&database), text("dbo"), text(&table.name), text("BASE TABLE")]);
+    }
+    Ok(rows)
+}

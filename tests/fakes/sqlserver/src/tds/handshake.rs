@@ -1,0 +1,246 @@
+//! The connection handshake: PRELOGIN, TLS as negotiated, LOGIN7, and the engine's response. The client is
+//! unauthenticated until it completes.
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use super::TdsServerContext;
+use super::login::{Login7Message, LoginDecodeError, TdsVersion};
+use super::packet::{ClientMessage as Whole, MessageAssembler, PacketType, PacketWriter, SIZE_BEFORE_LOGIN};
+use super::prelogin::{self, NegotiatedEncryption, PreloginRequest};
+use super::token::{self, DoneStatus, DoneTokenType, EnvChange};
+use super::wire::{TdsTransport, TdsTransportError};
+use crate::interface::{LoginResult, Spid, SqlServerMessage};
+
+/// A session whose login has succeeded.
+pub struct AuthenticatedSession {
+    pub spid: Spid,
+    pub database: String,
+    pub version: TdsVersion,
+    pub packet_size: usize,
+    pub disconnect: CancellationToken,
+    /// A permit that counts this session towards the maximum number of sessions until it is dropped.
+    pub permit: OwnedSemaphorePermit,
+}
+
+/// The reason why a connection did not become a session.
+#[derive(Debug, thiserror::Error)]
+pub enum HandshakeError {
+    #[error(transparent)]
+    Wire(#[from] TdsTransportError),
+    #[error(transparent)]
+    Login(#[from] LoginDecodeError),
+    #[error("the client sent an unexpected message during the login handshake")]
+    UnexpectedMessage,
+    #[error("client and server have incompatible encryption settings")]
+    Encryption,
+    #[error("the login was refused")]
+    Refused,
+    #[error("the client was redirected by read-only routing")]
+    Routed,
+    #[error("the login timed out")]
+    TimedOut,
+    #[error("the instance is shutting down")]
+    Stopped,
+    #[error("the engine's login task failed")]
+    Engine,
+}
+
+/// Maximum message size before login, which is enough for the longest names.
+const MESSAGE_BYTES_MAX: usize = 128 * 1024;
+
+/// The login data received from the client, before the engine has checked it.
+pub struct ReceivedLogin {
+    login: Login7Message,
+    encrypted: bool,
+}
+
+/// Runs the handshake up to LOGIN7. Cancel-safe, because the engine is not involved yet.
+pub async fn receive_login<S>(
+    context: &TdsServerContext,
+    wire: &mut TdsTransport<S>,
+) -> Result<ReceivedLogin, HandshakeError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    const TLS_HANDSHAKE: u8 = 0x16;
+    let mut assembly = MessageAssembler::new(MESSAGE_BYTES_MAX);
+    let strict = match (wire.first_byte().await?, &context.tls) {
+        (TLS_HANDSHAKE, Some(tls)) => {
+            wire.encrypt(tls.strict.clone()).await?;
+            true
+        }
+        _ => false,
+    };
+    let mut first = read_message(wire, &mut assembly).await?;
+    let mut agreement = NegotiatedEncryption::Plain;
+    if first.kind == PacketType::Prelogin {
+        let prelogin = PreloginRequest::decode(&first.body).map_err(TdsTransportError::from)?;
+        let (byte, agreed) = prelogin::negotiate_encryption(context.encryption, prelogin.encryption);
+        // A strict (TDS 8) connection is already encrypted, so the PRELOGIN encryption option is ignored and no further
+        // TLS is started.
+        agreement = if strict { NegotiatedEncryption::Plain } else { agreed };
+        let mut outbox = PacketWriter::new(PacketType::Reply, SIZE_BEFORE_LOGIN);
+        outbox.body = prelogin::reply(byte, prelogin.requests_mars);
+        wire.write(&outbox.end()).await?;
+        match (agreement, &context.tls) {
+            (NegotiatedEncryption::Plain, _) => {}
+            (NegotiatedEncryption::LoginOnly | NegotiatedEncryption::Everything, Some(tls)) => {
+                wire.encrypt_wrapped(tls.wrapped.clone()).await?;
+            }
+            (NegotiatedEncryption::Refused, _) | (_, None) => return Err(HandshakeError::Encryption),
+        }
+        first = read_message(wire, &mut assembly).await?;
+    } else if context.encryption == prelogin::ServerEncryptionMode::Forced && !strict {
+        return Err(HandshakeError::Encryption);
+    }
+    if first.kind != PacketType::Login {
+        return Err(HandshakeError::UnexpectedMessage);
+    }
+    let login = Login7Message::decode(&first.body)?;
+    if agreement == NegotiatedEncryption::LoginOnly {
+        wire.disable_tls();
+    }
+    Ok(ReceivedLogin { login, encrypted: strict || agreement == NegotiatedEncryption::Everything })
+}
+
+async fn read_message<S>(
+    wire: &mut TdsTransport<S>,
+    assembly: &mut MessageAssembler,
+) -> Result<Whole, TdsTransportError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    loop {
+        let packet = wire.packet().await?;
+        if let Some(message) = assembly.add(packet)? {
+            return Ok(message);
+        }
+    }
+}
+
+/// Passes the login to the engine and sends the result to the client. Not cancel-safe, because the engine may have
+/// created a session.
+pub async fn log_in<S>(
+    context: &TdsServerContext,
+    wire: &mut TdsTransport<S>,
+    received: ReceivedLogin,
+) -> Result<AuthenticatedSession, HandshakeError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let ReceivedLogin { login, encrypted } = received;
+    if login.integrated {
+        let text =
+            "Login failed. The login is from an untrusted domain and cannot be used with Integrated authentication.";
+        return refuse(context, wire, &[error(18452, 14, text)]).await;
+    }
+    let Ok(permit) = context.sessions.clone().try_acquire_owned() else {
+        let text = "Could not connect because the maximum number of user connections has already been reached.";
+        return refuse(context, wire, &[error(17809, 20, text)]).await;
+    };
+    match authenticate(context, wire, &login, encrypted).await? {
+        LoginResult::Refused(messages) => refuse(context, wire, &messages).await,
+        LoginResult::Routed { host, port } => {
+            let mut outbox = PacketWriter::new(PacketType::Reply, SIZE_BEFORE_LOGIN);
+            token::put_login_acknowledged(&mut outbox.body, login.version);
+            token::put_change(&mut outbox.body, EnvChange::Routing { host: &host, port });
+            token::put_done(&mut outbox.body, DoneTokenType::Statement, DoneStatus::default());
+            wire.write(&outbox.end()).await?;
+            Err(HandshakeError::Routed)
+        }
+        LoginResult::Accepted { spid, database, messages, disconnect: cut } => {
+            let session = AuthenticatedSession {
+                spid,
+                database,
+                version: login.version,
+                packet_size: login.packet_size,
+                disconnect: cut,
+                permit,
+            };
+            if let Err(error) = wire.write(&encode_login_response(context, &session, &messages)).await {
+                context.server.log_out(spid).await;
+                return Err(error.into());
+            }
+            Ok(session)
+        }
+    }
+}
+
+/// Waits for the engine's login result. If the client disconnects first, its session is closed.
+async fn authenticate<S>(
+    context: &TdsServerContext,
+    wire: &mut TdsTransport<S>,
+    login: &Login7Message,
+    encrypted: bool,
+) -> Result<LoginResult, HandshakeError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let mut login_task = tokio::spawn({
+        let (server, login) = (context.server.clone(), login.login(encrypted));
+        async move { server.log_in(login).await }
+    });
+    let reason = tokio::select! {
+        biased;
+        result = &mut login_task => return result.map_err(|_| HandshakeError::Engine),
+        () = context.shutdown.cancelled() => HandshakeError::Stopped,
+        () = tokio::time::sleep(context.login_deadline) => HandshakeError::TimedOut,
+        packet = wire.packet() => match packet {
+            Ok(_) => HandshakeError::UnexpectedMessage,
+            Err(error) => error.into(),
+        },
+    };
+    let (server, shutdown) = (context.server.clone(), context.shutdown.clone());
+    context.tasks.spawn(async move {
+        let result = shutdown.run_until_cancelled(login_task).await;
+        if let Some(Ok(LoginResult::Accepted { spid, .. })) = result {
+            debug!(spid, "closing the session of an abandoned login");
+            server.log_out(spid).await;
+        }
+    });
+    Err(reason)
+}
+
+fn encode_login_response(
+    context: &TdsServerContext,
+    session: &AuthenticatedSession,
+    messages: &[SqlServerMessage],
+) -> bytes::BytesMut {
+    let mut outbox = PacketWriter::new(PacketType::Reply, SIZE_BEFORE_LOGIN);
+    outbox.set_spid(session.spid);
+    let out = &mut outbox.body;
+    token::put_change(out, EnvChange::Database { new: &session.database, old: "master" });
+    token::put_change(out, EnvChange::Collation);
+    token::put_change(out, EnvChange::Language);
+    for message in messages {
+        token::put_message(out, context.server.name(), message);
+    }
+    token::put_login_acknowledged(out, session.version);
+    token::put_change(out, EnvChange::PacketSize { new: session.packet_size, old: SIZE_BEFORE_LOGIN });
+    token::put_done(out, DoneTokenType::Statement, DoneStatus::default());
+    outbox.end()
+}
+
+async fn refuse<S>(
+    context: &TdsServerContext,
+    wire: &mut TdsTransport<S>,
+    messages: &[SqlServerMessage],
+) -> Result<AuthenticatedSession, HandshakeError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let mut outbox = PacketWriter::new(PacketType::Reply, SIZE_BEFORE_LOGIN);
+    for message in messages {
+        token::put_message(&mut outbox.body, context.server.name(), message);
+    }
+    token::put_done(&mut outbox.body, DoneTokenType::Statement, DoneStatus { failed: true, ..DoneStatus::default() });
+    wire.write(&outbox.end()).await?;
+    Err(HandshakeError::Refused)
+}
+
+fn error(number: i32, class: u8, text: &str) -> SqlServerMessage {
+    SqlServerMessage { number, state: 1, class, text: text.to_owned(), procedure: String::new(), line: 1 }
+}

@@ -1,0 +1,163 @@
+//! Decodes client requests after login: SQL batches, RPC calls and transaction manager requests (MS-TDS 2.2.6.6,
+//! 2.2.6.7, 2.2.6.9).
+//!
+//! Decoding does no I/O, and tests feed it arbitrary bytes.
+
+use super::cursor::{ByteCursor, MalformedMessage, utf16};
+use super::parameter::{self, RpcParameterError};
+use crate::interface::RpcParameter;
+
+/// Skips the ALL_HEADERS block that precedes every request, checking only its structure.
+pub fn skip_headers(cursor: &mut ByteCursor<'_>) -> Result<(), MalformedMessage> {
+    let total = usize::try_from(cursor.u32()?).map_err(|_| cursor.malformed())?;
+    let headers = cursor.take(total.checked_sub(4).ok_or(cursor.malformed())?)?;
+    let mut headers = ByteCursor::new("request's headers", headers);
+    while !headers.is_empty() {
+        let length = usize::try_from(headers.u32()?).map_err(|_| headers.malformed())?;
+        // A header's length includes its own 4-byte length field and its 2-byte type, so it must be at least 6.
+        if length < 6 {
+            return Err(headers.malformed());
+        }
+        headers.take(length - 4)?;
+    }
+    Ok(())
+}
+
+/// Decodes the text of a SQL batch.
+pub fn batch(body: &[u8]) -> Result<String, MalformedMessage> {
+    let mut cursor = ByteCursor::new("batch", body);
+    skip_headers(&mut cursor)?;
+    if !cursor.rest().len().is_multiple_of(2) {
+        return Err(cursor.malformed());
+    }
+    Ok(utf16(cursor.rest()))
+}
+
+/// One decoded remote procedure call.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RpcCall {
+    pub name: String,
+    pub parameters: Vec<RpcParameter>,
+}
+
+/// The procedure names for the well-known procedure ids 1 to 15.
+const PROCEDURES: [&str; 15] = [
+    "sp_cursor",
+    "sp_cursoropen",
+    "sp_cursorprepare",
+    "sp_cursorexecute",
+    "sp_cursorprepexec",
+    "sp_cursorunprepare",
+    "sp_cursorfetch",
+    "sp_cursoroption",
+    "sp_cursorclose",
+    "sp_executesql",
+    "sp_prepare",
+    "sp_execute",
+    "sp_prepexec",
+    "sp_prepexecrpc",
+    "sp_unprepare",
+];
+
+/// Decodes the calls in an RPC message. There is usually only one.
+pub fn calls(body: &[u8]) -> Result<Vec<RpcCall>, RpcParameterError> {
+    const ANOTHER_FOLLOWS: u8 = 0xFF;
+    const ANOTHER_FOLLOWS_BUT_DO_NOT_RUN: u8 = 0xFE;
+    let mut cursor = ByteCursor::new("procedure call", body);
+    skip_headers(&mut cursor)?;
+    let mut calls = Vec::new();
+    loop {
+        let mut call = call(&mut cursor)?;
+        let run = loop {
+            match cursor.peek() {
+                None => {
+                    calls.push(call);
+                    return Ok(calls);
+                }
+                Some(ANOTHER_FOLLOWS) => break true,
+                Some(ANOTHER_FOLLOWS_BUT_DO_NOT_RUN) => break false,
+                Some(_) => call.parameters.push(parameter::decode(&mut cursor, call.parameters.len() + 1)?),
+            }
+        };
+        cursor.u8()?;
+        if run {
+            calls.push(call);
+        }
+        if cursor.is_empty() {
+            return Ok(calls);
+        }
+    }
+}
+
+fn call(cursor: &mut ByteCursor<'_>) -> Result<RpcCall, MalformedMessage> {
+    let name = match cursor.u16()? {
+        0xFFFF => {
+            let number = usize::from(cursor.u16()?);
+            let name = number.checked_sub(1).and_then(|index| PROCEDURES.get(index)).ok_or(cursor.malformed())?;
+            (*name).to_owned()
+        }
+        units => cursor.text(usize::from(units))?,
+    };
+    let _flags = cursor.u16()?;
+    Ok(RpcCall { name, parameters: Vec::new() })
+}
+
+/// A client's request to the transaction manager.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TransactionRequest {
+    Begin(Option<&'static str>),
+    /// Commits the transaction. If `next` is set, a new transaction begins immediately afterwards.
+    Commit {
+        next: bool,
+    },
+    Rollback {
+        next: bool,
+    },
+    Save(String),
+}
+
+/// Decodes a transaction manager request.
+pub fn transaction(body: &[u8]) -> Result<TransactionRequest, MalformedMessage> {
+    let mut cursor = ByteCursor::new("transaction request", body);
+    skip_headers(&mut cursor)?;
+    match cursor.u16()? {
+        5 => Ok(TransactionRequest::Begin(isolation(cursor.u8()?, &cursor)?)),
+        kind @ (7 | 8) => {
+            let _name = cursor.b_varchar()?;
+            let next = cursor.u8()? & 1 != 0;
+            Ok(if kind == 7 { TransactionRequest::Commit { next } } else { TransactionRequest::Rollback { next } })
+        }
+        9 => Ok(TransactionRequest::Save(cursor.b_varchar()?)),
+        // Reject all other request types, because the simulator does not support distributed transactions.
+        _ => Err(cursor.malformed()),
+    }
+}
+
+fn isolation(level: u8, cursor: &ByteCursor<'_>) -> Result<Option<&'static str>, MalformedMessage> {
+    match level {
+        0 => Ok(None),
+        1 => Ok(Some("READ UNCOMMITTED")),
+        2 => Ok(Some("READ COMMITTED")),
+        3 => Ok(Some("REPEATABLE READ")),
+        4 => Ok(Some("SERIALIZABLE")),
+        5 => Ok(Some("SNAPSHOT")),
+        _ => Err(cursor.malformed()),
+    }
+}
+
+impl TransactionRequest {
+    /// The same request in T-SQL, for the engine.
+    pub fn statement(&self) -> String {
+        match self {
+            TransactionRequest::Begin(None) => "BEGIN TRANSACTION".to_owned(),
+            TransactionRequest::Begin(Some(level)) => {
+                format!("SET TRANSACTION ISOLATION LEVEL {level}; BEGIN TRANSACTION")
+            }
+            TransactionRequest::Commit { next: false } => "COMMIT TRANSACTION".to_owned(),
+            TransactionRequest::Commit { next: true } => "COMMIT TRANSACTION; BEGIN TRANSACTION".to_owned(),
+            TransactionRequest::Rollback { next: false } => "ROLLBACK TRANSACTION".to_owned(),
+            TransactionRequest::Rollback { next: true } => "ROLLBACK TRANSACTION; BEGIN TRANSACTION".to_owned(),
+            TransactionRequest::Save(name) => format!("SAVE TRANSACTION [{}]", name.replace(']', "]]")),
+        }
+    }
+}

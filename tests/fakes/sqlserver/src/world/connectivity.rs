@@ -1,0 +1,52 @@
+//! Connectivity between instances: network links, process states and quorum. All simulation rules check it here.
+
+use super::{LinkState, ProcessState, ProcessStates, SimulationState};
+
+impl SimulationState {
+    pub fn is_cut(&self, first: &str, other: &str) -> bool {
+        self.cut.contains(&ordered(first, other))
+    }
+
+    pub fn cut_link(&mut self, first: &str, other: &str) {
+        self.cut.insert(ordered(first, other));
+    }
+
+    pub fn restore_link(&mut self, first: &str, other: &str) {
+        self.cut.remove(&ordered(first, other));
+    }
+
+    pub fn link_state(&self, alive: &ProcessStates, first: &str, other: &str) -> LinkState {
+        let process_state = |name: &str| alive.get(name).copied().unwrap_or(ProcessState::Dead);
+        match (process_state(first), process_state(other)) {
+            _ if self.is_cut(first, other) => LinkState::Unresponsive,
+            (ProcessState::Dead, _) | (_, ProcessState::Dead) => LinkState::Closed,
+            (ProcessState::Running, ProcessState::Running) => LinkState::Open,
+            _ => LinkState::Unresponsive,
+        }
+    }
+
+    pub fn is_running(&self, alive: &ProcessStates, instance: &str) -> bool {
+        alive.get(instance) == Some(&ProcessState::Running)
+    }
+
+    /// Whether an instance's node belongs to a cluster with quorum.
+    pub fn has_quorum(&self, instance: &str) -> bool {
+        let Some(cluster) = &self.cluster else { return false };
+        let Some(server) = self.servers.get(instance) else { return false };
+        cluster.has_quorum(&server.node, |node| {
+            self.servers.values().filter(|other| other.node == node).all(|other| !self.is_cut(instance, &other.name))
+        })
+    }
+
+    /// Whether the server's cluster node is up. The SQL Server process may still be down.
+    pub fn node_up(&self, instance: &str) -> bool {
+        let node = self.servers.get(instance).map(|server| server.node.as_str());
+        self.cluster
+            .as_ref()
+            .is_none_or(|cluster| cluster.members.iter().any(|member| Some(member.name.as_str()) == node && member.up))
+    }
+}
+
+fn ordered(first: &str, other: &str) -> (String, String) {
+    if first <= other { (first.to_owned(), other.to_owned()) } else { (other.to_owned(), first.to_owned()) }
+}

@@ -1,0 +1,317 @@
+//! An availability group: each replica's state and its copy of the configuration.
+//!
+//! There is no single source of truth: a partitioned replica acts on its own stale configuration, and two replicas may
+//! both be primary. The WSFC store holds another copy. `advance` updates all of this as time passes.
+
+use super::database::{DataMovementSuspension, SynchronizationState};
+use super::log::{ForkId, Guid};
+use super::lsn::Lsn;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AvailabilityGroup {
+    pub id: Guid,
+    pub name: String,
+    pub cluster: ClusterType,
+    /// The replicas, keyed by instance name.
+    pub replicas: BTreeMap<String, AvailabilityReplica>,
+    /// The instance that the cluster manager last made primary: WSFC, or Pacemaker for an EXTERNAL group. `None` if
+    /// Pacemaker does not manage the group.
+    pub owner: Option<String>,
+    /// The copy of the group's configuration that the WSFC cluster stores.
+    pub store: AvailabilityGroupConfig,
+    /// For a WSFC group, the time since which it has had no running primary.
+    pub leaderless_since: Option<i64>,
+    pub listener: Option<AvailabilityGroupListener>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AvailabilityGroupListener {
+    pub name: String,
+    /// The listener's address as `host:port`. The process of the current primary listens on it.
+    pub address: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClusterType {
+    Wsfc,
+    External,
+    None,
+}
+
+impl ClusterType {
+    /// Returns the number shown in `sys.availability_groups.cluster_type`. The numbers follow the
+    /// `AvailabilityGroupClusterType` enum of SQL Server Management Objects; an older Microsoft page has 1 and 2
+    /// swapped.
+    pub fn code(self) -> u8 {
+        match self {
+            ClusterType::Wsfc => 0,
+            ClusterType::None => 1,
+            ClusterType::External => 2,
+        }
+    }
+
+    pub fn sql_name(self) -> &'static str {
+        match self {
+            ClusterType::Wsfc => "wsfc",
+            ClusterType::External => "external",
+            ClusterType::None => "none",
+        }
+    }
+}
+
+/// The configuration of an availability group. Each change increments its sequence number.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct AvailabilityGroupConfig {
+    /// The configuration's sequence number. The high 32 bits count failovers, and the low 32 bits count configuration
+    /// changes.
+    pub sequence: u64,
+    pub members: BTreeMap<String, ReplicaConfig>,
+    /// Databases by name.
+    pub databases: BTreeMap<String, Guid>,
+    pub required_synchronized: i32,
+    pub health_check_timeout_ms: i32,
+    pub failure_condition_level: i32,
+    pub database_failover: bool,
+    pub backup_preference: u8,
+    /// The (replica, database) pairs for which the `is_failover_ready` column is true.
+    pub ready: BTreeSet<(String, String)>,
+    /// The (replica, database) pairs for which the `is_database_joined` column is true.
+    pub joined: BTreeSet<(String, String)>,
+    /// The (replica, database) pairs for which the `is_pending_secondary_suspend` column is true.
+    pub pending_suspend: BTreeSet<(String, String)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ReplicaConfig {
+    pub id: Guid,
+    pub metadata_id: i32,
+    pub endpoint: String,
+    pub availability: AvailabilityMode,
+    pub failover: FailoverMode,
+    pub session_timeout_seconds: i32,
+    pub primary_allow: u8,
+    pub secondary_allow: u8,
+    pub created: i64,
+    pub modified: i64,
+    pub backup_priority: i32,
+    pub routing_url: Option<String>,
+    pub routing_list: Vec<String>,
+    pub seeding_manual: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AvailabilityMode {
+    Asynchronous,
+    Synchronous,
+    ConfigurationOnly,
+}
+
+impl AvailabilityMode {
+    pub fn code(self) -> u8 {
+        match self {
+            AvailabilityMode::Asynchronous => 0,
+            AvailabilityMode::Synchronous => 1,
+            AvailabilityMode::ConfigurationOnly => 4,
+        }
+    }
+
+    pub fn sql_name(self) -> &'static str {
+        match self {
+            AvailabilityMode::Asynchronous => "ASYNCHRONOUS_COMMIT",
+            AvailabilityMode::Synchronous => "SYNCHRONOUS_COMMIT",
+            AvailabilityMode::ConfigurationOnly => "CONFIGURATION_ONLY",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FailoverMode {
+    Automatic,
+    Manual,
+    External,
+}
+
+impl FailoverMode {
+    pub fn code(self) -> u8 {
+        match self {
+            FailoverMode::Automatic => 0,
+            FailoverMode::Manual => 1,
+            FailoverMode::External => 2,
+        }
+    }
+
+    pub fn sql_name(self) -> &'static str {
+        match self {
+            FailoverMode::Automatic => "AUTOMATIC",
+            FailoverMode::Manual => "MANUAL",
+            FailoverMode::External => "EXTERNAL",
+        }
+    }
+}
+
+/// The state of an availability group on one instance.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct AvailabilityReplica {
+    pub role: ReplicaRole,
+    pub operational: ReplicaOperationalState,
+    pub change: Option<RoleChange>,
+    /// The configuration as this instance knows it.
+    pub known: AvailabilityGroupConfig,
+    /// The primary as this instance knows it.
+    pub primary: Option<String>,
+    /// Sessions with other replicas: on the primary with every secondary, on a secondary with its primary.
+    pub sessions: BTreeMap<String, ReplicaSession>,
+    /// On the primary: the last report from each secondary, keyed by instance and database.
+    pub reports: BTreeMap<(String, String), SecondaryDatabaseReport>,
+    /// Whether this replica was primary when its process exited.
+    pub was_primary: bool,
+    /// After a start, the replica stays RESOLVING until this time.
+    pub starting_until: Option<i64>,
+    /// Whether the `OFFLINE` statement was run on this replica. The replica then waits for a statement that sets its
+    /// role.
+    pub taken_offline: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplicaRole {
+    Resolving,
+    Primary,
+    Secondary,
+}
+
+impl ReplicaRole {
+    pub fn code(self) -> u8 {
+        match self {
+            ReplicaRole::Resolving => 0,
+            ReplicaRole::Primary => 1,
+            ReplicaRole::Secondary => 2,
+        }
+    }
+
+    pub fn sql_name(self) -> &'static str {
+        match self {
+            ReplicaRole::Resolving => "RESOLVING",
+            ReplicaRole::Primary => "PRIMARY",
+            ReplicaRole::Secondary => "SECONDARY",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReplicaOperationalState {
+    PendingFailover,
+    Pending,
+    Online,
+    Offline,
+    Failed,
+    FailedNoQuorum,
+}
+
+impl ReplicaOperationalState {
+    pub fn code(self) -> u8 {
+        match self {
+            ReplicaOperationalState::PendingFailover => 0,
+            ReplicaOperationalState::Pending => 1,
+            ReplicaOperationalState::Online => 2,
+            ReplicaOperationalState::Offline => 3,
+            ReplicaOperationalState::Failed => 4,
+            ReplicaOperationalState::FailedNoQuorum => 5,
+        }
+    }
+
+    pub fn sql_name(self) -> &'static str {
+        match self {
+            ReplicaOperationalState::PendingFailover => "PENDING_FAILOVER",
+            ReplicaOperationalState::Pending => "PENDING",
+            ReplicaOperationalState::Online => "ONLINE",
+            ReplicaOperationalState::Offline => "OFFLINE",
+            ReplicaOperationalState::Failed => "FAILED",
+            ReplicaOperationalState::FailedNoQuorum => "FAILED_NO_QUORUM",
+        }
+    }
+}
+
+/// A role change in progress.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum RoleChange {
+    /// The replica is being promoted. It reports RESOLVING / PENDING_FAILOVER until the time `until`, and then PRIMARY
+    /// / PENDING for `recovering_ms`.
+    Promotion { until: i64, recovering_ms: i64, from: Option<String>, forced: bool },
+    /// The new primary is recovering its databases. It reports PRIMARY / PENDING until the time `until`.
+    Recovery { until: i64 },
+    /// Handing the primary role over to `to`. The replica is RESOLVING meanwhile.
+    Handover { to: String },
+    /// The replica is being demoted by `SET (ROLE = SECONDARY)`. The demotion completes at the time `until`.
+    Demotion { until: i64 },
+}
+
+/// A connection between two replicas.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaSession {
+    pub connected: bool,
+    /// When the peer stopped responding, while the session still counts as connected.
+    pub silent_since: Option<i64>,
+    pub error: Option<(i32, String, i64)>,
+}
+
+/// A secondary's last report to its primary about one database.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SecondaryDatabaseReport {
+    pub movement: SynchronizationState,
+    pub suspended: Option<DataMovementSuspension>,
+    pub state: super::database::DatabaseState,
+    pub fork: ForkId,
+    pub end: Lsn,
+    pub redone: Lsn,
+    pub recovery: Lsn,
+    pub times: super::database::ReplicationTimestamps,
+    /// The LSN and commit time of the last hardened record, by the primary's clock.
+    pub last_commit: Option<(Lsn, i64)>,
+    pub redo_commit: Option<(Lsn, i64)>,
+    /// The size of the primary's send queue at the time of the report.
+    pub unsent_kb: i64,
+    pub unredone_kb: i64,
+}
+
+impl AvailabilityGroupConfig {
+    pub fn increment_sequence(&mut self) {
+        self.sequence += 1;
+    }
+
+    pub fn increment_epoch(&mut self) {
+        self.sequence = ((self.sequence >> 32) + 1) << 32 | 1;
+    }
+
+    pub fn is_ready(&self, instance: &str, database: &str) -> bool {
+        self.ready.contains(&(instance.to_owned(), database.to_owned()))
+    }
+
+    /// Whether `instance` could take over all databases without data loss.
+    pub fn all_ready(&self, instance: &str) -> bool {
+        self.databases.keys().all(|database| self.is_ready(instance, database))
+    }
+}
+
+impl AvailabilityReplica {
+    pub fn new(known: AvailabilityGroupConfig) -> AvailabilityReplica {
+        AvailabilityReplica {
+            role: ReplicaRole::Secondary,
+            operational: ReplicaOperationalState::Online,
+            change: None,
+            known,
+            primary: None,
+            sessions: BTreeMap::new(),
+            reports: BTreeMap::new(),
+            was_primary: false,
+            starting_until: None,
+            taken_offline: false,
+        }
+    }
+
+    /// Whether the replica's role is PRIMARY.
+    pub fn is_primary(&self) -> bool {
+        self.role == ReplicaRole::Primary
+    }
+}

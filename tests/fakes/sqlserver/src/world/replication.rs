@@ -1,0 +1,464 @@
+//! Log replication from a primary to its secondaries, and their connection, synchronization and failover readiness.
+//!
+//! A copy is SYNCHRONIZED only if it has every acknowledged transaction. A primary knows only what each secondary last
+//! reported.
+
+use super::database::{DataMovementSuspendReason, DataMovementSuspension, DatabaseState, SynchronizationState};
+use super::group::{
+    AvailabilityMode, ClusterType, ReplicaOperationalState, ReplicaRole, ReplicaSession, SecondaryDatabaseReport,
+};
+use super::lsn::Lsn;
+use super::{LinkState, ProcessStates, SimulationState};
+
+impl SimulationState {
+    /// Updates the sessions between primaries and secondaries: connects, stalls, timeouts and disconnects.
+    pub(super) fn update_replica_sessions(&mut self, group: &str, now: i64, alive: &ProcessStates) {
+        let Some(found) = self.groups.get(group) else { return };
+        let instances: Vec<String> = found.replicas.keys().cloned().collect();
+        for instance in &instances {
+            let Some(replica) = self.replica(instance, group) else { continue };
+            match replica.role {
+                _ if !self.is_running(alive, instance) => {}
+                ReplicaRole::Secondary => self.follow(group, instance, &instances, now, alive),
+                // A primary that was taken offline still reports the role PRIMARY, but no secondary replicates from it.
+                ReplicaRole::Primary if replica.taken_offline => {
+                    if let Some(replica) = self.replica_mut(instance, group) {
+                        replica.sessions.clear();
+                        replica.reports.clear();
+                    }
+                }
+                ReplicaRole::Primary => {
+                    for other in &instances {
+                        if other != instance {
+                            self.maintain_session(group, instance, other, now, alive);
+                        }
+                    }
+                }
+                ReplicaRole::Resolving => {
+                    if let Some(replica) = self.replica_mut(instance, group) {
+                        replica.sessions.clear();
+                    }
+                    self.stop_group_movement(instance, group);
+                }
+            }
+        }
+    }
+
+    /// Connects a secondary to the primary that it should follow.
+    fn follow(&mut self, group: &str, instance: &str, instances: &[String], now: i64, alive: &ProcessStates) {
+        let best = instances
+            .iter()
+            .filter(|other| *other != instance && self.link_state(alive, instance, other) == LinkState::Open)
+            .filter_map(|other| self.replica(other, group).map(|replica| (other, replica)))
+            .filter(|(_, replica)| {
+                replica.is_primary() && !replica.taken_offline && replica.known.members.contains_key(instance)
+            })
+            .max_by_key(|(_, replica)| replica.known.sequence)
+            .map(|(other, _)| other.clone());
+        let Some(primary) = best else {
+            let last = self.replica(instance, group).and_then(|replica| replica.primary.clone());
+            if let Some(last) = last {
+                let is_primary = self.replica(&last, group).is_some_and(super::group::AvailabilityReplica::is_primary);
+                let path = if is_primary { self.link_state(alive, instance, &last) } else { LinkState::Closed };
+                self.expire_session(group, instance, &last, path, now);
+            }
+            return;
+        };
+        let Some(replica) = self.replica_mut(instance, group) else { return };
+        replica.primary = Some(primary.clone());
+        replica.sessions.retain(|other, _| *other == primary);
+        let connected_session = ReplicaSession { connected: true, silent_since: None, error: None };
+        let is_new = replica.sessions.insert(primary.clone(), connected_session).is_none_or(|before| !before.connected);
+        if is_new {
+            self.stop_group_movement(instance, group);
+        }
+        self.apply_pending_suspend(group, &primary, instance);
+    }
+
+    /// Maintains a primary's session with one of its secondaries.
+    fn maintain_session(&mut self, group: &str, primary: &str, other: &str, now: i64, alive: &ProcessStates) {
+        let path = match self.replica(other, group).map(|replica| replica.role) {
+            // Only a replica in the SECONDARY role can receive log from the primary, so the network state matters only
+            // in that case.
+            Some(ReplicaRole::Secondary) => self.link_state(alive, primary, other),
+            _ if self.link_state(alive, primary, other) == LinkState::Unresponsive => LinkState::Unresponsive,
+            _ => LinkState::Closed,
+        };
+        let follows = self.replica(other, group).and_then(|replica| replica.primary.clone());
+        if path == LinkState::Open && follows.as_deref().is_none_or(|name| name == primary) {
+            if let Some(replica) = self.replica_mut(primary, group) {
+                replica
+                    .sessions
+                    .insert(other.to_owned(), ReplicaSession { connected: true, silent_since: None, error: None });
+            }
+        } else {
+            self.expire_session(
+                group,
+                primary,
+                other,
+                if path == LinkState::Open { LinkState::Closed } else { path },
+                now,
+            );
+        }
+    }
+
+    /// Handles a session that gets no responses: it stays connected until the session timeout, then disconnects.
+    fn expire_session(&mut self, group: &str, instance: &str, other: &str, path: LinkState, now: i64) {
+        let Some(replica) = self.replica_mut(instance, group) else { return };
+        let timeout_ms =
+            replica.known.members.get(other).map_or(10_000, |entry| i64::from(entry.session_timeout_seconds) * 1000);
+        let session = replica.sessions.entry(other.to_owned()).or_insert(ReplicaSession {
+            connected: false,
+            silent_since: None,
+            error: None,
+        });
+        if session.connected {
+            let since = *session.silent_since.get_or_insert(now);
+            if path == LinkState::Unresponsive && now - since < timeout_ms {
+                return;
+            }
+        }
+        let (number, reason) = if path == LinkState::Unresponsive {
+            (
+                35201,
+                "A connection timeout has occurred while attempting to establish a connection to availability replica",
+            )
+        } else {
+            (35206, "A connection timeout has occurred on a previously established connection to availability replica")
+        };
+        session.connected = false;
+        session.silent_since = None;
+        session.error.get_or_insert((number, format!("{reason} '{other}'."), now));
+        let is_primary = replica.is_primary();
+        if is_primary {
+            for ((instance, _), report) in &mut replica.reports {
+                if instance == other {
+                    report.movement = SynchronizationState::NotSynchronizing;
+                }
+            }
+            replica.known.ready.retain(|(instance, _)| instance != other);
+        } else {
+            self.stop_group_movement(instance, group);
+        }
+    }
+
+    /// Suspends a secondary's databases when it learns of a forced failover.
+    fn apply_pending_suspend(&mut self, group: &str, primary: &str, instance: &str) {
+        let Some(primary_replica) = self.replica(primary, group) else { return };
+        let to_suspend: Vec<String> = primary_replica
+            .known
+            .pending_suspend
+            .iter()
+            .filter(|(other, _)| other == instance)
+            .map(|(_, database)| database.clone())
+            .collect();
+        for database in to_suspend {
+            if let Some(copy) = self.copy_mut(instance, group, &database) {
+                copy.suspend(DataMovementSuspension { reason: DataMovementSuspendReason::Partner, by_primary: false });
+            }
+            if let Some(primary_replica) = self.replica_mut(primary, group) {
+                primary_replica.known.pending_suspend.remove(&(instance.to_owned(), database));
+            }
+        }
+    }
+
+    pub(super) fn stop_group_movement(&mut self, instance: &str, group: &str) {
+        if let Some(server) = self.servers.get_mut(instance) {
+            for hadr in server.databases.values_mut().filter_map(|database| database.hadr.as_mut()) {
+                if hadr.group == group {
+                    hadr.movement = SynchronizationState::NotSynchronizing;
+                }
+            }
+        }
+    }
+
+    pub(super) fn stop_movement(&mut self, instance: &str) {
+        if let Some(server) = self.servers.get_mut(instance) {
+            for hadr in server.databases.values_mut().filter_map(|database| database.hadr.as_mut()) {
+                hadr.movement = SynchronizationState::NotSynchronizing;
+            }
+        }
+    }
+
+    /// Whether both replicas use synchronous-commit mode.
+    pub fn synchronous_pair(&self, group: &str, primary: &str, other: &str) -> bool {
+        self.replica(primary, group).is_some_and(|replica| {
+            [primary, other].iter().all(|name| {
+                replica
+                    .known
+                    .members
+                    .get(*name)
+                    .is_some_and(|member| member.availability == AvailabilityMode::Synchronous)
+            })
+        })
+    }
+
+    pub(super) fn replicate(&mut self, group: &str, elapsed: i64, alive: &ProcessStates) {
+        let Some(found) = self.groups.get(group) else { return };
+        let primaries: Vec<String> = found
+            .replicas
+            .iter()
+            .filter(|(name, replica)| replica.is_primary() && !replica.taken_offline && self.is_running(alive, name))
+            .map(|(name, _)| name.clone())
+            .collect();
+        for primary in primaries {
+            let Some(primary_replica) = self.replica(&primary, group) else { continue };
+            let databases: Vec<String> = primary_replica.known.databases.keys().cloned().collect();
+            let members: Vec<String> =
+                primary_replica.known.members.keys().filter(|name| **name != primary).cloned().collect();
+            for member in members {
+                let outbound = self
+                    .replica(&primary, group)
+                    .and_then(|primary_replica| primary_replica.sessions.get(&member))
+                    .cloned();
+                let inbound = self.replica(&member, group).and_then(|replica| replica.sessions.get(&primary)).cloned();
+                let open =
+                    [outbound, inbound].iter().all(|session| session.as_ref().is_some_and(|entry| entry.connected))
+                        && self.link_state(alive, &primary, &member) == LinkState::Open;
+                for database in &databases {
+                    if open {
+                        self.send_log(group, &primary, &member, database, elapsed);
+                        self.report(group, &primary, &member, database);
+                    }
+                    self.downgrade_async_secondary(group, &primary, &member, database);
+                    self.update_failover_readiness(group, &primary, &member, database);
+                }
+            }
+            self.update_primary_readiness(group, &primary, &databases);
+        }
+    }
+
+    fn send_log(&mut self, group: &str, primary: &str, member: &str, name: &str, elapsed: i64) {
+        let now = self.clock;
+        let Some(source) = self.copy(primary, group, name) else { return };
+        if !source.is_online() {
+            return;
+        }
+        let (family, fork, source_end) = (source.family, source.fork, source.end);
+        let synchronous = self.synchronous_pair(group, primary, member);
+        let send_limit = self.send_limit.get(member).copied();
+        let redo_limit = self.redo_limit.get(member).copied();
+        let SimulationState { logs, servers, options, .. } = self;
+        let Some(log) = logs.get(&family) else { return };
+        let Some(copy) = servers.get_mut(member).and_then(|server| server.databases.get_mut(&name.to_lowercase()))
+        else {
+            return;
+        };
+        if copy.family != family || !copy.is_online() {
+            return;
+        }
+        let (own_fork, end) = (copy.fork, copy.end);
+        let Some(hadr) = copy.hadr.as_mut().filter(|hadr| hadr.group == group && hadr.suspended.is_none()) else {
+            return;
+        };
+        // The primary moved to another recovery fork while this copy was not replicating.
+        if hadr.movement.is_receiving_log() && own_fork != fork {
+            hadr.movement = SynchronizationState::NotSynchronizing;
+        }
+        match hadr.movement {
+            SynchronizationState::NotSynchronizing => {
+                hadr.movement = SynchronizationState::Connecting { until: now + options.connect_ms }
+            }
+            SynchronizationState::Connecting { until } | SynchronizationState::Initializing { until }
+                if now >= until =>
+            {
+                let common = log.last_common_lsn(own_fork, end, fork);
+                if common < end {
+                    hadr.movement = SynchronizationState::Reverting { until: now + options.revert_ms, to: common };
+                } else {
+                    copy.fork = fork;
+                    hadr.movement = SynchronizationState::Synchronizing { since: now };
+                }
+            }
+            SynchronizationState::Reverting { until, to } if now >= until => {
+                let to = to.min(log.last_common_lsn(own_fork, end, fork));
+                copy.end = to;
+                copy.redone = copy.redone.min(to);
+                copy.fork = fork;
+                hadr.recovery = to;
+                hadr.movement = SynchronizationState::Synchronizing { since: now };
+            }
+            _ => {}
+        }
+        if !hadr.movement.is_receiving_log() {
+            return;
+        }
+        let target_lsn = if synchronous {
+            source_end
+        } else {
+            log.committed_by(fork, source_end, now - options.asynchronous_lag_ms).max(copy.end)
+        };
+        let sent = advance_rate_limited(log, fork, copy.end, target_lsn, send_limit, &mut copy.owed, elapsed);
+        if sent > copy.end {
+            copy.end = sent;
+            hadr.times.sent = now;
+            hadr.times.received = now;
+            hadr.times.hardened = now;
+        }
+        let redo = log.committed_by(fork, copy.end, now - options.redo_lag_ms).max(copy.redone).min(copy.end);
+        let redone = advance_rate_limited(log, fork, copy.redone, redo, redo_limit, &mut copy.redo_owed, elapsed);
+        if redone > copy.redone {
+            copy.redone = redone;
+            hadr.times.redone = now;
+        }
+        hadr.movement = match hadr.movement {
+            SynchronizationState::Synchronizing { since }
+                if synchronous && copy.end == source_end && now - since >= options.synchronize_ms =>
+            {
+                SynchronizationState::Synchronized
+            }
+            SynchronizationState::Synchronized if !synchronous => SynchronizationState::Synchronizing { since: now },
+            other => other,
+        };
+    }
+
+    fn report(&mut self, group: &str, primary: &str, member: &str, name: &str) {
+        let source = self.copy(primary, group, name).map(|source| (source.fork, source.end));
+        let key = (member.to_owned(), name.to_owned());
+        let new_report = self.copy(member, group, name).and_then(|copy| {
+            let hadr = copy.hadr.as_ref()?;
+            let log = self.log_of(copy);
+            let unsent_kb = source.map_or(0, |(_, end)| end.kilobytes_since(copy.end));
+            Some(SecondaryDatabaseReport {
+                movement: hadr.movement,
+                suspended: hadr.suspended,
+                state: copy.state,
+                fork: copy.fork,
+                end: copy.end,
+                redone: copy.redone,
+                recovery: hadr.recovery,
+                times: hadr.times,
+                last_commit: log.last_commit(copy.fork, copy.end),
+                redo_commit: log.last_commit(copy.fork, copy.redone),
+                unsent_kb,
+                unredone_kb: copy.end.kilobytes_since(copy.redone),
+            })
+        });
+        let Some(primary_replica) = self.replica_mut(primary, group) else { return };
+        match new_report {
+            Some(report) => {
+                primary_replica.known.joined.insert(key.clone());
+                primary_replica.reports.insert(key, report);
+            }
+            None => {
+                primary_replica.known.joined.remove(&key);
+                primary_replica.reports.remove(&key);
+            }
+        }
+    }
+
+    /// Marks a secondary's database as SYNCHRONIZING if it replicates asynchronously. Commits then do not wait for it,
+    /// even while it is unresponsive.
+    fn downgrade_async_secondary(&mut self, group: &str, primary: &str, member: &str, name: &str) {
+        if self.synchronous_pair(group, primary, member) {
+            return;
+        }
+        let since = self.clock;
+        let Some(primary_replica) = self.replica_mut(primary, group) else { return };
+        if let Some(report) = primary_replica.reports.get_mut(&(member.to_owned(), name.to_owned()))
+            && report.movement == SynchronizationState::Synchronized
+        {
+            report.movement = SynchronizationState::Synchronizing { since };
+        }
+    }
+
+    /// Updates `is_failover_ready` on the primary. Without quorum, it cannot be updated.
+    fn update_failover_readiness(&mut self, group: &str, primary: &str, member: &str, name: &str) {
+        if self.groups.get(group).is_some_and(|group| group.cluster == ClusterType::Wsfc) && !self.has_quorum(primary) {
+            return;
+        }
+        let Some(primary_replica) = self.replica_mut(primary, group) else { return };
+        let key = (member.to_owned(), name.to_owned());
+        let connected = primary_replica.sessions.get(member).is_some_and(|session| session.connected);
+        let synchronized = primary_replica
+            .reports
+            .get(&key)
+            .is_some_and(|report| report.movement == SynchronizationState::Synchronized);
+        if connected && synchronized {
+            primary_replica.known.ready.insert(key);
+        } else {
+            primary_replica.known.ready.remove(&key);
+        }
+    }
+
+    fn update_primary_readiness(&mut self, group: &str, primary: &str, databases: &[String]) {
+        for name in databases {
+            let state = self.copy(primary, group, name).map(|copy| copy.state);
+            let Some(primary_replica) = self.replica_mut(primary, group) else { return };
+            let synchronous = primary_replica
+                .known
+                .members
+                .get(primary)
+                .is_some_and(|member| member.availability == AvailabilityMode::Synchronous);
+            let key = (primary.to_owned(), name.clone());
+            if state.is_some() {
+                primary_replica.known.joined.insert(key.clone());
+            } else {
+                primary_replica.known.joined.remove(&key);
+            }
+            primary_replica.known.pending_suspend.remove(&key);
+            if state == Some(DatabaseState::Online) && synchronous {
+                primary_replica.known.ready.insert(key);
+            } else {
+                primary_replica.known.ready.remove(&key);
+            }
+        }
+    }
+
+    /// Whether a commit would block, either on an unresponsive replica or because too few replicas are synchronized.
+    pub fn commits_would_block(&self, instance: &str, group: &str, name: &str) -> bool {
+        let Some(replica) = self.replica(instance, group) else { return false };
+        let synchronized = self.synchronized_with(instance, group, name);
+        synchronized
+            .iter()
+            .any(|member| replica.sessions.get(*member).is_some_and(|session| session.silent_since.is_some()))
+            || synchronized.len() < usize::try_from(replica.known.required_synchronized).unwrap_or(0)
+    }
+
+    /// The secondaries that a commit on `instance` waits for.
+    pub fn synchronized_with(&self, instance: &str, group: &str, name: &str) -> Vec<&str> {
+        let Some(replica) = self.replica(instance, group) else { return Vec::new() };
+        replica
+            .reports
+            .iter()
+            .filter(|((_, database), report)| {
+                database.eq_ignore_ascii_case(name) && report.movement == SynchronizationState::Synchronized
+            })
+            .filter(|((member, _), _)| replica.sessions.get(member).is_some_and(|session| session.connected))
+            .map(|((member, _), _)| member.as_str())
+            .collect()
+    }
+
+    /// Whether this replica's view of its group is reliable, meaning that it is neither resolving nor failed.
+    pub fn is_role_stable(&self, instance: &str, group: &str) -> bool {
+        self.replica(instance, group).is_some_and(|replica| {
+            replica.role != ReplicaRole::Resolving && replica.operational == ReplicaOperationalState::Online
+        })
+    }
+}
+
+/// Returns the LSN that a log stream reaches after `elapsed` ms under a rate limit in KB per second. Any unused part of
+/// the limit carries over to the next log record.
+fn advance_rate_limited(
+    log: &super::log::TransactionLog,
+    fork: usize,
+    from: Lsn,
+    target_lsn: Lsn,
+    limit: Option<u32>,
+    allowance: &mut u64,
+    elapsed: i64,
+) -> Lsn {
+    let Some(limit) = limit else {
+        *allowance = 0;
+        return target_lsn;
+    };
+    if target_lsn <= from {
+        *allowance = 0;
+        return from;
+    }
+    *allowance += u64::from(limit) * u64::try_from(elapsed).unwrap_or(0);
+    let allowed = from.after(*allowance / 500);
+    let to = log.last_transaction_boundary(fork, target_lsn.min(allowed)).max(from);
+    *allowance -= (to.0 - from.0) * 500;
+    to
+}

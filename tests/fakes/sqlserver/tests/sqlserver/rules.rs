@@ -1,0 +1,101 @@
+//! Tests of availability group and query semantics, with a test-controlled clock.
+
+mod evidence;
+mod faults;
+mod groups;
+mod queries;
+mod shipping;
+
+use baton_sqlserver::control::in_process::InProcessSqlServerSimulator;
+use baton_sqlserver::control::{AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder};
+use baton_sqlserver::world::group::{AvailabilityMode, ClusterType, FailoverMode};
+use baton_sqlserver::world::server::{ServerPermission, SqlLoginAccount};
+use baton_sqlserver::world::{SimulationTimings, UnconfirmedSqlServerBehavior};
+
+/// A fixed timestamp on 2026-11-21.
+pub const NOW: i64 = 1_795_230_000_000;
+
+/// Builds the availability group `ag1` with databases `db1` and `db2`. Instance S1 is the primary, S2 a synchronous
+/// secondary and S3 an asynchronous one.
+pub fn three_replicas(
+    cluster: ClusterType,
+    unconfirmed_behavior: UnconfirmedSqlServerBehavior,
+) -> InProcessSqlServerSimulator {
+    let (first, second) = match cluster {
+        ClusterType::Wsfc => (AvailabilityReplicaSpec::automatic("S1"), AvailabilityReplicaSpec::automatic("S2")),
+        ClusterType::None => (AvailabilityReplicaSpec::synchronous("S1"), AvailabilityReplicaSpec::synchronous("S2")),
+        ClusterType::External => (
+            AvailabilityReplicaSpec::new("S1", AvailabilityMode::Synchronous, FailoverMode::External),
+            AvailabilityReplicaSpec::new("S2", AvailabilityMode::Synchronous, FailoverMode::External),
+        ),
+    };
+    let third = match cluster {
+        ClusterType::External => {
+            AvailabilityReplicaSpec::new("S3", AvailabilityMode::Asynchronous, FailoverMode::External)
+        }
+        _ => AvailabilityReplicaSpec::asynchronous("S3"),
+    };
+    let world = SimulationBuilder::new()
+        .options(SimulationTimings::quick())
+        .doubts(unconfirmed_behavior)
+        .instance("S1", "127.0.0.1:11", "secret")
+        .instance("S2", "127.0.0.1:12", "secret")
+        .instance("S3", "127.0.0.1:13", "secret")
+        .login(&SqlLoginAccount::with_permissions(
+            "watcher",
+            "pw",
+            &[ServerPermission::ViewServerState, ServerPermission::ViewAnyDefinition],
+        ))
+        .login(&SqlLoginAccount::with_permissions("nobody", "pw", &[]))
+        .group(AvailabilityGroupSpec {
+            name: "ag1".into(),
+            cluster,
+            databases: vec!["db1".into(), "db2".into()],
+            replicas: vec![first, second, third],
+            listener: None,
+            required_synchronized: 0,
+        })
+        .build(NOW);
+    InProcessSqlServerSimulator::new(world)
+}
+
+pub fn wsfc() -> InProcessSqlServerSimulator {
+    three_replicas(ClusterType::Wsfc, UnconfirmedSqlServerBehavior::default())
+}
+
+/// Advances the clock until the condition holds. Fails after one simulated minute.
+pub fn wait_until(
+    simulator: &mut InProcessSqlServerSimulator,
+    description: &str,
+    mut condition: impl FnMut(&mut InProcessSqlServerSimulator) -> bool,
+) {
+    for _ in 0..1200 {
+        if condition(simulator) {
+            return;
+        }
+        simulator.advance(50);
+    }
+    panic!("timed out waiting until {description}");
+}
+
+/// Returns the local replica's role as the instance reports it.
+pub fn role(simulator: &mut InProcessSqlServerSimulator, instance: &str) -> String {
+    let result = simulator.execute(
+        instance,
+        "SELECT role_desc, operational_state_desc FROM sys.dm_hadr_availability_replica_states WHERE is_local = 1",
+    );
+    result.lines().join(",")
+}
+
+/// Returns the synchronization state, suspension flag and suspend reason of each local database.
+pub fn database_states(simulator: &mut InProcessSqlServerSimulator, instance: &str) -> Vec<String> {
+    simulator
+        .execute(
+            instance,
+            "SELECT c.database_name, d.synchronization_state, d.is_suspended, d.suspend_reason, d.database_state \
+             FROM sys.dm_hadr_database_replica_states d \
+             JOIN sys.availability_databases_cluster c ON c.group_database_id = d.group_database_id \
+             WHERE d.is_local = 1 ORDER BY c.database_name",
+        )
+        .lines()
+}

@@ -1,0 +1,150 @@
+//! The named model-checking configurations: small ones that run as tests, and full ones that take minutes.
+
+use crate::{
+    exploration::{ModelCheckResult, explore},
+    lease::{self, LeaseModel},
+    orders::{self, ActionObservability, TaskDispatchModel},
+};
+
+/// A named model-checking configuration with all of Baton's safeguards enabled.
+#[derive(Debug, Clone, Copy)]
+pub struct NamedModelCheckConfig {
+    pub name: &'static str,
+    pub extent: ModelCheckBounds,
+    /// Whether this model check is too large to run as part of the test suite.
+    pub full: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum ModelCheckBounds {
+    Orders(orders::DispatchModelBounds),
+    Lease(lease::LeaseModelBounds),
+}
+
+impl ModelCheckBounds {
+    pub fn explore(self) -> ModelCheckResult {
+        match self {
+            ModelCheckBounds::Orders(extent) => explore(TaskDispatchModel::new(extent)),
+            ModelCheckBounds::Lease(extent) => explore(LeaseModel::new(extent)),
+        }
+    }
+}
+
+/// The default bounds of the task order model: one runbook run, one leader change and no faults.
+pub const ORDERS: orders::DispatchModelBounds = orders::DispatchModelBounds {
+    switch: orders::DisabledDispatchSafeguard::Unmodified,
+    actions: ActionObservability::Observed,
+    terms: 2,
+    twin: false,
+    runs: 1,
+    budget: orders::DispatchEventBudget { faults: 0, cuts: 0, commands: 0, expiries: 0, skips: 0 },
+};
+
+/// The default bounds of the lease model. They allow enough time for a lease to expire and the other host to take over,
+/// one leader change, and a primary that becomes unreachable.
+pub const LEASE: lease::LeaseModelBounds = lease::LeaseModelBounds {
+    switch: lease::DisabledLeaseSafeguard::Unmodified,
+    ticks: 5,
+    terms: 2,
+    runs: 1,
+    late_heartbeats: false,
+    lenient: false,
+    overridden: false,
+    budget: lease::LeaseEventBudget { crashes: 0, losses: 1, beats: [2, 1], hangs: 0, retries: 0 },
+};
+
+/// Returns all named explorations.
+pub fn all() -> Vec<NamedModelCheckConfig> {
+    let budget = ORDERS.budget;
+    let small = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), full: false };
+    let full = |name, extent| NamedModelCheckConfig { name, extent: ModelCheckBounds::Orders(extent), full: true };
+    let blind = orders::DispatchModelBounds { actions: ActionObservability::Blind, ..ORDERS };
+    let with_lease = |name, extent, full| NamedModelCheckConfig { name, extent: ModelCheckBounds::Lease(extent), full };
+    vec![
+        small(
+            "orders-word",
+            orders::DispatchModelBounds { budget: orders::DispatchEventBudget { commands: 1, ..budget }, ..ORDERS },
+        ),
+        small(
+            "orders-doubt",
+            orders::DispatchModelBounds {
+                budget: orders::DispatchEventBudget { faults: 1, expiries: 1, ..budget },
+                ..blind
+            },
+        ),
+        small(
+            "orders-retry",
+            orders::DispatchModelBounds {
+                terms: 1,
+                budget: orders::DispatchEventBudget { commands: 2, expiries: 1, ..budget },
+                ..ORDERS
+            },
+        ),
+        small("orders-twice", orders::DispatchModelBounds { runs: 2, ..ORDERS }),
+        small(
+            "orders-left-out",
+            orders::DispatchModelBounds {
+                budget: orders::DispatchEventBudget { skips: 2, cuts: 1, ..budget },
+                ..ORDERS
+            },
+        ),
+        small("orders-twin", orders::DispatchModelBounds { twin: true, ..ORDERS }),
+        small("orders-leaders", orders::DispatchModelBounds { terms: 3, ..ORDERS }),
+        with_lease("lease-silence", LEASE, false),
+        with_lease(
+            "lease-death",
+            lease::LeaseModelBounds {
+                terms: 1,
+                budget: lease::LeaseEventBudget { crashes: 1, ..LEASE.budget },
+                ..LEASE
+            },
+            false,
+        ),
+        with_lease(
+            "lease-hang",
+            lease::LeaseModelBounds {
+                terms: 1,
+                budget: lease::LeaseEventBudget { hangs: 1, retries: 1, ..LEASE.budget },
+                ..LEASE
+            },
+            false,
+        ),
+        with_lease("lease-file", lease::LeaseModelBounds { terms: 1, lenient: true, ..LEASE }, false),
+        with_lease("lease-overridden", lease::LeaseModelBounds { terms: 1, overridden: true, ..LEASE }, false),
+        full(
+            "orders-word-fault",
+            orders::DispatchModelBounds {
+                budget: orders::DispatchEventBudget { faults: 1, commands: 1, ..budget },
+                ..ORDERS
+            },
+        ),
+        full(
+            "orders-cut-fault",
+            orders::DispatchModelBounds {
+                budget: orders::DispatchEventBudget { faults: 1, cuts: 1, ..budget },
+                ..ORDERS
+            },
+        ),
+        full(
+            "orders-left-out-word-fault",
+            orders::DispatchModelBounds {
+                budget: orders::DispatchEventBudget { skips: 1, faults: 1, commands: 1, ..budget },
+                ..ORDERS
+            },
+        ),
+        full(
+            "orders-words-fault",
+            orders::DispatchModelBounds {
+                terms: 1,
+                budget: orders::DispatchEventBudget { faults: 1, commands: 2, ..budget },
+                ..blind
+            },
+        ),
+        with_lease(
+            "lease-silence-death",
+            lease::LeaseModelBounds { budget: lease::LeaseEventBudget { crashes: 1, ..LEASE.budget }, ..LEASE },
+            true,
+        ),
+        with_lease("lease-late-questions", lease::LeaseModelBounds { late_heartbeats: true, ..LEASE }, true),
+    ]
+}

@@ -1,0 +1,499 @@
+//! A model of the lease and of the role transfer after lease expiry. It covers time in ticks, a leader that renews
+//! leases, a deposed leader that is unaware of it, two hosts whose agents crash and restart, late or lost heartbeats
+//! and responses, and dropped sessions.
+//!
+//! All clocks run at the same rate, and one tick equals the lease duration; the product adds 10 % for clock drift. A
+//! supervisor either stops its component within the time the product allows, or has already reported that it cannot. At
+//! any time an operator may transfer the role (whether or not hosts are reachable), retry a transfer, override the
+//! lease, or apply a stricter group file.
+//!
+//! Not modelled: orders and their fences ([`orders`](crate::orders)), paused agents, machine reboots, changes to the
+//! lease duration, members with several hosts, an operator who wrongly declares an unreachable host stopped, and
+//! uncommitted proposals.
+
+use std::collections::BTreeSet;
+
+use baton_engine::level::FeatureLevel;
+use baton_model::ids::Epoch;
+use stateright::{Model, Property};
+
+use crate::{
+    interned::{InternTable, MemoCache},
+    orders::message::LeaderIdentity,
+};
+
+pub mod coordinator;
+pub mod host;
+pub mod record;
+
+use coordinator::{HeartbeatState, LeaseModelCoordinator};
+use host::{LeaseModelHost, SentRoleAssignment};
+use record::{LeaseModelCommittedState, LeaseModelLogEntry, ModelHostRole};
+
+/// Selects a safeguard to disable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DisabledLeaseSafeguard {
+    /// All safeguards are enabled, as in the product.
+    Unmodified,
+    /// The role of an unreachable primary is transferred immediately.
+    TransferWithoutWaiting,
+    /// An agent measures its lease from when the response arrived instead of from when it sent the heartbeat.
+    CountedFromReceipt,
+    /// A new leader does not wait for leases that a previous leader renewed.
+    NewLeaderTrustsAtOnce,
+    /// A leader renews leases without confirming its leadership with a quorum.
+    RenewedUnconfirmed,
+    /// A host's report that its component is still running is forgotten when the role transfer is retried or the leader
+    /// changes.
+    StillRunningReportForgotten,
+    /// Applying a group file that makes a component exclusive has no effect on which unreachable hosts are considered
+    /// fenced after lease expiry.
+    StricterFileIgnored,
+    /// A host's lease report is accepted even if it was sent before the host received the group file that makes the
+    /// component exclusive.
+    StaleReportAccepted,
+    /// An operator's override of the lease wait applies to connected hosts too, instead of only to unreachable ones.
+    OverriddenForAll,
+}
+
+/// Upper bounds for one exploration of the lease model.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LeaseModelBounds {
+    pub switch: DisabledLeaseSafeguard,
+    pub ticks: u8,
+    /// The number of leader terms.
+    pub terms: u64,
+    pub runs: u64,
+    /// Whether heartbeats can be delayed, in addition to heartbeat responses.
+    pub late_heartbeats: bool,
+    /// Whether the initial group file lets the component run on several hosts at once. If so, the primary role is not
+    /// transferred until a file that makes the component exclusive is applied.
+    pub lenient: bool,
+    /// Whether the operator overrides the wait for lease expiry in every run.
+    pub overridden: bool,
+    pub budget: LeaseEventBudget,
+}
+
+/// The remaining number of each kind of event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct LeaseEventBudget {
+    /// The number of agent crashes that may still occur.
+    pub crashes: u8,
+    /// The number of agent sessions that may still be dropped.
+    pub losses: u8,
+    /// The number of heartbeats that each host may still send.
+    pub beats: [u8; 2],
+    /// The number of component stops that may still hang.
+    pub hangs: u8,
+    /// How many more times a role transfer may time out because of a hung stop and be retried.
+    pub retries: u8,
+}
+
+/// One state of the lease model, as interned ids.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct LeaseModelState {
+    now: u8,
+    committed: u32,
+    /// All coordinators that have led so far. The last one is the current leader. The others are deposed but still
+    /// believe that they lead.
+    coordinators: Vec<LeaseModelCoordinator>,
+    hosts: [u32; 2],
+    /// The ids of all role assignments that were sent and that a host may still accept.
+    sent: BTreeSet<u32>,
+    budget: LeaseEventBudget,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LeaseModelAction {
+    /// Time advances by one tick.
+    Tick,
+    Host(usize, host::LeaseModelHostAction),
+    /// The host sends a heartbeat to this coordinator.
+    Heartbeat {
+        host: usize,
+        to: usize,
+    },
+    /// The heartbeat arrives, a quorum confirms the coordinator's leadership, and it responds.
+    Respond {
+        host: usize,
+        to: usize,
+    },
+    DropSession(usize),
+    Elect,
+    Commit(LeaseModelLogEntry),
+}
+
+/// The lease model for the model checker.
+#[derive(Debug)]
+pub struct LeaseModel {
+    extent: LeaseModelBounds,
+    records: InternTable<LeaseModelCommittedState>,
+    hosts: InternTable<LeaseModelHost>,
+    assignments: InternTable<SentRoleAssignment>,
+    committing: MemoCache<(u32, LeaseModelLogEntry), Option<u32>>,
+    acting: MemoCache<(u32, host::LeaseModelHostAction, u8), Option<u32>>,
+}
+
+const NAMES: [&str; 2] = ["c2", "c1"];
+
+impl LeaseModel {
+    pub fn new(extent: LeaseModelBounds) -> Self {
+        Self {
+            extent,
+            records: InternTable::default(),
+            hosts: InternTable::default(),
+            assignments: InternTable::default(),
+            committing: MemoCache::default(),
+            acting: MemoCache::default(),
+        }
+    }
+
+    fn after(&self, record: u32, entry: &LeaseModelLogEntry) -> Option<u32> {
+        let compute = || self.records.get(record).after(entry).map(|next| self.records.intern(next));
+        self.committing.get_or_compute(&(record, entry.clone()), compute)
+    }
+
+    fn act(&self, state: &LeaseModelState, host: usize, step: host::LeaseModelHostAction, now: u8) -> Option<u32> {
+        let before = state.hosts[host];
+        let compute = || {
+            let next = self.hosts.get(before).after(step, now, self.extent.switch)?;
+            Some(self.hosts.intern(next))
+        };
+        self.acting.get_or_compute(&(before, step, now), compute)
+    }
+
+    /// Makes every coordinator that believes it is the leader send the changed role assignments in its applied state to
+    /// the hosts.
+    fn send_assignments(&self, state: &mut LeaseModelState) {
+        for coordinator in &mut state.coordinators {
+            let record = self.records.get(coordinator.view);
+            for host in 0..2 {
+                let assignment = coordinator.next_assignment(&record, host, state.now);
+                state.sent.extend(assignment.map(|assignment| self.assignments.intern(assignment)));
+            }
+        }
+    }
+
+    fn elect(&self, state: &mut LeaseModelState) {
+        let term = state.coordinators.len() as u64 + 1;
+        let leader_id = LeaderIdentity { coordinator: NAMES[(term % 2) as usize], term };
+        let record = self.records.get(state.committed);
+        state.coordinators.push(LeaseModelCoordinator::new(
+            leader_id,
+            state.committed,
+            &record,
+            state.now,
+            self.extent.switch,
+        ));
+    }
+
+    fn leader(state: &LeaseModelState) -> &LeaseModelCoordinator {
+        state.coordinators.last().expect("there is always a leader")
+    }
+
+    /// Returns the Raft log entries that the leader may commit in this state.
+    fn entries(&self, state: &LeaseModelState) -> Vec<LeaseModelLogEntry> {
+        let record = self.records.get(state.committed);
+        let leader = Self::leader(state);
+        let switch = self.extent.switch;
+        let mut entries = Vec::new();
+        if !record.is_strict() {
+            entries
+                .push(LeaseModelLogEntry::Define { as_before: switch == DisabledLeaseSafeguard::StricterFileIgnored });
+        } else if (record.0.runs.len() as u64) < self.extent.runs {
+            entries.push(LeaseModelLogEntry::Start { overridden: self.extent.overridden });
+        }
+        let awaited = record.awaited();
+        if state.budget.retries > 0 && awaited.is_some() && self.count(state, |host| host.hangs) > 0 {
+            entries.push(LeaseModelLogEntry::GiveUp);
+        }
+        if record.is_halted() {
+            entries.push(LeaseModelLogEntry::Retry);
+        }
+        for (host, connection) in leader.connections.iter().enumerate() {
+            // Once the last run has started, no further role transfer follows, so it no longer matters whether the
+            // primary holds its lease.
+            let last = record.0.runs.len() as u64 == self.extent.runs;
+            if let Some(lease_report) =
+                connection.lease_report.filter(|lease_report| !last && lease_report.holds && connection.session)
+            {
+                let index =
+                    if switch == DisabledLeaseSafeguard::StaleReportAccepted { u64::MAX } else { lease_report.index };
+                entries.push(LeaseModelLogEntry::Hold(host, lease_report.epoch, index));
+            }
+            // The leader may record at any time that a host is still running its component. That matters only if a stop
+            // can still hang.
+            if state.budget.hangs > 0
+                && switch != DisabledLeaseSafeguard::StillRunningReportForgotten
+                && leader.may_still_run(&record, host)
+            {
+                entries.push(LeaseModelLogEntry::StillRunning(host));
+            }
+            let over = |index| leader.is_lease_expired(&record, host, index, state.now, switch);
+            if awaited.as_ref().is_some_and(|due| over(due.index)) {
+                entries.push(LeaseModelLogEntry::End(host));
+            }
+        }
+        entries
+    }
+
+    fn respond_to_heartbeat(&self, state: &mut LeaseModelState, host: usize, to: usize) -> Option<()> {
+        let coordinator = &mut state.coordinators[to];
+        let HeartbeatState::Sent { at, lease_report } = coordinator.connections[host].beat else { return None };
+        let record = self.records.get(coordinator.view);
+        coordinator.on_heartbeat(&record, host, lease_report);
+        let renews = coordinator.renew(&record, host, state.now);
+        coordinator.connections[host].beat = HeartbeatState::Answered { at, renews };
+        Some(())
+    }
+
+    fn next(&self, state: &LeaseModelState, step: LeaseModelAction) -> Option<LeaseModelState> {
+        let mut next = state.clone();
+        let now = state.now;
+        match step {
+            LeaseModelAction::Tick => {
+                next.now += 1;
+                for host in 0..2 {
+                    next.hosts[host] = self.act(state, host, host::LeaseModelHostAction::Tick, next.now)?;
+                }
+                next.coordinators.iter_mut().for_each(|coordinator| coordinator.advance(state.now + 1));
+            }
+            LeaseModelAction::Host(host, step) => {
+                let after = self.act(state, host, step, now)?;
+                match step {
+                    host::LeaseModelHostAction::AnnounceLeader(leader_id) => {
+                        let coordinator = next.coordinators.iter_mut().find(|known| known.id == leader_id)?;
+                        coordinator.connections[host].acknowledged = true;
+                    }
+                    host::LeaseModelHostAction::Renew { voice: leader_id, .. } => {
+                        let coordinator = next.coordinators.iter_mut().find(|known| known.id == leader_id)?;
+                        coordinator.connections[host].beat = HeartbeatState::None;
+                    }
+                    host::LeaseModelHostAction::Crash => next.budget.crashes = next.budget.crashes.checked_sub(1)?,
+                    host::LeaseModelHostAction::Hang => next.budget.hangs = next.budget.hangs.checked_sub(1)?,
+                    _ => {}
+                }
+                next.hosts[host] = after;
+            }
+            LeaseModelAction::Heartbeat { host, to } => {
+                let lease_report = self.hosts.get(state.hosts[host]).lease_report(now)?;
+                next.budget.beats[host] = next.budget.beats[host].checked_sub(1)?;
+                next.coordinators[to].connections[host].beat = HeartbeatState::Sent { at: now, lease_report };
+                let responds = to + 1 == state.coordinators.len()
+                    || self.extent.switch == DisabledLeaseSafeguard::RenewedUnconfirmed;
+                if responds && !self.extent.late_heartbeats {
+                    self.respond_to_heartbeat(&mut next, host, to)?;
+                }
+            }
+            LeaseModelAction::Respond { host, to } => self.respond_to_heartbeat(&mut next, host, to)?,
+            LeaseModelAction::DropSession(host) => {
+                next.budget.losses = next.budget.losses.checked_sub(1)?;
+                next.coordinators.last_mut()?.drop_session(host);
+            }
+            LeaseModelAction::Elect => self.elect(&mut next),
+            LeaseModelAction::Commit(entry) => {
+                if entry == LeaseModelLogEntry::GiveUp {
+                    next.budget.retries = next.budget.retries.checked_sub(1)?;
+                }
+                next.committed = self.after(state.committed, &entry)?;
+                next.coordinators.last_mut()?.view = next.committed;
+            }
+        }
+        self.send_assignments(&mut next);
+        self.canonicalize(&mut next);
+        (next != *state).then_some(next)
+    }
+
+    fn push_heartbeat_actions(
+        &self,
+        state: &LeaseModelState,
+        host: usize,
+        to: usize,
+        steps: &mut Vec<LeaseModelAction>,
+    ) {
+        let coordinator = &state.coordinators[to];
+        let leads = to + 1 == state.coordinators.len();
+        let leader_id = coordinator.id;
+        let responds = leads || self.extent.switch == DisabledLeaseSafeguard::RenewedUnconfirmed;
+        match coordinator.connections[host].beat {
+            HeartbeatState::Sent { .. } if responds => steps.push(LeaseModelAction::Respond { host, to }),
+            HeartbeatState::None | HeartbeatState::Sent { .. } => {}
+            HeartbeatState::Answered { at, renews } => {
+                steps.push(LeaseModelAction::Host(
+                    host,
+                    host::LeaseModelHostAction::Renew { voice: leader_id, sent: at, renews },
+                ));
+            }
+        }
+        if responds && state.budget.beats[host] > 0 {
+            steps.push(LeaseModelAction::Heartbeat { host, to });
+        }
+    }
+
+    /// Clears data that can no longer affect the outcome, so that equivalent states are merged.
+    fn canonicalize(&self, state: &mut LeaseModelState) {
+        // Clear the role transfer state of deposed coordinators. They cannot commit entries, so that state has no
+        // effect.
+        state.coordinators.iter_mut().rev().skip(1).for_each(LeaseModelCoordinator::clear_transfer_state);
+        for (number, id) in state.hosts.iter().enumerate() {
+            let host = self.hosts.get(*id);
+            let is_obsolete =
+                |assignment: &SentRoleAssignment| assignment.host == number && host.is_obsolete(*assignment);
+            state.sent.retain(|sent| !is_obsolete(&self.assignments.get(*sent)));
+            let over = state.coordinators.iter_mut().filter(|known| host.follows_later_leader(known.id));
+            over.for_each(|coordinator| coordinator.mark_superseded(number));
+        }
+        let record = self.records.get(state.committed);
+        if self.extent.runs == 0 || !record.is_at_rest_after(self.extent.runs) {
+            return;
+        }
+        // The last role transfer has finished, so clear the data about the old primary and the sessions on every
+        // coordinator.
+        state.coordinators.iter_mut().for_each(LeaseModelCoordinator::clear_transfer_state);
+        let old = usize::from(record.role(0).0 == ModelHostRole::Primary);
+        (state.budget.losses, state.budget.hangs, state.budget.retries) = (0, 0, 0);
+        state.budget.beats[old] = 0;
+    }
+
+    /// Whether the state is terminal: the last transfer has finished, the new primary is serving, and the old one knows
+    /// that it is a standby.
+    fn is_settled(&self, state: &LeaseModelState) -> bool {
+        let record = self.records.get(state.committed);
+        let over = record.is_at_rest_after(self.extent.runs);
+        let [h1, h2] = state.hosts.map(|host| self.hosts.get(host));
+        let (old, new) = if record.role(0).0 == ModelHostRole::Primary { (h2, h1) } else { (h1, h2) };
+        over && self.extent.runs > 0 && new.serves && !old.serves && !old.believes_to_be_primary()
+    }
+
+    fn count(&self, state: &LeaseModelState, predicate: impl Fn(&LeaseModelHost) -> bool) -> usize {
+        state.hosts.iter().filter(|host| predicate(&self.hosts.get(**host))).count()
+    }
+}
+
+impl Model for LeaseModel {
+    type State = LeaseModelState;
+    type Action = LeaseModelAction;
+
+    fn init_states(&self) -> Vec<LeaseModelState> {
+        // Choose the cluster's feature level. At level 2, an operator's lease override applies to all hosts.
+        let level = if self.extent.switch == DisabledLeaseSafeguard::OverriddenForAll {
+            FeatureLevel(2)
+        } else {
+            FeatureLevel(3)
+        };
+        let record = LeaseModelCommittedState::initial(level, self.extent.lenient);
+        let leader_id = LeaderIdentity { coordinator: NAMES[1], term: 1 };
+        let mut coordinator = LeaseModelCoordinator::new(leader_id, 0, &record, 0, DisabledLeaseSafeguard::Unmodified);
+        let hosts = [0, 1].map(|host| {
+            coordinator.connections[host].acknowledged = true;
+            let assignment =
+                coordinator.next_assignment(&record, host, 0).expect("a new session receives an assignment");
+            self.hosts.intern(LeaseModelHost::new(host, assignment))
+        });
+        let committed = self.records.intern(record);
+        let left = self.extent.budget;
+        vec![LeaseModelState {
+            now: 0,
+            committed,
+            coordinators: vec![coordinator],
+            hosts,
+            sent: BTreeSet::new(),
+            budget: left,
+        }]
+    }
+
+    fn actions(&self, state: &LeaseModelState, steps: &mut Vec<LeaseModelAction>) {
+        if self.is_settled(state) {
+            return;
+        }
+        let record = self.records.get(state.committed);
+        if state.now < self.extent.ticks {
+            steps.push(LeaseModelAction::Tick);
+        }
+        for number in 0..2 {
+            let host = self.hosts.get(state.hosts[number]);
+            steps.extend(
+                [host::LeaseModelHostAction::Stop, host::LeaseModelHostAction::Start]
+                    .map(|step| LeaseModelAction::Host(number, step)),
+            );
+            let sent = state
+                .sent
+                .iter()
+                .map(|sent| *self.assignments.get(*sent))
+                .filter(|assignment| assignment.host == number);
+            steps.extend(sent.map(|assignment| {
+                LeaseModelAction::Host(number, host::LeaseModelHostAction::ReceiveAssignment(assignment))
+            }));
+            for (to, coordinator) in state.coordinators.iter().enumerate() {
+                // Announce the leader only to a host that is not a standby. A standby needs no announcement until it is
+                // about to become primary.
+                let wanted = self.records.get(coordinator.view).role(number).0 != ModelHostRole::Standby;
+                if !coordinator.connections[number].acknowledged && (wanted || host.reports_matter()) {
+                    steps.push(LeaseModelAction::Host(
+                        number,
+                        host::LeaseModelHostAction::AnnounceLeader(coordinator.id),
+                    ));
+                }
+                // Explore heartbeats only for hosts whose reports matter. A standby's heartbeats have no effect in this
+                // model.
+                if host.reports_matter() {
+                    self.push_heartbeat_actions(state, number, to, steps);
+                }
+            }
+            if state.budget.crashes > 0 && host.serves {
+                steps.push(LeaseModelAction::Host(number, host::LeaseModelHostAction::Crash));
+            }
+            // Let a stop hang only if a coordinator knows that the component is still running. Otherwise the host's
+            // watchdog would handle the hang.
+            let is_known = match self.extent.switch {
+                DisabledLeaseSafeguard::StillRunningReportForgotten => {
+                    Self::leader(state).may_still_run(&record, number)
+                }
+                _ => record.is_doubted(number),
+            };
+            if state.budget.hangs > 0 && is_known {
+                steps.push(LeaseModelAction::Host(number, host::LeaseModelHostAction::Hang));
+            }
+            // A standby's lease is never checked, so the loss of its session is irrelevant.
+            let is_primary = record.role(number).0 != ModelHostRole::Standby;
+            if state.budget.losses > 0 && is_primary && Self::leader(state).connections[number].session {
+                steps.push(LeaseModelAction::DropSession(number));
+            }
+        }
+        if (state.coordinators.len() as u64) < self.extent.terms {
+            steps.push(LeaseModelAction::Elect);
+        }
+        steps.extend(self.entries(state).into_iter().map(LeaseModelAction::Commit));
+    }
+
+    fn next_state(&self, state: &LeaseModelState, step: LeaseModelAction) -> Option<LeaseModelState> {
+        self.next(state, step)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always("at most one host serves", |model: &Self, state: &LeaseModelState| {
+                model.count(state, |host| host.serves) <= 1
+            }),
+            Property::always("at most one host holds a lease", |model: &Self, state: &LeaseModelState| {
+                model.count(state, |host| host.lease_report(state.now).is_some_and(|lease_report| lease_report.holds))
+                    <= 1
+            }),
+            Property::sometimes(
+                "the role moves after the old primary releases its lease, and the new one serves",
+                |model: &Self, state: &LeaseModelState| {
+                    let moved = model.records.get(state.committed).role(1) == (ModelHostRole::Primary, Epoch(2));
+                    moved && model.hosts.get(state.hosts[1]).serves && Self::leader(state).connections[0].session
+                },
+            ),
+            Property::sometimes(
+                "the role moves away from an unreachable primary, and the new one serves",
+                |model: &Self, state: &LeaseModelState| {
+                    let [old, new] = state.hosts.map(|host| model.hosts.get(host));
+                    let moved = model.records.get(state.committed).role(1) == (ModelHostRole::Primary, Epoch(2));
+                    moved && new.serves && old.believes_to_be_primary()
+                },
+            ),
+        ]
+    }
+}

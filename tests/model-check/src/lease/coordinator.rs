@@ -1,0 +1,201 @@
+//! Models a coordinator that is the leader or believes it is: the role assignments it sends, how long it renews leases,
+//! and when it considers a lease expired.
+//!
+//! It stands in for `leader/lease_renewal.rs`, `leader/assigner.rs` and `leader/old_primary.rs`, which need real
+//! sessions and clocks. The real engine decides how long a host may rely on a renewal, and which unreachable hosts
+//! count as fenced after lease expiry.
+
+use baton_model::ids::Epoch;
+
+use super::{
+    DisabledLeaseSafeguard,
+    host::{ModelHeartbeatLeaseInfo, SentRoleAssignment, ms},
+    record::{LeaseModelCommittedState, ModelHostRole},
+};
+use crate::orders::message::LeaderIdentity;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct LeaseModelCoordinator {
+    pub id: LeaderIdentity,
+    /// The interned id of the committed state that this coordinator has applied.
+    pub view: u32,
+    /// The time until which a host may rely on a lease renewal from an earlier leader. Zero once that time has passed.
+    inherited_until_ms: u64,
+    pub connections: [LeaseModelHostConnection; 2],
+}
+
+/// The connection to one host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct LeaseModelHostConnection {
+    /// The host is connected.
+    pub session: bool,
+    /// The host has acknowledged the leader term in this session.
+    pub acknowledged: bool,
+    /// The last role assignment sent to the host: its role, its epoch, and whether the component is exclusive.
+    last_assignment: Option<(ModelHostRole, Epoch, bool)>,
+    /// The lease report from the host's last heartbeat in this session.
+    pub lease_report: Option<ModelHeartbeatLeaseInfo>,
+    /// Until when the host may rely on this coordinator's renewals. Zero once that time has passed.
+    promised_until_ms: u64,
+    /// Set if the host reported that a component is still running although it should have stopped. Holds the epoch of
+    /// that report, and the log index at which the role transfer began to wait.
+    still_running: Option<(Epoch, u64)>,
+    pub beat: HeartbeatState,
+}
+
+/// The state of a host's latest heartbeat to this coordinator. A new heartbeat replaces a lost one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum HeartbeatState {
+    None,
+    Sent {
+        at: u8,
+        lease_report: ModelHeartbeatLeaseInfo,
+    },
+    /// The heartbeat arrived, a quorum has since confirmed the coordinator's leadership, and the response is in flight.
+    Answered {
+        at: u8,
+        renews: Option<(Epoch, u64)>,
+    },
+}
+
+impl LeaseModelHostConnection {
+    const NEW: Self = Self {
+        session: true,
+        acknowledged: false,
+        last_assignment: None,
+        lease_report: None,
+        promised_until_ms: 0,
+        still_running: None,
+        beat: HeartbeatState::None,
+    };
+}
+
+impl LeaseModelCoordinator {
+    pub fn new(
+        id: LeaderIdentity,
+        view: u32,
+        record: &LeaseModelCommittedState,
+        now: u8,
+        switch: DisabledLeaseSafeguard,
+    ) -> Self {
+        let waits = if switch == DisabledLeaseSafeguard::NewLeaderTrustsAtOnce { 0 } else { record.surely_over().0 };
+        Self { id, view, inherited_until_ms: ms(now) + waits, connections: [LeaseModelHostConnection::NEW; 2] }
+    }
+
+    /// Returns the host's role assignment if it has changed and the host has acknowledged the leader term. For a
+    /// primary, the leader starts the lease timer before sending the assignment.
+    pub fn next_assignment(
+        &mut self,
+        record: &LeaseModelCommittedState,
+        host: usize,
+        now: u8,
+    ) -> Option<SentRoleAssignment> {
+        let connection = &mut self.connections[host];
+        let ((role, epoch), strict) = (record.role(host), record.is_strict());
+        if !connection.session || !connection.acknowledged || connection.last_assignment == Some((role, epoch, strict))
+        {
+            return None;
+        }
+        connection.last_assignment = Some((role, epoch, strict));
+        if role == ModelHostRole::Primary {
+            self.extend_lease(record, host, now);
+        }
+        Some(SentRoleAssignment { leader: self.id, host, index: record.0.index, role, epoch, strict })
+    }
+
+    fn extend_lease(&mut self, record: &LeaseModelCommittedState, host: usize, now: u8) {
+        let promised = &mut self.connections[host].promised_until_ms;
+        *promised = (*promised).max(ms(now) + record.surely_over().0);
+    }
+
+    /// Renews the lease of a host whose heartbeat was confirmed.
+    pub fn renew(&mut self, record: &LeaseModelCommittedState, host: usize, now: u8) -> Option<(Epoch, u64)> {
+        let epoch = record.renews(host)?;
+        let lease_report = self.connections[host].lease_report.filter(|lease_report| lease_report.epoch == epoch)?;
+        self.extend_lease(record, host, now);
+        Some((epoch, lease_report.index))
+    }
+
+    pub fn on_heartbeat(
+        &mut self,
+        record: &LeaseModelCommittedState,
+        host: usize,
+        lease_report: ModelHeartbeatLeaseInfo,
+    ) {
+        let connection = &mut self.connections[host];
+        connection.session = true;
+        connection.lease_report = Some(lease_report);
+        let awaited = record.awaited().map(|due| due.index).filter(|index| lease_report.index >= *index);
+        match awaited {
+            Some(index) if !lease_report.quiet => connection.still_running = Some((lease_report.epoch, index)),
+            _ if lease_report.quiet || lease_report.holds => connection.still_running = None,
+            _ => {}
+        }
+    }
+
+    /// Whether the host may still be running the component that it last reported as running.
+    pub fn may_still_run(&self, record: &LeaseModelCommittedState, host: usize) -> bool {
+        let (_, now) = record.role(host);
+        self.connections[host].still_running.is_some_and(|(epoch, _)| epoch == now)
+    }
+
+    pub fn drop_session(&mut self, host: usize) {
+        let connection = &mut self.connections[host];
+        (connection.session, connection.acknowledged, connection.last_assignment, connection.lease_report) =
+            (false, false, None, None);
+    }
+
+    /// Whether this host's lease has definitely expired. `index` is the Raft log index at which the role transfer began
+    /// to wait for the expiry.
+    pub fn is_lease_expired(
+        &self,
+        record: &LeaseModelCommittedState,
+        host: usize,
+        index: u64,
+        now: u8,
+        switch: DisabledLeaseSafeguard,
+    ) -> bool {
+        let connection = &self.connections[host];
+        if connection.session {
+            return connection
+                .lease_report
+                .is_some_and(|lease_report| lease_report.quiet && lease_report.index >= index);
+        }
+        if switch == DisabledLeaseSafeguard::TransferWithoutWaiting {
+            return true;
+        }
+        let over = ms(now) >= self.inherited_until_ms.max(connection.promised_until_ms);
+        let ran_on = match switch {
+            DisabledLeaseSafeguard::StillRunningReportForgotten => {
+                connection.still_running.is_some_and(|(_, since)| since == index)
+            }
+            _ => self.may_still_run(record, host),
+        };
+        !ran_on && record.is_recorded_to_hold(host) && over
+    }
+
+    /// Records that the host now follows a newer leader, so it accepts no more messages from this coordinator.
+    pub fn mark_superseded(&mut self, host: usize) {
+        self.connections[host] = LeaseModelHostConnection { session: false, ..LeaseModelHostConnection::NEW };
+    }
+
+    /// Clears the data that only a pending role transfer needs, so that the model checker merges equivalent states.
+    /// Call it when no transfer is pending.
+    pub fn clear_transfer_state(&mut self) {
+        self.inherited_until_ms = 0;
+        for connection in &mut self.connections {
+            (connection.lease_report, connection.promised_until_ms, connection.still_running) = (None, 0, None);
+        }
+    }
+
+    /// Clears past deadlines, so that equivalent states are merged.
+    pub fn advance(&mut self, now: u8) {
+        let past = |until: &mut u64| {
+            if *until <= ms(now) {
+                *until = 0;
+            }
+        };
+        past(&mut self.inherited_until_ms);
+        self.connections.iter_mut().for_each(|connection| past(&mut connection.promised_until_ms));
+    }
+}

@@ -1,0 +1,348 @@
+//! Models a host in a group with a lease: an agent, its persisted state, and one exclusive component.
+//!
+//! Baton's real code decides which leader terms and role assignments are accepted, and how they and lease renewals
+//! affect the host. Only two things are modelled. One is `guard/*`, which stops the component after a delay and
+//! observes that it has stopped. The other is a run that starts the component whenever the agent allows it.
+
+use std::sync::Arc;
+
+use baton_agent_engine::{
+    assignments, decide,
+    host_state::{ComponentKey, HostState, SupervisorAction},
+    lease,
+    ledger::{JournalChange, JournalLedger},
+};
+use baton_model::{
+    assignment::{
+        AssignedComponent, ComponentHealth, HostRole, LeaseRenewalMessage, RoleAssignment, RoleAssignmentList,
+    },
+    fence::FencingToken,
+    group::FIRST_MESSAGE_TIMEOUT,
+    ids::Epoch,
+    outcome::Fault,
+    time::{Moment, TimeSpan},
+};
+
+use super::{
+    DisabledLeaseSafeguard,
+    record::{LEASE, ModelHostRole},
+};
+use crate::{
+    orders::{host::leader_term, message::LeaderIdentity},
+    procedure::{group_name, member, name},
+};
+
+/// The maximum time to stop a component that must no longer run. It is the sum of the stop timeout and a fixed delay,
+/// which covers restarting a crashed agent.
+const STOP_DELAY_MAX_MS: u64 = 3_000 + LEASE.stop_within.0;
+/// The length of one model tick, which equals the lease duration. Shorter events happen within one tick.
+const TICK_MS: u64 = LEASE.lasts.0;
+/// The text used for every component observation. It is constant because it affects no decision, and different texts
+/// would create extra model states.
+const NOT_PROBED: &str = "not probed yet";
+/// The initial value of the model's clock, which is deliberately not zero.
+const START_MS: u64 = 100_000;
+
+pub fn ms(tick: u8) -> u64 {
+    START_MS + u64::from(tick) * TICK_MS
+}
+
+#[derive(Debug, Clone)]
+pub struct LeaseModelHost {
+    number: usize,
+    /// The agent's persisted journal state, which survives a crash.
+    ledger: JournalLedger,
+    /// In-memory state, lost in a crash.
+    state: HostState,
+    /// Whether the component is running, regardless of the agent.
+    pub serves: bool,
+    /// The time since which the component has been running although it must be stopped.
+    overdue_ms: Option<u64>,
+    /// Whether stopping the component hangs without the component being killed.
+    pub hangs: bool,
+}
+
+/// A role assignment that a coordinator has sent to a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SentRoleAssignment {
+    pub leader: LeaderIdentity,
+    pub host: usize,
+    pub index: u64,
+    pub role: ModelHostRole,
+    pub epoch: Epoch,
+    /// Whether the group file declares the component exclusive.
+    pub strict: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum LeaseModelHostAction {
+    /// A coordinator announces its leadership.
+    AnnounceLeader(LeaderIdentity),
+    ReceiveAssignment(SentRoleAssignment),
+    /// The response to a heartbeat sent at tick `sent`, with its renewal.
+    Renew {
+        voice: LeaderIdentity,
+        sent: u8,
+        renews: Option<(Epoch, u64)>,
+    },
+    /// The supervisor stops the component and observes it stopped.
+    Stop,
+    /// The stop hangs.
+    Hang,
+    /// A run starts the component.
+    Start,
+    /// The agent crashes and restarts.
+    Crash,
+    /// Time advances by one tick.
+    Tick,
+}
+
+/// The lease information in a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ModelHeartbeatLeaseInfo {
+    pub epoch: Epoch,
+    pub index: u64,
+    pub holds: bool,
+    pub quiet: bool,
+}
+
+impl LeaseModelHost {
+    /// Creates a host that has received its first role assignment from the first leader. Host `h1` is running the
+    /// component and waits for its first lease renewal.
+    pub fn new(number: usize, sent_assignment: SentRoleAssignment) -> Self {
+        let mut ledger = JournalLedger::default();
+        let changes = decide::accept_leader(
+            &ledger,
+            sent_assignment.leader.coordinator,
+            leader_term(sent_assignment.leader),
+            &[],
+            &[],
+        );
+        changes.expect("there is no earlier leader").into_iter().for_each(|change| ledger.apply(change));
+        let (state, serves) = (HostState::default(), number == 0);
+        let mut host = Self { number, ledger, state, serves, overdue_ms: None, hangs: false };
+        host.start_agent(0);
+        host.receive_assignment(sent_assignment, 0);
+        host.observe_other_components(0);
+        // The standby has already observed that its component is stopped.
+        host.after(LeaseModelHostAction::Stop, 0, DisabledLeaseSafeguard::Unmodified).unwrap_or(host)
+    }
+
+    fn key(&self) -> ComponentKey {
+        (group_name(), name("worker"))
+    }
+
+    fn start_agent(&mut self, now: u8) {
+        let waiting = lease::first_renewal_wait(self.ledger.waiting.as_ref(), "machine", false, ms(now));
+        let waiting = self.ledger.assigned.list.iter().any(lease::is_leased).then_some(waiting);
+        let since_ms = waiting.as_ref().map_or(ms(now), |waiting| waiting.since_ms);
+        self.ledger.apply(JournalChange::Waiting(waiting));
+        let (assigned, leader) = (self.ledger.assigned.clone(), self.ledger.leader.clone());
+        self.state = HostState::new(assigned, leader, since_ms, ms(now), Moment(0));
+    }
+
+    fn receive_assignment(&mut self, sent_assignment: SentRoleAssignment, now: u8) {
+        let fence = FencingToken { generation: 1, term: sent_assignment.leader.term, index: sent_assignment.index };
+        let assignments = vec![assignment(self.number, sent_assignment)];
+        let assigning = RoleAssignmentList { request: 0, fence, assignments, is_complete: true };
+        let Ok(changes) = assignments::admit(&self.ledger, sent_assignment.leader.coordinator, &assigning) else {
+            return;
+        };
+        // Skip a duplicate role assignment. Applying it would only increment a version number, which would make the
+        // state space infinite.
+        if changes.is_empty() {
+            return;
+        }
+        changes.into_iter().for_each(|change| self.ledger.apply(change));
+        self.state.assign(Arc::clone(&self.ledger.assigned), ms(now), Moment(0));
+    }
+
+    /// Whether the host can never accept this role assignment again, because it has seen a higher leader term or log
+    /// index.
+    pub fn is_obsolete(&self, sent_assignment: SentRoleAssignment) -> bool {
+        self.follows_later_leader(sent_assignment.leader) || sent_assignment.index <= self.ledger.assigned.index
+    }
+
+    pub fn follows_later_leader(&self, leader_id: LeaderIdentity) -> bool {
+        self.ledger.leader.term > leader_term(leader_id)
+    }
+
+    /// Returns the host after this action, or `None` if the action is not enabled.
+    pub fn after(&self, step: LeaseModelHostAction, now: u8, switch: DisabledLeaseSafeguard) -> Option<Self> {
+        let mut next = self.clone();
+        match step {
+            LeaseModelHostAction::AnnounceLeader(leader_id) => {
+                let changes =
+                    decide::accept_leader(&self.ledger, leader_id.coordinator, leader_term(leader_id), &[], &[])
+                        .ok()?;
+                changes.into_iter().for_each(|change| next.ledger.apply(change));
+                next.state.accept_leader(next.ledger.leader.clone());
+            }
+            LeaseModelHostAction::ReceiveAssignment(sent_assignment) => next.receive_assignment(sent_assignment, now),
+            LeaseModelHostAction::Renew { voice: leader_id, sent, renews } => {
+                let sent = if switch == DisabledLeaseSafeguard::CountedFromReceipt { now } else { sent };
+                let renewal =
+                    |(epoch, index)| LeaseRenewalMessage { group: group_name(), epoch, index, lasts: LEASE.lasts };
+                let renewals: Vec<LeaseRenewalMessage> = renews.map(renewal).into_iter().collect();
+                next.state.on_heartbeat_reply(leader_id.coordinator, leader_id.term, ms(sent), &renewals, ms(now))?;
+            }
+            LeaseModelHostAction::Stop => {
+                let index = self.must_stop(now)?;
+                (next.serves, next.hangs) = (false, false);
+                next.state.record_observation(
+                    &self.key(),
+                    ComponentHealth::Unknown,
+                    NOT_PROBED.to_owned(),
+                    Some(index),
+                    ms(now),
+                    Moment(0),
+                );
+            }
+            LeaseModelHostAction::Hang => {
+                self.must_stop(now).filter(|_| self.serves && !self.hangs)?;
+                next.hangs = true;
+            }
+            LeaseModelHostAction::Start => {
+                // A run starts the component only on the primary's host, even while the group file allows it elsewhere.
+                let starts = !self.serves && self.must_stop(now).is_none() && self.believes_to_be_primary();
+                if !starts || self.state.may_begin(&group_name(), Some(ms(now)), ms(now)).is_err() {
+                    return None;
+                }
+                next.serves = true;
+                next.state.record_observation(
+                    &self.key(),
+                    ComponentHealth::Unknown,
+                    NOT_PROBED.to_owned(),
+                    None,
+                    ms(now),
+                    Moment(0),
+                );
+            }
+            LeaseModelHostAction::Crash => {
+                // The restarted agent waits for a first message from a leader before it stops anything.
+                next.overdue_ms = self.overdue_ms.map(|since_ms| since_ms + FIRST_MESSAGE_TIMEOUT.0);
+                next.start_agent(now);
+            }
+            LeaseModelHostAction::Tick => next.advance(now)?,
+        }
+        if next.hangs && next.must_stop(now).is_none() {
+            // The component is allowed to run again, so it no longer counts as hung or overdue to stop.
+            (next.hangs, next.overdue_ms) = (false, None);
+        }
+        next.observe_other_components(now);
+        // A restarted agent waits for a first message from the leader. Clear that wait once the message has arrived or
+        // the wait has timed out.
+        if next.ledger.waiting.is_some() && !next.state.needs_renewal(ms(now)) {
+            next.ledger.apply(JournalChange::Waiting(None));
+        }
+        Some(next)
+    }
+
+    /// Advances the host by one tick, to `now`. Returns `None` if that would pass the deadline for stopping the
+    /// component.
+    fn advance(&mut self, now: u8) -> Option<()> {
+        let before = now - 1;
+        let since_ms = match self.must_stop(before) {
+            Some(_) => Some(ms(before)),
+            None => self.state.next_lease_expiry(ms(before)).filter(|end_ms| *end_ms <= ms(now)),
+        };
+        self.overdue_ms = self.overdue_ms.or(since_ms).filter(|_| self.serves && self.is_exclusive());
+        if !self.hangs && self.overdue_ms.is_some_and(|since_ms| ms(now) > since_ms + STOP_DELAY_MAX_MS) {
+            return None;
+        }
+        self.state.tick(ms(now));
+        if self.lease_report(now).is_some_and(|lease_report| lease_report.holds) {
+            self.overdue_ms = None;
+        }
+        Some(())
+    }
+
+    /// If the component must not run now, returns the log index of the role assignment that forbids it.
+    fn must_stop(&self, now: u8) -> Option<u64> {
+        let duties = self.state.supervisor_actions(ms(now));
+        duties.into_iter().find_map(|(key, _, duty)| match duty {
+            SupervisorAction::Stop(stopping) if key == self.key() => Some(stopping.index),
+            SupervisorAction::Stop(_) | SupervisorAction::Probe(_) => None,
+        })
+    }
+
+    /// Records that the group's other exclusive component is stopped. That component never runs in this model.
+    fn observe_other_components(&mut self, now: u8) {
+        if self.ledger.assigned.list.iter().all(|assignment| assignment.components.len() == 1) {
+            return;
+        }
+        for (key, _, duty) in self.state.supervisor_actions(ms(now)) {
+            if let SupervisorAction::Stop(stopping) = duty
+                && key != self.key()
+            {
+                self.state.record_observation(
+                    &key,
+                    ComponentHealth::Unknown,
+                    NOT_PROBED.to_owned(),
+                    Some(stopping.index),
+                    ms(now),
+                    Moment(0),
+                );
+            }
+        }
+    }
+
+    /// Whether the latest role assignment declares that the component may run on only one host at a time.
+    fn is_exclusive(&self) -> bool {
+        let (_, component) = self.key();
+        let watched = self.ledger.assigned.list.iter().flat_map(|assignment| &assignment.components);
+        watched.into_iter().any(|watched| watched.component == component && watched.exclusive)
+    }
+
+    pub fn lease_report(&self, now: u8) -> Option<ModelHeartbeatLeaseInfo> {
+        let lease_report = self.state.lease_reports(ms(now)).into_iter().next()?;
+        let (epoch, index, quiet) = (lease_report.epoch, lease_report.index, lease_report.quiet);
+        Some(ModelHeartbeatLeaseInfo { epoch, index, holds: lease_report.lease_left.0 > 0, quiet })
+    }
+
+    /// Whether this host's reports can affect a coordinator. That is the case if it runs the component, or if its
+    /// persisted role is primary or it is giving up that role.
+    pub fn reports_matter(&self) -> bool {
+        self.serves || self.ledger.assigned.list.iter().any(|assignment| assignment.part != HostRole::Standby)
+    }
+
+    /// Whether the host's persisted role is primary.
+    pub fn believes_to_be_primary(&self) -> bool {
+        self.ledger.assigned.list.iter().any(|assignment| assignment.part == HostRole::Primary)
+    }
+}
+
+fn assignment(host: usize, sent_assignment: SentRoleAssignment) -> RoleAssignment {
+    let part = match sent_assignment.role {
+        ModelHostRole::Primary => HostRole::Primary,
+        ModelHostRole::Yielding => HostRole::Yielding,
+        ModelHostRole::Standby => HostRole::Standby,
+    };
+    RoleAssignment {
+        group: group_name(),
+        epoch: sent_assignment.epoch,
+        index: sent_assignment.index,
+        member: Some(member(host)),
+        part,
+        lease: Some(LEASE),
+        components: match sent_assignment.strict {
+            true => vec![watched("worker", true)],
+            // If the group file does not make this component exclusive, another component is exclusive instead, so that
+            // the group still has a lease.
+            false => vec![watched("engine", true), watched("worker", false)],
+        },
+        forced: false,
+    }
+}
+
+fn watched(component: &str, exclusive: bool) -> AssignedComponent {
+    AssignedComponent {
+        component: name(component),
+        probe: Err(Fault::new("BTN-0174", "not asked here", "")),
+        every: TimeSpan(TICK_MS),
+        timeout: TimeSpan(TICK_MS),
+        checks: 1,
+        exclusive,
+        stop: None,
+    }
+}

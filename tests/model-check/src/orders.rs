@@ -1,0 +1,410 @@
+//! A model of fencing and dispatch: one leader that commits, deposed leaders that are unaware of it, two hosts whose
+//! agents crash, and messages that are delayed, duplicated, reordered or lost. An operator aborts, skips and retries.
+//!
+//! Raft is assumed correct: one coordinator commits per term, and a new leader has all committed entries. An
+//! uncommitted proposal may or may not survive an election. [`record`], [`host`] and [`leader`] name the real code they
+//! use.
+//!
+//! Not modelled: time (a task or fence can time out at any point; see [`lease`](crate::lease) for time), `parallel`,
+//! step `retry`, windows, skipping dispatched tasks after lease expiry, multi-host steps, effects that outlive their
+//! agent, and torn writes.
+
+use std::collections::BTreeSet;
+
+use baton_engine::state::RunPhase;
+use baton_model::plan::UnreachableHostPolicy;
+use stateright::{Model, Property};
+
+use crate::{
+    interned::{InternTable, MemoCache},
+    procedure::host_name,
+};
+
+pub mod extent;
+pub mod host;
+pub mod invariants;
+pub mod leader;
+pub mod message;
+mod proposals;
+pub mod record;
+
+pub use extent::{ActionObservability, DisabledDispatchSafeguard, DispatchEventBudget, DispatchModelBounds};
+use host::{DispatchModelHost, HostModelSettings, ModelHostOutput};
+use invariants::FencingViolations;
+use leader::{DispatchModelHostConnection, DispatchModelLeader, SentTaskOrders};
+use message::{CoordinatorMessage, LeaderIdentity, ModelNetworkMessage};
+use record::{DispatchModelCommittedState, DispatchModelLogEntry};
+
+/// One state of the task dispatch model. Large values are stored as interned ids.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct DispatchModelState {
+    committed: u32,
+    /// The leader's proposed entry that is not committed yet.
+    proposed: Option<u32>,
+    /// All coordinators that have led so far. Only the last one can commit entries, although the others believe that
+    /// they can.
+    leaders: Vec<DispatchModelLeader>,
+    hosts: [u32; 2],
+    /// All messages ever sent.
+    sent: BTreeSet<u32>,
+    budget: DispatchEventBudget,
+    violations: FencingViolations,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DispatchModelAction {
+    Host(usize, host::DispatchModelHostAction),
+    Propose(DispatchModelLogEntry),
+    Commit,
+    /// Starts the next term. `survives` says whether the pending proposal is committed.
+    Elect {
+        survives: bool,
+    },
+    /// The host's sessions are dropped and re-established.
+    Reconnect(usize),
+}
+
+/// The inputs that determine what a leader dispatches: its identity, its applied state, the host, and the task orders
+/// already sent in that host's session.
+type DispatchCacheKey = (LeaderIdentity, u32, usize, u32);
+
+/// The fencing and dispatch model for the model checker.
+#[derive(Debug)]
+pub struct TaskDispatchModel {
+    extent: DispatchModelBounds,
+    records: InternTable<DispatchModelCommittedState>,
+    entries: InternTable<DispatchModelLogEntry>,
+    hosts: InternTable<DispatchModelHost>,
+    messages: InternTable<ModelNetworkMessage>,
+    sent_orders: InternTable<SentTaskOrders>,
+    committing: MemoCache<(u32, DispatchModelLogEntry), Option<u32>>,
+    acting: MemoCache<(u32, host::DispatchModelHostAction), (u32, Vec<ModelHostOutput>)>,
+    dispatching: MemoCache<DispatchCacheKey, (Vec<u32>, u32)>,
+}
+
+impl TaskDispatchModel {
+    pub fn new(extent: DispatchModelBounds) -> Self {
+        Self {
+            extent,
+            records: InternTable::default(),
+            entries: InternTable::default(),
+            hosts: InternTable::default(),
+            messages: InternTable::default(),
+            sent_orders: InternTable::default(),
+            committing: MemoCache::default(),
+            acting: MemoCache::default(),
+            dispatching: MemoCache::default(),
+        }
+    }
+
+    fn unreachable(&self) -> UnreachableHostPolicy {
+        if self.extent.budget.skips > 0 { UnreachableHostPolicy::Skip } else { UnreachableHostPolicy::Fail }
+    }
+
+    fn rules(&self) -> HostModelSettings {
+        HostModelSettings { switch: self.extent.switch, actions: self.extent.actions }
+    }
+
+    /// Returns the id of the state after this entry, or `None` if the entry changes nothing.
+    fn after(&self, record: u32, entry: &DispatchModelLogEntry) -> Option<u32> {
+        let compute = || self.records.get(record).after(entry).map(|next| self.records.intern(next));
+        self.committing.get_or_compute(&(record, entry.clone()), compute)
+    }
+
+    /// Sends the agents the task orders that are due in this leader's applied state.
+    fn dispatch(&self, state: &mut DispatchModelState, at: usize, view: u32) {
+        for host in 0..2 {
+            let DispatchModelLeader { id: leader_id, connections: lines, .. } = state.leaders[at];
+            if !lines[host].acknowledged {
+                continue;
+            }
+            let (outputs, given) =
+                self.dispatching.get_or_compute(&(leader_id, view, host, lines[host].sent_orders), || {
+                    let known = self.sent_orders.get(lines[host].sent_orders);
+                    let unrecorded = self.extent.switch == DisabledDispatchSafeguard::OrderedUnrecorded;
+                    let (messages, given) =
+                        leader::orders(leader_id, &self.records.get(view), host, &known, unrecorded);
+                    let messages = messages.into_iter().map(|message| self.messages.intern(message)).collect();
+                    (messages, self.sent_orders.intern(given))
+                });
+            state.sent.extend(outputs);
+            state.leaders[at].connections[host].sent_orders = given;
+        }
+    }
+
+    /// Opens a new session between a host and this leader.
+    fn reopen(&self, state: &mut DispatchModelState, at: usize, host: usize) {
+        let unannounced = self.extent.switch == DisabledDispatchSafeguard::TermNotAnnounced;
+        let leader = &mut state.leaders[at];
+        let request = leader.connections[host].request + 1;
+        leader.connections[host] = DispatchModelHostConnection {
+            request,
+            acknowledged: unannounced,
+            sent_orders: self.sent_orders.intern(SentTaskOrders::new()),
+        };
+        if unannounced {
+            let view = leader.view;
+            return self.dispatch(state, at, view);
+        }
+        let message = leader::announcement(leader.id, &self.records.get(leader.view), host, request);
+        state.sent.insert(self.messages.intern(message));
+    }
+
+    fn lead(&self, state: &mut DispatchModelState, leader_id: LeaderIdentity) {
+        let line = DispatchModelHostConnection { request: 0, acknowledged: false, sent_orders: 0 };
+        state.leaders.push(DispatchModelLeader { id: leader_id, view: state.committed, connections: [line; 2] });
+        for host in 0..2 {
+            let at = state.leaders.len() - 1;
+            self.reopen(state, at, host);
+        }
+    }
+
+    fn elect(&self, state: &mut DispatchModelState) {
+        let term = state.leaders.last().map_or(0, |leader| leader.id.term) + 1;
+        if self.extent.twin && term == 2 {
+            self.lead(state, LeaderIdentity { coordinator: "c3", term });
+        }
+        self.lead(state, LeaderIdentity { coordinator: if term % 2 == 1 { "c1" } else { "c2" }, term });
+    }
+
+    fn commit(&self, state: &mut DispatchModelState, entry: &DispatchModelLogEntry) -> Option<()> {
+        state.committed = self.after(state.committed, entry)?;
+        Some(())
+    }
+
+    fn current(state: &DispatchModelState) -> &DispatchModelLeader {
+        state.leaders.last().expect("there is always a leader")
+    }
+
+    /// Lets the agent forget a task whose outcome has been committed to the Raft log.
+    fn forget(&self, state: &mut DispatchModelState, entry: &DispatchModelLogEntry) -> bool {
+        let DispatchModelLogEntry::Report(task, _) = entry else { return false };
+        let leader_id = Self::current(state).id;
+        let what = CoordinatorMessage::Forget(task.clone());
+        state.sent.insert(self.messages.intern(ModelNetworkMessage::ToAgent {
+            leader: leader_id,
+            host: task.host.clone(),
+            body: what,
+        }))
+    }
+
+    fn act(&self, state: &mut DispatchModelState, host: usize, step: &host::DispatchModelHostAction) -> Option<()> {
+        let before = state.hosts[host];
+        let compute = || {
+            let (next, outputs) = self.hosts.get(before).after(step, self.rules());
+            (self.hosts.intern(next), outputs)
+        };
+        let (after, outputs) = self.acting.get_or_compute(&(before, step.clone()), compute);
+        if self.hosts.get(before).is_fault(step) {
+            state.budget.faults = state.budget.faults.checked_sub(1)?;
+        }
+        let has_no_new_output = outputs.iter().all(|outputs| match outputs {
+            ModelHostOutput::Up(message) => state.sent.contains(&self.messages.intern(message.clone())),
+            _ => false,
+        });
+        if after == before && has_no_new_output {
+            return None;
+        }
+        state.hosts[host] = after;
+        for outputs in outputs {
+            self.handle_output(state, host, outputs);
+        }
+        if *step == host::DispatchModelHostAction::Crash {
+            (0..state.leaders.len()).for_each(|at| self.reopen(state, at, host));
+        }
+        Some(())
+    }
+
+    fn handle_output(&self, state: &mut DispatchModelState, host: usize, output: ModelHostOutput) {
+        match output {
+            ModelHostOutput::Up(message) => {
+                state.sent.insert(self.messages.intern(message));
+            }
+            ModelHostOutput::Acknowledged { voice: leader_id, request } => {
+                let Some(at) = state.leaders.iter().position(|leader| leader.id == leader_id) else { return };
+                if state.leaders[at].connections[host].request == request {
+                    state.leaders[at].connections[host].acknowledged = true;
+                    let view = state.leaders[at].view;
+                    self.dispatch(state, at, view);
+                }
+            }
+            ModelHostOutput::Began(task, index) => {
+                state.violations.began(&self.records.get(state.committed), &task, index)
+            }
+            ModelHostOutput::Acted(task, index) => {
+                state.violations.acted(&self.records.get(state.committed), &task, index)
+            }
+        }
+    }
+
+    fn propose(&self, state: &mut DispatchModelState, entry: &DispatchModelLogEntry) -> Option<()> {
+        let Some(after) = self.after(state.committed, entry) else {
+            // The agent's report is already committed, so the leader only acknowledges it again.
+            return self.forget(state, entry).then_some(());
+        };
+        match entry {
+            DispatchModelLogEntry::Abort(_)
+            | DispatchModelLogEntry::Skip(..)
+            | DispatchModelLogEntry::Retry(_)
+            | DispatchModelLogEntry::Resume(_) => {
+                state.budget.commands = state.budget.commands.checked_sub(1)?;
+            }
+            DispatchModelLogEntry::Expire(_) => state.budget.expiries = state.budget.expiries.checked_sub(1)?,
+            DispatchModelLogEntry::SkipUnreachable(_) => state.budget.skips = state.budget.skips.checked_sub(1)?,
+            DispatchModelLogEntry::Start
+            | DispatchModelLogEntry::Report(..)
+            | DispatchModelLogEntry::Decline(_)
+            | DispatchModelLogEntry::Dispatch(_)
+            | DispatchModelLogEntry::Fenced { .. } => {}
+        }
+        state.proposed = Some(self.entries.intern(entry.clone()));
+        if self.extent.switch == DisabledDispatchSafeguard::DispatchBeforeCommit {
+            let at = state.leaders.len() - 1;
+            self.dispatch(state, at, after);
+        }
+        Some(())
+    }
+}
+
+impl Model for TaskDispatchModel {
+    type State = DispatchModelState;
+    type Action = DispatchModelAction;
+
+    fn init_states(&self) -> Vec<DispatchModelState> {
+        let nothing = self.sent_orders.intern(SentTaskOrders::new());
+        assert_eq!(nothing, 0, "the first interned value has id 0");
+        let begun = DispatchModelCommittedState::initial(self.unreachable())
+            .after(&DispatchModelLogEntry::Start)
+            .expect("the first run starts");
+        let hosts = [0, 1].map(|host| self.hosts.intern(DispatchModelHost::new(host_name(host), host == 0)));
+        let mut state = DispatchModelState {
+            committed: self.records.intern(begun),
+            proposed: None,
+            leaders: Vec::new(),
+            hosts,
+            sent: BTreeSet::new(),
+            budget: self.extent.budget,
+            violations: FencingViolations::default(),
+        };
+        self.elect(&mut state);
+        vec![state]
+    }
+
+    fn actions(&self, state: &DispatchModelState, steps: &mut Vec<DispatchModelAction>) {
+        for (number, id) in state.hosts.iter().enumerate() {
+            let host = self.hosts.get(*id);
+            steps.extend(host.own_steps().into_iter().map(|step| DispatchModelAction::Host(number, step)));
+            for message in &state.sent {
+                let message = self.messages.get(*message);
+                if matches!(&*message, ModelNetworkMessage::ToAgent { host: to, .. } if *to == host.name) {
+                    steps.push(DispatchModelAction::Host(
+                        number,
+                        host::DispatchModelHostAction::Receive((*message).clone()),
+                    ));
+                }
+            }
+            if state.budget.faults > 0 && host.has_volatile_state() {
+                steps.push(DispatchModelAction::Host(number, host::DispatchModelHostAction::Crash));
+            }
+            if state.budget.cuts > 0 {
+                steps.push(DispatchModelAction::Reconnect(number));
+            }
+        }
+        match state.proposed {
+            None => steps.extend(self.proposals(state).into_iter().map(DispatchModelAction::Propose)),
+            Some(_) => steps.push(DispatchModelAction::Commit),
+        }
+        if Self::current(state).id.term < self.extent.terms {
+            steps.push(DispatchModelAction::Elect { survives: false });
+            if state.proposed.is_some() {
+                steps.push(DispatchModelAction::Elect { survives: true });
+            }
+        }
+    }
+
+    fn next_state(&self, state: &DispatchModelState, step: DispatchModelAction) -> Option<DispatchModelState> {
+        let mut next = state.clone();
+        match step {
+            DispatchModelAction::Host(host, step) => self.act(&mut next, host, &step)?,
+            DispatchModelAction::Propose(entry) => self.propose(&mut next, &entry)?,
+            DispatchModelAction::Commit => {
+                let entry = self.entries.get(next.proposed.take()?);
+                self.commit(&mut next, &entry)?;
+                let at = next.leaders.len() - 1;
+                next.leaders[at].view = next.committed;
+                self.forget(&mut next, &entry);
+                let view = next.committed;
+                self.dispatch(&mut next, at, view);
+            }
+            DispatchModelAction::Elect { survives } => {
+                let proposed = next.proposed.take();
+                if let Some(entry) = proposed.filter(|_| survives) {
+                    self.commit(&mut next, &self.entries.get(entry))?;
+                }
+                self.elect(&mut next);
+            }
+            DispatchModelAction::Reconnect(host) => {
+                next.budget.cuts = next.budget.cuts.checked_sub(1)?;
+                (0..next.leaders.len()).for_each(|at| self.reopen(&mut next, at, host));
+            }
+        }
+        Some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always("at most one host serves", |model: &Self, state: &DispatchModelState| {
+                let serving = state.hosts.iter().filter(|host| model.hosts.get(**host).serves).count();
+                serving <= 1 || model.records.get(state.committed).stop_was_skipped()
+            }),
+            Property::always("a task has its effect at most once", |model: &Self, state: &DispatchModelState| {
+                state.hosts.iter().all(|host| model.hosts.get(*host).effects.values().all(|times| *times <= 1))
+            }),
+            Property::always("no task starts without a committed order", |_, state: &DispatchModelState| {
+                !state.violations.without_authority
+            }),
+            Property::always("no task acts below an acknowledged fence", |_, state: &DispatchModelState| {
+                !state.violations.below_a_fence
+            }),
+            Property::always("no task acts after it is known to have finished", |_, state: &DispatchModelState| {
+                !state.violations.after_finish
+            }),
+            Property::always("a host obeys at most one leader per term", |model: &Self, state: &DispatchModelState| {
+                state.hosts.iter().all(|host| model.hosts.get(*host).obeys_one_leader_per_term())
+            }),
+            Property::sometimes("a run succeeds", |model: &Self, state: &DispatchModelState| {
+                let record = model.records.get(state.committed);
+                record.state.runs.values().any(|run| run.phase == RunPhase::Succeeded)
+            }),
+            Property::sometimes(
+                "the last run succeeds under the last leader",
+                |model: &Self, state: &DispatchModelState| {
+                    let record = model.records.get(state.committed);
+                    let all = record.state.runs.len() as u64 == model.extent.runs;
+                    let over = record.state.runs.values().all(|run| run.phase == RunPhase::Succeeded);
+                    all && over && Self::current(state).id.term == model.extent.terms
+                },
+            ),
+            Property::sometimes(
+                "a deposed leader's order is in flight to a host with a newer leader",
+                |model: &Self, state: &DispatchModelState| {
+                    state.sent.iter().any(|message| match &*model.messages.get(*message) {
+                        ModelNetworkMessage::ToAgent {
+                            leader: leader_id,
+                            host,
+                            body: CoordinatorMessage::Execute(..),
+                        } => {
+                            let at = if *host == host_name(0) { 0 } else { 1 };
+                            host::leader_term(*leader_id) < model.hosts.get(state.hosts[at]).ledger.leader.term
+                        }
+                        _ => false,
+                    })
+                },
+            ),
+            Property::sometimes("an aborted run is fully rolled back", |model: &Self, state: &DispatchModelState| {
+                let record = model.records.get(state.committed);
+                record.state.runs.values().any(|run| run.phase == RunPhase::RolledBack)
+            }),
+        ]
+    }
+}

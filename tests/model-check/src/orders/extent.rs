@@ -1,0 +1,63 @@
+//! The bounds of one exploration: how often each event may occur, and which safeguard is disabled.
+
+/// Selects a safeguard to disable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DisabledDispatchSafeguard {
+    /// All safeguards are enabled, as in the product.
+    Unmodified,
+    /// The agent runs task orders without checking them against its fencing state (marks, raised fences and floors).
+    NoFenceCheck,
+    /// The leader sends task orders to agents before the log entry that authorizes them is committed.
+    DispatchBeforeCommit,
+    /// An agent crash loses the agent's fencing state (marks, raised fences and floors) and the leader that it had
+    /// accepted.
+    MarksNotPersisted,
+    /// An agent crash loses the task journal.
+    TasksNotPersisted,
+    /// The leader sends task orders without first announcing its term, and the agent obeys any leader whose term is not
+    /// stale.
+    TermNotAnnounced,
+    /// The agent acknowledges a raised fence while the fenced tasks are still running.
+    FenceAcknowledgedEarly,
+    /// The leader dispatches tasks that may later be skipped without first recording the dispatch in the Raft log.
+    OrderedUnrecorded,
+}
+
+/// Whether the agent can observe that an action has already taken effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ActionObservability {
+    /// The agent can observe the effect. It does not repeat an effect that is already in place, and checks for the
+    /// effect before it resumes an interrupted task.
+    Observed,
+    /// The effect cannot be observed, so only the journal prevents a second execution.
+    Blind,
+}
+
+/// Upper bounds for one exploration of the task dispatch model.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DispatchModelBounds {
+    pub switch: DisabledDispatchSafeguard,
+    pub actions: ActionObservability,
+    /// The number of leader terms: the number of elections plus one.
+    pub terms: u64,
+    /// Whether a second coordinator also acts as leader in term 2, as can happen after two force-quorum operations.
+    /// That coordinator commits nothing.
+    pub twin: bool,
+    pub runs: u64,
+    pub budget: DispatchEventBudget,
+}
+
+/// The remaining number of each kind of event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct DispatchEventBudget {
+    /// The number of agent crashes and failed actions that may still occur.
+    pub faults: u8,
+    /// The number of agent sessions that may still be dropped without a crash.
+    pub cuts: u8,
+    /// The number of operator commands (abort, skip, retry or resume) that may still be issued.
+    pub commands: u8,
+    /// The number of task and fence timeouts that may still occur.
+    pub expiries: u8,
+    /// The number of tasks that may still be skipped because their host stays unreachable.
+    pub skips: u8,
+}

@@ -1,0 +1,30 @@
+//! Checks each effect against the committed state, both when it starts and when it occurs, and records violations.
+//!
+//! No agent or leader uses this, because it has global knowledge that they lack.
+
+use baton_model::ids::TaskId;
+
+use super::record::DispatchModelCommittedState;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct FencingViolations {
+    /// Whether an action started on a host because of a log entry that was never committed.
+    pub without_authority: bool,
+    /// Whether an action started or took effect on a host that had already acknowledged a newer fence.
+    pub below_a_fence: bool,
+    /// An effect started or occurred for an attempt that was known to be finished or superseded.
+    pub after_finish: bool,
+}
+
+impl FencingViolations {
+    pub fn began(&mut self, record: &DispatchModelCommittedState, task: &TaskId, index: u64) {
+        self.without_authority |= !record.authorized_orders.contains(&(task.clone(), index));
+        self.acted(record, task, index);
+    }
+
+    pub fn acted(&mut self, record: &DispatchModelCommittedState, task: &TaskId, index: u64) {
+        let fenced = record.fenced.get(&(task.run.clone(), task.host.clone()));
+        self.below_a_fence |= fenced.is_some_and(|fenced| index < *fenced);
+        self.after_finish |= record.is_known_finished(task);
+    }
+}

@@ -1,0 +1,192 @@
+//! The committed state: the real engine's state, plus the history that the invariant checks need.
+//!
+//! The audit trail, run history and cached responses are cleared. They affect no decision, and would make equivalent
+//! states differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use baton_engine::{
+    apply::{LogPosition, apply},
+    command::{LogCommand, Proposal, ProposalResult, TaskSelector},
+    state::{AuditHead, ReplicatedState, TaskState, TaskStatus},
+};
+use baton_model::{
+    author::{ChangeActor, ChangeAuthor},
+    ids::{HostName, RunId, StepId, TaskId},
+    outcome::{Fault, TaskOutcome, TaskReport},
+    plan::{ExecutionPlan, PlannedTask, RunbookKind, StepOperation, UnreachableHostPolicy},
+    time::Moment,
+};
+use serde_json::Value;
+
+use crate::procedure::{self, NOW, group_name, host_name, step};
+
+/// A timestamp later than every deadline in the model.
+const LATER: Moment = Moment(2_000_000_000);
+
+/// An entry that a leader may append to the log.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DispatchModelLogEntry {
+    Start,
+    Report(TaskId, TaskOutcome),
+    Decline(TaskId),
+    Fenced {
+        run: RunId,
+        host: HostName,
+        index: u64,
+    },
+    Expire(TaskId),
+    /// The task is about to be dispatched.
+    Dispatch(TaskId),
+    /// The task's host is unreachable, and its step has `unreachable: skip`.
+    SkipUnreachable(TaskId),
+    Abort(RunId),
+    Skip(RunId, StepId),
+    Retry(RunId),
+    Resume(RunId),
+}
+
+/// The committed engine state in the task dispatch model.
+#[derive(Debug, Clone, PartialEq)]
+pub struct DispatchModelCommittedState {
+    pub state: ReplicatedState,
+    /// Every task that the log has ever authorized, paired with each log index that authorized it.
+    pub authorized_orders: BTreeSet<(TaskId, u64)>,
+    /// The highest fence that each host has acknowledged, per run.
+    pub fenced: BTreeMap<(RunId, HostName), u64>,
+    /// The steps' policy for an unreachable host.
+    unreachable: UnreachableHostPolicy,
+}
+
+impl DispatchModelCommittedState {
+    /// The initial state: the group is defined, `h1` is primary, and no run is open.
+    pub fn initial(unreachable: UnreachableHostPolicy) -> Self {
+        let (authorities, fenced) = (BTreeSet::new(), BTreeMap::new());
+        let mut record =
+            Self { state: ReplicatedState::default(), authorized_orders: authorities, fenced, unreachable };
+        let definition = procedure::definition(None);
+        let answer = record.apply(LogCommand::DefineGroup { group: group_name(), definition, as_before: None }, NOW);
+        assert_eq!(answer, ProposalResult::Defined { revision: 1 });
+        record
+    }
+
+    /// Returns the state after this entry, or `None` if the entry changes nothing.
+    pub fn after(&self, entry: &DispatchModelLogEntry) -> Option<Self> {
+        let mut next = self.clone();
+        let when = if matches!(entry, DispatchModelLogEntry::Expire(_)) { LATER } else { NOW };
+        let answer = next.apply(self.command(entry), when);
+        if matches!(answer, ProposalResult::Already | ProposalResult::Refused { .. }) {
+            return None;
+        }
+        if let DispatchModelLogEntry::Fenced { run, host, index } = entry {
+            next.fenced.insert((run.clone(), host.clone()), *index);
+        }
+        Some(next)
+    }
+
+    fn apply(&mut self, command: LogCommand, when: Moment) -> ProposalResult {
+        let author = ChangeAuthor { who: ChangeActor::Operator("anna".to_owned()), when, why: "because".to_owned() };
+        let position = LogPosition { index: self.state.index + 1, term: 1 };
+        let answer = apply(&mut self.state, position, &Proposal { author, request: None, command });
+        self.state.audit = AuditHead::default();
+        self.state.latest = NOW;
+        for run in self.state.runs.values_mut() {
+            run.history.clear();
+            for (step, state) in &run.steps {
+                for task in &state.tasks {
+                    if let TaskStatus::Due { index, .. } = task.status {
+                        self.authorized_orders.insert((run.task_id(step, task), index));
+                    }
+                }
+            }
+        }
+        answer
+    }
+
+    fn command(&self, entry: &DispatchModelLogEntry) -> LogCommand {
+        match entry.clone() {
+            DispatchModelLogEntry::Start => {
+                let plan = self.plan();
+                LogCommand::StartRun { digest: plan.digest(), plan: Box::new(plan), acceptance: None, cause: None }
+            }
+            DispatchModelLogEntry::Report(task, outcome) => {
+                LogCommand::ReportTask { task, report: Box::new(report(outcome)) }
+            }
+            DispatchModelLogEntry::Decline(task) => {
+                LogCommand::DeclineTask { task, fault: Fault::new("BTN-0433", "it is over", "") }
+            }
+            DispatchModelLogEntry::Fenced { run, host, index } => LogCommand::AcknowledgeFence { run, host, index },
+            DispatchModelLogEntry::Expire(task) => LogCommand::ExpireTask { task },
+            DispatchModelLogEntry::Dispatch(task) => LogCommand::RecordDispatch { tasks: vec![task] },
+            DispatchModelLogEntry::SkipUnreachable(task) => {
+                LogCommand::SkipUnreachable { task, evidence: String::new(), at_rest: false }
+            }
+            DispatchModelLogEntry::Abort(run) => LogCommand::AbortRun { run },
+            DispatchModelLogEntry::Skip(run, step) => {
+                LogCommand::SkipTasks { run, target: TaskSelector { step: Some(step), host: None } }
+            }
+            DispatchModelLogEntry::Retry(run) => {
+                LogCommand::RetryTasks { run, target: TaskSelector { step: None, host: None } }
+            }
+            DispatchModelLogEntry::Resume(run) => LogCommand::ResumeRun { run },
+        }
+    }
+
+    /// A switchover plan: stop the old primary, transfer the role, start the new primary.
+    fn plan(&self) -> ExecutionPlan {
+        procedure::plan(&self.state, RunbookKind::Planned, |old, new| {
+            let mut stop = step("stop", act(old, "service.stop"));
+            stop.undo = vec![task(old, "service.start")];
+            let moves = step("move", StepOperation::Transfer { detach_old: false, because: None });
+            let mut start = step("start", act(new, "service.start"));
+            (stop.unreachable, start.unreachable) = (self.unreachable, self.unreachable);
+            vec![stop, moves, start]
+        })
+    }
+
+    /// Looks up a task's state.
+    pub fn task(&self, id: &TaskId) -> Option<&TaskState> {
+        self.state.runs.get(&id.run)?.task(id)
+    }
+
+    /// Whether this task attempt is known to have finished. An attempt with an unknown outcome may still take effect
+    /// unless it has been fenced.
+    pub fn is_known_finished(&self, id: &TaskId) -> bool {
+        let Some(task) = self.task(id) else { return false };
+        let in_doubt = task.report.as_ref().is_some_and(|report| report.outcome == TaskOutcome::Unknown);
+        task.attempt > id.attempt
+            || match task.status {
+                TaskStatus::Ended { outcome } => outcome != TaskOutcome::Unknown,
+                TaskStatus::Skipped { .. } => !in_doubt,
+                TaskStatus::Pending | TaskStatus::Due { .. } | TaskStatus::Fencing { .. } => false,
+            }
+    }
+
+    /// Whether the stop of the old primary was skipped without confirmation. The operator is then responsible for the
+    /// consequences.
+    pub fn stop_was_skipped(&self) -> bool {
+        let stops = self.state.runs.values().flat_map(|run| run.steps.get(&StepId("stop".to_owned())));
+        stops.flat_map(|step| &step.tasks).any(|task| matches!(task.status, TaskStatus::Skipped { .. }))
+    }
+}
+
+fn task(host: usize, action: &str) -> PlannedTask {
+    PlannedTask { host: host_name(host), action: action.to_owned(), params: Value::Null, deferred: false }
+}
+
+fn act(host: usize, action: &str) -> StepOperation {
+    StepOperation::Act { tasks: vec![task(host, action)] }
+}
+
+pub fn report(outcome: TaskOutcome) -> TaskReport {
+    TaskReport {
+        outcome,
+        summary: String::new(),
+        fault: (!outcome.is_success()).then(|| Fault::new("BTN-0400", "it did not go well", "")),
+        output: Default::default(),
+        data: Value::Null,
+        attachments: Vec::new(),
+        started: NOW,
+        ended: NOW,
+    }
+}

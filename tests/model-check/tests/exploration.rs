@@ -1,0 +1,223 @@
+//! Checks that the invariants hold in every state of the small models, and that disabling any one safeguard produces a
+//! counterexample.
+
+use baton_exploration::{
+    exploration::ModelCheckResult,
+    extents::{self, LEASE, ModelCheckBounds, ORDERS},
+    lease, orders,
+    orders::ActionObservability,
+};
+
+/// Asserts that the exploration completes with no violation and satisfies every reachability property except
+/// `unreached`.
+fn assert_holds(name: &str, unreached: &[&str]) {
+    let named = extents::all().into_iter().find(|entry| entry.name == name).expect("the exploration exists");
+    let exploration = named.extent.explore();
+    println!("{name}: {exploration}");
+    assert!(exploration.violations.is_empty(), "{exploration}");
+    assert!(exploration.complete && exploration.states > exploration.unique_states, "{exploration}");
+    assert_eq!(exploration.unreached, unreached, "{exploration}");
+}
+
+fn assert_violates(extent: ModelCheckBounds, rules: &[&str]) {
+    let exploration: ModelCheckResult = extent.explore();
+    println!("{exploration}");
+    assert!(!exploration.complete, "no violation was found: {exploration}");
+    let broken: Vec<&str> = exploration.violations.keys().copied().collect();
+    assert!(broken.iter().any(|rule| rules.contains(rule)), "{exploration}");
+}
+
+const NO_ABORT: &str = "an aborted run is fully rolled back";
+const NO_DEPOSED: &str = "a deposed leader's order is in flight to a host with a newer leader";
+
+#[test]
+fn stale_task_orders_are_rejected_after_leader_change() {
+    assert_holds("orders-word", &[]);
+}
+
+#[test]
+fn task_runs_at_most_once_despite_crash_or_timeout() {
+    assert_holds("orders-doubt", &[NO_ABORT]);
+}
+
+#[test]
+fn timed_out_task_never_overlaps_its_retry() {
+    assert_holds("orders-retry", &[NO_DEPOSED]);
+}
+
+#[test]
+fn task_skipped_as_unreachable_never_executes() {
+    assert_holds("orders-left-out", &[NO_ABORT]);
+}
+
+#[test]
+fn delayed_orders_from_previous_run_have_no_effect() {
+    assert_holds("orders-twice", &[NO_ABORT]);
+}
+
+#[test]
+fn host_obeys_only_one_leader_per_term() {
+    assert_holds("orders-twin", &[NO_ABORT]);
+}
+
+#[test]
+fn fencing_holds_with_two_deposed_leaders() {
+    assert_holds("orders-leaders", &[NO_ABORT]);
+}
+
+#[test]
+fn failover_waits_until_unreachable_primary_has_stopped() {
+    assert_holds("lease-silence", &[]);
+}
+
+#[test]
+fn agent_restart_does_not_extend_primary_lease() {
+    assert_holds("lease-death", &[]);
+}
+
+#[test]
+fn hung_stop_still_blocks_retried_role_transfer() {
+    assert_holds("lease-hang", &[]);
+}
+
+#[test]
+fn host_with_outdated_group_config_is_not_assumed_fenced() {
+    assert_holds("lease-file", &[]);
+}
+
+#[test]
+fn lease_override_does_not_apply_to_connected_hosts() {
+    assert_holds("lease-overridden", &[]);
+}
+
+const FENCE_RESPECTED: &str = "no task acts below an acknowledged fence";
+const AT_MOST_ONCE: &str = "a task has its effect at most once";
+const SINGLE_SERVING_HOST: &str = "at most one host serves";
+const SINGLE_LEASE_HOLDER: &str = "at most one host holds a lease";
+
+fn without(switch: orders::DisabledDispatchSafeguard) -> orders::DispatchModelBounds {
+    let budget = orders::DispatchEventBudget { faults: 1, commands: 1, ..ORDERS.budget };
+    orders::DispatchModelBounds { switch, actions: ActionObservability::Blind, budget, ..ORDERS }
+}
+
+#[test]
+fn disabling_fence_check_lets_stale_task_run() {
+    assert_violates(
+        ModelCheckBounds::Orders(without(orders::DisabledDispatchSafeguard::NoFenceCheck)),
+        &[FENCE_RESPECTED],
+    );
+}
+
+#[test]
+fn dispatching_before_raft_commit_lets_unauthorized_task_run() {
+    let rule = "no task starts without a committed order";
+    assert_violates(
+        ModelCheckBounds::Orders(without(orders::DisabledDispatchSafeguard::DispatchBeforeCommit)),
+        &[rule],
+    );
+}
+
+#[test]
+fn not_persisting_fence_lets_stale_task_run_after_crash() {
+    assert_violates(
+        ModelCheckBounds::Orders(without(orders::DisabledDispatchSafeguard::MarksNotPersisted)),
+        &[FENCE_RESPECTED],
+    );
+}
+
+#[test]
+fn not_persisting_tasks_lets_them_run_twice_after_crash() {
+    assert_violates(
+        ModelCheckBounds::Orders(without(orders::DisabledDispatchSafeguard::TasksNotPersisted)),
+        &[AT_MOST_ONCE],
+    );
+}
+
+#[test]
+fn early_fence_acknowledgement_lets_fenced_task_run() {
+    assert_violates(
+        ModelCheckBounds::Orders(without(orders::DisabledDispatchSafeguard::FenceAcknowledgedEarly)),
+        &[FENCE_RESPECTED],
+    );
+}
+
+#[test]
+fn skipping_leader_announcement_allows_two_leaders_per_term() {
+    let extent = orders::DispatchModelBounds {
+        switch: orders::DisabledDispatchSafeguard::TermNotAnnounced,
+        twin: true,
+        ..ORDERS
+    };
+    assert_violates(ModelCheckBounds::Orders(extent), &["a host obeys at most one leader per term"]);
+}
+
+fn lease_without(switch: lease::DisabledLeaseSafeguard) -> ModelCheckBounds {
+    ModelCheckBounds::Lease(lease::LeaseModelBounds { switch, ..LEASE })
+}
+
+#[test]
+fn failover_without_lease_wait_causes_split_brain() {
+    assert_violates(lease_without(lease::DisabledLeaseSafeguard::TransferWithoutWaiting), &[SINGLE_SERVING_HOST]);
+}
+
+#[test]
+fn measuring_lease_from_response_time_causes_split_brain() {
+    assert_violates(
+        lease_without(lease::DisabledLeaseSafeguard::CountedFromReceipt),
+        &[SINGLE_SERVING_HOST, SINGLE_LEASE_HOLDER],
+    );
+}
+
+#[test]
+fn new_leader_ignoring_inherited_leases_causes_split_brain() {
+    assert_violates(lease_without(lease::DisabledLeaseSafeguard::NewLeaderTrustsAtOnce), &[SINGLE_SERVING_HOST]);
+}
+
+#[test]
+fn lease_renewal_without_quorum_causes_split_brain() {
+    assert_violates(
+        lease_without(lease::DisabledLeaseSafeguard::RenewedUnconfirmed),
+        &[SINGLE_SERVING_HOST, SINGLE_LEASE_HOLDER],
+    );
+}
+
+#[test]
+fn forgetting_hung_stop_on_retry_causes_split_brain() {
+    let budget = lease::LeaseEventBudget { hangs: 1, retries: 1, ..LEASE.budget };
+    let extent = lease::LeaseModelBounds {
+        switch: lease::DisabledLeaseSafeguard::StillRunningReportForgotten,
+        terms: 1,
+        budget,
+        ..LEASE
+    };
+    assert_violates(ModelCheckBounds::Lease(extent), &[SINGLE_SERVING_HOST]);
+}
+
+#[test]
+fn trusting_host_with_outdated_config_causes_split_brain() {
+    for switch in
+        [lease::DisabledLeaseSafeguard::StricterFileIgnored, lease::DisabledLeaseSafeguard::StaleReportAccepted]
+    {
+        assert_violates(
+            ModelCheckBounds::Lease(lease::LeaseModelBounds { switch, terms: 1, lenient: true, ..LEASE }),
+            &[SINGLE_SERVING_HOST],
+        );
+    }
+}
+
+#[test]
+fn lease_override_for_connected_hosts_causes_split_brain() {
+    let switch = lease::DisabledLeaseSafeguard::OverriddenForAll;
+    assert_violates(
+        ModelCheckBounds::Lease(lease::LeaseModelBounds { switch, terms: 1, overridden: true, ..LEASE }),
+        &[SINGLE_SERVING_HOST],
+    );
+}
+
+#[test]
+fn dispatching_without_log_entry_lets_skipped_task_run() {
+    let budget = orders::DispatchEventBudget { skips: 1, ..ORDERS.budget };
+    let extent =
+        orders::DispatchModelBounds { switch: orders::DisabledDispatchSafeguard::OrderedUnrecorded, budget, ..ORDERS };
+    assert_violates(ModelCheckBounds::Orders(extent), &["no task acts after it is known to have finished"]);
+}

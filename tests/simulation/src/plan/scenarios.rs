@@ -1,0 +1,199 @@
+//! Scripted fault sequences, each of which tests one safeguard. Randomly drawn faults would almost never produce these
+//! sequences.
+//!
+//! Each event of a sequence can still be removed on its own when a plan is shrunk. Most simulations have no scripted
+//! sequence. They may instead have faulty hosts ([`faulty_hosts`]) or membership changes ([`members`]).
+
+use super::{AGENTS, InjectedFault, OPERATORS, PlannedEventKind, PlannedSimulationEvent, pick_name};
+use crate::{chance::NamedRandomStream, coordinator, operator::OperatorCommand};
+
+mod faulty_hosts;
+mod members;
+
+pub(super) use members::undisturbed;
+
+/// One in this many simulations has a scripted fault sequence.
+const ONE_IN: u64 = 3;
+/// The network latency added in each step of a gradual slowdown, in ticks. A larger step would make the agent's session
+/// time out.
+const DELAY_STEP: u64 = 150;
+/// Ticks between two latency steps.
+const DELAY_STEP_INTERVAL: u64 = 200;
+/// The hosts that belong only to the group with the longer lease. With a shorter lease, the agent's session would close
+/// before the injected latency is high enough. Host `w2` is listed twice to favour the initial primary.
+const LONG_LEASED: [&str; 3] = ["e2", "w2", "w2"];
+/// Ticks until a new leader is elected and knows that it leads.
+const ELECTION: u64 = 250;
+/// Ticks until an operator's command, which tries the coordinators in turn, reaches the new leader.
+const COMMAND_LATENCY: u64 = 250;
+
+/// The events that a scripted scenario adds to a plan.
+#[derive(Default)]
+pub(super) struct FaultScenario {
+    pub events: Vec<PlannedSimulationEvent>,
+    /// Whether the simulation has no other faults.
+    pub exclusive: bool,
+    /// The minimum duration of the simulation, in ticks.
+    pub min_ticks: u64,
+}
+
+/// Generates the scenario for a seed. It uses its own random stream, so it does not affect the rest of the plan.
+pub(super) fn generate(seed: u64, ticks: u64) -> FaultScenario {
+    let mut rng = NamedRandomStream::of(seed, &["misfortune"]);
+    if !rng.one_in(ONE_IN) {
+        return faulty_hosts::generate(seed, ticks);
+    }
+    let exclusive = rng.one_in(2);
+    let begin = 200 + rng.up_to(if exclusive { 100 } else { ticks / 2 });
+    let mut builder = ScenarioBuilder { begin, events: Vec::new(), rng };
+    match builder.rng.up_to(3) {
+        0 => builder.superseded_order(),
+        1 => builder.late_renewals(),
+        2 => builder.inherited_lease(),
+        _ => builder.remembered_fence(),
+    }
+    FaultScenario { events: builder.events, exclusive, min_ticks: 0 }
+}
+
+struct ScenarioBuilder {
+    begin: u64,
+    events: Vec<PlannedSimulationEvent>,
+    rng: NamedRandomStream,
+}
+
+impl ScenarioBuilder {
+    /// Scenario: a task order to an agent is delayed for seconds. Before it arrives, the leader that sent it is deposed
+    /// and the run is aborted.
+    fn superseded_order(&mut self) {
+        let (host, leader) = (pick_name(&mut self.rng, &LONG_LEASED), self.leader());
+        let cut = self.ramp_up_latency(std::slice::from_ref(&leader), &host, 6) + self.rng.between(20, 60);
+        self.abort_open_run("ledger");
+        self.operator_command(
+            0,
+            cut - 80,
+            OperatorCommand::Start { group: "ledger".to_owned(), runbook: "many".to_owned() },
+        );
+        self.depose_leader(cut, &leader);
+        // Isolate the host for long enough that the next leader cannot reach it before the run is aborted.
+        let isolation = ELECTION + COMMAND_LATENCY + self.rng.between(50, 150);
+        for other in others(&leader) {
+            self.fault(cut - 20, InjectedFault::Cut { from: other, to: host.clone(), ticks: isolation });
+        }
+        let abort_tick = cut + ELECTION + self.rng.between(0, 40);
+        self.operator_command(1, abort_tick, OperatorCommand::Abort { group: "ledger".to_owned() });
+    }
+
+    /// A host receives its lease renewals late and then becomes unreachable. The role is transferred while the host
+    /// still relies on the last renewal.
+    fn late_renewals(&mut self) {
+        self.abort_open_run("pair");
+        let host = pick_name(&mut self.rng, &LONG_LEASED);
+        let isolation =
+            self.ramp_up_latency(&coordinator::NAMES.map(str::to_owned), &host, 6) + self.rng.between(0, 200);
+        let duration = self.rng.between(2_600, 3_600);
+        self.fault(isolation, InjectedFault::Isolate { who: host, out: true, inward: false, ticks: duration });
+        let at = isolation + self.rng.between(50, 900);
+        self.operator_command(
+            0,
+            at,
+            OperatorCommand::Start { group: "pair".to_owned(), runbook: "switchover".to_owned() },
+        );
+    }
+
+    /// Both the leader that renewed a lease and the lease holder are partitioned. The next leader is asked to transfer
+    /// the role.
+    fn inherited_lease(&mut self) {
+        let (group, runbook, host) = self.leased();
+        let leader = self.leader();
+        let cut = self.begin + self.rng.between(200, 500);
+        let duration = self.rng.between(1_800, 3_000);
+        self.fault(cut, InjectedFault::Isolate { who: host, out: true, inward: true, ticks: duration });
+        let gone = cut + self.rng.between(0, 60);
+        self.depose_leader(gone, &leader);
+        let at = cut + ELECTION + self.rng.between(0, 300);
+        self.operator_command(0, at, OperatorCommand::Start { group, runbook });
+    }
+
+    /// Scenario: a host that was powered off during a run restarts and learns that the run was aborted. Its agent then
+    /// crashes. The restarted agent first hears from the old leader, which still sends the aborted run's task order.
+    fn remembered_fence(&mut self) {
+        let (host, leader) = (pick_name(&mut self.rng, &AGENTS), self.leader());
+        self.abort_open_run("ledger");
+        let off = self.begin + self.rng.between(100, 300);
+        let deposed = off + 120;
+        self.operator_command(
+            0,
+            off + 40,
+            OperatorCommand::Start { group: "ledger".to_owned(), runbook: "many".to_owned() },
+        );
+        self.depose_leader(deposed, &leader);
+        let abort_tick = deposed + ELECTION + self.rng.between(10, 60);
+        self.operator_command(1, abort_tick, OperatorCommand::Abort { group: "ledger".to_owned() });
+        let on = abort_tick + COMMAND_LATENCY + self.rng.between(80, 180);
+        self.fault(off, InjectedFault::PowerCut { who: host.clone(), ticks: on - off });
+        let reconnect_tick = on + self.rng.between(120, 250);
+        self.fault(off, InjectedFault::Cut { from: leader.clone(), to: host.clone(), ticks: reconnect_tick - off });
+        self.fault(reconnect_tick, InjectedFault::Kill { who: host.clone() });
+        for other in others(&leader) {
+            self.fault(reconnect_tick, InjectedFault::Cut { from: other, to: host.clone(), ticks: 400 });
+        }
+    }
+
+    /// Transfers leadership before the scenario starts, and returns the new leader. It never picks the first
+    /// coordinator, because reconnecting clients try that one first.
+    fn leader(&mut self) -> String {
+        let leader = pick_name(&mut self.rng, &coordinator::NAMES[1..]);
+        self.operator_command(0, self.begin, OperatorCommand::Lead { to: leader.clone() });
+        leader
+    }
+
+    /// Picks a leased group, the runbook that transfers its role, and a host that may hold the lease.
+    fn leased(&mut self) -> (String, String, String) {
+        let (group, runbook, hosts): (&str, &str, &[&str]) =
+            if self.rng.one_in(2) { ("lone", "failover", &["e1", "w1"]) } else { ("pair", "switchover", &AGENTS) };
+        self.abort_open_run(group);
+        (group.to_owned(), runbook.to_owned(), pick_name(&mut self.rng, hosts))
+    }
+
+    /// Aborts the group's open run, if it has one.
+    fn abort_open_run(&mut self, group: &str) {
+        self.operator_command(0, self.begin - 200, OperatorCommand::Abort { group: group.to_owned() });
+    }
+
+    /// Increases the latency from these coordinators to the host in `steps` or `steps + 1` increments. Returns the tick
+    /// at which it peaks.
+    fn ramp_up_latency(&mut self, from: &[String], host: &str, steps: u64) -> u64 {
+        let (steps, end) = (self.rng.between(steps, steps + 1), self.begin + 3_000);
+        let mut at = self.begin + self.rng.between(50, 300);
+        for step in 1..=steps {
+            for from in from {
+                let (by, ticks) = (step * DELAY_STEP, end - at);
+                self.fault(at, InjectedFault::Slow { from: from.clone(), to: host.to_owned(), by, ticks });
+            }
+            at += DELAY_STEP_INTERVAL;
+        }
+        at
+    }
+
+    /// Partitions the leader from the other coordinators.
+    fn depose_leader(&mut self, at: u64, leader: &str) {
+        let ticks = self.rng.between(1_000, 2_000);
+        for other in others(leader) {
+            self.fault(at, InjectedFault::Cut { from: leader.to_owned(), to: other.clone(), ticks });
+            self.fault(at, InjectedFault::Cut { from: other, to: leader.to_owned(), ticks });
+        }
+    }
+
+    fn fault(&mut self, tick: u64, fault: InjectedFault) {
+        self.events.push(PlannedSimulationEvent { tick, what: PlannedEventKind::Fault(fault) });
+    }
+
+    fn operator_command(&mut self, operator: usize, tick: u64, press: OperatorCommand) {
+        let operator = OPERATORS[operator].to_owned();
+        self.events.push(PlannedSimulationEvent { tick, what: PlannedEventKind::Press { who: operator, press } });
+    }
+}
+
+fn others(leader: &str) -> impl Iterator<Item = String> {
+    coordinator::NAMES.iter().filter(move |name| **name != leader).map(|name| (*name).to_owned())
+}

@@ -1,0 +1,486 @@
+//! One simulation: three coordinators, four agents, two operators, and the loop that advances their time.
+//!
+//! Each tick applies due faults, delivers messages, steps the hosts and then each process, and checks the invariants.
+//! Nothing here depends on coordinator or agent internals.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Result;
+use baton_platform::{
+    address::HostPort,
+    random::RandomSource,
+    tls::{ConnectOptions, MtlsConnector},
+};
+use tokio::sync::mpsc;
+
+use crate::{
+    agent::SimulatedAgent,
+    chance::NamedRandomStream,
+    coordinator::{self, SimulatedCoordinator},
+    deed::SimulatedHostAccess,
+    entropy,
+    ground::{HostTickEvents, SimulatedHosts},
+    incarnation::SimulatedProcessInstance,
+    invariant::{
+        InvariantViolation, ends, exclusive, intent, kept,
+        leave::{InvariantExemptions, MissingHostSafeguard},
+        once, order,
+    },
+    network::SimulatedNetwork,
+    node::{SharedProcessExitReason, SimulatedMachine, SimulatedNode, SimulatedNodeKind},
+    operator::{OperatorCommand, OperatorRequestLog, SimulatedOperator},
+    plan::{AGENTS, OPERATORS, SimulationPlan},
+    process::SimulatedProcess,
+    product,
+    record::CommitHistory,
+    trace::SimulationTrace,
+    verdict::{SimulationFailure, SimulationResult},
+};
+
+mod certificates;
+mod faults;
+mod lifecycle;
+mod sequence;
+
+/// The length of a tick. Any message between two processes takes at least one.
+pub const TICK_MS: u64 = 10;
+/// Ticks allowed for the groups to be applied, before any fault is injected.
+const SETUP_TICKS: u64 = 6_000;
+/// Ticks allowed for all runs to finish after the faults are healed.
+const RECOVERY_TICKS: u64 = 90_000;
+/// Ticks for which the system must then stay idle.
+const STEADY_TICKS: u64 = 500;
+/// The operator's timeout for one request.
+const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
+
+pub struct Simulator {
+    plan: SimulationPlan,
+    tick: u64,
+    network: SimulatedNetwork,
+    ground: SimulatedHosts,
+    history: CommitHistory,
+    operator_log: OperatorRequestLog,
+    trace: SimulationTrace,
+    nodes: Vec<SimulatedNode>,
+    /// The channel to each operator.
+    operator_channels: Vec<mpsc::UnboundedSender<OperatorCommand>>,
+    counts: once::TaskEffectCounts,
+    leave: InvariantExemptions,
+    faults: faults::ActiveFaults,
+    events: u64,
+    crashes: u64,
+    /// The number of power cuts triggered at their scheduled sync.
+    cuts: u64,
+    /// The node scheduled for a power cut at a disk sync, and how many syncs it had made when the power cut was
+    /// scheduled.
+    awaited: Option<(usize, u64)>,
+    /// The number of disk syncs that the node in `awaited` made between the scheduling of its power cut and the end of
+    /// the last membership change.
+    syncs: Option<u64>,
+    /// The tick at which fault injection began.
+    faults_start_tick: u64,
+    violation: Option<InvariantViolation>,
+    directory: PathBuf,
+}
+
+impl Simulator {
+    /// Creates a simulation at tick 0. `directory` holds certificates and the agents' task files.
+    pub fn new(plan: SimulationPlan, trace: SimulationTrace, directory: &Path) -> Result<Self> {
+        let seed = plan.seed;
+        let names: Vec<(&str, &str, SimulatedNodeKind)> = (coordinator::NAMES.iter().zip(["east", "west", "third"]))
+            .map(|(name, site)| (*name, site, SimulatedNodeKind::Coordinator))
+            .chain(
+                AGENTS
+                    .iter()
+                    .zip(["east", "east", "west", "west"])
+                    .map(|(name, site)| (*name, site, SimulatedNodeKind::Agent)),
+            )
+            .chain(
+                OPERATORS.iter().zip(["east", "west"]).map(|(name, site)| (*name, site, SimulatedNodeKind::Operator)),
+            )
+            .chain(plan.joining_nodes().map(|name| (name, "third", SimulatedNodeKind::Coordinator)))
+            .collect();
+        let network =
+            SimulatedNetwork::new(seed, &names.iter().map(|(name, site, _)| (*name, *site)).collect::<Vec<_>>());
+        let ground = SimulatedHosts::new(seed, &AGENTS, trace.clone());
+        let record = CommitHistory::new(ground.clone(), trace.clone());
+        let seats = (names.iter().enumerate())
+            .zip(certificates::issue(directory, &names)?)
+            .map(|((node, (name, _, kind)), tls)| SimulatedNode {
+                name: (*name).to_owned(),
+                kind: *kind,
+                node,
+                tls,
+                disk: Default::default(),
+                process: None,
+                ended: SharedProcessExitReason::default(),
+                // In a recovery sequence, spare coordinators start on demand instead of at the beginning of the
+                // simulation.
+                up_at: (!plan.is_sequence() || !coordinator::SPARE_COORDINATORS.contains(name))
+                    .then_some(1 + node as u64),
+                points: Default::default(),
+                cut: None,
+                starts: 0,
+                machine: SimulatedMachine::running(plan.has_watchdog(name)),
+            })
+            .collect();
+        for (host, service) in [("e2", "app"), ("e1", "solo"), ("w1", "duo"), ("w2", "duo")] {
+            ground.set_running(host, service, true);
+        }
+        Ok(Self {
+            plan,
+            tick: 0,
+            network,
+            ground,
+            history: record,
+            operator_log: OperatorRequestLog::default(),
+            trace,
+            nodes: seats,
+            operator_channels: Vec::new(),
+            counts: once::TaskEffectCounts::default(),
+            leave: InvariantExemptions::default(),
+            faults: faults::ActiveFaults::default(),
+            events: 0,
+            crashes: 0,
+            cuts: 0,
+            awaited: None,
+            syncs: None,
+            faults_start_tick: 0,
+            violation: None,
+            directory: directory.to_owned(),
+        })
+    }
+
+    /// Disables the engine's internal invariants, to test whether the external ones detect a bug on their own.
+    pub fn disable_engine_invariants(&mut self) {
+        self.history.disable_engine_invariants();
+    }
+
+    /// Runs to the end, or to the first violation.
+    pub fn run(mut self) -> SimulationResult {
+        let begun = entropy::cpu_time();
+        if self.set_up() && self.inject_faults() && self.heal_and_settle() {
+            self.violation = self.check_final_state();
+        }
+        let state = self.history.latest();
+        let (lines, digest) = self.trace.digest();
+        let at = self.tick as f64 * TICK_MS as f64 / 1_000.0;
+        SimulationResult {
+            seed: self.plan.seed,
+            failure: self.violation.take().map(|violation| SimulationFailure {
+                invariant: violation.invariant,
+                what: violation.what,
+                at,
+                begun: self.faults_start_tick as f64 * TICK_MS as f64 / 1_000.0,
+                last_lines: self.trace.last_lines(),
+                plan: self.plan.clone(),
+            }),
+            seconds: at,
+            events: self.events,
+            entries: self.history.entries(),
+            runs: state.groups.values().map(|group| group.last_run).sum(),
+            effects: self.ground.effects().len() as u64,
+            crashes: self.crashes,
+            cuts: self.cuts,
+            syncs: self.syncs,
+            lines,
+            digest: format!("{digest:016x}"),
+            cpu_seconds: (entropy::cpu_time() - begun).as_secs_f64(),
+        }
+    }
+
+    /// Runs the setup phase, before any fault is injected. Returns false if an invariant was violated.
+    fn set_up(&mut self) -> bool {
+        let operator =
+            self.nodes.iter().position(|seat| seat.kind == SimulatedNodeKind::Operator).expect("there are operators");
+        while self.tick < SETUP_TICKS {
+            if self.tick == 200 {
+                self.send_command(operator, OperatorCommand::Apply);
+            }
+            if !self.step() {
+                return false;
+            }
+            if self.history.latest().groups.len() == product::GROUPS.len() {
+                return true;
+            }
+        }
+        self.record_violation("setup", "the groups were not applied in time");
+        false
+    }
+
+    fn inject_faults(&mut self) -> bool {
+        let begin = self.tick;
+        self.faults_start_tick = begin;
+        // A recovery sequence tracks its progress by counting finished operator commands, so wait until the initial
+        // command has finished.
+        while self.plan.is_sequence() && self.operator_log.finished().0 == 0 {
+            if !self.step() {
+                return false;
+            }
+        }
+        self.trace.record("", "== fault injection begins");
+        let mut events = self.plan.events.clone().into_iter().peekable();
+        while self.tick < begin + self.plan.ticks || self.plan.is_sequence() && events.peek().is_some() {
+            while let Some(event) = events.next_if(|event| begin + event.tick <= self.tick) {
+                self.apply_event(event.what);
+            }
+            if !self.step() {
+                return false;
+            }
+            self.count_syncs();
+        }
+        true
+    }
+
+    fn count_syncs(&mut self) {
+        let (None, Some((at, before))) = (self.syncs, self.awaited) else { return };
+        let done = self.operator_log.changes();
+        if done > 0 && done == self.plan.changes() {
+            self.syncs = Some(self.nodes[at].disk.syncs() - before);
+        }
+    }
+
+    fn heal_and_settle(&mut self) -> bool {
+        self.trace.record("", "== all faults are healed");
+        self.heal();
+        let begin = self.tick;
+        let first =
+            self.nodes.iter().position(|seat| seat.kind == SimulatedNodeKind::Operator).expect("there are operators");
+        // Query the cluster members only if the plan changes them. An extra query would alter the simulation of all
+        // other seeds.
+        let changes = self.plan.changes_coordinators();
+        let mut steady_since = None;
+        let mut last = None;
+        while self.tick < begin + RECOVERY_TICKS {
+            // Repeat this every 2,000 ticks, because an automatic failover may start another run that halts.
+            if (self.tick - begin) % 2_000 == 300 {
+                if changes {
+                    self.send_command(first, OperatorCommand::Count);
+                }
+                for (at, group) in product::GROUPS.iter().enumerate() {
+                    self.send_command(
+                        first + at % OPERATORS.len(),
+                        OperatorCommand::Mend { group: (*group).to_owned() },
+                    );
+                }
+            }
+            if !self.step() {
+                return false;
+            }
+            let pending =
+                ends::pending_work(&self.history.latest(), &self.history.applied(), &self.operator_log.members());
+            if self.tick < begin + 400 || pending.is_some() {
+                steady_since = None;
+            } else if self.tick - *steady_since.get_or_insert(self.tick) >= STEADY_TICKS {
+                return true;
+            }
+            last = pending.map(|message| (self.tick, message)).or(last);
+        }
+        let (tick, message) = last.unwrap_or_default();
+        self.violation = Some(ends::violation(&message, self.tick - tick));
+        false
+    }
+
+    fn check_final_state(&self) -> Option<InvariantViolation> {
+        self.history
+            .check_end(&self.operator_log.members())
+            .or_else(|| kept::check(&self.operator_log, &self.history.committed_requests(), &self.history.latest()))
+    }
+
+    fn record_violation(&mut self, invariant: &str, message: impl Into<String>) {
+        if self.violation.is_none() {
+            self.violation = Some(InvariantViolation::new(invariant, message));
+        }
+    }
+
+    fn send_command(&mut self, seat: usize, command: OperatorCommand) {
+        let first =
+            self.nodes.iter().position(|seat| seat.kind == SimulatedNodeKind::Operator).expect("there are operators");
+        if let Some(operator) = self.operator_channels.get(seat - first) {
+            // The send cannot fail, because a simulated operator process never exits.
+            let _ = operator.send(command);
+        }
+    }
+
+    /// Runs one tick. Returns false if an invariant was violated.
+    fn step(&mut self) -> bool {
+        self.tick += 1;
+        entropy::set_now_us(self.tick * TICK_MS * 1_000);
+        self.expire_faults();
+        self.events += self.network.deliver(self.tick);
+        let HostTickEvents { effects, resets, unordered_starts: intruded } = self.ground.step(self.tick);
+        self.events += effects.len() as u64;
+        for host in intruded {
+            self.leave.grant(&host, MissingHostSafeguard::StartCondition);
+        }
+        for host in resets {
+            self.trace.record(&host, "is reset by its watchdog");
+            let ticks = NamedRandomStream::of(self.plan.seed ^ self.tick, &["boot", &host]).between(300, 1_500);
+            if let Some(seat) = self.nodes.iter().position(|seat| seat.name == host) {
+                self.power_cut(seat, ticks);
+            }
+        }
+        let state = self.history.latest();
+        for effect in &effects {
+            let found = self.history.with_tasks(|tasks| intent::check(effect, tasks, &self.leave));
+            let found = found
+                .or_else(|| order::check(effect, &state))
+                .or_else(|| self.counts.check(effect, &self.operator_log));
+            self.violation = self.violation.take().or(found);
+        }
+        self.violation = self.violation.take().or_else(|| exclusive::check(&self.ground, &self.leave));
+        for seat in 0..self.nodes.len() {
+            self.step_node(seat);
+        }
+        self.violation = self.violation.take().or_else(|| self.history.take_violation());
+        if let Some(violation) = &self.violation {
+            self.trace.record("", format!("== VIOLATED, {}: {}", violation.invariant, violation.what));
+        }
+        self.violation.is_none()
+    }
+
+    fn step_node(&mut self, at: usize) {
+        let seat = &self.nodes[at];
+        if seat.machine.paused {
+            return;
+        }
+        if seat.kind == SimulatedNodeKind::Agent && seat.machine.powered {
+            let is_running = seat.process.as_ref().is_some_and(|process| process.stalled_ms == 0);
+            self.leave.record_tick(&seat.name, is_running, seat.machine.has_watchdog);
+        }
+        let ms = self.nodes[at].machine.advance();
+        if self.nodes[at].up_at.is_some_and(|up_at| up_at <= self.tick) {
+            self.start(at);
+            return;
+        }
+        let seat = &mut self.nodes[at];
+        let Some(process) = &mut seat.process else { return };
+        process.advance(ms);
+        let incarnation = process.incarnation.clone();
+        let panics = incarnation.take_panics();
+        if !panics.is_empty() {
+            let message = format!("{}: {}", seat.name, panics.join("; "));
+            self.record_violation("no panic", message);
+        }
+        if incarnation.is_dead() {
+            self.on_injected_crash(at);
+        } else if let Some(reason) = self.nodes[at].ended.take() {
+            self.on_process_exit(at, &reason);
+        }
+    }
+
+    /// A coordinator's data directory, or `None` if the plan has no disaster recovery.
+    fn data_directory(&self, at: usize) -> Option<PathBuf> {
+        self.plan.may_recover_cluster().then(|| self.directory.join("data").join(&self.nodes[at].name))
+    }
+
+    fn start(&mut self, at: usize) {
+        let (seed, data) = (self.plan.seed, self.data_directory(at));
+        let seat = &mut self.nodes[at];
+        seat.up_at = None;
+        seat.starts += 1;
+        if !std::mem::replace(&mut seat.machine.powered, true) {
+            seat.machine.boots += 1;
+            seat.machine.boot_ms = 0;
+            self.network.power(seat.node, true);
+        }
+        if seat.starts > 1 {
+            self.trace.record(&seat.name, "restarts");
+        }
+        let incarnation = SimulatedProcessInstance::start(&seat.name);
+        let ended = SharedProcessExitReason::default();
+        seat.ended = ended.clone();
+        let (network, node, tls, disk) = (self.network.clone(), seat.node, seat.tls.clone(), seat.disk.clone());
+        let machine = &seat.machine;
+        let process = match seat.kind {
+            SimulatedNodeKind::Coordinator => {
+                let observer = self.history.observer(&seat.name);
+                let snapshot_every = *NamedRandomStream::of(seed, &["snapshots"]).pick(&[20, 60, 2_000]);
+                if let Some(data) = &data {
+                    fs::create_dir_all(data).expect("the temporary directory is writable");
+                }
+                let lists_all =
+                    self.plan.is_sequence() && self.tick > self.faults_start_tick && self.faults_start_tick > 0;
+                SimulatedProcess::start(incarnation.clone(), || {
+                    let clock = machine.clock();
+                    let node = SimulatedCoordinator {
+                        life: incarnation,
+                        clock,
+                        disk,
+                        network,
+                        node,
+                        tls,
+                        observer,
+                        snapshot_every,
+                        data,
+                        lists_all,
+                    };
+                    async move { ended.record(node.run().await) }
+                })
+            }
+            SimulatedNodeKind::Agent => {
+                let (boots, has_watchdog) = (machine.boots, machine.has_watchdog);
+                let rebooted = machine.ran_in != Some(boots);
+                let doors = SimulatedHostAccess {
+                    ground: self.ground.clone(),
+                    host: seat.name.clone(),
+                    life: incarnation.clone(),
+                };
+                let (crash, directory) = (seat.points.clone(), self.directory.join("state").join(&seat.name));
+                let seed = NamedRandomStream::of(seed, &[&seat.name, &seat.starts.to_string()]).next_u64();
+                let learns = self.plan.changes_coordinators();
+                let process = SimulatedProcess::start(incarnation, || {
+                    let agent = SimulatedAgent {
+                        host_access: doors,
+                        clock: machine.clock(),
+                        disk,
+                        network,
+                        node,
+                        tls,
+                        crash,
+                        directory,
+                        coordinators: addresses(),
+                        seed,
+                        machine: format!("boot-{boots}"),
+                        rebooted,
+                        has_watchdog,
+                        discovers_coordinators: learns,
+                    };
+                    async move { ended.record(agent.run().await) }
+                });
+                seat.machine.ran_in = Some(boots);
+                process
+            }
+            SimulatedNodeKind::Operator => {
+                let (sender, commands) = mpsc::unbounded_channel();
+                self.operator_channels.push(sender);
+                let (operator_log, ground, trace) =
+                    (self.operator_log.clone(), self.ground.clone(), self.trace.clone());
+                let name = seat.name.clone();
+                SimulatedProcess::start(incarnation.clone(), || {
+                    let random = RandomSource::from_seed(NamedRandomStream::of(seed, &[&name]).next_u64());
+                    let connector =
+                        MtlsConnector::new(network.dialler(node, &incarnation), tls, ConnectOptions::default());
+                    let client = baton_cli::client::CoordinatorClient::with_connector(
+                        connector,
+                        addresses(),
+                        random,
+                        REQUEST_TIMEOUT,
+                    );
+                    let operator =
+                        SimulatedOperator { name, client, log: operator_log, ground, trace, commands, number: 0 };
+                    operator.run()
+                })
+            }
+        };
+        self.nodes[at].process = Some(process);
+    }
+}
+
+fn addresses() -> Vec<HostPort> {
+    let address = |name: &&str| HostPort::new(name, coordinator::PORT).expect("a name and a port");
+    coordinator::NAMES.iter().map(address).collect()
+}

@@ -1,0 +1,131 @@
+//! Kills and restarts simulated processes and machines.
+
+use std::fs;
+
+use baton_coordinator::cluster::restore;
+use baton_engine::codec;
+use baton_model::backup;
+
+use super::Simulator;
+use crate::{chance::NamedRandomStream, coordinator, node::SimulatedNodeKind, product};
+
+/// Ticks until the service manager restarts a crashed process.
+const RESTART_TICKS: u64 = 100;
+/// Ticks until the service manager restarts a crash-looping process.
+const RESTART_BACKOFF_TICKS: u64 = 1_000;
+/// The error code with which a coordinator exits when a disaster recovery has excluded it.
+const LEFT_BEHIND: &str = "BTN-0166";
+
+impl Simulator {
+    /// Kills only the process. Its unsynced writes stay in the page cache and reach the disk.
+    pub(super) fn kill(&mut self, at: usize) {
+        let seat = &mut self.nodes[at];
+        let Some(process) = seat.process.take() else { return };
+        self.crashes += 1;
+        let incarnation = process.incarnation.clone();
+        incarnation.kill();
+        drop(process);
+        self.network.on_process_exit(seat.node, &incarnation, true);
+        seat.disk.keep_writes();
+        seat.points.disarm();
+        seat.cut = None;
+        seat.up_at = Some(self.tick + RESTART_TICKS);
+        self.trace.record(&seat.name, "is killed");
+    }
+
+    /// Cuts the machine's power. Unsynced writes may be lost.
+    pub(super) fn power_cut(&mut self, at: usize, ticks: u64) {
+        let seat = &mut self.nodes[at];
+        if !seat.machine.powered {
+            return;
+        }
+        self.crashes += 1;
+        if let Some(process) = seat.process.take() {
+            let incarnation = process.incarnation.clone();
+            incarnation.kill();
+            drop(process);
+            self.network.on_process_exit(seat.node, &incarnation, false);
+        }
+        let mut rng = NamedRandomStream::of(self.plan.seed ^ self.tick, &["cut", &seat.name]);
+        seat.disk.cut_power(&mut rng);
+        seat.points.disarm();
+        seat.cut = None;
+        (seat.machine.powered, seat.machine.paused) = (false, false);
+        seat.up_at = Some(self.tick + ticks.max(1));
+        self.network.power(seat.node, false);
+        if seat.kind == SimulatedNodeKind::Agent {
+            self.ground.power_off(&seat.name);
+            // Services that are enabled at boot start a little before the agent does.
+            let up = ticks.saturating_sub(rng.between(50, 500)).max(1);
+            for service in product::exclusive_on(&seat.name) {
+                self.ground.schedule_unordered_start(&seat.name, service, up);
+            }
+        }
+        self.trace.record(&seat.name, format!("loses power for {} ms", ticks * super::TICK_MS));
+    }
+
+    /// Cuts the machine's power and replaces its disk with an empty one. A power cut that is scheduled for a later disk
+    /// sync may then interrupt the creation of the new Raft log file.
+    pub(super) fn lose_disk(&mut self, at: usize, ticks: u64) {
+        self.stop_keeping_scheduled_cut(at, |simulator| simulator.power_cut(at, ticks));
+        self.nodes[at].disk.replace(Vec::new());
+        // Ignore a failure to remove the data directory: it is missing if nothing was stored in it.
+        drop(self.data_directory(at).map(fs::remove_dir_all));
+        self.trace.record(&self.nodes[at].name, "has lost its disk");
+    }
+
+    /// Cuts the power of all coordinators and empties their disks. One receives the last backup and restores it at
+    /// startup.
+    pub(super) fn lose_all_disks(&mut self, restored: usize, ticks: u64) {
+        let Some((file, data)) = self.operator_log.backup().zip(self.data_directory(restored)) else { return };
+        for at in (0..self.nodes.len()).filter(|at| *at != restored) {
+            let is_in_use = self.nodes[at].process.is_some() || self.nodes[at].up_at.is_some();
+            if self.nodes[at].kind == SimulatedNodeKind::Coordinator && is_in_use {
+                self.lose_disk(at, ticks);
+            }
+        }
+        self.lose_disk(restored, ticks);
+        let (_, state) = backup::read(&file).expect("the backup is complete");
+        let state = codec::decode_state(state).expect("a coordinator wrote it");
+        self.history.rewind(state.clone(), self.operator_log.backup_tick());
+        self.history.reset_node(&self.nodes[restored].name, state);
+        fs::write(data.with_extension(coordinator::BACKUP_EXTENSION), file)
+            .expect("the temporary directory is writable");
+    }
+
+    /// Stops a coordinator that will restart with a different or empty Raft log. A power cut that is scheduled for a
+    /// later disk sync stays in effect.
+    fn stop_keeping_scheduled_cut(&mut self, at: usize, end: impl FnOnce(&mut Self)) {
+        let (cut, sync) = (self.nodes[at].cut, self.nodes[at].disk.dies_at());
+        end(self);
+        self.nodes[at].cut = cut;
+        self.nodes[at].disk.die_at(sync);
+    }
+
+    /// Handles a process that exited on its own. This is valid only during disaster recovery: the force-quorum survivor
+    /// exits and restarts immediately, and the excluded coordinators do so later.
+    pub(super) fn on_process_exit(&mut self, at: usize, reason: &str) {
+        let after = match self.data_directory(at) {
+            Some(data) if restore::is_requested(&data) => 1,
+            Some(_) if reason.contains(LEFT_BEHIND) => RESTART_BACKOFF_TICKS,
+            _ => {
+                return self
+                    .record_violation("no end", format!("{} exited unexpectedly: {reason}", self.nodes[at].name));
+            }
+        };
+        self.trace.record(&self.nodes[at].name, format!("exits: {reason}"));
+        self.stop_keeping_scheduled_cut(at, |simulator| simulator.kill(at));
+        self.nodes[at].up_at = Some(self.tick + after);
+    }
+
+    /// Handles a process that a crash point or a scheduled power cut killed from within.
+    pub(super) fn on_injected_crash(&mut self, at: usize) {
+        match self.nodes[at].cut {
+            Some(ticks) => {
+                self.cuts += 1;
+                self.power_cut(at, ticks);
+            }
+            None => self.kill(at),
+        }
+    }
+}

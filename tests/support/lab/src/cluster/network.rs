@@ -1,0 +1,81 @@
+//! The network of a lab cluster: coordinator addresses, timings, and how to start a process on a node.
+//!
+//! A cluster can run on loopback addresses, where connections never fail, or in network namespaces, where a test can
+//! cut them.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::Path,
+    process::Command,
+};
+
+use super::{
+    PORT,
+    windows::{self, WINE},
+};
+
+/// Last octet of the first coordinator's address in a test environment's loopback range.
+const FIRST_COORDINATOR: u8 = 201;
+
+type NodeCommandBuilder = Box<dyn Fn(&str, &Path) -> Command + Send + Sync>;
+
+/// The addresses and timings of a lab cluster, and how to start a process on one of its nodes.
+pub struct TestClusterNetwork {
+    pub coordinators: [SocketAddr; 3],
+    /// The addresses of coordinators that are added later.
+    extra_coordinators: Vec<SocketAddr>,
+    /// The `raft` and `delivery` TOML tables for every coordinator.
+    pub timing_config: String,
+    /// Builds the command that runs a program on the named node. If `None`, programs run directly.
+    enter: Option<NodeCommandBuilder>,
+}
+
+impl TestClusterNetwork {
+    /// Uses the loopback addresses `127.X.Y.201` to `203`.
+    pub fn loopback(network: [u8; 2]) -> Self {
+        let address = |number| Ipv4Addr::new(127, network[0], network[1], FIRST_COORDINATOR + number);
+        Self {
+            coordinators: [0, 1, 2].map(|number| SocketAddr::from((address(number), PORT))),
+            extra_coordinators: Vec::new(),
+            timing_config: "[delivery]\nunreachable_after_ms = 5000\n".to_owned(),
+            enter: None,
+        }
+    }
+
+    /// Uses the given addresses and timings.
+    pub fn new(
+        coordinators: [SocketAddr; 3],
+        timing_config: String,
+        enter: impl Fn(&str, &Path) -> Command + Send + Sync + 'static,
+    ) -> Self {
+        Self { coordinators, extra_coordinators: Vec::new(), timing_config, enter: Some(Box::new(enter)) }
+    }
+
+    /// Adds addresses for coordinators that are added later.
+    pub fn with_extra_coordinators(self, extra_coordinators: Vec<SocketAddr>) -> Self {
+        Self { extra_coordinators, ..self }
+    }
+
+    /// Returns a coordinator's address. Extra coordinators without a configured address follow the first three.
+    pub(super) fn coordinator(&self, number: u8) -> SocketAddr {
+        let first = self.coordinators[0];
+        let configured = self.coordinators.iter().chain(&self.extra_coordinators).nth(usize::from(number));
+        configured.copied().unwrap_or_else(|| match first.ip() {
+            IpAddr::V4(ip) => {
+                let [a, b, c, d] = ip.octets();
+                SocketAddr::from((Ipv4Addr::new(a, b, c, d + number), first.port()))
+            }
+            IpAddr::V6(_) => first,
+        })
+    }
+
+    pub(super) fn command(&self, node: &str, program: &Path) -> Command {
+        let start =
+            |program: &Path| self.enter.as_ref().map_or_else(|| Command::new(program), |enter| enter(node, program));
+        if windows::is_windows_binary(program) {
+            windows::wine_command(start(Path::new(WINE)), program)
+        } else {
+            start(program)
+        }
+    }
+}

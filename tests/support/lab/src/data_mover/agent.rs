@@ -1,0 +1,21 @@
+//! A simulated Teradata Data Mover agent, which listens on its port and stays connected to its broker. The simulated
+//! DSA service and synchronization monitor only listen on their ports.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use anyhow::{Context as _, Result};
+use tokio::{net::TcpListener, sync::watch};
+
+use super::broker;
+
+pub(super) async fn serve(listener: TcpListener, address: Ipv4Addr, broker: SocketAddr) -> Result<()> {
+    tokio::spawn(broker::stay_connected(broker::AGENT, address, broker, watch::Sender::new(None)));
+    listen(listener).await
+}
+
+/// Accepts every connection and closes it.
+pub(super) async fn listen(listener: TcpListener) -> Result<()> {
+    loop {
+        drop(listener.accept().await.context("accept")?);
+    }
+}

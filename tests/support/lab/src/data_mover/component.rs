@@ -1,0 +1,77 @@
+//! The process behind every simulated Data Mover component. It listens on its port until SIGTERM. Components need their
+//! dependencies: a daemon without its repository accepts no jobs.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+};
+
+use anyhow::{Context as _, Result};
+use serde::{Deserialize, Serialize};
+use tokio::{net::TcpListener, signal::unix::Signal};
+
+use super::{DataMoverRepository, agent, broker, daemon, rest, side};
+
+/// The kind and configuration of a simulated Data Mover component.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum DataMoverComponent {
+    /// Accepts jobs, and writes them to its repository.
+    Daemon {
+        /// The name of the daemon's machine, which the daemon includes in each response.
+        host: String,
+        properties: PathBuf,
+        broker: SocketAddr,
+        repository: DataMoverRepository,
+    },
+    /// Passes jobs to the daemon.
+    Rest { daemon: SocketAddr },
+    /// Tracks the connected agents.
+    Broker,
+    /// A Data Mover agent, which does nothing but stay connected to the broker.
+    Agent { broker: SocketAddr },
+    /// The DSA (Data Stream Architecture) service that is bundled with Data Mover.
+    Dsa,
+    /// The service that monitors repository replication. Replication continues even if this service is down.
+    Sync,
+}
+
+impl DataMoverComponent {
+    fn port(&self) -> u16 {
+        match self {
+            Self::Daemon { .. } => side::DAEMON_PORT,
+            Self::Rest { .. } => side::REST_PORT,
+            Self::Broker => side::BROKER_PORT,
+            Self::Agent { .. } => side::AGENT_PORT,
+            Self::Dsa => side::DSA_PORT,
+            Self::Sync => side::SYNC_PORT,
+        }
+    }
+
+    /// Runs the component until SIGTERM. Calls `started` once its port is bound, because no second instance can run
+    /// from then on.
+    pub async fn serve(
+        self,
+        address: Ipv4Addr,
+        terminated: &mut Signal,
+        started: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let port = self.port();
+        let listener = TcpListener::bind((address, port)).await.with_context(|| format!("listen on {port}"))?;
+        started()?;
+        let work = async move {
+            match self {
+                Self::Daemon { host, properties, broker, repository } => {
+                    daemon::serve(listener, host, &properties, broker, repository).await
+                }
+                Self::Rest { daemon } => rest::serve(listener, daemon).await,
+                Self::Broker => broker::serve(listener).await,
+                Self::Agent { broker } => agent::serve(listener, address, broker).await,
+                Self::Dsa | Self::Sync => agent::listen(listener).await,
+            }
+        };
+        tokio::select! {
+            result = work => result,
+            _ = terminated.recv() => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The simulated product of the `horizon-daas` lab: appliances with real PostgreSQL 15 servers that replicate with real
+//! Slony-I, and with services, scripts and files like those of VMware Horizon DaaS before 9.0.0.
+//!
+//! It is independent of Baton, so it can verify Baton's behaviour: it records effects in its own logs, queries the
+//! servers directly, and kills processes on request.
+//!
+//! It is based on the vendor's page "Database Failover" and on measurements with Slony-I 2.2.11.
+//!
+//! - **From the vendor's page**: the names of the services, databases, files and scripts, and their order; DB_HOST and DB_PASSWORD; the
+//!   capabilities; the set's verification row; the two lines of `application.properties`.
+//! - **Real**: PostgreSQL 15, Slony-I, its triggers and its slons.
+//! - **Assumed**: the key `db.hosts` and the other contents of the properties files; the ports and the HTTP health checks;
+//!   what `av-setup` does, and that it leaves no record; the slon watchdog and its start script; the other columns of table
+//!   `appliance`. A group configures each of these, and the runbooks check them while the service is still running.
+//!
+//! ```text
+//! WORLD/processes                  the processes of this environment (see [`crate::processes`])
+//! WORLD/sp-a/                      one appliance: its "root directory"
+//!   usr/local/desktone/…           the files and scripts of the vendor's procedure
+//!   usr/local/xmpms/diagnose/…
+//!   bin/service NAME VERB          its service manager
+//!   etc/  run/  var/log/           the lab's own settings, pid files, logs
+//!   var/effects.log                every effect on the services and slons, recorded independently of Baton
+//!   pgdata/                        its database server
+//! ```
+
+pub mod appliance;
+pub mod network;
+pub mod properties;
+
+mod layout;
+mod schema;
+
+pub mod postgres;
+pub mod replication;
+pub mod verification;
+
+pub mod application;
+pub mod power;
+pub mod world;
+
+pub use appliance::{ApplianceDatabase, AppliancePairMember, HorizonAppliance, HorizonOrganization};
+pub use network::LoopbackAddressRange;
+pub use postgres::PostgresEndpoint;
+pub use world::{HorizonBuildOptions, SimulatedHorizon};
+
+use std::{net::SocketAddr, path::PathBuf, process::ExitCode};
+
+/// The Slony cluster name, which determines the schema `_slony`.
+pub const CLUSTER: &str = "slony";
+/// The comment of the only Slony replication set, as the vendor's verification query prints it.
+pub const SET_COMMENT: &str = "All tables and Sequences";
+
+/// An error in building or checking a lab environment.
+#[derive(Debug, thiserror::Error)]
+pub enum TestEnvironmentError {
+    /// Installing or locating programs failed.
+    #[error(transparent)]
+    Packages(#[from] crate::packages::PackageError),
+    /// Listing, registering or killing processes failed.
+    #[error(transparent)]
+    Processes(#[from] crate::processes::TestProcessError),
+    /// A file operation failed.
+    #[error("cannot {verb} {}: {source}", path.display())]
+    File { verb: &'static str, path: PathBuf, source: std::io::Error },
+    /// The `postgres` user cannot access its directory, and PostgreSQL refuses to run as root.
+    #[error("user postgres cannot enter {}: make it executable for others, or choose another directory", path.display())]
+    InaccessibleDirectory { path: PathBuf },
+    /// The machine has no user `postgres`.
+    #[error("this machine has no user postgres, and PostgreSQL refuses to run as root")]
+    NoPostgresUser,
+    /// No loopback address range is free.
+    #[error("no free loopback addresses for the lab: {reason}")]
+    Network { reason: String },
+    /// A program exited with an error.
+    #[error("{what} failed ({status}): {output}")]
+    Program { what: String, status: String, output: String },
+    /// A program could not be started.
+    #[error("cannot start {what}: {source}")]
+    Start { what: String, source: std::io::Error },
+    /// A program timed out.
+    #[error("{what} did not exit within {seconds} s: {output}")]
+    ProgramTimeout { what: String, seconds: u64, output: String },
+    /// Connecting to a database server failed.
+    #[error("cannot connect to {database} at {address}: {source}")]
+    Connect { address: SocketAddr, database: String, source: tokio_postgres::Error },
+    /// Connecting timed out, which does not prove that the server is down.
+    #[error("no response from {database} at {address} within {seconds} s")]
+    ConnectTimeout { address: SocketAddr, database: String, seconds: u64 },
+    /// A server refused a statement.
+    #[error("{what} on {database} at {address}: {}", format_postgres_error(source))]
+    Sql { what: String, address: SocketAddr, database: String, source: tokio_postgres::Error },
+    /// Waiting for a condition timed out.
+    #[error("{what}: condition not met after {seconds} s; last observed: {last_observed}")]
+    WaitTimeout { what: String, seconds: u64, last_observed: String },
+    /// Replication is broken. Lists every problem found.
+    #[error("{database} does not replicate from {origin} to {subscriber}: {}", findings.join("; "))]
+    NotReplicating { database: String, origin: SocketAddr, subscriber: SocketAddr, findings: Vec<String> },
+}
+
+/// Formats a PostgreSQL error including the server's message. tokio-postgres alone prints only "db error".
+fn format_postgres_error(error: &tokio_postgres::Error) -> String {
+    match error.as_db_error() {
+        Some(db_error) => {
+            format!("{}: {} (SQLSTATE {})", db_error.severity(), db_error.message(), db_error.code().code())
+        }
+        None => error.to_string(),
+    }
+}
+
+/// Runs one of the lab's hidden subcommands, if `arguments` (without the program name) selects one.
+///
+/// `baton-lab` calls this before it parses its own command line.
+pub fn run_hidden_subcommand(arguments: &[String]) -> Option<ExitCode> {
+    match arguments {
+        [name, path, mark] if name == crate::processes::keeper::SUBCOMMAND => {
+            Some(crate::processes::keeper::main(std::path::Path::new(path), mark))
+        }
+        [name, rest @ ..] if name == application::SUBCOMMAND => Some(application::main(rest)),
+        [name, rest @ ..] if name == crate::namespaces::component::SUBCOMMAND => {
+            Some(crate::namespaces::component::main(rest))
+        }
+        [name, rest @ ..] if name == crate::machine::program::SUBCOMMAND => Some(crate::machine::program::main(rest)),
+        _ => None,
+    }
+}
+
+/// Finds the `baton-lab` binary. It is either the current executable or one that cargo built in the same target
+/// directory. If this returns `None`, build it with `cargo build -p baton-lab`.
+pub fn find_lab_binary() -> Option<PathBuf> {
+    let current_exe = std::env::current_exe().ok()?;
+    if current_exe.file_name()? == "baton-lab" {
+        return Some(current_exe);
+    }
+    current_exe
+        .ancestors()
+        .skip(1)
+        .take(2)
+        .map(|directory| directory.join("baton-lab"))
+        .find(|program| program.is_file())
+}

@@ -1,0 +1,348 @@
+//! Baton installed on the simulated Horizon DaaS: an agent on every appliance, the groups applied, and clients that
+//! write.
+//!
+//! The shipped sample files are used as a customer would use them: only names and addresses are filled in.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
+    horizon::{
+        ApplianceDatabase, AppliancePairMember, HorizonAppliance, HorizonBuildOptions, HorizonOrganization,
+        LoopbackAddressRange, SimulatedHorizon, appliance::ApplianceService, application,
+    },
+    ledger::{CommitLedger, LedgerWriter, LedgerWriterConfig, writer},
+    packages::DatabaseBinaries,
+};
+
+/// The shipped runbooks and sample groups.
+const SHIPPED_RUNBOOKS: &[(&str, &str)] = &[
+    ("enable-writes.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/enable-writes.yaml")),
+    ("promote-provider.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/promote-provider.yaml")),
+    ("promote-tenant.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/promote-tenant.yaml")),
+    ("rejoin.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/rejoin.yaml")),
+    ("switchover.yaml", include_str!("../../../../deploy/runbooks/horizon-daas/switchover.yaml")),
+];
+
+/// The shipped group file for the service provider. The test groups copy their replication samples and components from
+/// it.
+const SHIPPED_GROUP: &str = include_str!("../../../../deploy/runbooks/horizon-daas/group-provider.yaml");
+
+/// The shipped program that runs `av-setup` once for each failover.
+const AV_SETUP_ONCE: &str = include_str!("../../../../deploy/runbooks/horizon-daas/av-setup-once");
+
+const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout of a switchover, including its prechecks.
+const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(600);
+/// How often dtService is polled during a switchover.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The simulated product with Baton installed.
+pub struct HorizonInstallation {
+    // Declared first, so that it is dropped first: the processes that Baton started must exit before the simulated
+    // product does.
+    pub cluster: TestBatonCluster,
+    pub world: SimulatedHorizon,
+    pub ledger: CommitLedger,
+    files: PathBuf,
+}
+
+/// The appliances to build, which determine the groups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HorizonLabSize {
+    /// Whether there is a tenant besides the provider.
+    pub tenant: bool,
+    /// Thousands of rows in the large tables.
+    pub thousands: u32,
+}
+
+impl HorizonInstallation {
+    /// Builds the appliances in `directory`, then installs Baton in them, and returns when all agents are connected.
+    pub async fn build(
+        directory: &Path,
+        programs: DatabaseBinaries,
+        helper: PathBuf,
+        binaries: BatonBinaries,
+        size: HorizonLabSize,
+        mut report_progress: impl FnMut(&str),
+    ) -> Result<Self> {
+        let network = LoopbackAddressRange::claim_any()?;
+        let range = network.address(1).octets();
+        let options = HorizonBuildOptions {
+            tenant: size.tenant,
+            thousands: size.thousands,
+            ..HorizonBuildOptions::new(directory.join("world"), network, programs, helper)
+        };
+        report_progress("building the appliances: PostgreSQL, Slony-I, services");
+        let world = SimulatedHorizon::build(options).await?;
+        report_progress("starting three coordinators");
+        let mut cluster =
+            TestBatonCluster::start(world.registry(), &directory.join("baton"), [range[1], range[2]], binaries)?;
+        report_progress("starting an agent on each appliance");
+        let appliances = world.appliances().to_vec();
+        for appliance in &appliances {
+            init_scripts(appliance)?;
+            install_av_setup_once(appliance)?;
+            cluster.add_agent(world.registry(), &appliance.name, &agent_config(&world, appliance))?;
+        }
+        let ledger = CommitLedger::open(&directory.join("ledger.jsonl"))?;
+        let installation = Self { cluster, world, ledger, files: directory.join("files") };
+        installation.write_files()?;
+        for appliance in &appliances {
+            installation.set_primary(appliance.organization, AppliancePairMember::A)?;
+        }
+        let names: Vec<&str> = appliances.iter().map(|appliance| appliance.name.as_str()).collect();
+        installation.cluster.wait_for_agents(&names, AGENT_CONNECT_TIMEOUT)?;
+        report_progress("applying the groups");
+        for organization in installation.organizations() {
+            let path = installation.group_file(organization);
+            installation.cluster.json(&["apply", &path.display().to_string(), "--reason", "initial lab setup"])?;
+        }
+        Ok(installation)
+    }
+
+    /// The organisations of this lab.
+    pub fn organizations(&self) -> Vec<HorizonOrganization> {
+        let mut organizations: Vec<HorizonOrganization> =
+            self.world.appliances().iter().map(|appliance| appliance.organization).collect();
+        organizations.dedup();
+        organizations
+    }
+
+    /// The applied group file. Its runbooks are in the same directory.
+    pub fn group_file(&self, organization: HorizonOrganization) -> PathBuf {
+        self.files.join(match organization {
+            HorizonOrganization::Provider => "group-provider.yaml",
+            HorizonOrganization::Tenant => "group-tenant.yaml",
+        })
+    }
+
+    fn write_files(&self) -> Result<()> {
+        fs::create_dir_all(&self.files)?;
+        for (name, text) in SHIPPED_RUNBOOKS {
+            fs::write(self.files.join(name), text)?;
+        }
+        for organization in self.organizations() {
+            fs::write(self.group_file(organization), self.group_text(organization))?;
+        }
+        Ok(())
+    }
+
+    /// The sample group with this lab's names and addresses.
+    fn group_text(&self, organization: HorizonOrganization) -> String {
+        let (group, databases, av, promote) = match organization {
+            HorizonOrganization::Provider => ("desktone-provider", "[fdb]", "fdb", "promote-provider.yaml"),
+            HorizonOrganization::Tenant => ("desktone-org1001", "[fdb, edb, avdb]", "avdb", "promote-tenant.yaml"),
+        };
+        // The two groups cover different setups. The provider's group runs `av-setup-once`, which lets it resume
+        // automatically after a crash, and checks a console URL that redirects. The tenant's group uses only the
+        // vendor's script, like most installations.
+        let own_vars = match organization {
+            HorizonOrganization::Provider => {
+                "  av_setup: /usr/local/lib/baton/av-setup-once\n  av_setup_done: /var/lib/baton/av-setup.done\n  \
+                 pages: { dtService: { scheme: http, port: 8080, path: /console, status: 302 } }\n"
+            }
+            HorizonOrganization::Tenant => "  provider_hosts: [sp-a, sp-b]\n",
+        };
+        let of = |side| self.world.appliance(organization, side);
+        let (a, b) = (of(AppliancePairMember::A), of(AppliancePairMember::B));
+        let mut hosts = String::new();
+        for appliance in [a, b] {
+            hosts += &format!(
+                "  {}:\n    address: {}\n    vars:\n      root: {:?}\n      only: {:?}\n      slon_scripts:\n",
+                appliance.name,
+                appliance.address,
+                appliance.root,
+                appliance.root.display().to_string() + "/",
+            );
+            for database in appliance.databases() {
+                hosts += &format!("        {}: {:?}\n", database.name(), appliance.slon_script(*database));
+            }
+            hosts += &format!("      watchdog_scripts: {{ slon_watchdog: {:?} }}\n", appliance.watchdog_script());
+        }
+        let mut roles = String::new();
+        if organization == HorizonOrganization::Tenant {
+            let provider = |side| self.world.appliance(HorizonOrganization::Provider, side);
+            let (one, two) = (provider(AppliancePairMember::A), provider(AppliancePairMember::B));
+            roles = format!("roles:\n  provider: [{}, {}]\n", one.name, two.name);
+            for appliance in [one, two] {
+                hosts += &format!("  {}: {{ address: {} }}\n", appliance.name, appliance.address);
+            }
+        }
+        let port = a.database_port;
+        let ports: Vec<String> =
+            ApplianceService::ALL.iter().map(|service| format!("{}: {}", service.name(), service.port())).collect();
+        let connection = format!(
+            "{{ host: \"${{host.address}}\", port: {port}, database: fdb, user: slony, password: \"${{secret('slony')}}\" }}"
+        );
+        let monitoring = monitoring();
+        format!(
+            "group: {group}\ndescription: appliances of the lab\nproduct: horizon-daas\nprimary: a\nmembers:\n  \
+             a: {{ site: dc1, hosts: {{ appliance: {} }} }}\n  b: {{ site: dc1, hosts: {{ appliance: {} }} }}\n{roles}hosts:\n{hosts}vars:\n  \
+             databases: {databases}\n  av_database: {av}\n  port: {port}\n  watchdogs: [slon_watchdog]\n{own_vars}  \
+             ports: {{ {} }}\nconnections:\n  fdb: {connection}\n  provider: {connection}\n{monitoring}\
+             runbooks:\n  failover: enable-writes.yaml\n  promote: {promote}\n  rejoin: rejoin.yaml\n  switchover: switchover.yaml\n\
+             automatic: {{ manual_only: \"the vendor's procedure requires an operator's decision\" }}\n",
+            a.name,
+            b.name,
+            ports.join(", ")
+        )
+    }
+
+    /// The group's name.
+    pub fn group(&self, organization: HorizonOrganization) -> &'static str {
+        match organization {
+            HorizonOrganization::Provider => "desktone-provider",
+            HorizonOrganization::Tenant => "desktone-org1001",
+        }
+    }
+
+    /// Starts a client for each replicated database. Each writes to the appliance selected with `set_primary`.
+    pub fn start_writers(&self) -> BTreeMap<String, LedgerWriter> {
+        let mut writers = BTreeMap::new();
+        for pair in self.world.pairs() {
+            let place = ledger_database_name(pair.origin.organization, pair.database);
+            let endpoint = self.world.application(pair.origin, pair.database);
+            let target = LedgerWriterConfig {
+                writer: place.replace('/', "-"),
+                place: place.clone(),
+                primary: writer::in_file(&self.primary_file(pair.origin.organization), endpoint),
+                pause: Duration::from_millis(20),
+            };
+            writers.insert(place, LedgerWriter::start(&self.ledger, target));
+        }
+        writers
+    }
+
+    fn primary_file(&self, organization: HorizonOrganization) -> PathBuf {
+        self.files.join(format!("primary-{}", self.group(organization)))
+    }
+
+    /// Points the clients to an appliance, like a load balancer.
+    pub fn set_primary(&self, organization: HorizonOrganization, side: AppliancePairMember) -> Result<()> {
+        let address = self.world.appliance(organization, side).server().to_string();
+        fs::write(self.primary_file(organization), address)
+            .context("cannot write the primary's address for the clients")
+    }
+
+    /// Pauses the clients while there is no primary.
+    pub fn clear_primary(&self, organization: HorizonOrganization) -> Result<()> {
+        fs::write(self.primary_file(organization), "").context("cannot clear the primary's address for the clients")
+    }
+
+    /// Redirects the test clients during a switchover to the appliance `side`. They stop writing when dtService stops
+    /// on the old primary, and resume when it responds on the new one.
+    pub fn follow_services(
+        &self,
+        organization: HorizonOrganization,
+        side: AppliancePairMember,
+    ) -> JoinHandle<Result<()>> {
+        let other = if side == AppliancePairMember::A { AppliancePairMember::B } else { AppliancePairMember::A };
+        let (old, new) = (self.world.appliance(organization, other), self.world.appliance(organization, side));
+        let pid_file = old.path(&format!("/run/{}.pid", ApplianceService::DtService.name()));
+        let (health_address, server) = (new.health(ApplianceService::DtService), new.server().to_string());
+        let primary_file = self.primary_file(organization);
+        tokio::spawn(async move {
+            let followed = async {
+                while pid_file.exists() {
+                    sleep(POLL_INTERVAL).await;
+                }
+                fs::write(&primary_file, "").context("cannot clear the primary's address for the clients")?;
+                // Wait until the health response names the new primary's database server. Before the switchover, it
+                // still names the old one.
+                while !matches!(application::get_health(health_address).await, Ok((200, body)) if body.contains(&server))
+                {
+                    sleep(POLL_INTERVAL).await;
+                }
+                fs::write(&primary_file, &server).context("cannot write the primary's address for the clients")
+            };
+            timeout(SWITCHOVER_TIMEOUT, followed)
+                .await
+                .context("timed out waiting for dtService to move to the new primary")?
+        })
+    }
+
+    /// Reads the current contents of the files that the runbooks edit.
+    pub fn properties(&self) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+        let mut files = BTreeMap::new();
+        for appliance in self.world.appliances() {
+            let paths = appliance.databases().iter().map(|database| appliance.properties(*database));
+            for path in paths.chain([appliance.application_properties()]) {
+                files.insert(path.clone(), fs::read(&path)?);
+            }
+        }
+        Ok(files)
+    }
+}
+
+/// Returns the replication samples and components from the shipped group file, with a shorter sampling interval.
+fn monitoring() -> String {
+    let position = |key| SHIPPED_GROUP.find(key).expect("the shipped group has this key") + 1;
+    SHIPPED_GROUP[position("\nsamples:")..position("\nrunbooks:")].replacen("every: 10s", "every: 2s", 1)
+}
+
+/// The name of a replicated database in the ledger.
+pub fn ledger_database_name(organization: HorizonOrganization, database: ApplianceDatabase) -> String {
+    let group = match organization {
+        HorizonOrganization::Provider => "sp",
+        HorizonOrganization::Tenant => "ta",
+    };
+    format!("{group}/{}", database.name())
+}
+
+/// Writes the scripts in the appliance's `/etc/init.d`, which `service NAME VERB` runs.
+fn init_scripts(appliance: &HorizonAppliance) -> Result<()> {
+    let directory = appliance.path("/etc/init.d");
+    fs::create_dir_all(&directory)?;
+    for service in ApplianceService::ALL {
+        let path = directory.join(service.name());
+        let command = appliance.service_command();
+        fs::write(&path, format!("#!/bin/sh\nexec '{}' {} \"$@\"\n", command.display(), service.name()))?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+    }
+    Ok(())
+}
+
+/// Installs the `av-setup-once` script as Baton's Horizon DaaS documentation describes, with the appliance's own paths.
+fn install_av_setup_once(appliance: &HorizonAppliance) -> Result<()> {
+    let path = appliance.path("/usr/local/lib/baton/av-setup-once");
+    let text = AV_SETUP_ONCE.replace("=/", &format!("={}/", appliance.root.display()));
+    fs::create_dir_all(path.parent().context("the script path has no parent directory")?)?;
+    fs::write(&path, text)?;
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
+    Ok(())
+}
+
+/// Builds an appliance's agent configuration, whose policy allows its own files, services, scripts and databases.
+fn agent_config(world: &SimulatedHorizon, appliance: &HorizonAppliance) -> TestAgentConfig {
+    let root = appliance.root.display();
+    let policy = format!(
+        "services = [\"dtService\", \"av-manager\", \"diagnose\"]\n\
+         paths = [\"{root}/**\"]\n\
+         programs = [\"{root}/usr/local/desktone/scripts/*\", \"{root}/usr/local/desktone/scripts/slon_watchdog\", \"{root}/usr/local/lib/baton/av-setup-once\", \"{root}/etc/init.d/*\", \"/bin/grep\", \"/usr/bin/grep\", \"/usr/bin/slon\", \"/usr/bin/slonik\"]\n\
+         databases = [\"fdb\", \"edb\", \"avdb\"]\n\
+         secrets = [\"slony\", \"database\"]\n"
+    );
+    TestAgentConfig {
+        policy,
+        secrets: BTreeMap::from([
+            ("slony".to_owned(), world.slony_password().to_owned()),
+            ("database".to_owned(), world.database_password().to_owned()),
+        ]),
+        machine: Some(appliance.name.clone()),
+        init_scripts: Some(appliance.path("/etc/init.d")),
+        extra_tables: String::new(),
+    }
+}

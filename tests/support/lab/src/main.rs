@@ -1,0 +1,315 @@
+//! `cargo lab`, or `./baton-lab` in a release archive. Builds a simulated installation, runs its scenario, and reports
+//! whether every check passed. Hidden subcommands implement the simulated products' processes.
+
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+use anyhow::{Context as _, Result, bail};
+use baton_lab::{
+    cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
+    data_mover, genesys, horizon,
+    installation::{HorizonInstallation, HorizonLabSize},
+    packages, persistent_chat, pom, postgresql,
+    processes::ProcessRegistry,
+    sqlserver,
+    story::{self, RunOutputVerbosity, ScenarioReporter},
+};
+use clap::{Parser, Subcommand};
+
+/// Demonstrate and test Baton on a simulated installation with real servers, on one machine.
+#[derive(Debug, Parser)]
+#[command(name = "baton-lab")]
+struct LabCliArgs {
+    #[command(subcommand)]
+    lab: Option<LabSubcommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum LabSubcommand {
+    /// Avaya POM: SQL Server switchover within one data centre, and back. Installs nothing.
+    AvayaPom(LabScenarioOptions),
+    /// VMware Horizon DaaS: Slony-I on PostgreSQL; failover, promotion, rejoin and planned switchback.
+    HorizonDaas {
+        #[command(flatten)]
+        options: LabScenarioOptions,
+        /// Thousands of rows in the large tables of each database.
+        #[arg(long, default_value_t = 10)]
+        thousands: u32,
+    },
+    /// Genesys Framework: two sites with an asynchronous availability group; forced failover, switchback and reseed.
+    GenesysFramework(LabScenarioOptions),
+    /// Lync / Skype Persistent Chat: log shipping between data centres; failover and failback. Installs nothing.
+    PersistentChat(LabScenarioOptions),
+    /// Teradata Data Mover: automatic failover from the primary to the secondary servers, and switchback.
+    TeradataDataMover(LabScenarioOptions),
+    /// PostgreSQL streaming replication: switchovers compared with a plain script, a killed server and a lost host.
+    Postgresql(LabScenarioOptions),
+    /// An empty cluster with agents, for your own group files. Runs until Ctrl-C.
+    Bare {
+        /// Number of agents to start, named h1, h2, …
+        #[arg(long, default_value_t = 3)]
+        agents: u16,
+        /// Directory for the lab's files. A temporary directory by default.
+        #[arg(long)]
+        directory: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct LabScenarioOptions {
+    /// Print the results as one JSON document on stdout.
+    #[arg(long)]
+    json: bool,
+    /// Keep the lab running after the scenario until Ctrl-C, and print how to connect "baton" to it from another shell.
+    #[arg(long)]
+    keep: bool,
+    /// Directory for the lab's files. A temporary directory by default.
+    #[arg(long)]
+    directory: Option<PathBuf>,
+}
+
+impl LabScenarioOptions {
+    /// Returns the output mode for displaying runs: `interactive` normally, or quiet with `--json`.
+    fn verbosity(&self, interactive: RunOutputVerbosity) -> RunOutputVerbosity {
+        if self.json { RunOutputVerbosity::Quiet } else { interactive }
+    }
+}
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if let Some(exit_code) = horizon::run_hidden_subcommand(&arguments) {
+        return exit_code;
+    }
+    let runtime = tokio::runtime::Runtime::new().expect("build the tokio runtime");
+    let result = match LabCliArgs::parse().lab {
+        None => {
+            // The program name differs between a cargo build and an unpacked release.
+            let program_name = std::env::args().next().unwrap_or_else(|| "baton-lab".to_owned());
+            println!(
+                "Labs:\n  avaya-pom             Avaya POM: SQL Server AlwaysOn in one data centre, \
+                 switchover and back; installs nothing\n  horizon-daas          VMware Horizon DaaS: \
+                 Slony-I on PostgreSQL, failover and switchback\n  genesys-framework     Genesys Framework: \
+                 two sites, simulated SQL Server; forced failover and switchback\n  persistent-chat       \
+                 Lync / Skype Persistent Chat: log shipping between data centres; installs nothing\n  \
+                 teradata-data-mover   Teradata Data Mover: real PostgreSQL repositories; automatic \
+                 failover and switchback\n  postgresql            real PostgreSQL with streaming \
+                 replication; switchover, server crash, host loss, rejoin\n  bare                  an empty \
+                 cluster with agents, for your own group files\n\nRun one with \"{program_name} NAME\". For its \
+                 options, run \"{program_name} NAME --help\"."
+            );
+            return ExitCode::SUCCESS;
+        }
+        Some(LabSubcommand::AvayaPom(options)) => runtime.block_on(avaya_pom(&options)),
+        Some(LabSubcommand::PersistentChat(options)) => runtime.block_on(persistent_chat(&options)),
+        Some(LabSubcommand::HorizonDaas { options, thousands }) => runtime.block_on(horizon_daas(&options, thousands)),
+        Some(LabSubcommand::GenesysFramework(options)) => runtime.block_on(genesys_framework(&options)),
+        Some(LabSubcommand::TeradataDataMover(options)) => runtime.block_on(teradata_data_mover(&options)),
+        Some(LabSubcommand::Postgresql(options)) => runtime.block_on(postgresql(&options)),
+        Some(LabSubcommand::Bare { agents, directory }) => runtime.block_on(bare(agents, directory)),
+    };
+    match result {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// The lab's root directory. The user `postgres` must be able to enter it.
+struct LabDirectory {
+    path: PathBuf,
+    _temporary: Option<tempfile::TempDir>,
+}
+
+impl LabDirectory {
+    fn create(requested: Option<&Path>) -> Result<Self> {
+        use std::os::unix::fs::PermissionsExt as _;
+        let open = std::fs::Permissions::from_mode(0o755);
+        if let Some(path) = requested {
+            std::fs::create_dir_all(path)?;
+            return Ok(Self { path: std::path::absolute(path)?, _temporary: None });
+        }
+        let temporary = tempfile::Builder::new().prefix("baton-lab-").permissions(open).tempdir()?;
+        Ok(Self { path: temporary.path().to_owned(), _temporary: Some(temporary) })
+    }
+}
+
+/// The directory and binaries from which every lab is built.
+struct LabBuildContext<'a> {
+    directory: &'a Path,
+    /// The current executable, which also implements the simulated products' processes.
+    helper: PathBuf,
+    binaries: BatonBinaries,
+}
+
+/// Builds a lab and runs its scenario. Returns whether every check passed.
+async fn run_lab<World>(
+    name: &'static str,
+    options: &LabScenarioOptions,
+    run_scenario: impl AsyncFnOnce(LabBuildContext<'_>, &mut ScenarioReporter) -> Result<(World, Result<()>)>,
+    cluster: impl Fn(&World) -> &TestBatonCluster,
+) -> Result<bool> {
+    let helper = std::env::current_exe().context("cannot find the current executable")?;
+    let binaries = BatonBinaries::locate()?;
+    let lab_directory = LabDirectory::create(options.directory.as_deref())?;
+    let mut reporter = ScenarioReporter::new(name);
+    reporter.chapter("Building the lab environment");
+    let context = LabBuildContext { directory: &lab_directory.path, helper, binaries };
+    // Listen for Ctrl-C so that all processes can be cleaned up. A running `baton` command gets the signal too, so the
+    // scenario may fail before the signal is seen here.
+    let mut interrupted = tokio::spawn(tokio::signal::ctrl_c());
+    let result = tokio::select! {
+        result = run_scenario(context, &mut reporter) => Some(result),
+        _ = &mut interrupted => None,
+    };
+    let Some(result) = result.filter(|_| !interrupted.is_finished()) else {
+        bail!("interrupted; the lab was shut down")
+    };
+    let (world, result) = result?;
+    if let Err(error) = result {
+        reporter.check("the scenario ran to completion", false, format!("{error:#}"));
+    }
+    let passed = reporter.finish();
+    if options.json {
+        println!("{}", serde_json::to_string_pretty(&reporter.record)?);
+    } else {
+        println!("{}", reporter.record.table());
+    }
+    if options.keep {
+        keep_running(cluster(&world)).await?;
+    }
+    Ok(passed)
+}
+
+/// Prints a build progress line.
+fn print_progress(line: &str) {
+    eprintln!("          {line}");
+}
+
+async fn avaya_pom(options: &LabScenarioOptions) -> Result<bool> {
+    // Simulated SQL Server operations take half as long as in a small real installation, to keep the demo short.
+    let timing = sqlserver::world::SimulationTimings {
+        failover_resolving_ms: 900,
+        failover_recovering_ms: 900,
+        ..sqlserver::world::SimulationTimings::default()
+    };
+    let setting = pom::AvayaPomLabOptions { timing, warm_up_ms: 80, ..pom::AvayaPomLabOptions::default() };
+    let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
+        let mut pom =
+            pom::AvayaPomLab::build(context.directory, context.helper, context.binaries, &setting, print_progress)
+                .await?;
+        let result = story::pom::run_scenario(&mut pom, reporter, options.verbosity(RunOutputVerbosity::Brief)).await;
+        anyhow::Ok((pom, result))
+    };
+    run_lab("avaya-pom", options, run_scenario, |pom| &pom.cluster).await
+}
+
+async fn persistent_chat(options: &LabScenarioOptions) -> Result<bool> {
+    let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
+        let LabBuildContext { directory, helper, binaries } = context;
+        let mut chat =
+            persistent_chat::PersistentChatLab::build(directory, helper, binaries, true, print_progress).await?;
+        let result =
+            story::persistent_chat::run_scenario(&mut chat, reporter, options.verbosity(RunOutputVerbosity::Brief))
+                .await;
+        anyhow::Ok((chat, result))
+    };
+    run_lab("persistent-chat", options, run_scenario, |chat| &chat.cluster).await
+}
+
+async fn horizon_daas(options: &LabScenarioOptions, thousands: u32) -> Result<bool> {
+    let programs = packages::ensure(&packages::HORIZON, |line| eprintln!("{line}")).await?;
+    let size = HorizonLabSize { tenant: true, thousands };
+    let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
+        let LabBuildContext { directory, helper, binaries } = context;
+        let mut horizon =
+            HorizonInstallation::build(directory, programs, helper, binaries, size, print_progress).await?;
+        let result =
+            story::horizon::run_scenario(&mut horizon, reporter, options.verbosity(RunOutputVerbosity::Live)).await;
+        anyhow::Ok((horizon, result))
+    };
+    run_lab("horizon-daas", options, run_scenario, |horizon| &horizon.cluster).await
+}
+
+async fn genesys_framework(options: &LabScenarioOptions) -> Result<bool> {
+    let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
+        let LabBuildContext { directory, helper, binaries } = context;
+        let mut lab = genesys::GenesysInstallation::build(
+            directory,
+            helper,
+            binaries,
+            genesys::GenesysSimulationSpeed::Demo,
+            print_progress,
+        )
+        .await?;
+        let result =
+            story::genesys::run_scenario(&mut lab, reporter, options.verbosity(RunOutputVerbosity::Live)).await;
+        anyhow::Ok((lab, result))
+    };
+    run_lab("genesys-framework", options, run_scenario, |lab| &lab.cluster).await
+}
+
+async fn teradata_data_mover(options: &LabScenarioOptions) -> Result<bool> {
+    let programs = packages::ensure(&packages::DATA_MOVER, |line| eprintln!("{line}")).await?;
+    let setting = data_mover::installation::DataMoverGroupOptions::default();
+    let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
+        let LabBuildContext { directory, helper, binaries } = context;
+        let mut lab =
+            data_mover::DataMoverInstallation::build(directory, programs, helper, binaries, &setting, print_progress)
+                .await?;
+        let result =
+            story::data_mover::run_scenario(&mut lab, reporter, options.verbosity(RunOutputVerbosity::Brief)).await;
+        anyhow::Ok((lab, result))
+    };
+    run_lab("teradata-data-mover", options, run_scenario, |lab| &lab.cluster).await
+}
+
+async fn postgresql(options: &LabScenarioOptions) -> Result<bool> {
+    let programs = packages::ensure(&packages::POSTGRESQL, |line| eprintln!("{line}")).await?;
+    let run_scenario = async |context: LabBuildContext<'_>, reporter: &mut ScenarioReporter| {
+        print_progress("starting a PostgreSQL primary, a standby, and clients that write continuously");
+        let world = postgresql::PostgresTestServers::build(context.directory, &programs).await?;
+        // Measure the plain-script switchover before Baton is installed, because Baton's agents would stop a server
+        // that is promoted outside Baton.
+        story::postgresql::run_script_baseline(&world, reporter).await?;
+        let mut lab =
+            postgresql::PostgresLabInstallation::take_over(world, context.directory, context.binaries, print_progress)?;
+        let result =
+            story::postgresql::run_scenario(&mut lab, reporter, options.verbosity(RunOutputVerbosity::Brief)).await;
+        anyhow::Ok((lab, result))
+    };
+    run_lab("postgresql", options, run_scenario, |lab| &lab.cluster).await
+}
+
+async fn bare(agents: u16, directory: Option<PathBuf>) -> Result<bool> {
+    let binaries = BatonBinaries::locate()?;
+    let lab_directory = LabDirectory::create(directory.as_deref())?;
+    let (registry, _) = ProcessRegistry::create_with_cleanup(&lab_directory.path)?;
+    let network = horizon::LoopbackAddressRange::claim_any()?;
+    let range = network.address(1).octets();
+    let mut cluster =
+        TestBatonCluster::start(&registry, &lab_directory.path.join("baton"), [range[1], range[2]], binaries)?;
+    for number in 1..=agents {
+        cluster.add_agent(&registry, &format!("h{number}"), &TestAgentConfig::default())?;
+    }
+    eprintln!(
+        "started {agents} agents. Their policy files allow nothing yet: edit {}/h1/policy.toml (and those \
+         of the other hosts), then send the agent SIGHUP",
+        cluster.directory().display()
+    );
+    keep_running(&cluster).await?;
+    registry.sweep()?;
+    Ok(true)
+}
+
+/// Leaves everything running until Ctrl-C.
+async fn keep_running(cluster: &TestBatonCluster) -> Result<()> {
+    println!("The lab keeps running until Ctrl-C. In another shell:");
+    let variables: Vec<String> = cluster.environment().iter().map(|(name, value)| format!("{name}={value}")).collect();
+    println!("  export {}", variables.join(" "));
+    tokio::signal::ctrl_c().await.context("wait for Ctrl-C")
+}

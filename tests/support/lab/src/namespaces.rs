@@ -1,0 +1,20 @@
+//! A lab in network namespaces: three coordinators and two hosts, whose connections a test can cut in each direction.
+//!
+//! It has one component, which must never run on both hosts. The component and its clients log their activity with the
+//! machine's shared monotonic clock. The split-brain checker uses only these logs, never Baton's own reports.
+
+pub mod clients;
+pub mod clocks;
+pub mod component;
+pub mod wan;
+pub mod group;
+pub mod checker;
+pub mod network;
+pub mod watchdog;
+pub mod world;
+
+pub use checker::{ComponentRunPeriod, ComponentWriteAck, SplitBrainCheckSummary, check_exclusivity};
+pub use clients::ContinuousWriteClients;
+pub use network::NamespaceNetwork;
+pub use watchdog::SimulatedWatchdog;
+pub use world::{NamespaceLabOptions, NetworkNamespaceLab};

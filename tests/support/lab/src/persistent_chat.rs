@@ -1,0 +1,420 @@
+//! A simulated Lync Persistent Chat deployment in two data centres, with Baton installed. It has two SQL Server
+//! instances with log shipping of the chat database `mgc`, chat servers, a file share, and a fake PowerShell that
+//! stores the pool's topology.
+//!
+//! The shipped files are used as a customer would use them: only names and addresses are filled in. Results are read
+//! from the instances' records and the shell's journal, never from Baton's reports.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{
+    cluster::{
+        BatonBinaries, TestBatonCluster,
+        windows::{self, WineServer},
+    },
+    horizon::LoopbackAddressRange,
+    machine::{ServiceDependency, SimulatedMachineFleet, SimulatedServiceDefinition, TestAgentPolicy},
+    sqlserver::{
+        self, SimulationBuilder, SqlServerEndpoint, SqlServerInstances, SqlServerSimulationController, writer,
+    },
+};
+
+pub mod log_backups;
+pub mod topology;
+
+pub use topology::ChatPoolTopology;
+
+/// The group's name.
+pub const GROUP: &str = "persistent-chat";
+/// The pool's FQDN.
+pub const POOL: &str = "atl-cs-001.litwareinc.com";
+/// The chat database, which fails over between the sites. The compliance database (`COMPLIANCE`) does not.
+pub const DATABASE: &str = "mgc";
+pub const COMPLIANCE: &str = "mgccomp";
+/// The port of the chat servers.
+pub const CHAT_PORT: u16 = 5041;
+/// The name of the chat servers' service.
+pub const CHAT: &str = "rtcchat";
+const USER: &str = "sa";
+const PASSWORD: &str = "Secret-of-the-lab-1";
+
+/// The shipped runbooks.
+const SHIPPED: [(&str, &str); 2] = [
+    ("failover.yaml", include_str!("../../../../deploy/runbooks/persistent-chat/failover.yaml")),
+    ("failback.yaml", include_str!("../../../../deploy/runbooks/persistent-chat/failback.yaml")),
+];
+/// The shipped example group file, from which the components and replication samples are copied.
+const SHIPPED_GROUP: &str = include_str!("../../../../deploy/runbooks/persistent-chat/group.yaml");
+
+/// Timeout for agents to connect and for services to start.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A data centre of the pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PersistentChatSite {
+    Atlanta,
+    Dallas,
+}
+
+impl PersistentChatSite {
+    pub const BOTH: [Self; 2] = [Self::Atlanta, Self::Dallas];
+
+    /// Returns the site's name, which is also its member name in the Baton group.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Atlanta => "atlanta",
+            Self::Dallas => "dallas",
+        }
+    }
+
+    fn short(self) -> &'static str {
+        match self {
+            Self::Atlanta => "atl",
+            Self::Dallas => "dal",
+        }
+    }
+
+    /// The instance's own name, `@@SERVERNAME`.
+    pub fn instance(self) -> String {
+        format!("{}-SQL-1", self.short().to_uppercase())
+    }
+
+    /// Returns the name of the machine that runs the site's SQL Server instance.
+    pub fn database(self) -> String {
+        format!("{}-sql-1.litwareinc.com", self.short())
+    }
+
+    /// Returns the name of the SQL Server instance's mirror. The mirror itself is not simulated.
+    pub fn mirror(self) -> String {
+        format!("{}-sql-2.litwareinc.com", self.short())
+    }
+
+    /// Returns the names of the site's two chat servers. The first one has the Lync Management Shell.
+    pub fn chat(self) -> [String; 2] {
+        [1, 2].map(|number| format!("{}-chat-{number}.litwareinc.com", self.short()))
+    }
+
+    pub fn tools(self) -> String {
+        let [first, _] = self.chat();
+        first
+    }
+
+    /// The site's machines that have an agent.
+    pub fn agents(self) -> [String; 2] {
+        [self.database(), self.tools()]
+    }
+
+    fn machines(self) -> [String; 3] {
+        let [first, second] = self.chat();
+        [self.database(), first, second]
+    }
+}
+
+/// The simulated Persistent Chat deployment with Baton installed.
+pub struct PersistentChatLab {
+    // Declared first, so that it is dropped first: the processes that Baton started must exit before the simulated
+    // product does.
+    pub cluster: TestBatonCluster,
+    pub fleet: SimulatedMachineFleet,
+    pub instances: SqlServerInstances,
+    directory: PathBuf,
+    wine: Option<WineServer>,
+}
+
+impl PersistentChatLab {
+    /// Builds the product in `directory`, installs Baton, and waits until all agents are connected. With
+    /// `BATON_WINDOWS`, the hosts run the Windows binaries.
+    pub async fn build(
+        directory: &Path,
+        helper: PathBuf,
+        binaries: BatonBinaries,
+        standby: bool,
+        mut progress: impl FnMut(&str),
+    ) -> Result<Self> {
+        let binaries = binaries.with_windows_agent_from_env()?;
+        let wine = windows::is_windows_binary(&binaries.agent).then(WineServer::start).transpose()?;
+        let network = LoopbackAddressRange::claim_any()?;
+        let range = network.address(1).octets();
+        progress("building two data centres: SQL Server (simulated), chat servers, a share");
+        let extension = binaries.agent.extension().unwrap_or_default();
+        let shell = binaries.agent.with_file_name("baton-pwsh").with_extension(extension);
+        ensure!(
+            shell.is_file(),
+            "baton-pwsh not found next to {}: run \"cargo build --workspace --bins\" first",
+            binaries.agent.display()
+        );
+        let mut fleet = SimulatedMachineFleet::build(&directory.join("world"), network, helper)?;
+        let directory = fleet.directory().to_owned();
+        let instances = instances(&fleet, &directory, standby, wine.as_ref())?;
+        add_machines(&mut fleet, &instances)?;
+        ChatPoolTopology::create(&directory.join("tools"), &shell)?;
+        for site in PersistentChatSite::BOTH {
+            start(&fleet, site).await?;
+        }
+        let primary = endpoint(&fleet, PersistentChatSite::Atlanta, DATABASE);
+        writer::prepare(&primary).await?;
+        progress("starting three coordinators, and an agent on each SQL Server and each server with the shell");
+        let baton_dir = directory.parent().context("the lab directory has no parent")?.join("baton");
+        let mut cluster = TestBatonCluster::start(fleet.registry(), &baton_dir, [range[1], range[2]], binaries)?;
+        for host in PersistentChatSite::BOTH.iter().flat_map(|site| site.agents()) {
+            let setting = fleet.agent_config(&host, &agent_policy(&directory))?;
+            cluster.add_agent(fleet.registry(), &host, &setting)?;
+        }
+        let installation = Self { cluster, fleet, instances, directory, wine };
+        installation.wait_for_agents(&PersistentChatSite::BOTH)?;
+        installation.wine.as_ref().map_or(Ok(()), WineServer::forget_last_service)?;
+        progress("applying the group");
+        let group = installation.write_files()?;
+        installation.cluster.json(&["apply", &group.display().to_string(), "--reason", "the lab's first day"])?;
+        Ok(installation)
+    }
+
+    pub fn wait_for_agents(&self, sites: &[PersistentChatSite]) -> Result<()> {
+        let hosts: Vec<String> = sites.iter().flat_map(|site| site.agents()).collect();
+        self.cluster.wait_for_agents(&hosts.iter().map(String::as_str).collect::<Vec<_>>(), STARTUP_TIMEOUT)
+    }
+
+    /// The control handle of the SQL Server simulator.
+    pub fn control(&self) -> &SqlServerSimulationController {
+        self.instances.control()
+    }
+
+    pub fn topology(&self) -> ChatPoolTopology {
+        ChatPoolTopology::of(&self.directory.join("tools"))
+    }
+
+    /// Returns the settings with which the test client connects to a site's chat database (`mgc`).
+    pub fn endpoint(&self, site: PersistentChatSite) -> SqlServerEndpoint {
+        endpoint(&self.fleet, site, DATABASE)
+    }
+
+    /// The directory of the log backups that both sites share.
+    pub fn share(&self) -> PathBuf {
+        self.directory.join("share")
+    }
+
+    /// The destination directory of a site's log shipping copy job.
+    pub fn copy_destination(&self, site: PersistentChatSite) -> PathBuf {
+        copy_destination(&self.directory, site)
+    }
+
+    /// Simulates a power failure of these machines, possibly a whole data centre. Returns the number of processes
+    /// killed.
+    pub fn crash(&mut self, machines: &[String]) -> Result<usize> {
+        let mut died = 0;
+        for machine in machines {
+            self.cluster.kill_agent(machine);
+            died += self.fleet.crash(machine)?;
+        }
+        Ok(died)
+    }
+
+    /// Boots a data centre with everything that ran there before.
+    pub async fn boot(&mut self, site: PersistentChatSite) -> Result<()> {
+        start(&self.fleet, site).await?;
+        for host in site.agents() {
+            self.cluster.start_agent(self.fleet.registry(), &host)?;
+        }
+        self.wait_for_agents(&[site])
+    }
+
+    /// Returns the numbers of the test client's rows that a site's SQL Server instance has hardened to its log.
+    pub fn rows(&self, site: PersistentChatSite) -> Result<BTreeSet<i64>> {
+        writer::hardened(self.control(), &site.instance(), DATABASE)
+    }
+
+    /// Queries a chat server's health endpoint, which returns 200 while the server can write to the chat database
+    /// (`mgc`).
+    pub async fn health(&self, machine: &str) -> Result<String> {
+        self.fleet.wait_until_healthy(machine, CHAT_PORT, STARTUP_TIMEOUT).await
+    }
+
+    /// Makes a failed step of the failback halt the run instead of rolling it back, for tests that retry every step.
+    pub fn disable_rollback(&self) -> Result<()> {
+        let group = self.write_files()?;
+        let failback = group.with_file_name("failback.yaml");
+        fs::write(&failback, fs::read_to_string(&failback)?.replace("\non_failure: rollback\n", "\n"))?;
+        self.cluster.json(&["apply", &group.display().to_string(), "--reason", "retry instead of rollback"]).map(drop)
+    }
+
+    fn write_files(&self) -> Result<PathBuf> {
+        let files = self.directory.join("files");
+        fs::create_dir_all(&files)?;
+        for (name, text) in SHIPPED {
+            fs::write(files.join(name), text)?;
+        }
+        let group = files.join("group.yaml");
+        fs::write(&group, self.group_text())?;
+        Ok(group)
+    }
+
+    /// Formats a path for the hosts' operating system.
+    fn host_path(&self, path: &Path) -> String {
+        host_path(path, self.wine.as_ref())
+    }
+
+    /// Returns the shipped example group file with this environment's names and addresses filled in.
+    fn group_text(&self) -> String {
+        let mut text = format!(
+            "group: {GROUP}\ndescription: the lab's pool\nproduct: persistent-chat\nprimary: atlanta\nmembers:\n"
+        );
+        for site in PersistentChatSite::BOTH {
+            let [one, two] = site.chat();
+            text += &format!(
+                "  {0}: {{ site: {0}, hosts: {{ database: {1}, mirror: {2}, chat: [{one}, {two}], tools: {3} }} }}\n",
+                site.name(),
+                site.database(),
+                site.mirror(),
+                site.tools()
+            );
+        }
+        text += "hosts:\n";
+        for site in PersistentChatSite::BOTH {
+            text += &format!(
+                "  {}: {{ address: {}, vars: {{ instance: {}, received: {:?} }} }}\n  {}: {{ address: {} }}\n",
+                site.database(),
+                self.fleet.machine(&site.database()).address,
+                site.instance(),
+                self.host_path(&self.copy_destination(site)),
+                site.mirror(),
+                self.fleet.machine(&site.database()).address,
+            );
+            for chat in site.chat() {
+                text += &format!("  {chat}: {{ address: {} }}\n", self.fleet.machine(&chat).address);
+            }
+        }
+        text += &monitoring();
+        let separator = if self.wine.is_some() { r"'\'" } else { "/" };
+        text + &format!(
+            "vars:\n  pool: {POOL}\n  share: {:?}\n  separator: {separator}\n  every: 15m\n  retention: 72h\n  mirror_share: {:?}\n  shell: {:?}\n  \
+             modules: [SkypeForBusiness]\n  chat_port: {CHAT_PORT}\nconnections:\n  sql: {{ kind: sqlserver, host: \"${{host.address}}\", database: master, \
+             user: {USER}, password: \"${{secret('sql')}}\", tls: trust, server_name: \"${{host.vars.instance}}\" }}\nrunbooks:\n  failover: failover.yaml\n  \
+             failback: failback.yaml\nautomatic: {{ manual_only: \"the vendor's failover is designed to be a manual process\" }}\n",
+            self.host_path(&self.share()),
+            self.host_path(&self.directory.join("mirroring")),
+            self.host_path(&self.topology().shell()),
+        )
+    }
+}
+
+/// Returns the components and replication samples of the example group file, changed to poll every second.
+fn monitoring() -> String {
+    let lines = SHIPPED_GROUP.lines().skip_while(|line| *line != "components:").take_while(|line| *line != "runbooks:");
+    lines.map(|line| line.replace("every: 30s", "every: 1s") + "\n").collect()
+}
+
+fn host_path(path: &Path, wine: Option<&WineServer>) -> String {
+    if wine.is_some() { windows::windows_path(path) } else { path.display().to_string() }
+}
+
+fn copy_destination(directory: &Path, site: PersistentChatSite) -> PathBuf {
+    directory.join(format!("received-{}", site.name()))
+}
+
+fn endpoint(fleet: &SimulatedMachineFleet, site: PersistentChatSite, database: &str) -> SqlServerEndpoint {
+    let address = SocketAddr::from((fleet.machine(&site.database()).address, sqlserver::PORT));
+    SqlServerEndpoint { address, database: database.to_owned(), user: USER.to_owned(), password: PASSWORD.to_owned() }
+}
+
+/// Returns the last IP address octet of a site's machine. `machine` is an index into [`PersistentChatSite::machines`].
+fn host_number(site: PersistentChatSite, machine: usize) -> u8 {
+    let first = match site {
+        PersistentChatSite::Atlanta => 11,
+        PersistentChatSite::Dallas => 21,
+    };
+    first + machine as u8
+}
+
+fn instances(
+    fleet: &SimulatedMachineFleet,
+    directory: &Path,
+    standby: bool,
+    wine: Option<&WineServer>,
+) -> Result<SqlServerInstances> {
+    let mut world = SimulationBuilder::new().options(sqlserver::world::SimulationTimings::quick());
+    for site in PersistentChatSite::BOTH {
+        let address = fleet.network().address(host_number(site, 0));
+        world = world.instance(&site.instance(), &format!("{address}:{}", sqlserver::PORT), PASSWORD);
+    }
+    for instance in &mut world.instances {
+        instance.databases.push(COMPLIANCE.to_owned());
+    }
+    let world = world.shipping(sqlserver::control::LogShippingSpec {
+        primary: PersistentChatSite::Atlanta.instance(),
+        secondary: PersistentChatSite::Dallas.instance(),
+        database: DATABASE.to_owned(),
+        share: host_path(&directory.join("share"), wine),
+        destination: host_path(&copy_destination(directory, PersistentChatSite::Dallas), wine),
+        standby,
+    });
+    fs::create_dir_all(copy_destination(directory, PersistentChatSite::Atlanta))?;
+    SqlServerInstances::create(&directory.join("instances"), &world)
+}
+
+fn add_machines(fleet: &mut SimulatedMachineFleet, instances: &SqlServerInstances) -> Result<()> {
+    let address = |fleet: &SimulatedMachineFleet, site| {
+        SocketAddr::from((fleet.network().address(host_number(site, 0)), sqlserver::PORT))
+    };
+    let any_of: Vec<SocketAddr> = PersistentChatSite::BOTH.iter().map(|site| address(fleet, *site)).collect();
+    for site in PersistentChatSite::BOTH {
+        for (number, machine) in site.machines().iter().enumerate() {
+            let service = match number {
+                0 => instances.service(&site.instance()),
+                _ => SimulatedServiceDefinition::application(CHAT, CHAT_PORT).with_dependency(
+                    ServiceDependency::Writable {
+                        any_of: any_of.clone(),
+                        database: DATABASE.to_owned(),
+                        user: USER.to_owned(),
+                        password: PASSWORD.to_owned(),
+                    },
+                ),
+            };
+            fleet.add(machine, host_number(site, number), &[service])?;
+        }
+    }
+    Ok(())
+}
+
+/// Starts a site's instance, then its chat servers.
+async fn start(fleet: &SimulatedMachineFleet, site: PersistentChatSite) -> Result<()> {
+    fleet.service(&site.database(), sqlserver::SERVICE, "start").await?;
+    for chat in site.chat() {
+        fleet.service(&chat, CHAT, "start").await?;
+    }
+    Ok(())
+}
+
+/// The agent policy: the databases by name, the log shipping directories, the shell, and the pool's cmdlets.
+fn agent_policy(directory: &Path) -> TestAgentPolicy {
+    let directories = [
+        directory.join("share"),
+        copy_destination(directory, PersistentChatSite::Atlanta),
+        copy_destination(directory, PersistentChatSite::Dallas),
+    ];
+    TestAgentPolicy {
+        databases: vec!["master".to_owned(), DATABASE.to_owned()],
+        programs: vec![ChatPoolTopology::of(&directory.join("tools")).shell().display().to_string()],
+        paths: directories
+            .iter()
+            .flat_map(|path| [path.display().to_string(), format!("{}/*", path.display())])
+            .collect(),
+        cmdlets: [
+            "*-CsPersistentChatState",
+            "Set-CsPersistentChatActiveServer",
+            "Get-CsService",
+            "*-CsMirrorDatabase",
+            "Get-CsDatabaseMirrorState",
+        ]
+        .map(str::to_owned)
+        .to_vec(),
+        secrets: BTreeMap::from([("sql".to_owned(), PASSWORD.to_owned())]),
+    }
+}

@@ -1,0 +1,314 @@
+//! Avaya POM in one data centre, with Baton installed: three SQL Server replicas (one in another data centre), a
+//! primary POM server and two auxiliary ones.
+//!
+//! The shipped sample files are used as a customer would use them: only names, addresses and a maintenance window are
+//! filled in.
+//!
+//! From Avaya's documentation: the ten services of POM Manager; the director, both managers and the rules run on every
+//! POM server; the database is reached only through the availability group's listener; data movement stays suspended
+//! after a failover. Assumed: one operating system service starts the others, and their names. The auxiliary servers
+//! wait for the primary server's director, so that a test detects a start order that differs from Avaya's.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{
+    cluster::{BatonBinaries, TestBatonCluster},
+    horizon::LoopbackAddressRange,
+    machine::{ServiceDependency, SimulatedMachineFleet, SimulatedServiceDefinition, TestAgentPolicy},
+    sqlserver::{
+        self, AvailabilityGroupSpec, AvailabilityReplicaSpec, SimulationBuilder, SqlServerEndpoint, SqlServerInstances,
+        control::ServerPermission,
+        world::{
+            SimulationTimings, UnconfirmedSqlServerBehavior,
+            group::{AvailabilityGroupListener, ClusterType},
+            server::SqlLoginAccount,
+        },
+    },
+};
+
+/// The shipped runbooks.
+const SHIPPED: &[(&str, &str)] = &[
+    ("switchover.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/switchover.yaml")),
+    ("resume-data-movement.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/resume-data-movement.yaml")),
+    ("stop.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/stop.yaml")),
+    ("start.yaml", include_str!("../../../../deploy/runbooks/avaya-pom/start.yaml")),
+];
+/// The shipped sample group.
+const GROUP_FILE: &str = include_str!("../../../../deploy/runbooks/avaya-pom/group.yaml");
+
+/// The name of Baton's group.
+pub const GROUP: &str = "pom";
+/// The availability group, and the database in it.
+pub const AVAILABILITY_GROUP: &str = "POM";
+pub const DATABASE: &str = "pom";
+/// The name of the operating system service that starts Avaya POM's own services.
+pub const SERVICE: &str = "POM";
+pub const PORT: u16 = 8080;
+/// The database servers, each as its machine name, SQL Server instance name and last IP address octet. The third is in
+/// another data centre.
+pub const SERVERS: [(&str, &str, u8); 3] = [("pomdb1", "POMDB1", 1), ("pomdb2", "POMDB2", 2), ("pomdb3", "POMDB3", 3)];
+/// The Avaya POM servers, each as its machine name and last IP address octet. The first is the primary.
+pub const POM_SERVERS: [(&str, u8); 3] = [("pom1", 4), ("pom2", 5), ("pom3", 6)];
+/// The last IP address octet of the availability group's listener, which always leads to the current primary.
+const LISTENER: u8 = 7;
+/// The listener's name in the sample group.
+const LISTENER_NAME: &str = "pom-listener.example.org";
+const PRIMARY_SERVICES: [&str; 10] = [
+    "pom-campaign-director",
+    "pom-campaign-manager",
+    "pom-agent-manager",
+    "pom-rule-server",
+    "pom-activemq",
+    "pom-kafka-server",
+    "pom-advance-list-management",
+    "pom-agent-sdk-service",
+    "pom-dashboard-service",
+    "pom-load-monitor",
+];
+const AUX_SERVICES: [&str; 4] =
+    ["pom-campaign-director", "pom-campaign-manager", "pom-agent-manager", "pom-rule-server"];
+
+const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Options for the POM lab.
+#[derive(Debug, Clone)]
+pub struct AvayaPomLabOptions {
+    /// Whether a planned failover leaves data movement suspended on the old primary, as Avaya documents.
+    pub suspends: bool,
+    /// How long SQL Server takes for each operation.
+    pub timing: SimulationTimings,
+    /// How long each of POM's services takes to start.
+    pub warm_up_ms: u64,
+    /// Lines that replace the maintenance window of the sample file. Without them, the window opens in three hours.
+    pub window: Option<String>,
+}
+
+impl Default for AvayaPomLabOptions {
+    fn default() -> Self {
+        Self { suspends: true, timing: SimulationTimings::default(), warm_up_ms: 120, window: None }
+    }
+}
+
+/// The simulated Avaya POM deployment with Baton installed.
+pub struct AvayaPomLab {
+    // Declared first, so that it is dropped first: the processes that Baton started must exit before the simulated
+    // product does.
+    pub cluster: TestBatonCluster,
+    pub fleet: SimulatedMachineFleet,
+    pub instances: SqlServerInstances,
+    files: PathBuf,
+    password: String,
+}
+
+impl AvayaPomLab {
+    /// Builds everything in `directory`, and returns when POM runs and all agents are connected.
+    pub async fn build(
+        directory: &Path,
+        helper: PathBuf,
+        binaries: BatonBinaries,
+        options: &AvayaPomLabOptions,
+        mut progress: impl FnMut(&str),
+    ) -> Result<Self> {
+        baton_platform::tls::install_crypto_provider();
+        let network = LoopbackAddressRange::claim_any()?;
+        let range = network.address(1).octets();
+        let mut fleet = SimulatedMachineFleet::build(&directory.join("world"), network, helper)?;
+        let password = random_password();
+        progress("creating three SQL Server instances in an availability group and three POM servers");
+        let instances =
+            SqlServerInstances::create(&directory.join("sqlserver"), &sql_server_builder(&fleet, options, &password))?;
+        for (machine, instance, host) in SERVERS {
+            fleet.add(machine, host, &[instances.service(instance)])?;
+        }
+        for (machine, host) in POM_SERVERS {
+            let service = pom_service(&fleet, machine, options, &password);
+            fleet.add(machine, host, &[service])?;
+        }
+        progress("starting three coordinators and an agent on each of the six hosts");
+        let mut cluster =
+            TestBatonCluster::start(fleet.registry(), &directory.join("baton"), [range[1], range[2]], binaries)?;
+        for (machine, _, _) in SERVERS {
+            let allowed = TestAgentPolicy {
+                databases: addresses(&fleet).iter().map(|address| format!("{address}/master")).collect(),
+                secrets: BTreeMap::from([("pom-sql".to_owned(), password.clone())]),
+                ..TestAgentPolicy::default()
+            };
+            cluster.add_agent(fleet.registry(), machine, &fleet.agent_config(machine, &allowed)?)?;
+        }
+        for (machine, _) in POM_SERVERS {
+            cluster.add_agent(fleet.registry(), machine, &fleet.agent_config(machine, &TestAgentPolicy::default())?)?;
+        }
+        for (machine, _, _) in SERVERS {
+            fleet.service(machine, sqlserver::SERVICE, "start").await?;
+        }
+        for (machine, _) in POM_SERVERS {
+            fleet.service(machine, SERVICE, "start").await?;
+        }
+        let pom = Self { cluster, fleet, instances, files: directory.join("files"), password };
+        sqlserver::writer::prepare(&pom.database(0)).await?;
+        for (machine, _) in POM_SERVERS {
+            pom.fleet.wait_until_healthy(machine, PORT, HEALTH_TIMEOUT).await?;
+        }
+        pom.cluster.wait_for_agents(&machines(), AGENT_CONNECT_TIMEOUT)?;
+        pom.write_files(options)?;
+        progress("applying the group from the shipped sample files");
+        pom.apply("the lab's first day")?;
+        Ok(pom)
+    }
+
+    fn apply(&self, reason: &str) -> Result<()> {
+        let group = self.files.join("group.yaml").display().to_string();
+        self.cluster.json(&["apply", &group, "--reason", reason]).map(drop)
+    }
+
+    /// Replaces text in the group file or a runbook, and applies the group.
+    pub fn edit(&self, file: &str, from: &str, to: &str) -> Result<()> {
+        sqlserver::replace_in_file(&self.files.join(file), from, to)?;
+        self.apply("an edit")
+    }
+
+    /// Makes a failed switchover halt instead of rolling back, for tests that retry it.
+    pub fn disable_rollback(&self) -> Result<()> {
+        self.edit("switchover.yaml", "on_failure: rollback", "on_failure: halt")
+    }
+
+    /// Returns the connection settings for the Avaya POM database on one server, using POM's own login.
+    pub fn database(&self, server: usize) -> SqlServerEndpoint {
+        SqlServerEndpoint {
+            address: addresses(&self.fleet)[server],
+            database: DATABASE.to_owned(),
+            user: "pom".to_owned(),
+            password: self.password.clone(),
+        }
+    }
+
+    /// Starts a client that writes to the current primary.
+    pub fn start_writer(&self) -> sqlserver::SqlServerWriter {
+        sqlserver::SqlServerWriter::start(
+            (0..SERVERS.len()).map(|server| self.database(server)).collect(),
+            Duration::from_millis(25),
+        )
+    }
+
+    fn write_files(&self, options: &AvayaPomLabOptions) -> Result<()> {
+        fs::create_dir_all(&self.files)?;
+        for (name, text) in SHIPPED {
+            fs::write(self.files.join(name), text)?;
+        }
+        let mut text = GROUP_FILE.to_owned();
+        // Replace the longer address first, because the shorter one is a prefix of it.
+        let addresses = [("10.1.0.11", "pomdb3"), ("10.0.0.11", "pomdb1"), ("10.0.0.12", "pomdb2")];
+        let names =
+            [("pomdb1.example.org", "pomdb1"), ("pomdb2.example.org", "pomdb2"), ("pomdb3.example.org", "pomdb3")];
+        let servers = [("10.0.0.21", "pom1"), ("10.0.0.22", "pom2"), ("10.0.0.23", "pom3")];
+        let machines = addresses.into_iter().chain(names).chain(servers);
+        let machines = machines.map(|(sample, machine)| (sample, self.fleet.machine(machine).address));
+        for (sample, address) in machines.chain([(LISTENER_NAME, self.fleet.network().address(LISTENER))]) {
+            ensure!(text.contains(sample), "the sample group file does not contain {sample}");
+            text = text.replace(sample, &address.to_string());
+        }
+        // Skip certificate verification, because the simulated SQL Server instances use self-signed certificates.
+        text = text.replace("tls: verify", "tls: trust");
+        let window = text.lines().find(|line| line.trim_start().starts_with("maintenance:")).context("a window")?;
+        let replacement = options.window.clone().unwrap_or_else(future_window);
+        text = text.replace(&window.to_owned(), &replacement);
+        fs::write(self.files.join("group.yaml"), text).context("write the group")
+    }
+}
+
+/// A maintenance window that opens in three hours.
+fn future_window() -> String {
+    let at =
+        |hours: i64| (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours)).strftime("%H:%M").to_string();
+    format!("  maintenance: {{ from: \"{}\", to: \"{}\", time_zone: Etc/UTC }}", at(3), at(5))
+}
+
+/// Every machine's name.
+pub fn machines() -> Vec<&'static str> {
+    SERVERS.iter().map(|server| server.0).chain(POM_SERVERS.iter().map(|server| server.0)).collect()
+}
+
+fn addresses(fleet: &SimulatedMachineFleet) -> Vec<SocketAddr> {
+    SERVERS.iter().map(|(_, _, host)| SocketAddr::from((fleet.network().address(*host), sqlserver::PORT))).collect()
+}
+
+fn listener(fleet: &SimulatedMachineFleet) -> SocketAddr {
+    SocketAddr::from((fleet.network().address(LISTENER), sqlserver::PORT))
+}
+
+fn sql_server_builder(
+    fleet: &SimulatedMachineFleet,
+    options: &AvayaPomLabOptions,
+    password: &str,
+) -> SimulationBuilder {
+    let doubts = UnconfirmedSqlServerBehavior {
+        planned_failover_suspends_old_primary: options.suspends,
+        ..UnconfirmedSqlServerBehavior::default()
+    };
+    let mut world = SimulationBuilder::new().seed(7).options(options.timing.clone()).doubts(doubts);
+    for ((_, instance, _), address) in SERVERS.iter().zip(addresses(fleet)) {
+        world = world.instance(instance, &address.to_string(), password);
+    }
+    // Baton's login has only the permissions listed in the action reference.
+    let rights = [
+        ServerPermission::ViewServerState,
+        ServerPermission::ViewAnyDefinition,
+        ServerPermission::AlterAnyAvailabilityGroup,
+        ServerPermission::AlterAnyDatabase,
+    ];
+    world
+        .login(&SqlLoginAccount::with_permissions("baton", password, &rights))
+        .login(&SqlLoginAccount::with_permissions("pom", password, &[]))
+        .group(AvailabilityGroupSpec {
+            name: AVAILABILITY_GROUP.to_owned(),
+            cluster: ClusterType::Wsfc,
+            databases: vec![DATABASE.to_owned()],
+            replicas: vec![
+                AvailabilityReplicaSpec::synchronous(SERVERS[0].1),
+                AvailabilityReplicaSpec::synchronous(SERVERS[1].1),
+                AvailabilityReplicaSpec::asynchronous(SERVERS[2].1),
+            ],
+            listener: Some(AvailabilityGroupListener {
+                name: "pom-listener".to_owned(),
+                address: listener(fleet).to_string(),
+            }),
+            required_synchronized: 0,
+        })
+}
+
+/// The POM service of one server. Auxiliary servers depend on the primary server's director, so the primary starts
+/// first.
+fn pom_service(
+    fleet: &SimulatedMachineFleet,
+    machine: &str,
+    options: &AvayaPomLabOptions,
+    password: &str,
+) -> SimulatedServiceDefinition {
+    let writable = ServiceDependency::Writable {
+        any_of: vec![listener(fleet)],
+        database: DATABASE.to_owned(),
+        user: "pom".to_owned(),
+        password: password.to_owned(),
+    };
+    let service = SimulatedServiceDefinition::application(SERVICE, PORT).with_dependency(writable);
+    if machine == POM_SERVERS[0].0 {
+        return service.with_parts(&PRIMARY_SERVICES, options.warm_up_ms);
+    }
+    let address = SocketAddr::from((fleet.network().address(POM_SERVERS[0].1), PORT));
+    let director = ServiceDependency::Http { address, path: PRIMARY_SERVICES[0].to_owned() };
+    service.with_dependency(director).with_parts(&AUX_SERVICES, options.warm_up_ms)
+}
+
+fn random_password() -> String {
+    use rand::RngExt as _;
+    (0..4).map(|_| format!("{:08x}", rand::rng().random::<u32>())).collect()
+}

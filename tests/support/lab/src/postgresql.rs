@@ -1,0 +1,235 @@
+//! The PostgreSQL streaming replication lab: real servers, the shipped runbooks, and continuously writing clients. For
+//! comparison, a plain script can do the same switchover without Baton.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Result, ensure};
+
+use crate::{
+    cluster::{BatonBinaries, TestAgentConfig, TestBatonCluster},
+    horizon::LoopbackAddressRange,
+    packages::DatabaseBinaries,
+    processes::ProcessRegistry,
+};
+
+pub mod servers;
+pub mod writer;
+
+pub use servers::{PostgresServer, PostgresServerOptions};
+pub use writer::{ObservedOutage, PostgresWriteClients};
+
+/// The group's name.
+pub const NAME: &str = "orders";
+/// The host names from the shipped group file, in the same order as their group members.
+pub const HOSTS: [&str; 2] = ["pg1", "pg2"];
+pub const MEMBERS: [&str; 2] = ["a1", "a2"];
+/// How long a primary may keep running without a lease renewal from the coordinators.
+pub const LEASE: Duration = Duration::from_secs(3);
+const AGENT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+const PROMOTE: &str = "SELECT pg_promote(true, 60)";
+
+const GROUP_FILE: &str = include_str!("../../../../deploy/runbooks/postgresql/group.yaml");
+const RUNBOOKS: [(&str, &str); 9] = [
+    ("switchover.yaml", include_str!("../../../../deploy/runbooks/postgresql/switchover.yaml")),
+    ("switch-site.yaml", include_str!("../../../../deploy/runbooks/postgresql/switch-site.yaml")),
+    ("failover.yaml", include_str!("../../../../deploy/runbooks/postgresql/failover.yaml")),
+    ("force.yaml", include_str!("../../../../deploy/runbooks/postgresql/force.yaml")),
+    ("rejoin.yaml", include_str!("../../../../deploy/runbooks/postgresql/rejoin.yaml")),
+    ("return.yaml", include_str!("../../../../deploy/runbooks/postgresql/return.yaml")),
+    ("start.yaml", include_str!("../../../../deploy/runbooks/postgresql/start.yaml")),
+    ("synchronous.yaml", include_str!("../../../../deploy/runbooks/postgresql/synchronous.yaml")),
+    ("patch.yaml", include_str!("../../../../deploy/runbooks/postgresql/patch.yaml")),
+];
+
+/// PostgreSQL servers on their own addresses, before Baton is installed.
+pub struct PostgresTestServers {
+    pub servers: Vec<PostgresServer>,
+    pub registry: ProcessRegistry,
+    pub network: LoopbackAddressRange,
+}
+
+impl PostgresTestServers {
+    /// Builds a primary and one standby.
+    pub async fn build(directory: &Path, programs: &DatabaseBinaries) -> Result<Self> {
+        Self::build_with_standbys(directory, programs, 1).await
+    }
+
+    /// Builds the primary `pg1` and its standbys `pg2`, `pg3` and so on. Their members will be `a1`, `a2` and so on.
+    pub async fn build_with_standbys(directory: &Path, programs: &DatabaseBinaries, standbys: u8) -> Result<Self> {
+        let network = LoopbackAddressRange::claim_any()?;
+        let (registry, _) = ProcessRegistry::create_with_cleanup(directory)?;
+        let port = network.database_port();
+        let place = |number: u8| (format!("pg{number}"), network.address(number).to_string(), port);
+        let setting = PostgresServerOptions {
+            programs: programs.postgres.clone(),
+            endpoints: (1..=standbys + 1).map(place).collect(),
+            fsync: true,
+        };
+        for (name, ..) in &setting.endpoints {
+            registry.add_data(&directory.canonicalize()?.join(name).join("data"))?;
+        }
+        let servers = servers::build(directory, &setting).await?;
+        Ok(Self { servers, registry, network })
+    }
+
+    /// Switches over as a hand-written script would: stop, promote, follow. It performs no checks.
+    pub fn switch_over_by_script(&self, old: usize, new: usize) -> Result<()> {
+        let (old, new) = (&self.servers[old], &self.servers[new]);
+        let data = |server: &PostgresServer| server.data().display().to_string();
+        psql(old, "CHECKPOINT")?;
+        old.postgres("pg_ctl", &["-D", &data(old), "-m", "fast", "-w", "-s", "stop"])?;
+        psql(new, PROMOTE)?;
+        let conninfo = format!("host={} port={} user=postgres application_name={}", new.address, new.port, old.name);
+        let file = old.data().join("postgresql.auto.conf");
+        let settings = fs::read_to_string(&file)? + &format!("primary_conninfo = '{conninfo}'\n");
+        fs::write(&file, settings)?;
+        fs::write(old.data().join("standby.signal"), "")?;
+        old.run_init_script("start")
+    }
+
+    /// Promotes a standby. If the primary is down, this is the only step that a hand-written failover script needs.
+    pub fn promote(&self, server: usize) -> Result<()> {
+        psql(&self.servers[server], PROMOTE)
+    }
+
+    /// The last lines of the servers' logs.
+    pub fn log_tails(&self) -> String {
+        self.servers.iter().map(PostgresServer::log_tail).collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// Runs SQL with `psql`, as an operator would.
+fn psql(server: &PostgresServer, sql: &str) -> Result<()> {
+    let target = format!("host={} port={} user=postgres dbname=postgres", server.address, server.port);
+    server.postgres("psql", &["-X", "-q", "-A", "-t", "-d", &target, "-c", sql]).map(drop)
+}
+
+/// The PostgreSQL servers with Baton installed.
+pub struct PostgresLabInstallation {
+    // Declared first, so that it is dropped first: the processes that Baton started must exit before the PostgreSQL
+    // servers do.
+    pub cluster: TestBatonCluster,
+    pub world: PostgresTestServers,
+    files: PathBuf,
+}
+
+impl Drop for PostgresTestServers {
+    fn drop(&mut self) {
+        if let Err(error) = self.registry.sweep() {
+            eprintln!("some lab processes may still be running: {error}");
+        }
+    }
+}
+
+impl PostgresLabInstallation {
+    /// Installs Baton on running servers, and checks that this restarts none of them.
+    pub fn take_over(
+        world: PostgresTestServers,
+        directory: &Path,
+        binaries: BatonBinaries,
+        mut progress: impl FnMut(&str),
+    ) -> Result<Self> {
+        let before: Vec<Option<i32>> = world.servers.iter().map(PostgresServer::postmaster).collect();
+        let range = world.network.address(1).octets();
+        progress("starting three coordinators and an agent for each server");
+        let mut cluster =
+            TestBatonCluster::start(&world.registry, &directory.join("baton"), [range[1], range[2]], binaries)?;
+        for server in &world.servers {
+            let place = server.data().display().to_string();
+            let isready = "/usr/lib/postgresql/15/bin/pg_isready";
+            let policy = format!(
+                "postgres = [{place:?}]\nservices = [{:?}]\nsecrets = [\"replication\"]\nprograms = [{isready:?}]\n",
+                server.service()
+            );
+            let setting = TestAgentConfig {
+                policy,
+                secrets: BTreeMap::from([("replication".to_owned(), "not asked for".to_owned())]),
+                init_scripts: server.home.parent().map(|dir| dir.join("init.d")),
+                ..TestAgentConfig::default()
+            };
+            cluster.add_agent(&world.registry, &server.name, &setting)?;
+        }
+        let hosts: Vec<&str> = world.servers.iter().map(|server| server.name.as_str()).collect();
+        cluster.wait_for_agents(&hosts, AGENT_CONNECT_TIMEOUT)?;
+        let installation = Self { cluster, world, files: directory.join("files") };
+        progress("applying the group from the shipped sample files");
+        installation.apply("observe", "the lab's first day")?;
+        let after: Vec<Option<i32>> = installation.world.servers.iter().map(PostgresServer::postmaster).collect();
+        ensure!(
+            before == after,
+            "installing Baton restarted a server: postmaster PIDs changed from {before:?} to {after:?}"
+        );
+        Ok(installation)
+    }
+
+    /// Writes and applies the group and its runbooks. `mode` is the automatic failover mode.
+    pub fn apply(&self, mode: &str, reason: &str) -> Result<()> {
+        self.apply_edited(mode, reason, |_, text| text)
+    }
+
+    /// Like [`Self::apply`], but `edit` gets the name and the text of each file, and returns the text to apply.
+    pub fn apply_edited(&self, mode: &str, reason: &str, edit: impl Fn(&str, String) -> String) -> Result<()> {
+        fs::create_dir_all(&self.files)?;
+        for (name, text) in RUNBOOKS {
+            // Use a per-host `server` variable, because both servers run on one machine and need separate directories.
+            fs::write(self.files.join(name), edit(name, text.replace("${vars.server}", "${host.vars.server}")))?;
+        }
+        let path = self.files.join("group.yaml");
+        fs::write(&path, edit("group.yaml", self.group_text(mode)?))?;
+        self.cluster.json(&["apply", &path.display().to_string(), "--reason", reason]).map(drop)
+    }
+
+    /// The shipped group with this lab's names, addresses and timings.
+    fn group_text(&self, mode: &str) -> Result<String> {
+        let mut text = GROUP_FILE.to_owned();
+        let mut replace = |sample: &str, replacement: &str| -> Result<()> {
+            ensure!(text.contains(sample), "the sample group file does not contain {sample:?}");
+            text = text.replace(sample, replacement);
+            Ok(())
+        };
+        let host = |server: &PostgresServer| {
+            let place = format!("{{ data: {:?}, service: {} }}", server.data(), server.service());
+            format!("{}: {{ address: {}, vars: {{ server: {place} }} }}", server.name, server.address)
+        };
+        for (server, sample) in self.world.servers.iter().zip(["10.0.0.11", "10.0.0.12"]) {
+            replace(&format!("{}: {{ address: {sample} }}", server.name), &host(server))?;
+        }
+        for (server, number) in self.world.servers.iter().zip(1..).skip(HOSTS.len()) {
+            let member = format!("a{number}: {{ site: west, hosts: {{ database: {} }} }}", server.name);
+            replace("\nhosts:\n", &format!("\n  {member}\nhosts:\n  {}\n", host(server)))?;
+        }
+        if self.world.servers.len() > HOSTS.len() {
+            replace("  runbook: failover\n", "  runbook: failover\n  to: a2\n")?;
+        }
+        replace("  server: 15/main\n", "")?;
+        replace("${vars.server}", "${host.vars.server}")?;
+        replace("postgresql/15/main", "\"${host.vars.server.data}\"")?;
+        replace("port: 5432", &format!("port: {}", self.world.servers[0].port))?;
+        replace("replicator: repl", "replicator: postgres")?;
+        replace("every: 1s", "every: 200ms")?;
+        // Killing a server at lease expiry loses no data, and `stop_within` adds to client downtime, so keep it short.
+        let lease = format!("lease: {{ lasts: {}s, stop_within: 100ms }}", LEASE.as_secs());
+        replace("lease: { lasts: 5s, stop_within: 2s }", &lease)?;
+        replace("mode: observe\n", &format!("mode: {mode}\n  grace: 3s\n  cooldown: 1s\n"))?;
+        Ok(text)
+    }
+
+    /// Simulates a power failure of a host: kills its server and its agent together.
+    pub fn crash(&mut self, server: usize) -> Result<()> {
+        let host = self.world.servers[server].name.clone();
+        self.cluster.kill_agent(&host);
+        self.world.servers[server].kill()
+    }
+
+    /// Boots the host. Its PostgreSQL server stays down, because no systemd unit starts it in this setup.
+    pub fn boot(&mut self, server: usize) -> Result<()> {
+        let host = self.world.servers[server].name.clone();
+        self.cluster.start_agent(&self.world.registry, &host)?;
+        self.cluster.wait_for_agents(&[&host], AGENT_CONNECT_TIMEOUT)
+    }
+}

@@ -1,0 +1,369 @@
+//! Real PostgreSQL servers: the first is the primary and the others are streaming standbys. Each is started by an init
+//! script, as on a real host.
+//!
+//! They do not depend on Baton, and the action tests use them too. `fsync` is on for benchmarks.
+
+use std::{
+    fs,
+    os::unix::fs::{PermissionsExt as _, chown},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tokio_postgres::{Client, NoTls};
+
+use crate::processes::{self, ProcessInfo, kill_until_gone, registry, table};
+
+/// Timeout for a server to exit or for its standbys to catch up.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A PostgreSQL server whose files are all under one directory.
+#[derive(Debug, Clone)]
+pub struct PostgresServer {
+    pub name: String,
+    pub address: String,
+    pub port: u16,
+    pub home: PathBuf,
+    /// The directory of PostgreSQL's programs.
+    programs: PathBuf,
+    scripts: PathBuf,
+}
+
+#[derive(Debug, Clone)]
+pub struct PostgresServerOptions {
+    pub programs: PathBuf,
+    /// The name, address and port of each server. The first one is the primary.
+    pub endpoints: Vec<(String, String, u16)>,
+    /// Whether PostgreSQL's `fsync` setting is on, so that commits are flushed to disk.
+    pub fsync: bool,
+}
+
+impl PostgresServer {
+    pub fn data(&self) -> PathBuf {
+        self.home.join("data")
+    }
+
+    /// The server's location, as given in a runbook step.
+    pub fn location(&self) -> Value {
+        json!({ "data": self.data(), "service": self.service() })
+    }
+
+    /// The name of the server's init script.
+    pub fn service(&self) -> String {
+        format!("postgresql-{}", self.name)
+    }
+
+    pub async fn client(&self) -> Result<Client> {
+        let mut config = tokio_postgres::Config::new();
+        config.host(&self.address).port(self.port).user("postgres").dbname("postgres");
+        config.connect_timeout(Duration::from_secs(5)).application_name("lab");
+        let (client, connection) = config.connect(NoTls).await.with_context(|| format!("log in at {}", self.name))?;
+        // The connection task ends when the client is dropped. Its result can be ignored, because the client also
+        // receives any error.
+        tokio::spawn(connection);
+        Ok(client)
+    }
+
+    pub async fn run(&self, sql: &str) -> Result<()> {
+        let client = self.client().await.with_context(|| self.log_tail())?;
+        client.batch_execute(sql).await.with_context(|| format!("{}: {sql}", self.name))
+    }
+
+    /// Whether the server accepts writes. Fails if the server is unreachable.
+    pub async fn is_writable(&self) -> Result<bool> {
+        let row = self.client().await?.query_one("SELECT NOT pg_is_in_recovery()", &[]).await?;
+        Ok(row.get(0))
+    }
+
+    /// The last lines of the server log.
+    pub fn log_tail(&self) -> String {
+        let log = fs::read_to_string(self.home.join("log")).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().rev().take(5).collect();
+        format!("last log lines of {}: {}", self.name, lines.into_iter().rev().collect::<Vec<_>>().join(" | "))
+    }
+
+    /// The PID of the postmaster for this data directory, or `None` if the server is not running.
+    pub fn postmaster(&self) -> Option<i32> {
+        let data = self.data().display().to_string();
+        let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+        let is_match = |pid: &i32| {
+            let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            let mut args = line.split(|byte| *byte == 0);
+            args.next().is_some_and(|program| program.ends_with(b"/postgres")) && args.any(|arg| arg == data.as_bytes())
+        };
+        // Check each process's parent, because a newly forked child briefly has the same command line as the
+        // postmaster.
+        let parent = |pid: &i32| {
+            let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+            status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse::<i32>().ok())
+        };
+        pids.filter(is_match).find(|pid| parent(pid).is_some_and(|parent| !is_match(&parent)))
+    }
+
+    /// Runs the server's init script with `start`, `stop` or `status`.
+    pub fn run_init_script(&self, arg: &str) -> Result<()> {
+        let status = Command::new(self.scripts.join(self.service())).arg(arg).status()?;
+        ensure!(status.success(), "{} {arg}: {status}; {}", self.service(), self.log_tail());
+        Ok(())
+    }
+
+    /// All live processes of this server. The postmaster's children are identified by their working directory, because
+    /// they change their process titles.
+    fn processes(&self) -> Vec<ProcessInfo> {
+        let (data, postmaster) = (self.data(), self.postmaster());
+        let belongs_to_server = |process: &ProcessInfo| {
+            let works_there = process.name == "postgres" && process.directory.as_ref() == Some(&data);
+            works_there || Some(process.id.pid) == postmaster
+        };
+        table::all().into_iter().filter(belongs_to_server).collect()
+    }
+
+    /// Kills the postmaster with SIGKILL, as the OOM killer would. Waits for its children to exit, but not for a server
+    /// that is restarted immediately.
+    pub fn kill(&self) -> Result<()> {
+        let running = self.processes();
+        self.signal(libc::SIGKILL)?;
+        // Stopped (SIGSTOP) processes do not notice that the postmaster has died.
+        for frozen in running.iter().filter(|process| process.stopped) {
+            processes::signal(frozen.id, Signal::KILL);
+        }
+        self.wait_until_gone(&running)
+    }
+
+    /// Shuts the server down immediately with SIGQUIT, without a checkpoint. Also removes stale lock files if it was
+    /// already dead.
+    pub fn stop_immediately(&self) -> Result<()> {
+        let running = self.processes();
+        if self.postmaster().is_some() {
+            self.signal(libc::SIGQUIT)?;
+        }
+        self.wait_until_gone(&running)?;
+        registry::clean_up_dead_server(&self.data());
+        Ok(())
+    }
+
+    /// Kills all server processes with SIGKILL, as in a power failure.
+    pub fn power_off(&self) -> Result<()> {
+        kill_until_gone(|| self.processes(), SERVER_TIMEOUT)?;
+        Ok(())
+    }
+
+    /// Starts the server like an enabled service at boot, regardless of which server is primary now.
+    pub fn boot(&self) -> Result<()> {
+        registry::clean_up_dead_server(&self.data());
+        self.run_init_script("start")
+    }
+
+    /// Suspends the WAL senders. Clients keep writing, but no standby receives the WAL.
+    pub fn pause_wal_senders(&self) {
+        let sends = |process: &ProcessInfo| process.command.iter().any(|arg| arg.contains("walsender"));
+        for sender in self.processes().iter().filter(|process| sends(process)) {
+            processes::signal(sender.id, Signal::STOP);
+        }
+    }
+
+    /// Suspends all server processes. Connections stay open but get no response.
+    pub fn freeze(&self) {
+        for process in self.processes() {
+            processes::signal(process.id, Signal::STOP);
+        }
+    }
+
+    /// Suspends only the postmaster process. Open sessions keep working, and new connections hang.
+    pub fn freeze_postmaster(&self) -> Result<()> {
+        self.signal(libc::SIGSTOP)
+    }
+
+    pub fn thaw(&self) {
+        for process in self.processes() {
+            processes::signal(process.id, Signal::CONT);
+        }
+    }
+
+    fn signal(&self, signal: i32) -> Result<()> {
+        let pid = self.postmaster().with_context(|| format!("{} is not running", self.name))?;
+        // SAFETY: no memory is involved; the process was started by this lab.
+        let sent = unsafe { libc::kill(pid, signal) };
+        ensure!(sent == 0, "cannot signal {} (PID {pid}): {}", self.name, std::io::Error::last_os_error());
+        Ok(())
+    }
+
+    fn wait_until_gone(&self, running: &[ProcessInfo]) -> Result<()> {
+        let deadline = Instant::now() + SERVER_TIMEOUT;
+        while running.iter().any(|process| process.id.alive()) {
+            ensure!(Instant::now() < deadline, "timed out waiting for {} to exit", self.name);
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        Ok(())
+    }
+
+    /// Waits until the given number of standbys stream from this server and have replayed all WAL.
+    pub async fn wait_for_standbys(&self, standbys: i64) -> Result<()> {
+        self.wait_for_standbys_within(SERVER_TIMEOUT, standbys).await
+    }
+
+    /// Like `wait_for_standbys`, with an explicit timeout.
+    pub async fn wait_for_standbys_within(&self, timeout: Duration, standbys: i64) -> Result<()> {
+        let deadline = Instant::now() + timeout;
+        let client = self.client().await?;
+        let sql = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND replay_lsn >= pg_current_wal_flush_lsn()";
+        loop {
+            let found: i64 = client.query_one(sql, &[]).await?.get(0);
+            if found >= standbys {
+                return Ok(());
+            }
+            ensure!(
+                Instant::now() < deadline,
+                "only {} of {standbys} standbys have caught up with {}: {}",
+                found,
+                self.name,
+                self.log_tail()
+            );
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Runs a PostgreSQL binary as the `postgres` user.
+    pub fn postgres(&self, program: &str, arguments: &[&str]) -> Result<String> {
+        let mut command = Command::new("runuser");
+        command.args(["-u", "postgres", "--"]).arg(self.programs.join(program)).args(arguments);
+        let output = command.current_dir("/").stdin(Stdio::null()).output().context("start runuser")?;
+        let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        ensure!(output.status.success(), "{program} {arguments:?}: {}: {}", output.status, stderr.trim());
+        Ok(stdout.into_owned())
+    }
+
+    /// Replaces the data directory with a base backup of `upstream`, and starts as its standby under this server's
+    /// name. The server must be stopped.
+    pub fn copy_from(&self, upstream: &PostgresServer, fsync: bool) -> Result<()> {
+        // The socket lock file is outside the data directory.
+        registry::clean_up_dead_server(&self.data());
+        match fs::remove_dir_all(self.data()) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                return Err(error).with_context(|| format!("remove {}", self.data().display()));
+            }
+            _ => {}
+        }
+        let data = self.data().display().to_string();
+        let from =
+            format!("host={} port={} user=postgres application_name={}", upstream.address, upstream.port, self.name);
+        self.postgres("pg_basebackup", &["-D", &data, "-d", &from, "-X", "stream", "-c", "fast"])?;
+        self.configure(fsync)?;
+        self.follow(&from)?;
+        self.run_init_script("start")
+    }
+
+    /// Configures the server as a standby of this upstream. Avoids `pg_basebackup -R`, which writes connection options
+    /// of its own version that keep an older server from connecting.
+    fn follow(&self, upstream: &str) -> Result<()> {
+        let upstream = format!("primary_conninfo = '{upstream}'\n");
+        if self.version()? < 12 {
+            let file = self.data().join("recovery.conf");
+            fs::write(&file, format!("standby_mode = 'on'\n{upstream}")).context("write recovery.conf")?;
+            return chown_to_postgres(&file);
+        }
+        let file = self.data().join("postgresql.auto.conf");
+        let existing = fs::read_to_string(&file).context("read postgresql.auto.conf")?;
+        fs::write(&file, existing + &upstream).context("write postgresql.auto.conf")?;
+        let signal = self.data().join("standby.signal");
+        fs::write(&signal, "").context("write standby.signal")?;
+        chown_to_postgres(&signal)
+    }
+
+    /// The server's major version.
+    fn version(&self) -> Result<u32> {
+        let version = fs::read_to_string(self.data().join("PG_VERSION")).context("read PG_VERSION")?;
+        version.trim().parse().with_context(|| format!("invalid PG_VERSION: {version:?}"))
+    }
+
+    fn configure(&self, fsync: bool) -> Result<()> {
+        let file = self.data().join("postgresql.conf");
+        let existing = fs::read_to_string(&file)?;
+        let version = self.version()?;
+        // Older versions have other names for these settings, or do not have them.
+        let log = if version < 13 { "wal_keep_segments = 16" } else { "wal_keep_size = 256MB" };
+        let compiler = if version < 11 { "" } else { "jit = off" };
+        let overrides = format!(
+            "\nlisten_addresses = '{}'\nport = {}\nunix_socket_directories = '{}'\nfsync = {fsync}\nshared_buffers = 32MB\n\
+             max_connections = 50\n{log}\ndynamic_shared_memory_type = mmap\n{compiler}\n\
+             wal_retrieve_retry_interval = 100ms\n",
+            self.address,
+            self.port,
+            self.home.display()
+        );
+        // Append the overrides. A copied `postgresql.conf` also contains the upstream's settings, and PostgreSQL uses
+        // the last occurrence of each.
+        fs::write(&file, existing + &overrides).context("write postgresql.conf")
+    }
+
+    fn write_script(&self) -> Result<()> {
+        let control = format!(
+            "runuser -u postgres -- {}/pg_ctl -D {} -l {}/log -w -t 60",
+            self.programs.display(),
+            self.data().display(),
+            self.home.display()
+        );
+        let text = format!(
+            "#!/bin/sh\ncd /\ncase $1 in\nstart) {control} start >/dev/null 2>&1 </dev/null ;;\n\
+             stop) {control} -m fast stop >/dev/null 2>&1 </dev/null; exit 0 ;;\nstatus) {control} status ;;\nesac\n"
+        );
+        let path = self.scripts.join(self.service());
+        fs::write(&path, text)?;
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).context("make the init script executable")
+    }
+}
+
+/// The UID and GID of the `postgres` user.
+pub fn account() -> Result<(u32, u32)> {
+    let accounts = fs::read_to_string("/etc/passwd")?;
+    let line = accounts.lines().find(|line| line.starts_with("postgres:")).context("user postgres does not exist")?;
+    let mut numbers = line.split(':').skip(2).map(str::parse::<u32>);
+    let (Some(Ok(uid)), Some(Ok(gid))) = (numbers.next(), numbers.next()) else {
+        anyhow::bail!("cannot parse the UID and GID of user postgres: {line}");
+    };
+    Ok((uid, gid))
+}
+
+pub fn chown_to_postgres(path: &Path) -> Result<()> {
+    let (uid, gid) = account()?;
+    chown(path, Some(uid), Some(gid)).with_context(|| format!("chown {} to postgres", path.display()))
+}
+
+/// Creates and starts the servers under the given directory, which must be accessible to the `postgres` user. The
+/// standbys stream from the first server, each under its own name.
+pub async fn build(directory: &Path, options: &PostgresServerOptions) -> Result<Vec<PostgresServer>> {
+    let directory = directory.canonicalize()?;
+    let scripts = directory.join("init.d");
+    fs::create_dir_all(&scripts)?;
+    let of = |(name, address, port): &(String, String, u16)| PostgresServer {
+        name: name.clone(),
+        address: address.clone(),
+        port: *port,
+        home: directory.join(name),
+        programs: options.programs.clone(),
+        scripts: scripts.clone(),
+    };
+    let servers: Vec<PostgresServer> = options.endpoints.iter().map(of).collect();
+    for server in &servers {
+        fs::create_dir_all(&server.home)?;
+        chown_to_postgres(&server.home)?;
+        server.write_script()?;
+    }
+    let (first, others) = servers.split_first().context("at least one server is required")?;
+    let data = first.data().display().to_string();
+    first.postgres("initdb", &["-D", &data, "-U", "postgres", "-A", "trust", "-k", "--no-sync"])?;
+    let hba = "local all postgres peer\nhost all all 127.0.0.0/8 trust\nhost replication all 127.0.0.0/8 trust\n";
+    fs::write(first.data().join("pg_hba.conf"), hba)?;
+    first.configure(options.fsync)?;
+    first.run_init_script("start")?;
+    for server in others {
+        server.copy_from(first, options.fsync)?;
+    }
+    first.wait_for_standbys(others.len() as i64).await?;
+    Ok(servers)
+}

@@ -1,0 +1,84 @@
+//! Tracks and kills a lab's processes, including those left behind by a crashed lab.
+//!
+//! Killing is the lab's most dangerous operation. It never signals a process by name or pattern: only processes listed
+//! in its own registry, and only if the PID has not been reused.
+
+pub mod daemon;
+pub mod keeper;
+pub mod registry;
+pub mod table;
+
+pub use daemon::TestChildProcess;
+pub use keeper::CleanupProcess;
+pub use registry::{APPLIANCE_VARIABLE, ProcessRegistry, WORLD_VARIABLE};
+pub use table::{PidWithStartTime, ProcessInfo};
+
+use std::{
+    io,
+    time::{Duration, Instant},
+};
+
+use rustix::{
+    io::Errno,
+    process::{PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal},
+};
+
+/// An error while listing, registering or killing lab processes.
+#[derive(Debug, thiserror::Error)]
+pub enum TestProcessError {
+    /// I/O on the registry or a log file failed.
+    #[error("cannot {verb} {}: {source}", path.display())]
+    File { verb: &'static str, path: std::path::PathBuf, source: io::Error },
+    /// Another lab holds the lock on this directory.
+    #[error("lab directory {} is in use by another running lab", directory.display())]
+    InUse { directory: std::path::PathBuf },
+    /// Processes are still running after SIGKILL.
+    #[error("{count} lab processes are still running {seconds} s after SIGKILL: {names}")]
+    Survivors { count: usize, seconds: u64, names: String },
+    /// A lab process failed to start.
+    #[error("cannot start {name}: {source}")]
+    Start { name: String, source: io::Error },
+    /// The cleanup process failed to start.
+    #[error("cannot start the cleanup process {}: {source}", program.display())]
+    Keeper { program: std::path::PathBuf, source: io::Error },
+}
+
+/// Sends a signal to exactly this process. Returns false if it has exited, even if its PID has been reused.
+///
+/// Opens a pidfd first and compares the start time afterwards, so a reused PID is never signalled. Linux before 5.3 has
+/// no pidfds; there the signal is sent right after the comparison.
+pub fn signal(id: PidWithStartTime, signal: Signal) -> bool {
+    let Some(pid) = rustix::process::Pid::from_raw(id.pid) else { return false };
+    let handle = pidfd_open(pid, PidfdFlags::empty());
+    if !id.alive() {
+        return false;
+    }
+    match handle {
+        Ok(handle) => pidfd_send_signal(handle, signal).is_ok(),
+        Err(Errno::NOSYS) => kill_process(pid, signal).is_ok(),
+        Err(_) => false,
+    }
+}
+
+/// Sends SIGKILL to every process that `find` returns, until it returns none.
+///
+/// This repeats because a supervisor may start another process between the scan and the kill.
+pub fn kill_until_gone(find: impl Fn() -> Vec<ProcessInfo>, timeout: Duration) -> Result<usize, TestProcessError> {
+    let deadline = Instant::now() + timeout;
+    let mut killed = std::collections::BTreeSet::new();
+    loop {
+        let found = find();
+        if found.is_empty() {
+            return Ok(killed.len());
+        }
+        if Instant::now() > deadline {
+            let names = found.iter().map(ProcessInfo::to_string).collect::<Vec<_>>().join("; ");
+            return Err(TestProcessError::Survivors { count: found.len(), seconds: timeout.as_secs(), names });
+        }
+        for process in &found {
+            signal(process.id, Signal::KILL);
+            killed.insert(process.id);
+        }
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}

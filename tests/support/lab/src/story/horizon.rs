@@ -1,0 +1,533 @@
+//! The Horizon DaaS scenario: the primary appliances die, the secondaries take over and are promoted, the old primaries
+//! rejoin, and a planned switchover moves the role back. The checks use the clients' own record of acknowledged
+//! commits.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use futures::future::join_all;
+
+use crate::{
+    cluster::poll_until,
+    horizon::{ApplianceDatabase, AppliancePairMember, HorizonOrganization, power::ApplianceBootOptions, verification},
+    installation::{HorizonInstallation, ledger_database_name},
+    ledger::{self, LedgerWriter},
+    story::{
+        ScenarioReporter,
+        command::{self, find_group},
+    },
+};
+
+pub use command::RunOutputVerbosity;
+
+/// Timeout for any expected event.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The state of the appliances at the start of one failover and switchback round.
+struct FailoverRoundStartState {
+    epoch: u64,
+    /// The appliance whose `capabilities` column marks it as primary. Only a promotion changes that column; a
+    /// switchover does not.
+    promoted: AppliancePairMember,
+}
+
+pub async fn run_scenario(
+    installation: &mut HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    show: RunOutputVerbosity,
+) -> Result<()> {
+    run_rounds(installation, reporter, show, 1).await
+}
+
+/// Repeats the scenario on the same appliances, to check that state left by one round does not break the next.
+pub async fn run_rounds(
+    installation: &mut HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    show: RunOutputVerbosity,
+    rounds: u64,
+) -> Result<()> {
+    reporter.chapter("Clients write to every database");
+    let writers = installation.start_writers();
+    wait_for_writes(&writers, 60).await?;
+    for round in 0..rounds {
+        let promoted = if round == 0 { AppliancePairMember::A } else { AppliancePairMember::B };
+        let start = FailoverRoundStartState { epoch: 1 + 2 * round, promoted };
+        run_round(installation, reporter, show, &writers, &start).await?;
+    }
+    for (_, writer) in writers {
+        writer.stop().await?;
+    }
+    Ok(())
+}
+
+/// Runs one round: failover, rejoin and switchback.
+async fn run_round(
+    installation: &mut HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    show: RunOutputVerbosity,
+    writers: &BTreeMap<String, LedgerWriter>,
+    start: &FailoverRoundStartState,
+) -> Result<()> {
+    let organizations = installation.organizations();
+    let before = installation.properties()?;
+
+    reporter.chapter("Every database replicates from A to B");
+    let mut lost_earlier = MissingRows::new();
+    for organization in &organizations {
+        check_capabilities(installation, reporter, *organization, start.promoted).await?;
+        expect_ready_standby(installation, reporter, installation.group(*organization), "b");
+        // Remember the rows that earlier rounds lost, so that they are not attributed to this round.
+        lost_earlier.extend(missing_on(installation, *organization, AppliancePairMember::A).await?);
+    }
+
+    reporter.chapter("The primary appliances lose power");
+    let lost_ms = now_ms();
+    for organization in &organizations {
+        let appliance = installation.world.appliance(*organization, AppliancePairMember::A).clone();
+        let died = installation.world.crash(&appliance, &[])?;
+        installation.cluster.kill_agent(&appliance.name);
+        installation.clear_primary(*organization)?;
+        reporter.log(&format!("{}: {died} processes died", appliance.name));
+    }
+
+    for organization in &organizations {
+        let group = installation.group(*organization);
+        reporter.chapter(&format!("Failover of {group}"));
+        let mut arguments = vec!["failover", group, "--reason", "the primary appliance is dead"];
+        // The service provider's secondary is promoted during the same outage as its failover. The tenant's secondary
+        // is promoted by a separate run.
+        if *organization == HorizonOrganization::Provider {
+            arguments.extend(["-i", "permanent=true"]);
+        }
+        let run = run(installation, reporter, show, &arguments)?;
+        installation.set_primary(*organization, AppliancePairMember::B)?;
+        expect_primary(installation, reporter, *organization, AppliancePairMember::B, start.epoch + 1)?;
+        reporter.log(&format!(
+            "clients write to {} from now on ({run})",
+            installation.world.appliance(*organization, AppliancePairMember::B).name
+        ));
+        check_services(installation, reporter, *organization, AppliancePairMember::B).await?;
+        properties_after_failover(installation, reporter, *organization, &before)?;
+    }
+    let counts = acknowledged_counts(writers);
+    until_writes(writers, &counts, 20).await?;
+    reporter.check("new writes go to the new primaries", true, "every client had 20 commits acknowledged");
+    for organization in &organizations {
+        let label = format!("failover of {}, one group after the other", installation.group(*organization));
+        record_outage(installation, reporter, *organization, &label, lost_ms)?;
+    }
+
+    for organization in &organizations {
+        let group = installation.group(*organization);
+        reporter.chapter(&format!("Promotion of {group}"));
+        let provider = format!(
+            "provider={}",
+            installation.world.appliance(HorizonOrganization::Provider, AppliancePairMember::B).name
+        );
+        if *organization == HorizonOrganization::Tenant {
+            let arguments = ["run", group, "promote", "-i", &provider, "--reason", "make it permanent"];
+            run(installation, reporter, show, &arguments)?;
+        }
+        check_capabilities(installation, reporter, *organization, AppliancePairMember::B).await?;
+        check_vendor_row(installation, reporter, *organization, AppliancePairMember::B).await?;
+    }
+
+    for organization in &organizations {
+        let group = installation.group(*organization);
+        reporter.chapter(&format!("The old primary of {group} restarts"));
+        let appliance = installation.world.appliance(*organization, AppliancePairMember::A).clone();
+        installation.world.boot(&appliance, ApplianceBootOptions::EVERYTHING).await?;
+        installation.cluster.start_agent(installation.world.registry(), &appliance.name)?;
+        installation.cluster.wait_for_agents(&[&appliance.name], EVENT_TIMEOUT)?;
+        reporter.log(&format!("{} has booted with all its previous services", appliance.name));
+        expect_split_brain_alert(installation, reporter, group);
+        let mut lost = missing(installation, *organization).await?;
+        for (place, keys) in &mut lost {
+            keys.retain(|key| !lost_earlier.get(place).is_some_and(|before| before.contains(key)));
+        }
+        let id = run(
+            installation,
+            reporter,
+            show,
+            &["run", group, "rejoin", "-i", "member=a", "--reason", "bring it back as a standby"],
+        )?;
+        check_lost_rows(installation, reporter, *organization, &id, &lost).await?;
+        check_replication(installation, reporter, *organization, AppliancePairMember::B).await?;
+    }
+
+    let mut moved_ms = Vec::new();
+    for organization in &organizations {
+        let group = installation.group(*organization);
+        reporter.chapter(&format!("Planned switchover of {group} back to the original primary"));
+        expect_ready_standby(installation, reporter, group, "a");
+        let lost_before = missing(installation, *organization).await?;
+        moved_ms.push((*organization, now_ms()));
+        let clients = installation.follow_services(*organization, AppliancePairMember::A);
+        run(installation, reporter, show, &["switchover", group, "--to", "a", "--reason", "home again"])?;
+        clients.await??;
+        expect_primary(installation, reporter, *organization, AppliancePairMember::A, start.epoch + 2)?;
+        check_services(installation, reporter, *organization, AppliancePairMember::A).await?;
+        check_replication(installation, reporter, *organization, AppliancePairMember::A).await?;
+        let lost_after = missing_on(installation, *organization, AppliancePairMember::A).await?;
+        let same = lost_before.iter().all(|(place, keys)| lost_after.get(place) == Some(keys));
+        reporter.check(
+            &format!("{group}: the planned switchover lost no rows"),
+            same,
+            format!("{} rows missing before, {} after", count(&lost_before), count(&lost_after)),
+        );
+    }
+    let counts = acknowledged_counts(writers);
+    until_writes(writers, &counts, 20).await?;
+    reporter.check("new writes go to the original primaries", true, "every client had 20 commits acknowledged");
+    for (organization, since_ms) in moved_ms {
+        let label = format!("switchover of {}", installation.group(organization));
+        record_outage(installation, reporter, organization, &label, since_ms)?;
+    }
+    Ok(())
+}
+
+fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+/// Records the longest write outage of any database that ended after `since`. During a switchover, clients write
+/// whenever the appliance's dtService is running. After a failover, they move to the new primary once the run has
+/// finished.
+fn record_outage(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    organization: HorizonOrganization,
+    label: &str,
+    since_ms: i64,
+) -> Result<()> {
+    let entries = installation.ledger.entries()?;
+    let databases = installation.world.appliance(organization, AppliancePairMember::A).databases();
+    let all = databases
+        .iter()
+        .flat_map(|database| ledger::outages(&entries, &ledger_database_name(organization, *database), 0));
+    let longest_ms = all.filter(|outage| outage.to_ms > since_ms).map(|outage| outage.to_ms - outage.from_ms).max();
+    reporter.outage(label, Duration::from_millis(longest_ms.unwrap_or(0).unsigned_abs()));
+    Ok(())
+}
+
+/// Runs a runbook to completion with `baton`. Returns the run ID.
+pub fn run(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    show: RunOutputVerbosity,
+    arguments: &[&str],
+) -> Result<String> {
+    command::run(&installation.cluster, reporter, show, arguments)
+}
+
+fn expect_primary(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    organization: HorizonOrganization,
+    side: AppliancePairMember,
+    epoch: u64,
+) -> Result<()> {
+    let group = installation.group(organization);
+    let status = installation.cluster.json(&["status", group])?;
+    let view = find_group(&status, group).context("the group is missing from the status output")?;
+    let expected = if side == AppliancePairMember::A { "a" } else { "b" };
+    let ok = view["primary"] == expected && view["epoch"] == epoch;
+    reporter.check(
+        &format!("{group}: primary and epoch"),
+        ok,
+        format!("{} in epoch {}", view["primary"], view["epoch"]),
+    );
+    Ok(())
+}
+
+fn expect_ready_standby(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    group: &str,
+    member: &str,
+) {
+    let ready = poll_until(EVENT_TIMEOUT, "ready standby", || {
+        let view = command::group(&installation.cluster, group)?;
+        let mut members = view["members"].as_array().into_iter().flatten();
+        let replication = &members.find(|view| view["name"] == member).context("no such member")?["replication"];
+        ensure!(replication["assessment"] == "ready", "{replication}");
+        Ok(format!("{member} is ready"))
+    });
+    reporter.check(
+        &format!("{group}: standby readiness"),
+        ready.is_ok(),
+        ready.unwrap_or_else(|error| format!("{error:#}")),
+    );
+}
+
+fn expect_split_brain_alert(installation: &HorizonInstallation, reporter: &mut ScenarioReporter, group: &str) {
+    let alert = poll_until(EVENT_TIMEOUT, "split-brain alert", || {
+        let status = installation.cluster.json(&["status", group])?;
+        let mut texts = status["matters"].as_array().into_iter().flatten().filter_map(|alert| alert["says"].as_str());
+        texts.find(|text| text.contains("TWO ACTIVE")).map(str::to_owned).context("status has no such alert")
+    });
+    reporter.check(&format!("{group}: split brain"), alert.is_ok(), alert.unwrap_or_else(|error| format!("{error:#}")));
+}
+
+async fn check_services(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    organization: HorizonOrganization,
+    side: AppliancePairMember,
+) -> Result<()> {
+    let appliance = installation.world.appliance(organization, side);
+    for service in crate::horizon::appliance::ApplianceService::ALL {
+        let body = installation.world.wait_until_ready(appliance, service, Duration::from_secs(30)).await?;
+        let ok = body.contains(&appliance.server().to_string());
+        reporter.check(&format!("{} of {}", service.name(), appliance.name), ok, body.trim());
+    }
+    Ok(())
+}
+
+async fn check_capabilities(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    organization: HorizonOrganization,
+    side: AppliancePairMember,
+) -> Result<()> {
+    // The provider's group is needed because only the fabric database (`fdb`) of its current primary lists all
+    // appliances.
+    let provider_group = installation.group(HorizonOrganization::Provider);
+    let status = installation.cluster.json(&["status", provider_group])?;
+    let primary = find_group(&status, provider_group).map(|view| view["primary"].clone()).unwrap_or_default();
+    let provider = installation.world.appliance(
+        HorizonOrganization::Provider,
+        if primary == "a" { AppliancePairMember::A } else { AppliancePairMember::B },
+    );
+    let holders = verification::primaries(&installation.world.superuser(provider, ApplianceDatabase::Fdb)).await?;
+    let expected = &installation.world.appliance(organization, side).name;
+    let observed = holders.get(&organization.id()).cloned().unwrap_or_default();
+    reporter.check(
+        &format!("capabilities 192 of organisation {}", organization.id()),
+        observed == [expected.clone()],
+        format!("held by {}", observed.join(", ")),
+    );
+    Ok(())
+}
+
+async fn check_vendor_row(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    organization: HorizonOrganization,
+    side: AppliancePairMember,
+) -> Result<()> {
+    let appliance = installation.world.appliance(organization, side);
+    let rows = verification::vendor_rows(&installation.world.superuser(appliance, ApplianceDatabase::Fdb)).await?;
+    let ok = rows.len() == 1
+        && rows[0].set_id == 1
+        && rows[0].set_comment == "All tables and Sequences"
+        && rows[0].local_id == 1
+        && rows[0].master_node;
+    reporter.check(&format!("the vendor's row on {}", appliance.name), ok, format!("{rows:?}"));
+    Ok(())
+}
+
+/// Checks, without using Baton, that a fresh row replicates from the appliance `side` to its peer.
+async fn check_replication(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    organization: HorizonOrganization,
+    side: AppliancePairMember,
+) -> Result<()> {
+    let other = if side == AppliancePairMember::A { AppliancePairMember::B } else { AppliancePairMember::A };
+    let (origin, subscriber) =
+        (installation.world.appliance(organization, side), installation.world.appliance(organization, other));
+    let databases = origin.databases();
+    let verified = join_all(databases.iter().map(|database| installation.world.verify(origin, subscriber, *database)));
+    for (database, verified) in databases.iter().zip(verified.await) {
+        let label = format!("{} replicates {} to {}", origin.name, database.name(), subscriber.name);
+        match verified {
+            Ok(took) => reporter.check(&label, true, format!("a fresh row arrived after {:.1} s", took.as_secs_f32())),
+            Err(error) => reporter.check(&label, false, error.to_string()),
+        }
+    }
+    Ok(())
+}
+
+/// Acknowledged rows missing on the current primary, by database: (table, number).
+type MissingRows = BTreeMap<String, Vec<(String, i64)>>;
+
+fn count(missing: &MissingRows) -> usize {
+    missing.values().map(Vec::len).sum()
+}
+
+async fn missing(installation: &HorizonInstallation, organization: HorizonOrganization) -> Result<MissingRows> {
+    missing_on(installation, organization, AppliancePairMember::B).await
+}
+
+async fn missing_on(
+    installation: &HorizonInstallation,
+    organization: HorizonOrganization,
+    side: AppliancePairMember,
+) -> Result<MissingRows> {
+    let appliance = installation.world.appliance(organization, side);
+    let entries = installation.ledger.entries()?;
+    let mut missing = MissingRows::new();
+    for database in appliance.databases() {
+        let place = ledger_database_name(organization, *database);
+        let endpoint = installation.world.superuser(appliance, *database);
+        let compared = ledger::compare(&entries, &place, &endpoint).await?;
+        let mut keys: Vec<(String, i64)> =
+            compared.missing.iter().map(|entry| (table_name(entry.table), entry.number)).collect();
+        keys.sort();
+        missing.insert(place, keys);
+    }
+    Ok(missing)
+}
+
+fn table_name(table: ledger::CommitLedgerTable) -> String {
+    match table {
+        ledger::CommitLedgerTable::LedgerEntry => "public.ledger_entry".to_owned(),
+        ledger::CommitLedgerTable::LedgerSession => "public.ledger_session".to_owned(),
+    }
+}
+
+/// Checks that `baton lost-rows` lists exactly the rows that are lost according to the clients' record.
+async fn check_lost_rows(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    organization: HorizonOrganization,
+    run: &str,
+    lost: &MissingRows,
+) -> Result<()> {
+    let appliance = installation.world.appliance(organization, AppliancePairMember::B);
+    let entries = installation.ledger.entries()?;
+    for database in appliance.databases() {
+        let place = ledger_database_name(organization, *database);
+        let output =
+            installation.cluster.baton(&["lost-rows", run, "--format", "sql", "--database", database.name()])?;
+        if !output.status.success() {
+            bail!("baton lost-rows {run}: {}", String::from_utf8_lossy(&output.stderr));
+        }
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        let expected = lost.get(&place).map_or(&[][..], Vec::as_slice);
+        let listed = parse_exported_rows(&text);
+        let unanswered = unknown_commits(&entries, &place);
+        let absent: Vec<_> = expected.iter().filter(|key| !listed.contains(key)).collect();
+        // An unacknowledged commit may have succeeded, so it may be listed.
+        let surplus: Vec<_> =
+            listed.iter().filter(|key| !expected.contains(key) && !unanswered.contains(key)).collect();
+        reporter.check(
+            &format!("lost rows of {place}"),
+            absent.is_empty() && surplus.is_empty(),
+            format!(
+                "{} acknowledged rows are not on the new primary; {} listed, {} not listed, {} unexpected",
+                expected.len(),
+                listed.len(),
+                absent.len(),
+                surplus.len()
+            ),
+        );
+    }
+    Ok(())
+}
+
+/// The commits to a database whose outcome is unknown.
+fn unknown_commits(entries: &[ledger::CommitLedgerEntry], place: &str) -> Vec<(String, i64)> {
+    entries
+        .iter()
+        .filter(|entry| entry.place == place && entry.outcome == ledger::CommitOutcome::Unknown)
+        .map(|entry| (table_name(entry.table), entry.number))
+        .collect()
+}
+
+/// Extracts the test clients' rows from an SQL export, as (table, number) pairs. Each row is recognized by its payload
+/// text.
+fn parse_exported_rows(sql: &str) -> Vec<(String, i64)> {
+    let mut rows: Vec<(String, i64)> = sql
+        .lines()
+        .filter(|line| line.to_ascii_uppercase().starts_with("INSERT INTO"))
+        .filter_map(|line| {
+            let table = ["ledger_entry", "ledger_session"].into_iter().find(|table| line.contains(table))?;
+            // The payload is "WRITER NUMBER RANDOM" in quotes. No other value has three words like this.
+            let payload = line.split('\'').find(|part| {
+                let words: Vec<&str> = part.split(' ').collect();
+                words.len() == 3 && words[1].parse::<i64>().is_ok() && words[2].len() == 8
+            })?;
+            let number = payload.split(' ').nth(1)?.parse().ok()?;
+            Some((format!("public.{table}"), number))
+        })
+        .collect();
+    rows.sort();
+    rows
+}
+
+fn properties_after_failover(
+    installation: &HorizonInstallation,
+    reporter: &mut ScenarioReporter,
+    organization: HorizonOrganization,
+    before: &BTreeMap<std::path::PathBuf, Vec<u8>>,
+) -> Result<()> {
+    let (a, b) = (
+        installation.world.appliance(organization, AppliancePairMember::A),
+        installation.world.appliance(organization, AppliancePairMember::B),
+    );
+    let now = installation.properties()?;
+    let mut wrong = Vec::new();
+    let mut edited = 0;
+    for (path, old) in before.iter().filter(|(path, _)| path.starts_with(&b.root)) {
+        let expected = expected_contents(&String::from_utf8_lossy(old), &a.address.to_string(), &b.address.to_string());
+        edited += usize::from(expected.as_bytes() != old.as_slice());
+        if now.get(path).map(Vec::as_slice) != Some(expected.as_bytes()) {
+            wrong.push(path.display().to_string());
+        }
+    }
+    reporter.check(
+        &format!("configuration files of {}, byte for byte", b.name),
+        wrong.is_empty(),
+        if wrong.is_empty() {
+            format!("{edited} files differ, only where intended")
+        } else {
+            format!("unexpected contents: {}", wrong.join(", "))
+        },
+    );
+    Ok(())
+}
+
+/// The file contents that the vendor's documentation requires, computed independently of the editor under test.
+fn expected_contents(text: &str, a: &str, b: &str) -> String {
+    text.split_inclusive('\n')
+        .map(|line| {
+            let is_comment = line.starts_with('#') || line.starts_with('!');
+            if !is_comment && line.starts_with("db.hosts") {
+                line.replace(&format!("{a} , {b}"), b).replace(&format!("{a},{b}"), b)
+            } else if line.starts_with("db.jdbc.url=") || line.starts_with("db.fdb.jdbc.url=") {
+                line.replace(&format!("//{a}:"), &format!("//{b}:"))
+            } else {
+                line.to_owned()
+            }
+        })
+        .collect()
+}
+
+fn acknowledged_counts(writers: &BTreeMap<String, LedgerWriter>) -> BTreeMap<String, u64> {
+    writers.iter().map(|(place, writer)| (place.clone(), writer.counts().acknowledged)).collect()
+}
+
+async fn wait_for_writes(writers: &BTreeMap<String, LedgerWriter>, least: u64) -> Result<()> {
+    until_writes(writers, &BTreeMap::new(), least).await
+}
+
+/// Waits until every client has the given number of further commits acknowledged.
+async fn until_writes(
+    writers: &BTreeMap<String, LedgerWriter>,
+    since: &BTreeMap<String, u64>,
+    more: u64,
+) -> Result<()> {
+    let started = std::time::Instant::now();
+    loop {
+        let slow = writers.iter().find(|(place, writer)| {
+            writer.counts().acknowledged < since.get(*place).copied().unwrap_or_default() + more
+        });
+        let Some((place, writer)) = slow else { return Ok(()) };
+        if started.elapsed() > EVENT_TIMEOUT {
+            bail!("timed out waiting for commits to {place}: {:?} after {EVENT_TIMEOUT:?}", writer.counts());
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}

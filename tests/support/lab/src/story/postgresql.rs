@@ -1,0 +1,144 @@
+//! The PostgreSQL scenario: the same switchover by a plain script and by Baton, then a killed server and a lost host.
+//! The clients measure each outage, and all acknowledged writes are verified afterwards.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+
+use super::{
+    ScenarioReporter,
+    command::{self, RunOutputVerbosity},
+};
+use crate::postgresql::{
+    HOSTS, MEMBERS, NAME, ObservedOutage, PostgresLabInstallation, PostgresTestServers, PostgresWriteClients,
+};
+
+/// Timeout for a switchover or failover.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long clients write before anything happens.
+const WARM_UP: Duration = Duration::from_millis(500);
+
+/// Switches over and back without Baton.
+pub async fn run_script_baseline(world: &PostgresTestServers, reporter: &mut ScenarioReporter) -> Result<()> {
+    reporter.chapter("Switchover by a plain script, for comparison");
+    for (old, new) in [(0, 1), (1, 0)] {
+        let writer = PostgresWriteClients::start(&world.servers, old).await?;
+        tokio::time::sleep(WARM_UP).await;
+        let started = Instant::now();
+        world.switch_over_by_script(old, new).context("the script")?;
+        writer.wait_for_ack(new, started, FAILOVER_TIMEOUT).await?;
+        check_outage(reporter, &writer, "by script", (old, new), started).await?;
+        world.servers[new].wait_for_standbys(1).await?;
+    }
+    Ok(())
+}
+
+/// Reports the clients' outage, and whether a write is missing.
+async fn check_outage(
+    reporter: &mut ScenarioReporter,
+    writer: &PostgresWriteClients,
+    label: &str,
+    (old, new): (usize, usize),
+    since: Instant,
+) -> Result<ObservedOutage> {
+    let outage = writer.outage(old, new, since)?;
+    reporter.outage(&format!("{label}, from {} to {}", HOSTS[old], HOSTS[new]), outage.duration);
+    reporter.check(
+        "only one server accepted writes",
+        outage.overlapping == 0,
+        format!("{} overlapping writes", outage.overlapping),
+    );
+    let lost = writer.lost(new).await?;
+    let observed = format!(
+        "{} acknowledged writes, {} missing {:?}",
+        writer.acknowledged(),
+        lost.len(),
+        &lost[..lost.len().min(5)]
+    );
+    reporter.check("no writes lost", lost.is_empty(), observed);
+    Ok(outage)
+}
+
+/// Prints the state of the servers, so that a failure can be understood from the first output.
+fn print_server_states(lab: &PostgresLabInstallation, reporter: &ScenarioReporter) {
+    for server in &lab.world.servers {
+        reporter.log(&format!("{} (process {:?}): {}", server.name, server.postmaster(), server.log_tail()));
+    }
+    if let Ok(output) = lab.cluster.baton(&["status", NAME]) {
+        String::from_utf8_lossy(&output.stdout).lines().for_each(|line| reporter.log(line));
+    }
+}
+
+pub async fn run_scenario(
+    lab: &mut PostgresLabInstallation,
+    reporter: &mut ScenarioReporter,
+    show: RunOutputVerbosity,
+) -> Result<()> {
+    let result = run_chapters(lab, reporter, show).await;
+    if result.is_err() {
+        print_server_states(lab, reporter);
+    }
+    result
+}
+
+async fn run_chapters(
+    lab: &mut PostgresLabInstallation,
+    reporter: &mut ScenarioReporter,
+    show: RunOutputVerbosity,
+) -> Result<()> {
+    reporter.chapter("Baton is installed on the running servers");
+    command::run_and_print(&lab.cluster, reporter, show, &["status", NAME])?;
+    command::plan(&lab.cluster, reporter, show, &["plan", NAME, "switchover"])?;
+
+    reporter.chapter("Switchovers by Baton");
+    for (old, new) in [(0, 1), (1, 0)] {
+        let writer = PostgresWriteClients::start(&lab.world.servers, old).await?;
+        tokio::time::sleep(WARM_UP).await;
+        let started = Instant::now();
+        command::run(&lab.cluster, reporter, show, &["switchover", NAME, "--reason", "the lab moves it"])?;
+        writer.wait_for_ack(new, started, FAILOVER_TIMEOUT).await?;
+        check_outage(reporter, &writer, "by Baton", (old, new), started).await?;
+        lab.world.servers[new].wait_for_standbys(1).await?;
+    }
+
+    reporter.chapter("PostgreSQL is killed while its host stays up");
+    lab.apply("on", "the lab has watched it")?;
+    run_failover(lab, reporter, show, (0, 1), false).await?;
+
+    reporter.chapter("A host is lost with synchronous replication enabled");
+    command::run(&lab.cluster, reporter, show, &["run", NAME, "synchronous", "--reason", "a host may be lost"])?;
+    run_failover(lab, reporter, show, (1, 0), true).await
+}
+
+/// Kills the primary, with or without its host. Baton fails over automatically, and the old primary rejoins as a
+/// standby.
+async fn run_failover(
+    lab: &mut PostgresLabInstallation,
+    reporter: &mut ScenarioReporter,
+    show: RunOutputVerbosity,
+    (old, new): (usize, usize),
+    crash_host: bool,
+) -> Result<()> {
+    let writer = PostgresWriteClients::start(&lab.world.servers, old).await?;
+    // Wait out the grace period after the previous run, during which Baton ignores failures.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let before = command::newest_run(&lab.cluster, NAME)?;
+    let started = Instant::now();
+    if crash_host {
+        lab.crash(old)?;
+    } else {
+        lab.world.servers[old].kill()?;
+    }
+    command::wait_for_automatic_run(&lab.cluster, reporter, show, NAME, before.as_deref(), FAILOVER_TIMEOUT)?;
+    writer.wait_for_ack(new, started, FAILOVER_TIMEOUT).await?;
+    check_outage(reporter, &writer, if crash_host { "host lost" } else { "killed" }, (old, new), started).await?;
+    if crash_host {
+        lab.boot(old)?;
+    }
+    let member = format!("member={}", MEMBERS[old]);
+    command::run(&lab.cluster, reporter, show, &["run", NAME, "rejoin", "-i", &member, "--reason", "it is back"])?;
+    lab.world.servers[new].wait_for_standbys(1).await?;
+    let follows = !lab.world.servers[old].is_writable().await?;
+    reporter.check("the old primary is a standby", follows, format!("{} accepts writes: {}", HOSTS[old], !follows));
+    Ok(())
+}

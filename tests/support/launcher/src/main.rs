@@ -1,0 +1,62 @@
+//! Launcher for `cargo lab`, `cargo crashes` and `cargo bench-all`: builds all required binaries in one build with
+//! visible progress, then execs the requested program.
+//!
+//! It has no dependencies, so it builds in a second and cargo's progress appears at once.
+
+use std::{
+    env,
+    ffi::OsString,
+    os::unix::process::CommandExt as _,
+    path::{Path, PathBuf},
+    process::{Command, ExitCode},
+};
+
+/// Binaries that test environments need, in addition to the requested program.
+const PROGRAMS: [&str; 5] = ["baton", "baton-agent", "baton-coordinator", "baton-lab", "baton-pwsh"];
+
+fn main() -> ExitCode {
+    match start() {
+        Ok(exit_code) => exit_code,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Builds the binaries and replaces this process with the requested program. Returns only if that fails.
+fn start() -> Result<ExitCode, String> {
+    let mut arguments = env::args_os().skip(1);
+    let (Some(profile), Some(program)) = (arguments.next(), arguments.next()) else {
+        return Err("run this through a cargo alias such as \"cargo lab\": see .cargo/config.toml".to_owned());
+    };
+    let path = profile_directory(&profile)?.join(&program);
+    if !path.exists() {
+        eprintln!("Building Baton and its lab from source. The first time takes minutes; later ones take seconds.");
+    }
+    // Passed as argv[0], so that the program's help shows the command the user typed.
+    let command_name = format!("cargo {}", program.to_string_lossy().trim_start_matches("baton-"));
+    // Build with `--workspace`, so that the libraries get the same features as in the tests and are not compiled twice.
+    let mut build = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    build.args(["build", "--workspace", "--profile"]).arg(&profile);
+    for name in PROGRAMS.iter().map(OsString::from).chain([program]) {
+        build.arg("--bin").arg(name);
+    }
+    let built = build.status().map_err(|error| format!("start {build:?}: {error}"))?;
+    if !built.success() {
+        // cargo has already printed the error.
+        return Ok(ExitCode::FAILURE);
+    }
+    let error = Command::new(&path).arg0(command_name).args(arguments).exec();
+    Err(format!("start {}: {error}", path.display()))
+}
+
+/// Returns the profile's output directory, a sibling of this executable's directory.
+fn profile_directory(profile: &OsString) -> Result<PathBuf, String> {
+    let this = env::current_exe().map_err(|error| format!("find this program: {error}"))?;
+    let target = this.ancestors().nth(2).map(Path::to_owned);
+    let directory = if profile == "dev" { Path::new("debug") } else { Path::new(profile) };
+    target
+        .map(|target| target.join(directory))
+        .ok_or_else(|| format!("{} is not in a cargo target directory", this.display()))
+}

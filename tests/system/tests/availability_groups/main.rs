@@ -1,6 +1,0 @@
-//! Avaya POM and Genesys Framework on the SQL Server simulator: unfit secondaries, rollback, and data loss.
-
-mod faults;
-mod genesys;
-mod operator;
-mod pom;
