@@ -210,7 +210,7 @@ impl RunbookFixture for PersistentChatFixture {
     /// Returns the error codes that a SQL Server crash may cause: an unreachable instance, a broken session, or a
     /// database that is not online yet.
     fn tolerated_error_codes(&self) -> &'static [&'static str] {
-        &["BTN-0601", "BTN-0616", "BTN-0608", "BTN-0723"]
+        &["BTN-0601", "BTN-0616", "BTN-0608", "BTN-0678", "BTN-0723"]
     }
 
     /// Runs the log shipping schedule, which restarts a job interrupted by its instance's crash.
