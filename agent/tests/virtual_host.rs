@@ -90,10 +90,10 @@ async fn systemd_probe_still_detects_unit_failure_after_dbus_restart() {
         wait_for_signal(&mut probe, "the kill").await;
         answer = probe.check(&host.context()).await;
     }
-    assert_eq!(answer, ProbeResult::Died("failed (failed)".to_owned()));
+    assert_eq!(answer, ProbeResult::Died("failed (signal)".to_owned()));
     assert_eq!(
         probe.check(&host.context()).await,
-        ProbeResult::Unhealthy("failed (failed)".to_owned()),
+        ProbeResult::Unhealthy("failed (signal)".to_owned()),
         "reported only once"
     );
 

@@ -170,9 +170,11 @@ impl ServiceAction {
         context: &ActionContext,
     ) -> Result<Option<String>, ActionFailure> {
         context.progress(format!("starting {}", self.name), None);
-        if let ServiceStartOutcome::Completed(how) = manager.start(&self.name, context).await? {
-            return Ok(Some(how));
-        }
+        let is_confirmed = match manager.start(&self.name, context).await? {
+            ServiceStartOutcome::Completed(how) => return Ok(Some(how)),
+            ServiceStartOutcome::Started => true,
+            ServiceStartOutcome::LongRunning => false,
+        };
         let mut since: Option<Instant> = None;
         loop {
             let state = manager.state(&self.name, context).await?;
@@ -189,7 +191,7 @@ impl ServiceAction {
                     return Ok(Some(format!("it is {detail}; cannot determine whether it is running")));
                 }
                 // The service started and then exited, so waiting longer is pointless.
-                ManagedServiceState::Stopped(detail) if since.is_some() => {
+                ManagedServiceState::Stopped(detail) if is_confirmed || since.is_some() => {
                     let message = format!("{} exited immediately after it was started: {detail}.", self.name);
                     let remedy = "Check the service's log on the host, then retry the step.";
                     return Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)));

@@ -75,6 +75,9 @@ impl ManagedServiceState {
 pub enum ServiceStartOutcome {
     /// The service should keep running; its state shows whether it does.
     LongRunning,
+    /// Like `LongRunning`, but the manager confirms that the service has started, so a stopped state means that it has
+    /// exited.
+    Started,
     /// The service ran to completion successfully.
     Completed(String),
 }

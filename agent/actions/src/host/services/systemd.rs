@@ -120,7 +120,9 @@ impl SystemdManager {
             let load = call_systemd(&operation, unit.load_state()).await?;
             let active = call_systemd(&operation, unit.active_state()).await?;
             let sub = call_systemd(&operation, unit.sub_state()).await?;
-            let text = format_unit_state(&active, &sub);
+            // The sub-state of a failed unit is only "failed" again. Its result has the reason, such as "exit-code".
+            let result = if active == "failed" { self.last_result(&unit, name).await? } else { None };
+            let text = format_unit_state(&active, result.as_deref().unwrap_or(&sub));
             let is_up = match (load.as_str(), active.as_str()) {
                 // A systemd unit whose file was removed may still be running, so it counts as missing only if it is
                 // also inactive or failed.

@@ -141,7 +141,7 @@ impl SystemdManager {
         let unit = self.unit(name).await?;
         let operation = format!("report the start result of {name}");
         let (state, _) = self.evaluate_state(name, context, 0).await?;
-        let ManagedServiceState::Stopped(observed) = state else { return Ok(ServiceStartOutcome::LongRunning) };
+        let ManagedServiceState::Stopped(observed) = state else { return Ok(ServiceStartOutcome::Started) };
         let full = unit_name(name);
         let is_tested = call_systemd(&operation, unit.condition_timestamp_monotonic()).await? > 0;
         if is_tested && !call_systemd(&operation, unit.condition_result()).await? {
@@ -158,8 +158,7 @@ impl SystemdManager {
                 )));
             }
         }
-        let last_result = last_result.map(|last_result| format!(" ({last_result})")).unwrap_or_default();
-        let message = format!("{name} exited immediately after starting{last_result}: {observed}.");
+        let message = format!("{name} exited immediately after starting: {observed}.");
         let remedy = format!("Run \"journalctl -u {full}\" on the host, fix the cause, then retry the step.");
         Err(ActionFailure::Failed(Fault::new("BTN-0503", message, remedy)))
     }

@@ -120,10 +120,10 @@ mod tests {
     fn systemd_wrapper_status_text_lists_each_member_unit() {
         let part = SystemdPartOfUnit {
             unit: "db@1.service".into(),
-            state: ManagedServiceState::Stopped("failed (failed)".into()),
+            state: ManagedServiceState::Stopped("failed (signal)".into()),
             wanted: true,
         };
         let details = combine_states("active (exited)", SystemdWrapperUnitState::Empty, &[part]);
-        assert_eq!(details.text(), "active (exited); db@1.service is failed (failed)");
+        assert_eq!(details.text(), "active (exited); db@1.service is failed (signal)");
     }
 }
